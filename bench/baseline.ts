@@ -19,7 +19,10 @@ export interface Comparison {
   readonly now: number
   /** The relative change from `before` to `now`. For example, 0.1 means that `now` is 10 % larger. */
   readonly change: number
-  /** The factor by which `now` may differ from `before` through random variation alone. */
+  /**
+   * The measurement noise: the factor by which the new value (`now`) may differ from the baseline's value (`before`) by
+   * chance alone.
+   */
   readonly noise: number
   readonly verdict: 'faster' | 'slower' | 'within the noise' | 'too noisy to compare'
 }
@@ -29,22 +32,28 @@ export const runsMin = 2
 
 /** The thresholds for comparing two results. Each threshold is a ratio between the new measurement and the baseline. */
 const ratios = {
-  /** The lower bound of the noise factor. A bound is needed because even many runs may agree closely by chance. */
+  /**
+   * The minimum amount of measurement noise to assume when comparing benchmark results, as a factor. Without it, runs
+   * that agree closely by chance would make a tiny difference look significant.
+   */
   noiseMin: 1.08,
   /**
-   * If every new run is worse than every baseline run by this factor, the result counts as slower regardless of
-   * variance. This rule needs three runs on each side: with two, the ranges fail to overlap by chance in one of six
-   * comparisons.
+   * If every new run is worse than every baseline run by at least this factor, the result is a regression, however
+   * noisy it is. This rule requires three new and three baseline runs: with only two of each, both new runs are the
+   * worse ones by chance in one of six comparisons.
    */
   apart: 1.25,
-  /** A result is too noisy to compare if its variance could hide a slowdown by this factor. */
+  /**
+   * A slowdown factor that a benchmark must be able to detect. If the variance between runs could hide a slowdown this
+   * large, the result is reported as too noisy to compare.
+   */
   hiddenMax: 2,
 }
 
 /**
- * A machine's speed drifts between two invocations of the benchmark, and the variance within each invocation does not
- * show that. More runs average the drift out, so the noise is at least this fraction divided by the number of runs: 25
- * % for three runs.
+ * Models the noise caused by a machine's speed drifting between the baseline measurement and the new one, which the
+ * variance within each measurement does not reveal. The noise is assumed to be at least this value divided by the
+ * number of runs, which gives 25 % for three runs.
  */
 const drift = 0.75
 
@@ -58,11 +67,11 @@ const estimateError = (values: readonly number[]): number =>
   average(values.map((value) => (value - average(values)) ** 2)) / (values.length - 1)
 
 /**
- * Decides whether a cost, such as latency, has changed significantly. The inputs are logarithms, one per run. With
- * absolute values, a slower build's larger variance under overload would hide its slowdown.
+ * Decides whether a cost, such as latency, differs significantly from the baseline. The inputs are logarithms, one per
+ * run, because a slower build also varies more in absolute terms, which would hide its slowdown.
  *
- * The noise is the slowdown that random variation exceeds in about 1 % of comparisons, as in a t-test. The multiplier
- * of the standard error approximates Student's quantile: it is 3.7 for three runs on each side, and approaches 2.4 with
+ * As in a t-test, the noise threshold is the slowdown that chance exceeds in about 1 % of comparisons. It is the
+ * standard error times an approximation of Student's quantile: 3.7 for three runs on each side, approaching 2.4 with
  * more runs.
  */
 const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick<Comparison, 'noise' | 'verdict'> => {
@@ -78,10 +87,14 @@ const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick
   return { noise, verdict: mayHide ? 'too noisy to compare' : 'within the noise' }
 }
 
-/** Compares each row of a result with the same row of the baseline. `threshold` is the accepted slowdown in percent. */
+/**
+ * Compares a benchmark result with the baseline, one table row (load level) at a time. `threshold` is the accepted
+ * slowdown in percent.
+ */
 export const compareResults = (result: BenchResult, baseline: BenchResult, threshold = 0): readonly Comparison[] => {
   const isSearch = result.settings.rate === 'search'
-  // Do not compare latencies after a rate search. The search always ends near the p99 limit, however fast the build is.
+  // Do not compare latencies with the baseline if the benchmark searched for the highest sustainable rate. That search
+  // raises the rate until p99 latency nears its limit, so fast and slow builds end with similar latencies.
   const figures: readonly Figure[] = isSearch
     ? ['messages/s', 'CPU µs/msg']
     : ['messages/s', 'CPU µs/msg', 'p50 ms', 'p99 ms']
@@ -89,7 +102,8 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
   return selectRows(result).flatMap((steps, row) =>
     figures.flatMap((figure) => {
       const sign = figure === 'messages/s' ? -1 : 1
-      // Skip a time of 0, which was too short to measure. A throughput of 0, however, must count as very slow.
+      // Results are compared as logarithms, so 0 needs special handling. A time of 0 was too short to measure, and is
+      // skipped. A throughput of 0 is replaced by a tiny rate, so that it counts as very slow.
       const toCost = (value: number) => (value > 0 || sign < 0 ? sign * Math.log(value || stalledRate) : [])
       const [earlier = [], later = []] = [earlierRows[row] ?? [], steps].map((each) =>
         collect(each, figure).flatMap(toCost),

@@ -96,8 +96,8 @@ const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
 }
 
 /**
- * Returns the URLs of the running nodes to measure. A flag that configures new nodes overrides CARILLON_SERVER, because
- * flags always take precedence over environment variables.
+ * Returns the URLs of already running nodes to benchmark. CARILLON_SERVER is ignored if the user gave a flag that
+ * configures new nodes, because flags take precedence over environment variables.
  */
 const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly string[] => {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli'
@@ -182,8 +182,8 @@ const checkServers = async (urls: readonly string[]): Promise<void> => {
   const clusters = new Map<string, string>()
   for (const url of urls) {
     await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: answerMs }))
-    // All nodes of a cluster report the same oldest member. If a proxy hides `/cluster`, skip this check: the report
-    // still shows how many replicas each message had.
+    // Check that the given nodes form one cluster: they must all report the same oldest member. Skip the check if a
+    // proxy blocks `/cluster`; the benchmark report then still shows how many replicas each message had.
     const { oldest } = JSON.parse((await askCluster([url], answerMs).catch(() => ({ text: '{}' }))).text)
     if (oldest) clusters.set(oldest, url)
   }
@@ -298,8 +298,8 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   await print(flags.json ? json : results.map((result) => formatResult(result, report)).join('\n\n\n'))
   if (flags.html !== undefined) await writeFile(flags.html, renderPage(results, report))
   if (defect) throw new CommandError(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
-  // Do not overwrite the baseline with a worse result, or the next run of a CI job would pass despite the regression.
-  // That includes a slowdown below the threshold or within the noise, because several would add up unnoticed.
+  // Never overwrite the baseline with a worse result, or the next CI run would pass despite the regression. This
+  // applies even to a slowdown too small to fail the comparison, because small slowdowns would add up unnoticed.
   const verdicts = comparisons.map(({ verdict }) => verdict)
   const mayBeWorse = regression || verdicts.includes('slower') || !verdicts.includes('faster')
   if (mayBeWorse && (await isSameFile(flags.save, flags.baseline)))

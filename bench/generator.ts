@@ -31,9 +31,9 @@ const limits = {
    */
   openingMax: 100,
   /**
-   * The maximum number of unacknowledged messages and bytes. Further messages wait, and that time counts as latency.
-   * With `--overload` they are skipped instead, because the recovery time would otherwise measure the generator's
-   * backlog.
+   * The maximum number of unacknowledged messages and bytes per load generator. Further messages are queued, and the
+   * wait counts as latency. With `--overload` they are dropped rather than queued, so that the generator's own queue
+   * does not lengthen the cluster's measured recovery time.
    */
   pendingMax: 20_000,
   pendingBytesMax: 2 ** 24,
@@ -44,16 +44,16 @@ const limits = {
    */
   stallMs: 5000,
   /**
-   * After this long without any progress, a generator stops waiting. The client library needs up to 18 s to fail over
-   * from an unresponsive node.
+   * A load generator stops waiting for outstanding messages if none has arrived for this long. The time must allow for
+   * the client library's failover from an unresponsive node, which takes up to 18 s.
    */
   waitLimitMs: 20_000,
 }
 
 const checkMs = 10
 /**
- * How long to wait for the history of the `catch-up` workload to reach observers and workers. A publish is acknowledged
- * before they have the message.
+ * How long to wait, after publishing the messages that the `catch-up` workload will read, until they have reached all
+ * read-only replicas and worker processes. A publish is acknowledged before those have the message.
  */
 const spreadMs = 500
 
@@ -95,7 +95,8 @@ class LoadGenerator implements Calls {
   readonly #subscribers: BenchSubscriber[] = []
   readonly #publishers: Client[] = []
   /**
-   * The lanes (see `countLanes`) that this generator publishes to, and the number of messages published to each lane.
+   * The lanes (pairs of a publisher and a channel, see `countLanes`) that this load generator publishes to, and the
+   * number of messages published to each.
    */
   #lanes: readonly number[] = []
   #published: number[] = []
@@ -132,7 +133,7 @@ class LoadGenerator implements Calls {
     const pendingMax = this.#isVisiting
       ? subscribers / generators
       : Math.min(limits.pendingMax, limits.pendingBytesMax / size)
-    // Stagger the generators, so that their operations do not coincide at low rates.
+    // Give each load generator a different time offset, so that at low rates they do not all send at the same instant.
     const phase = index / generators
     const total = Math.ceil(((rate + laterRate) * seconds) / 2 - phase)
     const firstHalf = (rate * seconds) / 2
@@ -158,8 +159,8 @@ class LoadGenerator implements Calls {
   }
 
   async drain({ published: all, failed, kill }: Parameters<Calls['drain']>[0]): Promise<Counts> {
-    // Subscribers wait for the last acknowledged message of each lane, because a message whose publish failed may never
-    // arrive.
+    // Tell the subscribers to wait only up to the last acknowledged message of each lane (one publisher's messages on
+    // one channel). A later message, whose publish failed, may never arrive.
     const published = all.map((count, lane) => {
       let last = count
       while (failed.get(lane)?.has(last)) last--
@@ -189,8 +190,8 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Throws unless the nodes have really lost messages that this subscriber is waiting for. The subscriber may merely
-   * have connection problems, so a new subscriber reads the history of the same channels to confirm the loss.
+   * Confirms that the messages which a stalled subscriber is waiting for are really lost, and throws if that cannot be
+   * confirmed. To rule out mere connection problems, a new subscriber reads the history of the same channels.
    */
   async #confirmLoss(waiting: BenchSubscriber, published: readonly number[]): Promise<void> {
     const id = this.#subscribers.indexOf(waiting) * this.#job.generators + this.#job.index
@@ -203,8 +204,9 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Creates a client that knows all nodes, because its node may be killed before the client has discovered the other
-   * nodes. The client connects to the first node in the list, because a random choice would make runs differ.
+   * Creates a client with the URLs of all nodes, so that it can fail over even if its node is killed before node
+   * discovery has finished. The client starts at the first URL rather than a random one, to keep benchmark runs
+   * repeatable.
    */
   #createClient(servers: readonly string[], token: string | undefined): Client {
     const { tenant, transport } = this.#job
@@ -213,8 +215,8 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Creates the subscriber with the given index. With `isProbe`, the subscriber reads the history of its channels, and
-   * its delivery errors are not counted.
+   * Creates the benchmark subscriber with the given index. If `isProbe` is true, the subscriber only serves to confirm
+   * a suspected message loss: it reads its channels' history, and its delivery errors are not counted.
    */
   #subscribe(id: number, onMessage: BenchSubscription['onMessage'], isProbe = false): BenchSubscriber {
     const job = this.#job
@@ -233,8 +235,8 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Publishes one message to the next lane. Failures that are caused by overload are counted, and all other failures
-   * are thrown.
+   * Publishes one message, taking turns among the lanes (pairs of a publisher and a channel). A failure caused by
+   * overload is only counted; any other failure is thrown.
    */
   async #publish(plannedAt: number): Promise<void> {
     const { prefix, channels, publishers, subscribers, size, keys } = this.#job
@@ -249,7 +251,8 @@ class LoadGenerator implements Calls {
       if (result) this.#tally.replicas.add(result.replicas)
     } catch (error) {
       const { code } = error as CarillonError
-      // Tolerate no failure while the history for `catch-up` is published, because that history must be complete.
+      // Every publish must succeed while the channels are filled for the `catch-up` workload, because its subscribers
+      // expect to read a complete history.
       if (!overloadCodes.test(code) || this.#isVisiting) throw error
       this.#failed.set(lane, (this.#failed.get(lane) ?? new Set<number>()).add(n))
       return this.#note(code === 'outcome_unknown' ? 'unknown' : 'rejected', plannedAt)
@@ -281,8 +284,9 @@ class LoadGenerator implements Calls {
     this.#note('confirmed')
     subscriber.close()
     counts.delivered += read
-    // Count an empty history as evicted. A node reports no gap for a channel whose last message expired long ago
-    // (several times `--retention-seconds`).
+    // If the subscriber read no messages at all, count the channel's whole history as evicted rather than lost. A node
+    // stops sending gap events (notices of missed messages) for a channel whose last message expired several times
+    // `--retention-seconds` ago.
     if (read === 0 && this.#job.workload === 'catch-up') this.#faults.evicted += historyLength
     else subscriber.check.countMissing(this.#published)
     if (this.#job.workload === 'connect') counts.delivered++
@@ -305,7 +309,8 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Counts an event in the timeline of the current load step. Events from before the step count in the first interval.
+   * Counts an event, such as an acknowledged or rejected publish, in the time interval of the load step in which it
+   * occurred. Events from before the step's start count in the first interval.
    */
   #note(event: LoadEvent, at = clock(), count = 1): void {
     const { offer, timeline } = this.#tally
@@ -328,7 +333,8 @@ class LoadGenerator implements Calls {
    * timeout, because a large backlog may take long to drain.
    */
   async #waitUntil(isDone: () => boolean, quietMs: number): Promise<boolean> {
-    // Count the checks rather than the elapsed time, so that a pause of this process is not blamed on the nodes.
+    // Measure the timeout by counting loop iterations rather than by reading the clock. If this process itself is
+    // paused, the timeout then does not expire and wrongly blame the nodes.
     let [progress, checks] = [0, 0]
     while (!isDone()) {
       const now = this.#tally.counts.delivered - this.#pending
@@ -348,7 +354,8 @@ class LoadGenerator implements Calls {
     this.#lastTrouble = `${host}: ${reason}`
     if (/\b(EMFILE|ENFILE)\b/.test(reason)) fail(exhausted.files)
     if (reason.includes('EADDRNOTAVAIL')) fail(exhausted.ports)
-    // Ignore other paths: the client library also requests /cluster, which a proxy may hide.
+    // Consider only failures of publish and subscribe requests (paths under `/bus`). The client library also requests
+    // `/cluster`, which may fail harmlessly because a proxy blocks it.
     if (!/\/bus(\/\w+)?$/.test(pathname)) return
     if (limit === 'queue_delay') this.#note('shed')
     if (limit && !backPressure.test(limit))

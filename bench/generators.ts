@@ -10,20 +10,23 @@ import type { Job } from './plan.js'
 import type { NodeEvent } from './subscriber.js'
 
 /**
- * One load step: the total operations per second of all generators, starting at `startAt` on the shared monotonic
- * clock.
+ * Describes one load step (a period at a fixed rate): the total operations per second of all load generators, and the
+ * start time `startAt` on the monotonic clock that all processes share.
  */
 export interface Offer {
   readonly rate: number
   readonly seconds: number
   readonly startAt: number
-  /** Set for `--overload`: the rate of the second half of the step. */
+  /**
+   * The request rate for the second half of the load step, in which the cluster should recover. Present only with
+   * `--overload`.
+   */
   readonly laterRate?: number | undefined
 }
 
 /**
- * What has been published since the start of the run. `published` is the number of messages per lane, including failed
- * publishes.
+ * What has been published since the benchmark run began. `published` is the number of messages, including failed
+ * publishes, for each lane (one publisher's messages on one channel).
  */
 export type Ledger = { readonly published: readonly number[]; readonly failed: FailedPublishes }
 
@@ -36,13 +39,13 @@ export interface Counts {
   readonly reconnectMs: readonly number[]
   /** True if operations were delayed because the generator had reached its limit of operations in flight. */
   wasCapped: boolean
-  /** The distinct replica counts that the nodes have reported in their acknowledgements. */
+  /** Each publish acknowledgement says how many replicas stored the message. These are the distinct values seen. */
   readonly replicas: Set<number>
   /** The time at which the last operation or delivery finished, on the shared monotonic clock. */
   endedAt: number
   /**
-   * The maximum latency in each of `slices` equal intervals of the step. An operation belongs to the interval of its
-   * planned start time.
+   * The maximum latency over time: the load step is divided into `slices` equal intervals, with one value for each. An
+   * operation belongs to the interval in which it was scheduled to start.
    */
   readonly course: number[]
   /**
@@ -62,7 +65,10 @@ export const slices = 50
 export interface Calls {
   /** Connects the subscribers. */
   prepare(job: Job): Promise<void>
-  /** Generates the load of one step. Resolves with what this generator has published so far. */
+  /**
+   * Makes this load generator send its share of one load step (a period at a fixed rate). Resolves with the counts of
+   * the messages that it has published so far.
+   */
   offer(offer: Offer): Promise<Ledger>
   /**
    * Waits until all published messages have been delivered, and until the subscribers of a killed node have
@@ -72,7 +78,8 @@ export interface Calls {
 }
 
 /**
- * A generator responds to each call with a result. It may also send an error at any time, which aborts the benchmark.
+ * A message from a load generator process to the benchmark's main process: either the result of a remote procedure
+ * call, or an error. An error may come at any time, and aborts the benchmark.
  */
 export type GeneratorReply = { readonly result: unknown } | { readonly error: string }
 
@@ -94,8 +101,8 @@ export class Generators {
 
   constructor(count: number) {
     this.#failed.catch(() => {})
-    // Use a large young generation, so that most pending messages are already garbage when a collection would copy
-    // them.
+    // Give the load generator a large V8 young generation. Garbage collections are then rarer, so most messages have
+    // been acknowledged and can be freed before a collection would have to copy them.
     const args = ['--max-semi-space-size=64', ...process.execArgv, program]
     const plan = { name: 'generator', command: process.execPath, args, env: process.env }
     this.#processes = Array.from({ length: count }, (_, i) => {

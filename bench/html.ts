@@ -115,7 +115,7 @@ const listCharts = (result: Judged): readonly ReportChart[] => {
   const listSteps = (of: BenchResult | undefined): readonly Step[] => {
     const steps = of ? findTypical(of).steps.filter(({ killMs }) => !killMs) : []
     const worstFirst = steps.toSorted((a, b) => (b.latency?.p99 ?? 0) - (a.latency?.p99 ?? 0))
-    // If a search has tried a rate several times, the best attempt counts.
+    // If the benchmark measured the same rate several times, the chart shows only the best of those measurements.
     return [...new Map(worstFirst.map((step) => [step.rate, step])).values()]
   }
   const rates = [result, baseline].flatMap(listSteps).map(({ rate }) => rate)

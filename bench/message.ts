@@ -1,8 +1,8 @@
 // Creates the messages of a benchmark, and checks that each message arrives exactly once and in order.
 
 /**
- * The header of each benchmark message: its lane (see `countLanes`), its sequence number in that lane starting at 1,
- * and its planned send time as returned by `clock`.
+ * The header of each benchmark message: its lane (a number for its pair of publisher and channel, see `countLanes`),
+ * its sequence number in that lane starting at 1, and its planned send time as returned by `clock`.
  */
 export type Mark = readonly [lane: number, n: number, plannedAt: number]
 
@@ -22,8 +22,9 @@ const markStart = 'k":['
 const zero = 0x30
 
 /**
- * Finds the `Mark` of each message in a response or a frame. Scanning the digits is several times faster than parsing
- * the JSON.
+ * Extracts the benchmark header (`Mark`: publisher and channel index, sequence number and send time) of each message in
+ * an HTTP response or WebSocket frame. It scans the text for digits, which is several times faster than parsing the
+ * JSON.
  */
 export const scanMarks = (text: string, onMark: (mark: Mark) => void): void => {
   let at = 0
@@ -41,11 +42,17 @@ export const scanMarks = (text: string, onMark: (mark: Mark) => void): void => {
 
 /** Counters for each kind of delivery error. */
 export interface DeliveryFaults {
-  /** The number of messages that are missing although the subscriber received no gap. */
+  /**
+   * The number of messages that were lost silently: they never arrived, and the subscriber got no gap event (a notice
+   * of missed messages).
+   */
   lost: number
   repeated: number
   reordered: number
-  /** The number of messages that are missing after a gap: the nodes had evicted them, and notified the subscriber. */
+  /**
+   * The number of messages that the subscriber missed because the nodes had already evicted them, and about which it
+   * was notified by a gap event.
+   */
   evicted: number
 }
 
@@ -58,19 +65,25 @@ export const sumFaults = (all: readonly DeliveryFaults[]): DeliveryFaults => {
   return total
 }
 
-/** The sequence numbers of the messages whose publish has failed, by lane. These messages may never be delivered. */
+/**
+ * The sequence numbers of the messages whose publish has failed, for each lane (one publisher's messages on one
+ * channel). Subscribers may never receive these messages.
+ */
 export type FailedPublishes = ReadonlyMap<number, ReadonlySet<number>>
 
 /** Checks the sequence of messages that one subscriber receives, and counts the delivery errors in `faults`. */
 export class SequenceCheck {
   /**
-   * Set when the subscriber receives a gap. Missing messages then count as evicted rather than lost, until the next
-   * call of `countMissing`.
+   * True if the subscriber has received a gap event (a notice that it missed evicted messages) since the last call of
+   * `countMissing`. While true, missing messages count as evicted rather than lost.
    */
   hasGap = false
-  /** The highest sequence number received, by lane. */
+  /** The highest sequence number received in each lane (one publisher's messages on one channel). */
   readonly #seen: Map<number, number>
-  /** The ranges of sequence numbers that were counted as missing since the last call of `excuse`. */
+  /**
+   * The ranges of sequence numbers that the subscriber has missed. The next call of `excuse` compares them with the
+   * failed publishes, whose messages do not count as lost.
+   */
   readonly #holes: { lane: number; first: number; last: number; fault: 'evicted' | 'lost' }[] = []
 
   constructor(
@@ -87,7 +100,10 @@ export class SequenceCheck {
     else this.#advance(lane, n, last + 1, n - 1)
   }
 
-  /** True if the last message of every lane has arrived. `published` holds the number of messages by lane. */
+  /**
+   * True if the subscriber has received the last message of every lane (one publisher's messages on one channel).
+   * `published` holds the number of messages published to each lane.
+   */
   isComplete(published: ArrayLike<number>): boolean {
     return [...this.#seen].every(([lane, last]) => last >= (published[lane] ?? 0))
   }
@@ -110,7 +126,10 @@ export class SequenceCheck {
       for (let n = first; n <= last; n++) if (failed.get(lane)?.has(n)) this.faults[fault]--
   }
 
-  /** Advances a lane to the sequence number `n`, and counts the messages from `first` to `last` as missing. */
+  /**
+   * Records `n` as the highest sequence number received in a lane (one publisher's messages on one channel), and counts
+   * the sequence numbers from `first` to `last` as missing.
+   */
   #advance(lane: number, n: number, first: number, last: number): void {
     this.#seen.set(lane, n)
     if (last < first) return

@@ -16,8 +16,8 @@ export interface Trouble extends Failure {
 }
 
 /**
- * Creates the network layer of one generator, which reuses idle connections for requests. `onTrouble` is called for
- * every failure, including failures that the client library hides by retrying.
+ * Creates the network layer of one load generator process, which reuses idle connections for requests. `onTrouble` is
+ * called for every failure, including failures that the client library hides by retrying.
  */
 export const createNetwork = (onTrouble: (trouble: Trouble) => void): Open => {
   const pools = new Map<string, LeanConnection[]>()

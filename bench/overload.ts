@@ -26,27 +26,33 @@ export type LoadEvent = (typeof events)[number]
 export const intervals = 400
 
 /**
- * How often each event occurred in each interval. An extra last element counts the events after the end of the step.
+ * For each kind of event, its count in each time interval of the load step. An extra last element counts the events
+ * that happened after the step had ended.
  */
 export type Timeline = Record<LoadEvent, number[]>
 
 export const createTimeline = (): Timeline =>
   Object.fromEntries(events.map((event) => [event, upTo(intervals + 1).fill(0)])) as Timeline
 
-/** Returns how often the named events occurred in all generators, from the interval `from` up to but excluding `to`. */
+/**
+ * Returns the total count of the named events over all load generators, in the time intervals with indexes from `from`
+ * up to but excluding `to`.
+ */
 export const countEvents = (all: readonly Timeline[], names: readonly LoadEvent[], from = 0, to?: number): number =>
   sum(all.flatMap((timeline) => names.flatMap((name) => timeline[name].slice(from, to))))
 
 /** The index of the first interval after the overload, when the load has dropped to half the capacity. */
 const drop = intervals / 2
-/** A recovery counts only if the cluster stays healthy for at least the last fifth of the time after the overload. */
+/**
+ * The cluster counts as recovered from an overload only if it stays healthy for at least the last fifth of the
+ * observation period that follows the overload.
+ */
 const recoveryIntervalsMax = drop * 0.8
 
 /**
- * Returns the number of intervals from the end of the overload until the cluster recovered, or undefined if it did not.
- * The cluster has recovered at the first interval that has no slow operation, and after which no operation fails and
- * p99 stays within the limit. As in the rate search, 1 % of operations may be slow, so that one short pause of the
- * machine does not count as a relapse.
+ * Returns how many time intervals the cluster needed to recover after the overload ended, or undefined if it never
+ * recovered. Recovery is the first interval without a slow operation, provided that afterwards no operation fails and
+ * p99 latency stays within the limit. Using p99 keeps one short pause of the machine from counting as a relapse.
  */
 const findRecovery = (all: readonly Timeline[]): number | undefined =>
   upTo(recoveryIntervalsMax).find((i) => {
@@ -58,9 +64,9 @@ const findRecovery = (all: readonly Timeline[]): number | undefined =>
 export type OverloadResult = Readonly<ReturnType<typeof judgeOverload>>
 
 /**
- * Returns the result of an overload at `rate` that lasted `seconds`. `offered`, `sent` and `goodput` are operations per
- * second during the overload. The totals also cover the time after the overload. `recoveryMs` is null if the cluster
- * did not recover.
+ * Returns the result of an overload test that applied `rate` for `seconds`. `offered`, `sent` and `goodput` are the
+ * operations started, sent and successfully completed per second of overload. The total counts also include the
+ * recovery phase. `recoveryMs` is null if the cluster did not recover.
  */
 export const judgeOverload = (all: readonly Timeline[], capacity: number, rate: number, seconds: number) => {
   const perSecond = (name: LoadEvent): number => countEvents(all, [name], 0, drop) / seconds

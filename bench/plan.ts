@@ -1,8 +1,9 @@
 // The workloads of `carillon bench`, and the settings that describe one measurement completely.
 
 /**
- * The default size of each workload. `operation` is what `--rate` counts: a published message, or a subscriber that
- * connects, catches up and disconnects. In the second case, `subscribers` limits the number of concurrent subscribers.
+ * The default size of each benchmark workload. `operation` says what `--rate` counts: either publishes, or short-lived
+ * subscribers that connect, catch up and disconnect. For the latter, `subscribers` limits how many are connected at
+ * once.
  */
 export const workloads = {
   app: { operation: 'message', subscribers: 1000, channels: undefined, publishers: 3 },
@@ -58,14 +59,14 @@ export interface Settings {
   /** True if a node is killed halfway through the last step. */
   readonly kill: boolean
   /**
-   * The overload that follows the last step: its rate as a multiple of the measured capacity, and its duration in
-   * seconds. Both are optional.
+   * Settings of the overload test that follows the last regular load step: the request rate, as a multiple of the
+   * cluster's measured capacity, and the duration in seconds. Both are optional.
    */
   readonly overload?: number
   readonly overloadDuration?: number
 }
 
-/** The task of one generator process. */
+/** The settings that tell one load generator process which load to produce. */
 export interface Job extends Settings {
   /** The index of this generator process, counted from 0. */
   readonly index: number
@@ -111,7 +112,7 @@ export const listLanes = (settings: Settings, channel: number): readonly number[
 const firstDeliveries = 2000
 const firstVisits = 50
 
-/** Returns the rate at which a search begins. */
+/** Returns the first request rate to try when searching for the highest rate that the cluster sustains. */
 export const chooseFirstRate = ({ workload, subscribers, channels }: Settings): number => {
   if (workloads[workload].operation === 'visit') return firstVisits
   const fanOut = (subscribers * (workload === 'mixed' ? 2 : 1)) / channels

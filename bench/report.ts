@@ -72,7 +72,10 @@ export const describeSetup = (settings: Settings, { machine, variables }: BenchR
 
 const figureNames = Object.keys(figures) as readonly Figure[]
 
-/** Returns the column title of a metric. The `connect` workload delivers no messages, so its throughput is in users. */
+/**
+ * Returns the column title of a metric. For the `connect` workload, which delivers no messages, the throughput column
+ * counts connecting users.
+ */
 const nameFigure = (figure: Figure, { workload }: Settings): string =>
   workload === 'connect' && figure === 'messages/s' ? 'users/s' : figure
 
@@ -89,7 +92,10 @@ export const formatSteps = (steps: readonly Step[]): readonly string[] => {
 export const isFailedRow = (cells: readonly string[]): boolean =>
   cells.length > figureNames.length && !/^(ok|node killed|over \d+ runs)$/.test(cells.at(-1) ?? '')
 
-/** Returns a table with every step of a single run or, for repeated runs, with the medians and their spread. */
+/**
+ * Returns the result table of a benchmark. For a single run, it has one row per load step. For repeated runs, it shows
+ * the medians and the variation between runs.
+ */
 export const tabulateResult = (result: BenchResult): Table => {
   const groups = result.runs.length > 1 ? selectRows(result) : findTypical(result).steps.map((step) => [step])
   const rows = groups.flatMap((steps) => {
@@ -136,8 +142,8 @@ const conclusions = {
 const verdicts = Object.keys(conclusions) as readonly Comparison['verdict'][]
 
 /**
- * Returns the overall verdict of a comparison. Any metric that is slower or too noisy outweighs the metrics that are
- * faster.
+ * Returns the overall result of comparing a benchmark with its baseline. If any metric is slower or too noisy to
+ * compare, the overall result says so, even if other metrics are faster.
  */
 export const judge = ({ comparisons }: Judged): Comparison['verdict'] =>
   verdicts.find((each) => comparisons.some(({ verdict }) => verdict === each)) ?? 'within the noise'
@@ -199,8 +205,8 @@ const describeReconnects = ({ reconnects }: Step): string => {
 const offeredShareMin = 0.95
 
 /**
- * Describes an overload: the load that was planned, offered and really sent, how much of it the nodes confirmed, and
- * when they recovered.
+ * Describes the result of an overload test in words: the planned rate, the rates at which operations were started, sent
+ * and acknowledged, and how long the cluster took to recover.
  */
 const describeOverload = (result: OverloadResult, { maxP99 }: Settings): string => {
   const { capacity, rate, offered, sent, goodput, skipped, rejected, unknown, shed, seconds, recoveryMs } = result
@@ -296,8 +302,8 @@ export const formatHeader = (settings: Settings): string => bold(alignStep(listT
 export const formatRow = (cells: readonly string[]): string => (isFailedRow(cells) ? red : String)(alignStep(cells))
 
 /**
- * Returns the text for the terminal, which ends with the headline. The steps were printed as they were measured, so
- * only the medians of repeated runs get a table here.
+ * Returns the final terminal output of a benchmark, ending with a one-sentence summary. It has a table only for the
+ * medians of repeated runs, because each individual measurement was already printed when it finished.
  */
 export const formatResult = (result: Judged, report: BenchReport): string => {
   const medians = result.runs.length > 1 ? tabulateResult(result).slice(1).map(formatRow) : []

@@ -59,10 +59,10 @@ export const collect = (steps: readonly Step[], figure: Figure): readonly number
 export const hasCrash = ({ settings, runs }: BenchResult): boolean =>
   settings.server.length === 0 && runs.some(({ died }) => died.length > 0)
 
-/** True if the nodes were overloaded in every step of a run. */
+/** True if, in some benchmark run, the cluster sustained none of the request rates that were tried. */
 export const hasFailed = ({ steps }: Run): boolean => steps.every(({ overload }) => overload)
 
-/** Returns the step with the highest rate that the cluster kept up with. */
+/** Returns the load step (a period at one fixed request rate) with the highest rate that the cluster sustained. */
 export const findBest = ({ steps }: Run): Step | undefined =>
   steps
     .filter(({ overload, killMs }) => !overload && !killMs)
@@ -70,8 +70,9 @@ export const findBest = ({ steps }: Run): Step | undefined =>
     .at(-1)
 
 /**
- * Returns the table rows of a result, each with the corresponding step of every run. With fixed rates, there is one row
- * per rate. A rate search has one row for its best step, and another for the step with `--kill`.
+ * Groups the load steps of repeated benchmark runs into table rows, with one step from each run per row. With fixed
+ * rates, there is one row per rate. A search for the highest rate has one row for the best rate, and another for the
+ * step in which `--kill` stops a node.
  */
 export const selectRows = ({ settings, runs }: BenchResult): readonly (readonly Step[])[] => {
   if (settings.rate !== 'search')
@@ -80,15 +81,18 @@ export const selectRows = ({ settings, runs }: BenchResult): readonly (readonly 
   return [runs.flatMap((run) => findBest(run) ?? []), killed].filter(({ length }) => length > 0)
 }
 
-/** Returns the run whose best step has the median throughput. Charts and the table of nodes show this run. */
+/**
+ * Returns the median of the repeated benchmark runs, ranked by the throughput at their highest sustained rate. The
+ * charts and the table of nodes show this run.
+ */
 export const findTypical = ({ runs }: BenchResult): Run => {
   const sorted = runs.toSorted((a, b) => (findBest(a)?.throughput ?? 0) - (findBest(b)?.throughput ?? 0))
   return sorted[sorted.length >> 1] as Run
 }
 
 /**
- * Returns the step that represents a result: the best step of the median run, or that run's last step if all were
- * overloaded.
+ * Returns the load step (a period at one fixed rate) that summarizes a repeated benchmark. It is taken from the run
+ * with the median throughput: the fastest step that the cluster sustained, or the last step if it sustained none.
  */
 export const findHeadline = (result: BenchResult): Step | undefined => {
   const run = findTypical(result)

@@ -18,7 +18,10 @@ import { type NodeUsage, readProcess, readUsage } from './usage.js'
 export interface Run {
   /** All measured steps, in their order. */
   readonly steps: readonly Step[]
-  /** The number of deliveries that were checked, including those of the warm-up, and the errors found among them. */
+  /**
+   * The number of deliveries that were checked for loss, duplication and reordering (including deliveries during the
+   * warm-up), and the errors found.
+   */
   readonly checked: number
   readonly faults: DeliveryFaults
   /**
@@ -31,7 +34,10 @@ export interface Run {
    * `--kill` stopped.
    */
   readonly died: readonly string[]
-  /** The result of `--overload`. The overload step is not listed in `steps`, because it has two rates. */
+  /**
+   * The result of the overload test (`--overload`). It is kept apart from `steps`, whose entries each have one fixed
+   * rate, because this test changes its rate halfway through.
+   */
   readonly overload?: OverloadResult
 }
 
@@ -39,7 +45,10 @@ export interface Run {
 export interface Step {
   /** Planned operations per second. */
   readonly rate: number
-  /** Messages per second. `throughput` counts deliveries, or acknowledgements if there are no subscribers. */
+  /**
+   * Rates in messages per second. `published` counts publishes. `throughput` counts deliveries, or acknowledgements if
+   * there are no subscribers.
+   */
   readonly published: number
   readonly throughput: number
   /**
@@ -48,15 +57,23 @@ export interface Step {
    */
   readonly latency: Percentiles | undefined
   readonly acknowledgement: Percentiles | undefined
-  /** The maximum latency in each of the step's equal intervals, or 0 for an interval without messages. */
+  /**
+   * The latency over time: the load step is divided into equal intervals, and each value is the maximum latency in one
+   * interval, or 0 if it had no messages.
+   */
   readonly course: readonly number[]
-  /** CPU time of all nodes in microseconds for each message that `throughput` counts. */
+  /**
+   * The CPU time of all nodes together, in microseconds per delivered message (or per acknowledged message if there are
+   * no subscribers).
+   */
   readonly cpuPerMessage: number
   readonly memoryMiB: number
-  /** The fraction of the total CPU time of generators and nodes that the generators have used. */
+  /**
+   * The load generators' share of the CPU time that the load generators and the nodes have used together, from 0 to 1.
+   */
   readonly generatorShare: number
   readonly nodes: readonly NodeLoad[]
-  /** Why the rate was too high, or undefined if the cluster kept up. */
+  /** Why the cluster failed to sustain this load step's request rate, or undefined if it kept up. */
   readonly overload: Overload | undefined
   /** The process or machine whose CPU was saturated, if any. */
   readonly bottleneck: string | undefined
@@ -67,7 +84,7 @@ export interface Step {
   readonly otherCores: number
   /** True if operations were delayed because a generator had reached its limit of operations in flight. */
   readonly wasCapped: boolean
-  /** The distinct replica counts that the nodes have reported in their acknowledgements. */
+  /** Each publish acknowledgement says how many replicas stored the message. These are the distinct values seen. */
   readonly replicas: readonly number[]
   /**
    * When `--kill` stopped a node, in milliseconds from the start of this step: halfway through, or later on a busy
@@ -81,7 +98,7 @@ export interface Step {
   readonly reconnects?: { readonly disconnected: number; readonly medianMs: number; readonly longestMs: number }
 }
 
-/** What one node did during a step: messages per second, and CPU time in cores. */
+/** One node's activity during a load step of the benchmark: messages per second, and CPU usage in cores. */
 export interface NodeLoad extends Pick<NodeUsage, 'version' | 'published' | 'delivered' | 'subscribers' | 'memoryMiB'> {
   readonly url: string
   readonly cores: number
@@ -95,14 +112,20 @@ export interface RunOptions {
   onStep(step: Step): void
 }
 
-/** How far in advance a step is announced, so that all generators receive the announcement before the step starts. */
+/**
+ * How long before a load step begins the load generator processes are told about it, so that all of them can start on
+ * time.
+ */
 const leadMs = 20
 /** The CPU utilization above which a process or a machine counts as saturated. */
 const saturation = 0.8
 /** The CPU usage, in cores, at which other programs count as disturbing the measurement. */
 const disturbanceCores = 0.25
 
-/** Measures one run. Each instance has generator processes of its own. */
+/**
+ * Performs one benchmark run: a series of load steps against one cluster. Each instance starts its own load generator
+ * processes.
+ */
 export class Runner {
   readonly #generators: Generators
   readonly #result = { steps: [] as Step[], checked: 0, unchecked: 0, faults: noFaults(), died: [] as string[] }
@@ -143,7 +166,8 @@ export class Runner {
     if (warmup > 0) await this.#measure(first, warmup, false)
     const capacity = rate === 'search' ? await searchRate((each) => this.#keepsUp(each), first) : (rate.at(-1) ?? 0)
     if (rate !== 'search') for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
-    // Kill a node at half the maximum rate, so that the remaining nodes have capacity for the killed node's clients.
+    // The load step in which a node is killed runs at half the highest sustained rate, so that the remaining nodes have
+    // capacity for the killed node's clients.
     else if (kill && capacity > 0) await this.#step(capacity / 2, true)
     if (!overload || capacity === 0) return
     options.onPhase(`offering ${overload} × the capacity, and then half the capacity`)
@@ -151,9 +175,9 @@ export class Runner {
   }
 
   /**
-   * Measures a step, and returns whether the cluster kept up. Repeats the step if it failed because other programs were
-   * busy, or because of one short pause. A pause in the repeated step counts as a failure, since the rate itself may
-   * cause pauses.
+   * Applies load at one rate, and returns whether the cluster kept up. The measurement is repeated if it failed because
+   * other programs were using the CPU, or because of one short latency spike. A spike in the repetition counts as a
+   * failure, since the load itself may be its cause.
    */
   async #keepsUp(rate: number, excusesPause = true): Promise<boolean> {
     const { overload, otherCores } = await this.#step(rate, false, excusesPause)
@@ -172,8 +196,9 @@ export class Runner {
   }
 
   /**
-   * Generates load at a rate and waits for all messages, so that the next step begins without a backlog. If `capacity`
-   * is given, this is the step of `--overload`, whose rate drops to half the capacity halfway through.
+   * Runs one load step: generates load at a rate, and then waits for all messages so that the next step begins without
+   * a backlog. `capacity` is given only for the `--overload` test, in which the rate drops to half of `capacity`
+   * halfway through.
    */
   async #measure(rate: number, seconds: number, hasKill: boolean, capacity?: number): Promise<Step> {
     const { settings } = this
@@ -204,8 +229,8 @@ export class Runner {
     const course = upTo(slices).map((i) => Math.max(...counts.map((each) => each.course[i] ?? 0)))
     let overload: Overload | undefined
     const acknowledgement = mergeTimes(counts.map((each) => each.acknowledgement))
-    // If some messages have no subscriber, also check the acknowledgement latency, which is their only measurable
-    // delay.
+    // If some messages go to channels without subscribers, apply the latency limit to publish acknowledgements as well,
+    // because those messages have no delivery latency to measure.
     const isSparse = total('delivered') < total('published')
     const p99 = Math.max(latency?.p99 ?? 0, (isSparse && acknowledgement?.p99) || 0)
     if (!hasKill && p99 > settings.maxP99) overload = 'p99 too high'
@@ -239,8 +264,8 @@ export class Runner {
   }
 
   /**
-   * Kills the last cluster member after `ms`. Reads the node's CPU time first, because that time would otherwise be
-   * attributed to other programs.
+   * Kills the last cluster member after `ms` milliseconds. The node's CPU time is read just before the kill; otherwise
+   * the benchmark would attribute that time to unrelated programs on the machine.
    */
   async #killAfter(ms: number) {
     await sleep(ms, undefined, { ref: false })
@@ -252,8 +277,8 @@ export class Runner {
   }
 
   /**
-   * Adds a step's delivery checks to the result of the run. Returns true if messages were evicted before they were
-   * read.
+   * Adds the counts of checked, lost, duplicated and reordered messages from one load step to the totals of the
+   * benchmark run. Returns true if the nodes evicted messages before subscribers could read them.
    */
   #check(counts: readonly Counts[], { published, failed }: Ledger): boolean {
     const [result, settings] = [this.#result, this.settings]
@@ -276,7 +301,10 @@ export class Runner {
 
 export const isFaulty = ({ lost, repeated, reordered }: DeliveryFaults): boolean => lost + repeated + reordered > 0
 
-/** Merges the publish counts of all generators. Only one generator publishes to each lane. */
+/**
+ * Merges the counts of published messages from all load generators. There is one count per lane (one publisher's
+ * messages on one channel), and each lane belongs to exactly one generator.
+ */
 const mergeLedgers = (all: readonly Ledger[]): Ledger => ({
   published: (all[0]?.published ?? []).map((_, lane) => Math.max(...all.map((each) => each.published[lane] ?? 0))),
   failed: new Map(all.flatMap(({ failed }) => [...failed])),
@@ -302,7 +330,7 @@ interface Utilization {
   readonly cores: number
   /** The CPU utilization of the whole machine by all programs, from 0 to 1. */
   readonly machineBusy: number
-  /** CPU time of each generator, in cores. */
+  /** The CPU usage of each load generator process, in cores. */
   readonly generatorCores: readonly number[]
   readonly nodes: readonly Pick<NodeLoad, 'url' | 'cores'>[]
 }
@@ -322,12 +350,13 @@ export const judgeUtilization = (
   const fullNode = nodes.find((node) => node.cores >= saturation * Math.max(1, workers))
   let bottleneck = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
   if (isGeneratorFull) bottleneck = 'the load generator: use more --generators'
-  // External nodes (`--server`) may run on another machine, so load on this machine matters only if it slows a
-  // generator.
+  // Nodes given with `--server` may run on another machine. For them, other programs on this machine disturb the
+  // benchmark only if they slow down a load generator.
   if (isMachineFull && (server.length === 0 || isGeneratorFull))
     bottleneck = `this machine's ${formatCount(cores, 'core')}`
-  // Attribute CPU time to other programs only if the usage of all nodes is known. External nodes may run on this
-  // machine, and a crashed node has no metrics, so their CPU time would look like that of other programs.
+  // The CPU time of unrelated programs is computed as the machine's total minus the benchmark's own usage. Compute it
+  // only if the usage of every node is known. Otherwise a crashed node, or an external node on this machine, would be
+  // mistaken for an unrelated program.
   const isAllKnown = server.length === 0 && nodes.every((node) => node.cores >= 0)
   const isDisturbed = isMachineFull && isAllKnown && usedCores - ownCores >= disturbanceCores
   return { bottleneck, otherCores: isDisturbed ? usedCores - ownCores : 0 }

@@ -1,30 +1,40 @@
 // Decides whether a cluster keeps up with a rate, and searches for the highest such rate.
 
-/** The reason why a rate is too high. `brief stall` is inconclusive, so the search repeats that step. */
+/**
+ * The reason why the cluster failed to sustain a request rate. `brief stall` may be a coincidence, so the benchmark
+ * measures that rate again.
+ */
 export type Overload = 'p99 too high' | 'brief stall' | 'backlog' | 'unconfirmed' | 'evicted'
 
 export const searchLimits = {
   /** The minimum and maximum ratio between the next rate to try and the highest rate that has succeeded. */
   factorMin: 1.05,
   factorMax: 2,
-  /** The search ends after this many consecutive failures at the minimum ratio. */
+  /**
+   * The search for the highest sustainable rate ends after this many consecutive attempts have failed to raise the rate
+   * by even the smallest increment.
+   */
   failuresMax: 2,
   /** If the first rate fails, the search tries at most this many lower rates before it gives up. */
   descentsMax: 4,
-  /** The maximum number of failed steps that one search repeats because other programs were using the CPU. */
+  /**
+   * A load step that fails while other programs are using the CPU is measured again. This is the maximum number of such
+   * repeats in one search for the highest sustainable rate.
+   */
   disturbedMax: 8,
   rateMax: 10_000_000,
 }
 
 /**
- * A rise in latency counts as a backlog if it exceeds both `floorMs` and the fraction `share` of the step's duration.
+ * The thresholds for deciding that the cluster is falling behind. Latency must rise during a load step by more than
+ * `floorMs`, and also by more than `share` times the step's duration.
  */
 const growth = { share: 0.01, floorMs: 20 }
 
 /**
- * True if the lowest latency in the last fifth of a step is clearly above the lowest latency in the first fifth.
- * Comparing minimums keeps a short pause from counting as a backlog. `course` has the maximum latency of each short
- * interval, or 0 for an interval without messages.
+ * Detects a growing backlog: true if latency at the end of a load step is clearly higher than at its start. `course`
+ * holds the maximum latency of each short interval, or 0 for an interval without messages. The lowest values in the
+ * first and the last fifth of `course` are compared, so that one short pause does not count as a backlog.
  */
 export const hasGrowingBacklog = (course: readonly number[], seconds: number): boolean => {
   const known = course.filter((ms) => ms > 0)
@@ -33,7 +43,10 @@ export const hasGrowingBacklog = (course: readonly number[], seconds: number): b
   return rise > Math.max(growth.floorMs, growth.share * seconds * 1000)
 }
 
-/** True if the latency exceeded `limitMs` only within one period that spans at most a fifth of the step. */
+/**
+ * True if the high latency in a load step looks like one brief stall: all latencies above `limitMs` fall within one
+ * period of at most a fifth of the step.
+ */
 export const isOnePause = (course: readonly number[], limitMs: number): boolean => {
   const isHigh = course.map((ms) => ms > limitMs)
   return isHigh.includes(true) && isHigh.lastIndexOf(true) - isHigh.indexOf(true) < course.length / 5

@@ -16,8 +16,8 @@ export interface BenchSubscriber {
   /** The node and the time of each successful subscribe, oldest first. */
   readonly subscribed: readonly NodeEvent[]
   /**
-   * Switches from an unresponsive node to another node. The client library does not need this, because it fails over by
-   * itself.
+   * Makes this subscriber leave its unresponsive node and connect to another. Only the benchmark's minimal subscriber
+   * needs this call, because the client library fails over by itself.
    */
   failOver?(): void
   close(): void
@@ -60,7 +60,7 @@ export const subscribeWith = (client: Client, { channels, check, onMessage }: Be
   return { check, ready, subscribed, close: () => void client.close() }
 }
 
-/** Where and how a minimal subscriber connects. */
+/** The connection settings of a `MinimalSubscriber`, the benchmark's lightweight alternative to the client library. */
 export interface SubscriberRoute {
   readonly open: Open
   /** The nodes, in the order in which they are tried. */
@@ -164,9 +164,11 @@ export class MinimalSubscriber implements BenchSubscriber {
       if (text.includes('gap"')) check.hasGap = true
       scanMarks(text, take)
     }
-    // Search the last two frames for the cursor, because the very last frame may be an error without a cursor.
+    // Search the last two received frames for the subscription's resume cursor. The last frame alone is not enough,
+    // because it may be an error, which has no cursor.
     const text = texts.slice(-2).join('')
-    // The id of the last message is a cursor, unless a newer cursor follows it.
+    // Resume from the id of the last message, since a message id is a valid cursor. If a `cursor` field follows that
+    // message, use that newer cursor.
     const tail = text.slice(Math.max(0, text.lastIndexOf('"message_id"')))
     const cursor = /^"(?:cursor|message_id)":"([^"]+)"/.exec(tail.slice(Math.max(0, tail.lastIndexOf('"cursor"'))))?.[1]
     this.#cursor = cursor ?? this.#cursor

@@ -15,8 +15,9 @@ export interface NodeUsage extends ProcessUsage {
 
 interface ProcessUsage {
   /**
-   * Identifies the node's processes, by their ids or their start time. The value changes between readings if a process
-   * has crashed, if an external node has stopped responding, or if a proxy has chosen another node.
+   * A value that identifies the running instance of a node: its process ids or its start time. If it differs between
+   * two readings, a process has crashed, the node has stopped responding, or a proxy has routed the request to another
+   * node.
    */
   readonly incarnation: string
   readonly cpuMs: number
@@ -39,7 +40,7 @@ export const readProcess = (pid: number | undefined): ProcessUsage | undefined =
       .split(' ')
     const resident = /^VmRSS:\s+(\d+) kB$/m.exec(read('status'))?.[1]
     const ticks = Number(fields[11]) + Number(fields[12])
-    // Some kernels do not provide the list of child processes.
+    // Some Linux kernels have no `children` file in /proc. The process is then treated as having no child processes.
     const list = `task/${pid}/children`
     const children = (existsSync(`/proc/${pid}/${list}`) && read(list).match(/\d+/g)) || []
     const others = children.flatMap((child) => readProcess(Number(child)) ?? [])
@@ -54,7 +55,7 @@ export const readProcess = (pid: number | undefined): ProcessUsage | undefined =
 }
 
 const metricsTimeoutMs = 2000
-/** The interval at which a node with workers refreshes its process metrics. */
+/** The interval at which a node that has worker processes refreshes the CPU and memory metrics that it reports. */
 const workerMetricsSeconds = 5
 
 /**
@@ -65,7 +66,8 @@ export const readUsage = async (url: string, pid: number | undefined, seconds: n
   const question = { path: '/metrics', token: tokenOfUser(), timeoutMs: metricsTimeoutMs }
   const answer = await askNode(url, question).catch((error: Error) => error)
   const text = answer instanceof Error ? '' : answer.text
-  // Count a node as silent only if the request failed. A node that denies access to its metrics is still running.
+  // Treat a node as unresponsive only if the metrics request got no response. A node that denies access to its metrics
+  // is still running.
   const start = answer instanceof AttemptFailed ? 'silent' : /^process_start_time_seconds.*/m.exec(text)
   const read = (name: string): number => {
     const values = [...text.matchAll(new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'gm'))].map(([, value]) =>

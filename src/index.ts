@@ -1,4 +1,5 @@
-// The entry point `carillon`: a node inside a program, the client library, and `signToken`.
+// The entry point of the npm package `carillon`. It exports the API for embedding a node in an application, the client
+// library, and `signToken`.
 /// <reference types="node" preserve="true" />
 
 export type { Authenticate, SessionRequest } from './auth/sessions.js'

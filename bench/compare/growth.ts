@@ -43,8 +43,8 @@ const simulate = (members: number, observers: number, options: Partial<CoreOptio
 const usual = { channels: 1000, retained: 10_000, subscribers: 0 }
 
 /**
- * The loads to compare. The cost of a publish must be the same under each load. The subscribers wait on channels that
- * receive no messages.
+ * The background loads under which the cost of a publish is measured; that cost must not depend on the load. The
+ * subscribers in these loads are idle: their channels receive no messages.
  */
 const loads = [
   usual,

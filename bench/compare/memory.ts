@@ -20,8 +20,8 @@ const publish = (channel: string, more: Partial<NewMessage> = {}): Input => {
 }
 
 /**
- * Returns a publish with an idempotency key that is a UUID. The message is evicted immediately, so that only the key is
- * measured.
+ * Returns a publish request whose idempotency key is a UUID. The message is evicted immediately, so that the memory
+ * measurement covers only the stored key.
  */
 const withDedupKey = (user: string, digest?: number): Input => {
   const dedupKey = createDedupKey({ user }, randomUUID(), digest, digest === undefined ? 0 : undefined)
@@ -51,7 +51,8 @@ const measureHeap = (make: (i: number) => Input, retentionCount = large): number
   const before = used()
   fill(100, count)
   const bytes = (used() - before) / (count - 100)
-  // Use the engine here, so that it is not garbage-collected before the measurement.
+  // This call only keeps `engine` referenced until after the heap measurement, so that it is not garbage-collected too
+  // early.
   engine.status(now)
   return Math.round(bytes)
 }

@@ -49,7 +49,8 @@ interface ComparedLoad {
   readonly transport: ComparedTransport
   readonly size: number
   /**
-   * If set, each subscriber disconnects after one message and a new user connects, to measure the cost of connecting.
+   * True to measure the cost of connecting: each subscriber disconnects after one message, and a new user connects in
+   * its place.
    */
   readonly reconnects?: true
 }
@@ -224,8 +225,8 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
     return socket
   }
   /**
-   * For each publisher, a function that counts one response, and publishes again when all expected responses have
-   * arrived.
+   * One callback per publisher, to be called for each acknowledgement or delivery of that publisher's current message.
+   * Once all of these have arrived, the callback publishes the next message.
    */
   const responded = Array.from({ length: publishers }, (_, id) => {
     let [channel, missing] = [id, 1]

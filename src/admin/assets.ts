@@ -90,7 +90,9 @@ export class Asset {
     return this.#encoded(tagged, headers)
   }
 
-  /** Returns the response with the file but without an ETag, for responses that must not be cached. */
+  /**
+   * Returns an HTTP response that contains this static file but no ETag, for use where the response must not be cached.
+   */
   plain(headers: IncomingHttpHeaders): PageView {
     return this.#encoded(this.#headers, headers)
   }

@@ -11,7 +11,8 @@ import type { Numbers, Snapshot, Traffic } from './metrics.js'
 const logCounters: ReadonlySet<string> = new Set(['published', 'committed', 'duplicates', 'evicted', 'views'])
 
 /**
- * The gauges that are summed over processes. The other gauges describe the log, of which each process has its own copy.
+ * The gauges that are summed over a node's processes. The remaining gauges describe the message log; every process has
+ * a copy of that log, so a sum would count each message several times.
  */
 const clientGauges: ReadonlySet<string> = new Set([
   'subscriptions',
@@ -24,7 +25,10 @@ const clientGauges: ReadonlySet<string> = new Set([
 
 const isOfClients = (name: string): boolean => !logCounters.has(name) && !name.startsWith('peer_')
 
-/** Adds two sets of named numbers, name by name. Values in `more` are added only if `isWanted` accepts their name. */
+/**
+ * Returns the sum of two sets of metrics, adding the values that have the same name. A value of the second set, `more`,
+ * is included only if `isWanted` accepts its name.
+ */
 const plus = (numbers: Numbers, more: Numbers, isWanted = (_name: string) => true): Numbers => {
   const sums: { [name: string]: number } = { ...numbers }
   for (const [name, value] of Object.entries(more)) if (isWanted(name)) sums[name] = (sums[name] ?? 0) + value

@@ -9,7 +9,7 @@ export interface Numbers {
   readonly [name: string]: number
 }
 
-/** Counters of the client port. */
+/** The counters of the HTTP server that serves clients. */
 export interface Traffic {
   readonly requests: number
   /** The number of refused requests, by error code. */
@@ -27,7 +27,7 @@ export interface Traffic {
   readonly polls: number
   /** An estimate of how many more subscribers the limits on streaming connections, connections and memory allow. */
   readonly capacity: number
-  /** The names of the limits that have been reached, and therefore allow no further subscribers. */
+  /** The names of the resource limits that the node has reached, and that keep it from accepting more subscribers. */
   readonly reached: readonly string[]
   /** The values of the per-process limits on clients, by name. */
   readonly maxima: Numbers

@@ -24,12 +24,13 @@ import type { JsonReader } from '../json/reader.js'
 import type { Filter } from './inspect/clients.js'
 import { type Surveys, surveyLimits } from './inspect/surveys.js'
 
-/** How many times, and at what interval, a lagging node checks whether a revocation has arrived. */
+/** How many times, and at what interval, a node checks whether a new token revocation has been replicated to it yet. */
 const arrival = { looks: 100, intervalMs: 20 }
 
 /**
- * The maximum number of concurrent surveys that confirm revocations. Further revocations are queued, because a backend
- * may send hundreds together, which would exceed the node's limit on surveys.
+ * The maximum number of revocations that are being confirmed at once. Each confirmation is a cluster-wide query, and a
+ * node allows only a limited number of those. Further revocations are queued, because a backend may send hundreds
+ * together.
  */
 const confirmingMax = surveyLimits.open / 2
 
@@ -60,8 +61,9 @@ const readRevocations = ({ tenant, context }: HttpRequest, body: JsonReader, kno
   if (!fits(user, channelBytes)) refuse(`user must be the sub of a token, of 1 to ${channelBytes} bytes`)
   if (/^api-key(:|$)/.test(user)) refuse('this user is an API key: remove the key from --api-key-file instead')
   const earlier = known?.byUser.get(user) ?? []
-  // The `iat` claim counts whole seconds, so all tokens issued in the current second are revoked. `atMs` is never lower
-  // than that of an earlier revocation, or a node with a slow clock would make revoked tokens valid again.
+  // A revocation covers tokens issued up to the time `atMs`. The `iat` claim has whole seconds, so `atMs` is the end of
+  // the current second. It is also at least the `atMs` of every earlier revocation, so that a node with a slow clock
+  // cannot make revoked tokens valid again.
   const atMs = Math.max(1000 * Math.floor(Date.now() / 1000) + 999, ...earlier.map((each) => each.atMs))
   const tokens: Revocation = { kind: 'tokens', tenant, user, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
   if (ban === undefined) return [tokens]
@@ -97,8 +99,8 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
     return asked
   }
   const revoke = async (request: HttpRequest, revocations: readonly Revocation[]): Promise<void> => {
-    // Respond only after the current second has ended. All tokens issued in this second are revoked, and a token that
-    // the caller issues after the response must be valid.
+    // Delay the response until the current second has ended. Token issue times are in whole seconds, so the revocation
+    // covers all of this second, and a replacement token issued within it would be revoked too.
     const nextSecond = sleep(1001 - (Date.now() % 1000))
     const outcome = await publish(bus, revocations)
     if (!outcome.ok) return request.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
@@ -115,8 +117,8 @@ export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, sur
   }
   const handle = (request: HttpRequest, body: JsonReader): void => {
     if (!authenticator) refuse('this node runs without --auth, so it has no users')
-    // A request without an authenticator comes from the application that embeds this node, which needs no permission to
-    // revoke.
+    // The permission check is skipped if there is no authenticator. Such a request comes from the application that
+    // embeds this node, which may always revoke tokens.
     if (request.context.authenticator && !request.identity.isAdmin)
       request.deny(
         'admin',

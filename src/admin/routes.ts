@@ -58,8 +58,8 @@ export class Admin {
   readonly directory: Directory
 
   /**
-   * Creates the routes. `context` belongs to the client port, and `snapshot` returns the state of the whole node,
-   * including its workers.
+   * Creates the admin routes. `context` holds the options and the authenticator of the port that serves clients.
+   * `snapshot` returns the current state of the whole node, including its worker processes.
    */
   constructor(
     private readonly context: Pick<RequestContext, 'bus' | 'options' | 'allowedHosts' | 'authenticator'>,
@@ -154,8 +154,9 @@ export class Admin {
     const refusal = this.parts.siblings?.unready ?? this.unready
     if (refusal)
       throw new BusError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
-    // Fail a node that is out of rotation only for `/readyz?balance`, which proxies use. If plain `/readyz` failed too,
-    // a rolling update that changes an auth key would stall at its first node.
+    // A node that should get no new clients (it is out of rotation) fails only `/readyz?balance`, which load balancers
+    // poll, and still passes plain `/readyz`. Otherwise a rolling update that changes an auth key would stall: the
+    // first updated node is out of rotation because its key differs, and would never become ready.
     if (this.context.bus.health?.isOutOfRotation && new URLSearchParams(query).has('balance'))
       throw new BusError('not_ready', 'this node is out of rotation; `carillon doctor` says why')
     return asJson({ status: 'ready' })
@@ -168,8 +169,8 @@ export class Admin {
   }
 
   #cluster(request: HttpRequest, isAdmin: boolean): PageView {
-    // Only client libraries send `?server=`. They need just the list of nodes, even if they have the `admin`
-    // permission.
+    // A request with `?server=` comes from a client library that is discovering nodes. Send it only the list of nodes
+    // rather than the full status, even if it has the `admin` permission.
     if (!isAdmin || request.query.startsWith('server=')) {
       const { withLoads, hidden } = this.directory.at()
       return { headers: json, body: isAdmin || this.directory.isShownTo(request) ? withLoads : hidden }
@@ -182,7 +183,7 @@ export class Admin {
       connections: maxConnections * processes,
       streaming_connections: maxStreamingConnections * processes,
     }
-    // Report the same readiness here as `/readyz` does.
+    // Compute the `ready` field of the status response in the same way as `/readyz`, so that the two never disagree.
     const unready = (this.parts.siblings?.unready ?? this.unready)?.reason
     const readiness = { ready: unready === undefined, unready, ...(this.isStopping && { state: 'draining' }) }
     return asJson({ ...status, ...readiness, ...identify(status), version, limits }, withoutPeerFields)
@@ -217,7 +218,10 @@ export class Admin {
     }
   }
 
-  /** Serves the example page. It includes the buttons that stop nodes only if `#stop` would accept their requests. */
+  /**
+   * Serves the example chat page. Its buttons for stopping nodes are included only if this client is allowed to stop
+   * nodes (see `#stop`).
+   */
   #example(request: HttpRequest): PageView {
     return (this.stopNode && isLocal(request) ? trialExample() : example()).answer(request.headers)
   }

@@ -17,8 +17,8 @@ export interface Siblings {
   /** In a worker, true if the main process has been silent for so long that the node needs a restart. */
   readonly isMainHung?: boolean
   /**
-   * Set in a worker: the node's health, such as whether the node is full or has an auth configuration mismatch. Only
-   * the main process can determine the health.
+   * The node's health as reported by the main process, such as whether the node is full or has an auth configuration
+   * mismatch. Present only in worker processes, which cannot determine the health themselves.
    */
   readonly health?: Health
   /** Resolves with the process metrics of all processes of the node, as one JSON string per process. */

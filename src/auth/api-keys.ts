@@ -29,8 +29,8 @@ export class ApiKey extends Permissions {
 const lists = ['tenants', 'publish', 'subscribe'] as const
 
 /**
- * Matches a setting that has run into the previous one because a space is missing, as in `name=shop,publish=news`. Such
- * a line must be refused: the second setting would be ignored, and the key could end up with unrestricted access.
+ * Detects a missing space between two settings in the API key file, as in `name=shop,publish=news`. Such a line must be
+ * refused: the second setting would be ignored, and the key could end up with unrestricted access.
  */
 const hiddenSetting = /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#]admin\b/
 
@@ -70,15 +70,15 @@ export const readApiKey = (line: string): ApiKey => {
 }
 
 /**
- * Authenticates trusted backends by their API key. It passes all other requests to the next authenticator, and then
- * refuses revoked and banned users.
+ * An authenticator that admits trusted backends by their API key. Requests without an API key are delegated to a second
+ * authenticator (for tokens or login sessions), and are also refused if their user is revoked or banned.
  */
 export class ApiKeyAuthenticator implements Authenticator {
   #keys: readonly ApiKey[]
   #revocations: Revocations | undefined
   /**
-   * For each client that authenticated successfully after its user was revoked, the time of that revocation. Only a
-   * later revocation disconnects such a client.
+   * Remembers the clients that were admitted although their user had been revoked earlier, for example after a new
+   * login. The value is the time of that earlier revocation. Only a newer revocation disconnects the client.
    */
   readonly #outlivedMs = new WeakMap<Identity, number>()
   #changed = (): void => {}
@@ -122,9 +122,10 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   /**
-   * Returns the identity, or throws BusError if its user is revoked or banned. Unlike a token, a login session has no
-   * issue time, so `sessionMs` is used instead: a session counts as issued when it was last checked. A revocation
-   * therefore disconnects the user, who can reconnect immediately. Only a ban keeps the user out.
+   * Returns the client's identity, or throws BusError if its user is revoked or banned. A revocation affects only
+   * credentials issued before it. A login session has no issue time, so the time of its last check (`sessionMs`) serves
+   * as one. A revocation therefore disconnects a session's user, but the user can reconnect immediately; only a ban
+   * prevents reconnecting.
    */
   #refuseRevoked(
     identity: Identity,
@@ -132,7 +133,8 @@ export class ApiKeyAuthenticator implements Authenticator {
     sessionMs = Number.POSITIVE_INFINITY,
   ): Identity {
     if (!this.#isSuspect(identity)) return identity
-    // The `admin` permission applies across tenants, so a revocation in any of the token's tenants withdraws it.
+    // For an admin request, look for a revocation of the user in every tenant that the token covers, because the
+    // `admin` permission is not limited to one tenant.
     const isAdminIn = (name: string): boolean =>
       permission === 'admin' && identity instanceof Permissions && identity.isAdmin && identity.tenants.allow(name)
     const issuedMs =

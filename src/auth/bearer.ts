@@ -22,8 +22,8 @@ export const readBearer = ({
 }: IncomingHttpHeaders): string | undefined => /^bearer +(\S+) *$/i.exec(authorization)?.[1] ?? offeredToken(protocols)
 
 /**
- * The most cookies that are tried as tokens. Each costs a signature check, and a malicious request could hold a
- * thousand.
+ * The maximum number of cookies in one request that are checked for a valid token. Each check verifies a signature, and
+ * a malicious request could hold a thousand cookies.
  */
 const cookiesMax = 8
 
@@ -39,7 +39,10 @@ export const readCookies = ({ cookie = '' }: IncomingHttpHeaders, name: string):
   return [...distinct].filter((value) => value !== '').slice(0, cookiesMax)
 }
 
-/** Returns the ticket from a query string. Tickets contain no characters that need decoding. */
+/**
+ * Returns the ticket (a short-lived stand-in for a token) from a URL's query string. Tickets contain no characters that
+ * need percent-decoding.
+ */
 export const readTicket = (query = ''): string | undefined => /(?:^|&)ticket=([\w.-]+)(?:&|$)/.exec(query)?.[1]
 
 /** True if the client uses HTTPS, as far as this node and the proxies in front of it know. */

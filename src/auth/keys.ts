@@ -88,7 +88,7 @@ export const fileKeys = (text: string, file: string): KeySource => {
   if (!text.trimStart().startsWith('{')) return pemKeys(text, file)
   const set = keySetIn(text)
   if (!set) throw badFile(file, 'holds no JSON Web Key Set')
-  // Refuse an empty set at start-up, because the node would otherwise refuse every token.
+  // Refuse a JSON Web Key Set without usable keys at start-up, because a node without keys would refuse every token.
   if (set.length === 0) throw badFile(file, 'holds an empty JSON Web Key Set')
   return { algorithms: asymmetric, keysFor: (header) => matchingKeys(set, header) }
 }
@@ -96,9 +96,15 @@ export const fileKeys = (text: string, file: string): KeySource => {
 export interface RemoteOptions {
   readonly url: string
   readonly timeoutMs: number
-  /** How often the key set is fetched again, in milliseconds, after it has first been needed. */
+  /**
+   * The interval at which the JSON Web Key Set is refreshed from its URL, in milliseconds. Refreshing starts when the
+   * keys are first needed.
+   */
   readonly cacheMs: number
-  /** The minimum time between two requests to the URL, however many tokens name unknown keys. */
+  /**
+   * The minimum interval between two fetches of the JSON Web Key Set. It keeps tokens with unknown key ids from causing
+   * a flood of fetches.
+   */
   readonly pauseMs: number
 }
 
@@ -117,32 +123,34 @@ export interface FetchedKeys {
 
 const refreshMsMin = 1000
 /**
- * The minimum time between two requests to the key URL until the first key set has been fetched. It is short, because
- * no token can be verified until then.
+ * The minimum interval between attempts to fetch the JSON Web Key Set, as long as no attempt has succeeded. The
+ * interval is short, because the node can verify no token without the keys.
  */
 const firstPauseMs = 1000
 
 /**
- * Fetches a JSON Web Key Set from a URL: every `cacheMs`, and whenever a token names an unknown key. A token with a
- * known key never waits for the URL, and stays valid while the URL fails.
+ * Fetches a JSON Web Key Set from a URL every `cacheMs`, and whenever a token names an unknown key. Tokens with a known
+ * key are verified with the cached keys, even while the URL is unreachable.
  */
 export class RemoteKeys implements KeySource {
   readonly algorithms = asymmetric
   known: FetchedKeys | undefined
-  /** Called after a key set has been fetched or adopted, so that the node can share it with its other processes. */
+  /**
+   * Called when this process has a new JSON Web Key Set, so that the node can share the set with its other processes.
+   */
   onKnown = (): void => {}
   #set: KeySet | undefined
   /**
-   * The key ids that have appeared in a fetched key set, or that an earlier fetch has failed to find. If a token's key
-   * is missing but its id is listed here, the token is refused as invalid. For any other id, the client is told to
-   * retry, because the key may be new.
+   * The signing key ids (`kid`) that the node has already looked up at the key set's URL, whether it found them or not.
+   * If a token names a key that the node lacks, this cache decides the response. A listed id means that the token is
+   * invalid. An unlisted id may belong to a new key, so the client is told to retry.
    */
   readonly #checkedIds = new LRUCache<string, true>({ max: 256 })
   #fetching: Promise<void> | undefined
   #pausedUntilMs = 0
   /**
-   * The error from the last failed request to the key URL. It is thrown again for tokens that arrive before the next
-   * request is allowed.
+   * The error from the last failed fetch of the JSON Web Key Set. Until the next fetch is allowed, verifying a token
+   * that needs a fetch throws this error again.
    */
   #failure: KeysUnavailable | undefined
   #changed = (): void => {}
@@ -180,8 +188,8 @@ export class RemoteKeys implements KeySource {
   }
 
   /**
-   * Takes over a key set that was fetched by another process of this node, or before a reload, if it is newer than the
-   * current one.
+   * Replaces the current JSON Web Key Set with the given set, if the given set is newer. The given set was fetched by
+   * another process of this node, or before the configuration was reloaded.
    */
   adopt(fetched: FetchedKeys | undefined): void {
     if (fetched?.url === this.options.url && fetched.atMs > (this.known?.atMs ?? 0)) this.#take(fetched)

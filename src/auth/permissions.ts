@@ -8,8 +8,8 @@ import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { RevocableClaims } from './revoked-tokens.js'
 
 /**
- * A list of up to this many names is searched linearly, because a Set would take more memory than the rest of the
- * token.
+ * The longest list of channel or tenant names in a token that is searched linearly. Only longer lists get a Set,
+ * because a Set takes more memory than the rest of a typical token.
  */
 const shortListMax = 8
 
@@ -61,8 +61,9 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
 }
 
 /**
- * Throws BusError if a user's `sub` has the form that is reserved for API keys, or for tokens without `sub`. Such a
- * user would share their quotas and idempotency keys, and appear under their name in the log.
+ * Throws BusError if a token's `sub` looks like one of the user names that the node generates for API keys and for
+ * tokens without `sub`. Such a user would share quotas and idempotency keys with those clients, and be logged under
+ * their name.
  */
 export const checkUserSub = (claims: RawClaims): void => {
   if (/^(api-key(:|$)|no-sub:)/.test(readIdClaim(claims, 'sub') ?? ''))
@@ -90,7 +91,10 @@ export class Permissions implements Identity {
   readonly isSender: boolean
   readonly principal: string | undefined
 
-  /** Throws BusError `unauthorized` if a claim has the wrong type or a former name. */
+  /**
+   * Reads the permissions from a token's claims. Throws BusError `unauthorized` if a claim has the wrong type, or if
+   * the token uses the obsolete claim `databases`.
+   */
   constructor(claims: RawClaims) {
     if (claims.databases !== undefined) throw invalidToken('the claim databases was renamed to tenants')
     this.publish = readPatternsClaim(claims, 'publish') ?? nothing
@@ -104,14 +108,14 @@ export class Permissions implements Identity {
     this.isSender = claims.sender === true
     if (this.isSender && !fits(this.user ?? '', senderBytes))
       throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)
-    // Name the principal after the tenants in the token, not the tenant of the request. Otherwise a token for many
-    // tenants would get a separate quota in each.
+    // Build the principal (the name that quotas are charged to) from the user and the token's whole list of tenants. If
+    // it were built from the tenant of each request, a token for many tenants would get a separate quota in each.
     this.principal = this.user === undefined ? undefined : `${this.tenants.all}\0${this.user}`
   }
 
   /**
-   * Returns these permissions if the token is valid for the tenant and has the requested permission on at least one
-   * channel. Throws BusError `forbidden` otherwise.
+   * Checks that the token is valid for the request's tenant, and has the requested permission on at least one channel.
+   * Returns this object if so, and throws BusError `forbidden` otherwise.
    */
   admit({ permission, tenant }: AuthRequest): this {
     if (!this.#has(permission)) {
@@ -127,8 +131,9 @@ export class Permissions implements Identity {
   }
 
   /**
-   * True if the token has this permission on at least one channel. `ticket` and `admin` always pass: every token may
-   * request a ticket or the list of nodes, and the other admin routes check `isAdmin` themselves.
+   * True if the token has the given permission on at least one channel. Always true for `ticket`, because every token
+   * may request a ticket (a short-lived credential for URLs). Always true for `admin` as well, because every token may
+   * read the list of nodes; the other admin routes check `isAdmin` themselves.
    */
   #has(permission: Permission): boolean {
     if (permission === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
@@ -137,8 +142,8 @@ export class Permissions implements Identity {
 
   /**
    * Throws BusError unless the client may subscribe to all of these channels and patterns. A requested pattern is
-   * checked like a plain name: `news:*` is allowed if the token's `subscribe` claim matches the text `news:*`, which
-   * implies that it matches all such channels.
+   * checked as if it were a channel name. For example, if the token's `subscribe` claim matches the literal text
+   * `news:*`, it also matches every channel that `news:*` stands for.
    */
   reads(channels: readonly string[]): readonly string[] {
     for (const channel of channels) {
@@ -170,7 +175,10 @@ export interface TokenOptions {
   /** When the token expires, in milliseconds on the monotonic clock, including the tolerance for clock differences. */
   readonly untilMs: number
   readonly source: TokenSource
-  /** The fingerprint of the secret that signed the ticket, if the client authenticated with a ticket. */
+  /**
+   * If the client authenticated with a ticket (a short-lived stand-in for a token), the hash that identifies the secret
+   * with which the ticket was signed.
+   */
   readonly ticketKey?: string
 }
 
@@ -182,8 +190,8 @@ export class TokenPermissions extends Permissions {
   readonly source: TokenSource
   readonly ticketKey: string | undefined
   /**
-   * The authenticator's `generation` when this token was last checked. If the two differ, keys or revocations have
-   * changed since.
+   * The value of the authenticator's `generation` counter when this token was last checked. The counter increases
+   * whenever keys or revocations change, so a token with an older value must be checked again.
    */
   generation = 0
 

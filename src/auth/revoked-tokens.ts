@@ -15,8 +15,9 @@ const syntax =
   'Put an ID or USER in double quotes if it has spaces or characters other than "_.:@|+/=~$%-". Begin a comment with " # "'
 
 /**
- * Matches a token id or user that may be written without quotes. Other characters are refused there, because they
- * probably belong to a remark, a list or a pattern, and the rule would silently revoke nothing.
+ * Matches a token id or user id that may be written without quotes in the file of revoked tokens. An unquoted value
+ * with any other character is an error: it is probably a remark, a list or a pattern, and would silently revoke
+ * nothing.
  */
 const bareValue = /[\p{L}\p{M}\p{N}_.:@|+/=~$%-]+/u.source
 const quotedValue = /"(?:[^"\\]|\\.)+"/.source
@@ -48,7 +49,9 @@ export class RevokedTokens {
   readonly #users = new Map<string, number>()
   #before = Number.NEGATIVE_INFINITY
 
-  /** Adds one line of the file. Returns false if it has none of the known forms. */
+  /**
+   * Parses one line of the file of revoked tokens, and adds its rule. Returns false if the line is not a valid rule.
+   */
   add(line: string): boolean {
     const [, claim, written = '', time] = rulePattern.exec(line) ?? []
     const before = time === undefined ? Number.POSITIVE_INFINITY : parseTime(time)

@@ -35,7 +35,10 @@ export interface Secrets {
    * them from its peers, which allows the secret to be rotated.
    */
   readonly secrets: readonly Uint8Array[]
-  /** A random secret that signs tickets if the cluster has no shared secret. All workers of a node use the same one. */
+  /**
+   * A random secret for signing tickets (short-lived credentials for URLs), used if the cluster has no shared secret.
+   * All worker processes of a node share this secret.
+   */
   readonly ticketSecret?: Uint8Array
   /** API keys of trusted backends. */
   readonly apiKeys: readonly string[]
@@ -44,6 +47,6 @@ export interface Secrets {
   readonly revoked?: RevokedTokens | undefined
   readonly tls?: Tls | undefined
   readonly natsLogin?: NatsLogin
-  /** The text of each file that was read, by its path. */
+  /** The contents of each secret or key file that the node has read, by file path. */
   readonly files?: ReadonlyMap<string, string>
 }

@@ -22,24 +22,25 @@ export interface SessionRequest {
 }
 
 /**
- * Returns the claims of a client, which are read like those of a token, or nothing to refuse the client. If the
- * function throws or returns invalid claims, the node logs `authenticate_failed`, and the client tries again later.
+ * The application's function for authenticating a client. It returns the client's permissions, in the form of a token's
+ * claims, or nothing to refuse the client. If it throws or returns invalid claims, the node logs `authenticate_failed`,
+ * and the client tries again later.
  */
 export type Authenticate = (
   request: SessionRequest,
 ) => TokenClaims | undefined | null | PromiseLike<TokenClaims | undefined | null>
 
 /**
- * A long poll normally waits no longer than `authCacheTtl`, but it may always wait this long. Otherwise `authCacheTtl:
- * 0` would make clients poll in a tight loop.
+ * The lowest possible cap on a long poll's waiting time. The wait is normally capped at `authCacheTtl`, the interval
+ * for re-checking a login session. Without this minimum, `authCacheTtl: 0` would make clients poll in a tight loop.
  */
 const waitMinMs = 1000
 
 class SessionPermissions extends Permissions {
   readonly untilMs: number
   /**
-   * The session's claims as JSON, without those that may differ on each call, such as `exp`. If this text changes, the
-   * session's permissions have changed.
+   * A snapshot of the login session's claims as JSON, used to detect a change of permissions. It omits claims that may
+   * differ on every check, such as `exp`.
    */
   readonly sessionText: string
 
@@ -122,8 +123,8 @@ export class SessionAuthenticator implements Authenticator {
    */
   async #ask(request: SessionRequest): Promise<SessionPermissions | undefined> {
     let timer: NodeJS.Timeout | undefined
-    // Give the call a timeout. If `authenticate` never returned, a stream could stay open after its login session has
-    // ended.
+    // Put a timeout on the application's `authenticate` function. If that function never returned, a streaming
+    // connection could stay open after its login session has ended.
     const late = new Promise<never>((_, reject) => {
       timer = setTimeout(() => reject(new Error('authenticate did not return in time')), this.#timeoutMs).unref()
     })

@@ -13,14 +13,15 @@ export interface TokenClaims {
   readonly subscribe?: string | readonly string[]
   readonly publish?: string | readonly string[]
   /**
-   * Allows the user to subscribe to wildcard patterns, as far as an entry of `subscribe` covers them. Such a
-   * subscription reveals the names of all matching channels.
+   * Allows the user to subscribe to wildcard patterns, provided that the token's `subscribe` claim covers the pattern.
+   * Note that a pattern subscription reveals the names of all matching channels.
    */
   readonly patterns?: boolean
   /** What other members of a room see about the user, such as a display name. At most 512 bytes as JSON. */
   readonly info?: object
   /**
-   * Subscribers see `sub` as the `sender` of each message that this token publishes. `sub` is then at most 256 bytes.
+   * If true, each message published with this token tells subscribers who sent it: the message's `sender` is the
+   * token's `sub`. `sub` may then be at most 256 bytes long.
    */
   readonly sender?: boolean
   /** Patterns of the tenants that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */

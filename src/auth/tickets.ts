@@ -8,8 +8,8 @@ import { TokenPermissions, type TokenSource } from './permissions.js'
 const typ = 'carillon-ticket'
 
 /**
- * The fallback for a ticket that does not say which token it was issued for. It matches no signing key, so such a
- * ticket is refused.
+ * A placeholder for the details of the original token, used if a ticket does not say which token it stands in for. The
+ * placeholder matches no signing key, so the ticket is refused.
  */
 const unknownSource: TokenSource = { alg: '', key: '' }
 
@@ -17,11 +17,12 @@ const unknownSource: TokenSource = { alg: '', key: '' }
 export const clockMs = (seconds: number): number => performance.now() + seconds * 1000 - Date.now()
 
 /**
- * Derives the key that signs tickets from the cluster's secret, so that the secret itself is used only between nodes.
+ * Derives the key for signing tickets (short-lived credentials for URLs) from the cluster's shared secret. A derived
+ * key keeps the secret itself reserved for authentication between nodes.
  */
 const keyFrom = (secret: Uint8Array): Uint8Array => new Uint8Array(hkdfSync('sha256', secret, '', typ, 32))
 
-/** The options for tickets. All times are in seconds. */
+/** The options for tickets, which are short-lived stand-ins for tokens in URLs. All times are in seconds. */
 export interface TicketOptions {
   readonly ticketTimeout: number
   /** How far the clocks of the token's issuer and this node may differ. */
@@ -49,23 +50,27 @@ export class Tickets {
     if (secrets.length > 0) this.#keys = secrets.map(keyFrom)
   }
 
-  /** Issues a ticket with the same permissions as the token, except for `admin`. */
+  /**
+   * Issues a ticket: a short-lived credential for URLs, which has all permissions of the client's token except `admin`.
+   */
   issue(permissions: TokenPermissions, nowMs: number): Ticket {
     const { publish, subscribe, tenants, readsPatterns, isSender, info, expires, user, source } = permissions
     const [key] = this.#keys
     if (!key) throw new Error('there is always a key')
-    // Round the current time up, so that the ticket lasts at least as long as `expires_in` says.
+    // Round the current time up to whole seconds when computing the ticket's expiry, so that the ticket is valid for at
+    // least the `expires_in` seconds promised to the client.
     const now = Math.ceil(nowMs / 1000)
     const granted = { publish: publish.all, subscribe: subscribe.all, tenants: tenants.all }
     const claims = { ...granted, patterns: readsPatterns, sender: isSender, info, until: expires, source }
     const { ticketTimeout } = this.options
     const exp = Math.floor(Math.min(now + Math.ceil(ticketTimeout), expires))
-    // The ticket keeps the token's user, so that it shares the token's rate limit and quota.
+    // Copy the token's user into the ticket (the token's short-lived stand-in for URLs), so that both count against one
+    // rate limit and quota.
     const ticket = sign({ ...claims, sub: user, exp }, key, { typ })
     return { ticket, expires_in: Math.min(ticketTimeout, Math.max(0, exp - now)) }
   }
 
-  /** True if the secret that signed a ticket is still in use. */
+  /** True if the node still accepts the secret with which a ticket (a short-lived stand-in for a token) was signed. */
   hasKey(fingerprint: string): boolean {
     return this.#keys.some((key) => computeFingerprint(key) === fingerprint)
   }

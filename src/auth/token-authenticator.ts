@@ -47,12 +47,13 @@ export class TokenAuthenticator implements Authenticator {
   readonly validMs = Number.POSITIVE_INFINITY
   readonly #tickets: Tickets
   readonly #verifier: Verifier
-  /** True if the client port uses TLS. */
+  /** True if the port on which the node serves clients uses TLS. */
   readonly #isTls: boolean
   #keys: KeySource
   #revoked: RevokedTokens | undefined
   /**
-   * Increases whenever keys or revocations change. A token that was checked in an earlier generation is checked again.
+   * A counter that increases whenever signing keys or revocations change. Each token records the value at which it was
+   * last checked, and is checked again once the counter has moved on.
    */
   #generation = 1
   #changed = (): void => {}
@@ -167,8 +168,9 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   /**
-   * True if the key that signed the token is still accepted. If the keys cannot be fetched, it rejects for a ticket
-   * that is being checked for the first time, so that its client can retry, and otherwise returns false.
+   * True if the key that signed the token is still accepted. Returns false if the signing keys cannot be fetched, with
+   * one exception: the first check of a ticket (a short-lived stand-in for a token) then rejects, so that the client
+   * can retry.
    */
   async #isSigned({ source, generation }: TokenPermissions): Promise<boolean> {
     try {
@@ -181,8 +183,9 @@ export class TokenAuthenticator implements Authenticator {
   }
 
   /**
-   * Returns the permissions of the first valid token. If there is none, it rejects with the first token's error. An
-   * error from fetching keys takes priority, because the affected token may be valid.
+   * Tries each of the request's tokens, and returns the permissions of the first valid one. If none is valid, rejects
+   * with the first token's error. However, a failure to fetch signing keys is reported in preference, because the token
+   * that needed those keys may be valid.
    */
   async #readFirstValid(tokens: readonly string[]): Promise<TokenPermissions> {
     let failure: unknown
@@ -200,7 +203,8 @@ export class TokenAuthenticator implements Authenticator {
   async #readTicket(ticket: string): Promise<TokenPermissions> {
     this.#checks++
     const permissions = this.#tickets.read(ticket)
-    // Check the token for which the ticket was issued. It may have been revoked since, or its signing key removed.
+    // A ticket is a short-lived stand-in for a token, so also check the original token: it may have been revoked since,
+    // or its signing key may have been removed.
     await this.confirm(permissions).catch((error) => this.#failWithoutKeys(error))
     return permissions
   }

@@ -18,7 +18,7 @@ interface ClusterFlags extends Layout {
   readonly [name: string]: unknown
 }
 
-/** Origins of web pages that a developer serves from this machine. */
+/** The web origins (scheme, host and port) of pages served from localhost, as during development. */
 const localPages = ['http://localhost:*', `http://${host}:*`, 'http://[::1]:*']
 
 const checkMs = 250

@@ -58,8 +58,8 @@ const checkEvents = async (url: string, tenant: string, timeoutMs: number): Prom
     if (await isAdminPort(response)) return undefined
     if (!response.ok) return failure(`${url} refuses SSE connections with HTTP ${response.status}.`)
     const first = new TextDecoder().decode((await response.body?.getReader().read())?.value)
-    // Check the first event, because a refused SSE request also has status 200: a node then sends the event `end`, and
-    // the documented proxy configurations send no event at all.
+    // Status 200 does not prove that the SSE request was accepted, so check the first event too. A node that refuses
+    // the request sends the event `end`, and a proxy configured as documented sends no event.
     if (!/^event: ?position$/m.test(first)) return failure(`${url} ${explainRefusal(first)}.`)
     return ok(`SSE works through ${url}.`)
   } catch (error) {
@@ -80,9 +80,9 @@ const withheld = new CarillonError(
 )
 
 /**
- * Requests a node's `/cluster` report, and returns the error if that fails. `namedBy` is the URL through which this
- * node was discovered. If that URL is HTTPS and the node's URL is plain HTTP, no request is sent, so as not to expose
- * the token.
+ * Requests a node's `/cluster` report, and returns the error if the request fails. `namedBy` is the URL whose response
+ * listed this node. If `namedBy` is HTTPS but the node's URL is plain HTTP, no request is sent, because the token would
+ * travel unencrypted.
  */
 const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<ClusterAnswer> => {
   if (tokenOfUser() && namedBy.startsWith('https:') && !url.startsWith('https:')) return withheld
@@ -103,8 +103,8 @@ const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
   !(answer instanceof CarillonError) && !isHidden(answer)
 
 /**
- * Returns a hint about overload if a request has timed out. A running node may not respond on its client port during a
- * flood of connections.
+ * Returns a hint that the node may be overloaded, if the request failed with a timeout. A node that is flooded with
+ * connections can be running and still not respond on its client port.
  */
 const hintAtOverload = (why: string): string =>
   /no (answer|response) within/.test(why) ? ' It may be overloaded: see docs/operations/sizing.md.' : ''
@@ -143,8 +143,8 @@ const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): r
 }
 
 /**
- * Returns the nodes in a report that should be checked. Nodes that have left or restarted are omitted. So are nodes
- * with which a peer connection was refused, because that refusal is reported separately.
+ * Returns the nodes listed in a `/cluster` report that `carillon doctor` should check. It omits nodes that have left or
+ * restarted, and nodes whose peer connection was refused, which get a separate finding.
  */
 const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport): readonly ReportedNode[] => {
   const isExplained = ({ url, address }: ReportedNode): boolean =>
@@ -243,8 +243,9 @@ const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
 
 /** Checks every node that any report mentions, using the node's own report where one was received. */
 const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): readonly DoctorFinding[] => {
-  // Collect the nodes of all reports, and keep the first description of each. Two descriptions match by name and URL,
-  // or by id, because a dead node's URL is not always known.
+  // Merge the node lists of all `/cluster` reports, keeping the first entry for each node. Two entries are the same
+  // node if they have the same name and URL, or the same id. The id is needed because a dead node's URL is not always
+  // known.
   const all = reports.flatMap(nodesNamedBy)
   const nodes = all.filter(
     (node) => node === all.find(({ id, name, url }) => id === node.id || (name === node.name && url === node.url)),
@@ -252,8 +253,9 @@ const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): 
   return nodes.flatMap((node) => {
     const answer = answers.get(node.url)?.[0]
     const own = reports.find(({ id }) => id === node.id)
-    // Prefer a failed request to the node's client URL over the node's own report. That report may have come from its
-    // admin port, while clients cannot reach the node.
+    // If the request to the node's client URL failed, report that failure even if a status report from the node is
+    // available. The report may have come from the admin port, which says nothing about whether clients can reach the
+    // node.
     return checkMember(node, answer && !isReport(answer) && !isHidden(answer) ? answer : (own ?? answer))
   })
 }

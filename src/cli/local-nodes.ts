@@ -75,7 +75,7 @@ const environmentFor = (given: Partial<Options>, inherited: NodeJS.ProcessEnv): 
 const startProgram = [...execArgvOfNode, fileURLToPath(new URL('../../bin/carillon.js', import.meta.url)), 'start']
 
 interface PlanOptions {
-  /** The variables that the nodes inherit. */
+  /** The environment variables that the started node processes inherit. */
   readonly env?: NodeJS.ProcessEnv
   /** The Node.js arguments that start a node. Tests replace them to start nodes with deliberate bugs. */
   readonly program?: readonly string[] | undefined

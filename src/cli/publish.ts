@@ -46,7 +46,8 @@ class Ranges {
   readonly #all: [from: number, to: number][] = []
 
   /**
-   * Adds a line number. `after` is the number of the previous non-empty line, so that empty lines do not split a range.
+   * Adds an input line number to the list of line ranges. `after` is the number of the previous non-empty line: if the
+   * last range ends there, it is extended, so that empty lines do not split a range.
    */
   add(number: number, after: number): void {
     const last = this.#all.at(-1)

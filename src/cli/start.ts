@@ -120,15 +120,16 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
     throw new CommandError(2, '--tethered requires an IPC channel to the parent process')
   const ended = askedToEnd(tethered)
   const starting = create(flags, make)
-  // Handle SIGHUP already during start-up, where it would otherwise kill the process, and reload once the node is
-  // running. A failed start is ignored here, because the `await` below throws it.
+  // Install the SIGHUP handler before start-up has finished, because an unhandled SIGHUP would kill the process. The
+  // reload itself waits until the node is running. The handler ignores a start-up failure, which the `await` below
+  // reports.
   process.on('SIGHUP', () => void starting.then((running) => reload(running, flags)).catch(() => {}))
   const first = await Promise.race([starting, ended])
   // A signal arrived before the node had started. No client has been served yet, so exit without draining.
   if (typeof first === 'number') process.exit(first)
   const { node, workers } = first
-  // Pass a request to stop a node on to the parent process after a short delay. The node to be stopped may be this one,
-  // which must first send its HTTP response.
+  // Forward an HTTP request to stop a node to the parent process, which manages the nodes. Wait briefly first: the node
+  // to be stopped may be this one, and it must still send its HTTP response.
   const askForStop = (name: string): void => void setTimeout(() => process.send?.({ stop: name }), responseMs)
   if (tethered && flags.trial) node.http.admin.stopNode = askForStop
   void Promise.resolve(workers?.started).then(() => process.connected && process.send?.('up'))
@@ -137,12 +138,12 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
     return 1
   })
   const exitCode = await Promise.race([ended, failed])
-  // After SIGTERM, assume that a load balancer polls `/readyz`, so that the shutdown waits until the load balancer has
-  // noticed. This process cannot know for sure, because the polls may have gone to another worker. After Ctrl-C, the
-  // shutdown waits only if this process has seen such a poll.
+  // Decide whether the shutdown waits for a load balancer to notice that `/readyz` fails. After SIGTERM it always
+  // waits, because the load balancer's polls may have gone to another worker process. After Ctrl-C it waits only if
+  // this process has seen a request to `/readyz`.
   if (exitCode === 0 && (!tethered || flags.asWorker)) node.http.admin.isChecked = true
-  // If the node has failed with an internal error, close its main process first, so that other nodes need not wait for
-  // it. Otherwise the workers stop first, because their pending publishes need the main process.
+  // Choose the shutdown order. Normally the workers stop first, because their pending publishes need the main process.
+  // After an internal error, the main process closes first, so that the other nodes need not wait for this failed node.
   if (node.hasFailed) await node.close()
   await workers?.stop()
   await node.close()

@@ -143,7 +143,8 @@ const ask = async (flags: ServerFlags) => {
   const asked = askCluster(flags.server, flags.timeout * 1000)
   const { server, text } = await awaitOutcome(asked, ({ code }) => (code === 'unauthorized' ? adminAdvice : undefined))
   const status: NodeStatus = JSON.parse(text)
-  // A node sends no counters to a client that is not an admin, but only a list of node URLs.
+  // A response without `counters` means that the client lacks the admin permission. A node sends such a client only a
+  // list of node URLs.
   if (status.counters !== undefined) return { server, text, status }
   const advice = tokenOfUser()
     ? 'CARILLON_TOKEN lacks the admin permission. Use an API key or a token that has it'

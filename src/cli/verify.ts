@@ -96,7 +96,7 @@ const formatEvidence = ({ kind, found, examples }: Verdict['rows'][number]): rea
   return found === 0 ? [] : [head, ...lines]
 }
 
-/** Formats the verdict, including the recorded events that prove each violation. */
+/** Formats the final result of `carillon verify`, including the recorded events that prove each violated guarantee. */
 export const verdictLines = (verdict: Verdict): readonly string[] => {
   const { seed, seconds, faults, excused, excusedShares, complete } = verdict
   const [split, disturbed] = [excusedShares.split, excusedShares.disturbed].map((share) => Math.ceil(share * 100))
@@ -132,7 +132,10 @@ export interface VerifyFlags extends Omit<VerifyOptions, 'nodes' | 'token' | 'se
   /** The duration of the run in seconds. */
   readonly duration: number
   readonly seed?: string
-  /** The path of a recorded history, which is checked instead of starting a new run. */
+  /**
+   * The path of an event log saved by an earlier `carillon verify` run. If given, that log is checked and no new test
+   * is run.
+   */
   readonly check?: string
   readonly json: boolean
 }
@@ -190,7 +193,8 @@ const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): 
 
 const aborting = (): AbortController => {
   const abort = new AbortController()
-  // The first signal ends the run early and still prints a verdict. A second signal exits without a verdict.
+  // The first signal ends the test early, but still checks the events so far and prints the result. A second signal
+  // exits without a result.
   for (const signal of ['SIGINT', 'SIGTERM'] as const)
     process.on(signal, () => (abort.signal.aborted ? process.exit(130) : abort.abort()))
   return abort

@@ -60,12 +60,18 @@ export interface History<Events = BusEvent> {
    * duplicates.
    */
   readonly cursor: string
-  /** Set if the history is incomplete, because messages before or between the returned ones are no longer available. */
+  /**
+   * Describes the missing messages if the history is incomplete, because messages before or between the returned ones
+   * are no longer available. Undefined if the history is complete.
+   */
   readonly gap?: Gap
 }
 
 export interface RevokeOptions {
-  /** Also bans the user: nodes refuse even newly issued tokens until this time, or until `liftBan` is called. */
+  /**
+   * If given, the user is also banned until this time: nodes refuse even tokens that are issued after the revocation.
+   * `liftBan` ends the ban early.
+   */
   readonly ban?: Date | 'forever' | undefined
   /** How long the request is retried before it is rejected, in milliseconds. Default: 30 s. */
   readonly timeoutMs?: number | undefined
@@ -391,8 +397,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Schedules the state machine's next `tick` for the time `at`. One timer serves all deadlines. An early tick is
-   * harmless, so the timer is reset only if the next deadline has moved earlier, or if no deadline is left.
+   * Sets the timer that wakes the client's state machine at the time `at`. One timer serves all deadlines. Waking too
+   * early is harmless, so a running timer is changed only if the next deadline has moved earlier, or if no deadline is
+   * left.
    */
   #wakeAt(at: number, nowMs: number): void {
     if (at <= nowMs) {

@@ -6,8 +6,8 @@ const unknownAuthority =
   'its certificate is from an unknown CA; set NODE_EXTRA_CA_CERTS to the certificate file of that CA'
 
 /**
- * The error codes that mean a request was never sent. A code maps to a clearer text if Node.js's own message says too
- * little, and otherwise to undefined.
+ * The Node.js error codes which prove that a request was never sent. Each code maps to a clearer error message, or to
+ * undefined if Node.js's own message is good enough.
  */
 const notSent: ReadonlyMap<string, string | undefined> = new Map([
   ['ECONNREFUSED', 'connection refused'],

@@ -12,8 +12,8 @@ import { type FetchEffect, type Io, type Open, responseMax } from './io.js'
 import { describeNetworkError } from './node-errors.js'
 
 /**
- * Returns an `Open` function that sends publishes on this module's keep-alive connections where possible, and delegates
- * all other requests to `open`.
+ * Wraps `open`, the function that starts the client's network requests. The wrapper sends publishes over this module's
+ * keep-alive connections where possible, and passes all other requests to `open`.
  */
 export const withOwnConnections = (open: Open): Open => {
   let isRedirected = false
@@ -61,7 +61,8 @@ class PublishConnection {
    */
   #parser: Duplex | undefined
   /**
-   * How long the connection may stay idle before it is closed. Zero until `node:http` has parsed the first response.
+   * How long the connection may stay idle before it is closed. The value depends on the server's Keep-Alive header, and
+   * is zero until the first response has been parsed.
    */
   #keepMs = 0
   #idleWallMs = 0
@@ -178,8 +179,8 @@ const openSocket = ({ protocol, hostname, port }: URL): Socket => {
   if (protocol === 'http:') return net.connect(Number(port || 80), host)
   const options = { host, port: Number(port || 443), servername: net.isIP(host) ? '' : host }
   const socket = process.getBuiltinModule('node:tls').connect(options, () => socket.uncork())
-  // Buffer the request until the handshake is complete. Otherwise a failed handshake would look like a failed write,
-  // and the publish would be reported as having an unknown outcome.
+  // Buffer the request until the connection is established. If a request were written earlier and the handshake failed,
+  // the client could not tell that nothing was sent, and would have to report the publish's outcome as unknown.
   socket.cork()
   return socket
 }
@@ -199,7 +200,10 @@ const parseConfirmation = (bytes: Buffer): HttpReply | undefined => {
 
 /** The globals in which undici, the library behind `fetch`, keeps the dispatcher that makes its connections. */
 const dispatcherKeys = [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.${version}`))
-/** The cached result of `isFetchPlain`, and the values from which it was computed. */
+/**
+ * Caches whether the global `fetch` is Node.js's built-in one with default settings (`isFetchPlain`), together with the
+ * values that were inspected to decide it.
+ */
 let examined = { values: [] as unknown[], isPlain: false }
 
 /**
@@ -218,7 +222,8 @@ const isFetchPlain = (): boolean => {
 
 const isDefaultDispatcher = (dispatcher: object): boolean => {
   const { name, prototype } = dispatcher.constructor
-  // Accept undici's compatibility wrapper. It only forwards requests to the version 2 dispatcher, which is checked
+  // undici (the library behind `fetch`) may install this wrapper for its older dispatcher API. The wrapper does not
+  // count as a customization of `fetch`: it only forwards requests to undici's current dispatcher, which is checked
   // separately.
   if (name === 'Dispatcher1Wrapper') return true
   const fields = Object.getOwnPropertySymbols(dispatcher).map((key) => [key.description, Reflect.get(dispatcher, key)])

@@ -80,8 +80,8 @@ const leaveTimeoutMs = 3000
 export interface PresenceSession {
   readonly id: string
   /**
-   * The number of open `Presence` objects that share this session. Once it reaches zero, the session is never used
-   * again.
+   * The number of open `Presence` objects that share this presence session (one member's stay in a room). Once the
+   * number reaches zero, the session is never used again.
    */
   users: number
   send(field: 'state' | 'leave', json: string, options: PublishOptions, version?: number): Promise<Receipt>
@@ -108,8 +108,8 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
    */
   #known = new Map<string, Member<Info>>()
   /**
-   * The latest known state of the member that this client has joined as. Another browser tab of that member may have
-   * set it.
+   * The latest known presence state of this client's own room member. The state may have been set by another browser
+   * tab that joined with the same member id.
    */
   #state: { readonly json: string; readonly version: number } | undefined
   #isClosed = false
@@ -126,8 +126,9 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     this.#owner = owner
     this.#options = options
     this.#presenceSession = presenceSession
-    // Show each member list that arrives. A gap event without `oldest` means that the node has no list for this room,
-    // so show the room as empty.
+    // Handles the events of the presence channel. Each message is the room's complete member list. A gap event without
+    // `oldest` (the id of the oldest retained message) means that the node has no list at all, so the room is treated
+    // as empty.
     const handler = (event: BusEvent): void => {
       if (event.type === 'message') this.#show(event.message as Content as ListMessage<Info>)
       else if (event.oldest === undefined) this.#show({ count: 0, members: [] })
@@ -229,7 +230,8 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     const [json, version] = [JSON.stringify(own.state), own.state_version ?? 0]
     const latest = this.#state
     if (!latest || version >= latest.version || json === latest.json) this.#state = own.state && { json, version }
-    // Send the state again and ignore a failure, because the next member list triggers another attempt.
+    // Resend this member's latest state. A failure can be ignored: the next member list will still show the old state,
+    // which triggers another resend.
     else this.#presenceSession?.send('state', latest.json, {}, latest.version).catch(() => {})
   }
 

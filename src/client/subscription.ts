@@ -1,6 +1,6 @@
-// The public `Subscription` class, which `Client.subscribe` creates. `Feed` puts received events into the
-// subscription's backlog. The subscription hands them to the application one at a time, through `for await` or a
-// handler, and advances and saves its cursor only after an event has been processed.
+// The public `Subscription` class, which `Client.subscribe` creates. A subscription queues the events that arrive from
+// a node, and hands them to the application one at a time, through `for await` or a handler. It advances and saves its
+// cursor only after an event has been processed.
 import { Backlog } from './core/backlog.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent } from './core/event.js'
@@ -91,7 +91,10 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   readonly #done = deferred()
   #backlog: Backlog
   #subscriber: FeedSubscriber | undefined
-  /** In the state `failed`, no further events arrive, but those already in the backlog are still delivered. */
+  /**
+   * The subscription's lifecycle state. After it has `failed`, no new events arrive, but events that were already
+   * received are still delivered to the application.
+   */
   #state: 'open' | 'failed' | 'closed' = 'open'
   #error: CarillonError | undefined
   #isRead = false
@@ -278,8 +281,8 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#state = 'failed'
     this.#error = status.error
     this.#ready.settle(status.error)
-    // Report the error. The last argument suppresses console logging if a `for await` loop will receive the error as an
-    // exception.
+    // Report the error that ended the subscription. If a `for await` loop is reading the subscription, the loop will
+    // throw the error, so it need not also be logged to the console.
     this.#owner.report(status.error, onError, this.#isRead && !this.#hasHandler)
     this.#wake()
     if (!this.#isRead) void this.close()
@@ -325,8 +328,8 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     signal?.removeEventListener('abort', this.#abort)
     if (this.#subscriber) this.#owner.step({ type: 'unsubscribe', subscriber: this.#subscriber })
     this.#wake()
-    // Wait for the current event only up to a timeout, because the code that processes it may itself be awaiting
-    // `close`.
+    // Wait for the application to finish processing its current event, but with a timeout. The event's handler may
+    // itself be awaiting `close`, which would otherwise be a deadlock.
     let timer: ReturnType<typeof setTimeout> | undefined
     await new Promise<void>((resolve) => {
       this.#onProcessed = resolve

@@ -15,8 +15,8 @@ export const authDefaults = {
    */
   authTimeout: 5,
   /**
-   * The maximum number of concurrent requests to the Tryton server (trytond) to check sessions. One client or one
-   * tenant may use at most half of them.
+   * The maximum number of concurrent session checks that a node sends to the Tryton server (trytond). A single client
+   * or tenant may use at most half of this limit.
    */
   maxSessionChecks: 256,
   /** The lifetime of a ticket: a short-lived credential that a client puts in a URL instead of its token. */
@@ -29,17 +29,20 @@ export type AuthLimits = Readonly<typeof authDefaults>
 export const monitorDefaults = {
   checkMs: 1000,
   /**
-   * The node warns of uneven load if some node's subscriber count deviates from its fair share by more than the
-   * fraction `skewMax`, for longer than `skewMs`. Automatic balancing normally evens out the load before that.
+   * The node logs a warning about uneven load if some node's subscriber count differs from its fair share by more than
+   * the fraction `skewMax`, for longer than `skewMs`. Automatic balancing normally evens out the load within that time.
    */
   skewMax: 0.2,
   skewMs: 60_000,
   /**
-   * For this long after a reload, a node does not report an auth configuration mismatch. If all nodes reload together,
-   * each briefly sees the old settings of the others, and all would be taken out of rotation.
+   * For this long after a configuration reload, a node does not report that its auth settings differ from those of
+   * other nodes. When all nodes reload together, each briefly sees the others' old settings, and without this grace
+   * period all would be taken out of the load balancer's rotation.
    */
   reloadGraceMs: 5000,
-  /** An episode of overload ends when the node has shed nothing for this long. */
+  /**
+   * The node considers an overload to be over once it has not had to reject any request or connection for this long.
+   */
   episodeMs: 10_000,
   /**
    * How long a node keeps gossiping that another node was removed, so that nodes that are partitioned at the time also
@@ -111,8 +114,8 @@ export const accessSettingsFor = ({ auth, url, corsOrigin, allowHost, trustProxy
 }
 
 /**
- * Returns the limits of the client port. Fixed limits grow with the size options, so that they never refuse what an
- * option allows.
+ * Returns the limits of the port that serves clients. The built-in limits are raised as needed to match the configured
+ * sizes, so that a request of a configured size is never refused.
  */
 const httpLimitsFor = (options: Options): HttpOptions => ({
   ...httpDefaults,

@@ -17,10 +17,10 @@ const digest = (value: unknown): number =>
   1 + (createHash('sha256').update(JSON.stringify(value)).digest().readUInt32BE() % 0xffff)
 
 /**
- * Returns the cluster ids with which a client detects that one of its server addresses now belongs to a different
- * cluster. An id is a hash of the settings that define a cluster, so it survives restarts. There is one id for each
- * accepted secret, so ids also survive a secret rotation. An id reveals only 16 bits, and guards against accidents
- * rather than attackers.
+ * Returns the ids that identify this cluster to clients, so that a client notices if a server address now leads to a
+ * different cluster. Each id is a hash of the settings that define the cluster, so it survives restarts. There is one
+ * id per accepted cluster secret, so that clients still recognize the cluster during a secret rotation. An id has only
+ * 16 bits: it guards against accidents, not attackers.
  */
 export const identifyCluster = ({ cluster, jetstream, jetstreamPrefix }: Options, { secrets }: Secrets): string[] => {
   if (jetstream !== '') return [`${digest(jetstreamPrefix)}`]
@@ -28,8 +28,8 @@ export const identifyCluster = ({ cluster, jetstream, jetstreamPrefix }: Options
 }
 
 /**
- * Returns the lines of a file or, if there is no file, of the option value `variable`. The lines are sorted and
- * comments are dropped, so that neither affects the comparison between nodes.
+ * Returns the lines of a setting that is given either as a file or as the text `variable`. The lines are sorted and
+ * comments are dropped, so that nodes with equivalent settings get the same result.
  */
 const readEntries = ({ files }: Secrets, file: string, variable = ''): readonly string[] => {
   const lines = (files?.get(file) ?? variable).split('\n').map((line) => line.trim())
@@ -72,8 +72,9 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
 const accessPositions = [0, 1, 2, 3, 5, 6]
 
 /**
- * Returns a string that is equal for nodes with the same access settings. It is empty if the node does not apply those
- * settings, as when an embedding program authenticates the clients.
+ * Returns a string that represents the node's access-control settings, for comparing them between nodes. The string is
+ * empty if the node does not use those settings, for example because the application that embeds the node authenticates
+ * the clients.
  */
 export const accessOf = (digests: readonly number[] = []): string =>
   digests[0] ? String(accessPositions.map((i) => digests[i])) : ''

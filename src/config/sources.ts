@@ -124,8 +124,9 @@ const parse = (file: string, text: string): unknown => {
 }
 
 /**
- * Checks a value from a file or a variable, which `subject` names for the error. A string is parsed like a flag, so
- * that `"64MiB"` becomes a number and `"a,b"` becomes a list.
+ * Validates an option value from the configuration file or an environment variable. `subject` is the name of that
+ * source, for the error message. A string is parsed like a flag, so that `"64MiB"` becomes a number and `"a,b"` becomes
+ * a list.
  */
 const parseValue = (name: OptionName, raw: unknown, subject: string): unknown => {
   const value = typeof raw === 'string' ? parseOption(name, raw) : raw
@@ -210,12 +211,15 @@ export interface Reload {
   readonly left: readonly OptionName[]
 }
 
-/** A reload can replace these certificates, but turning TLS on or off needs a restart. */
+/**
+ * Groups of TLS certificate options. A reload can replace the certificates of a group, but turning TLS on or off needs
+ * a restart.
+ */
 const certificateGroups: readonly (readonly OptionName[])[] = [['tlsCert', 'tlsKey', 'peerCa'], ['jetstreamTlsCa']]
 
 /**
- * Groups of security options. A reload must not leave all options of a group empty if one was set, because that may
- * just mean that the configuration file was truncated by accident.
+ * Groups of related security options. A reload is refused if it would clear every option of a group that was in use,
+ * because the configuration file may have been truncated by accident.
  */
 const protections: readonly (readonly OptionName[])[] = [['secretFile', 'secret'], ['revokedTokens']]
 

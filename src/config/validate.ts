@@ -90,8 +90,8 @@ interface KindRules {
   /** The placeholder for the option's value in `--help`, such as `seconds`. */
   readonly placeholder: string
   /**
-   * Converts the text of a flag or environment variable to a value. It does not throw: invalid text must yield a value
-   * that the validator `holds` then rejects.
+   * Converts the text of a flag or environment variable to an option value. This function must not throw: for invalid
+   * text, it returns a value that the later validation (`holds`) rejects.
    */
   parse?(text: string): unknown
   holds(value: unknown, spec: Spec): boolean
@@ -268,7 +268,10 @@ const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
 
 const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const
 
-/** Requires exactly one source of token keys with `--auth jwt`, so that a token cannot choose which key verifies it. */
+/**
+ * With `--auth jwt`, requires exactly one source of the keys that verify tokens. With several sources, a forged token
+ * could select the key that is used to verify it.
+ */
 const refuseMissingKeys = (options: Options): void => {
   const given = jwtKeys.filter((name) => options[name] !== '')
   const [first, second] = given
@@ -304,7 +307,8 @@ const refuseContradictions = (options: Options): void => {
       'jetstreamRetentionSeconds',
       `must be 0, or at least retentionSeconds, which is ${retentionSeconds}; it is ${keptSeconds}`,
     )
-  // Neither of these two limits may be below `maxMessageBytes`, or it would refuse messages of an allowed size.
+  // `maxBatchBytes` and `retentionBytes` must each be at least `maxMessageBytes`, so that the largest allowed message
+  // can be published and retained.
   for (const name of ['maxBatchBytes', 'retentionBytes'] as const)
     if (options[name] < options.maxMessageBytes)
       refuse(name, `must not be less than maxMessageBytes, which is ${options.maxMessageBytes}; it is ${options[name]}`)

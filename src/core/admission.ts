@@ -34,7 +34,10 @@ export class PendingPublish {
   next: PendingPublish | undefined
   previous: PendingPublish | undefined
   #hasFailed = false
-  /** For each message, a refusal if the commit showed that a different message had already used the same dedup key. */
+  /**
+   * For each message, the error to report if, at commit time, its idempotency key or producer sequence number turned
+   * out to belong to a different message.
+   */
   #conflicts: (Refusal | undefined)[] | undefined
 
   constructor(
@@ -64,8 +67,9 @@ export class PendingPublish {
   }
 
   /**
-   * Records that a run was committed, which begins with the `index`-th new message of this publish. If that message
-   * turned out to be a duplicate, `first` describes the original.
+   * Notes that a group of consecutive messages of this publish was committed. `index` is the position of the group's
+   * first message among the publish's new messages. If that message turned out to be a duplicate, `first` describes the
+   * original.
    */
   confirm(index: number, run: Run, first: Repeat | undefined): void {
     const message = this.fresh[index] ?? missing()
@@ -83,8 +87,8 @@ export class PendingPublish {
     const { ids, duplicates, minReplicas } = this
     if (this.#hasFailed) return { ok: false, ...internalError, unknown: true }
     const conflict = this.#conflicts && joinConflicts(this.#conflicts)
-    // Records are committed one by one, so other messages of the batch may already be stored. A dedup key conflict
-    // therefore fails the publish only if none of its messages was stored as new.
+    // An idempotency key conflict fails the whole publish only if none of its messages was stored as new. Messages are
+    // committed one by one, so others in the batch may already be stored when the conflict is found.
     if (conflict && !duplicates.includes(false)) return { ok: false, ...conflict, unknown: false }
     if (replicas < minReplicas) {
       const reason = `held by ${replicas} node${replicas === 1 ? '' : 's'}, not ${minReplicas}: a node has left the view in the meantime`
@@ -110,8 +114,8 @@ export class PendingPublishes {
   size = 0
   #last: PendingPublish | undefined
   /**
-   * The publishes that had to wait for their producer's previous request, and therefore come after newer publishes in
-   * the list.
+   * The publishes that are out of arrival order in the list of pending publishes. They had to wait for their producer's
+   * previous request, so they were added after newer publishes.
    */
   readonly #overtaken = new Set<PendingPublish>()
   #latestMs = Number.NEGATIVE_INFINITY
@@ -182,7 +186,9 @@ interface PublishingContext {
   replicas(): number
   /** Returns the total size of the messages that are queued or await confirmation. */
   unconfirmedBytes(): number
-  /** A shared counter to which the size of the queued messages is added. It is used by a log that has many queues. */
+  /**
+   * A counter of queued message bytes that several queues share, so that a log with many queues knows their total size.
+   */
   readonly total?: { bytes: number }
 }
 
@@ -203,7 +209,10 @@ const outOfOrder = overloaded(
  */
 export const earlyLimits = { waitMs: 1000, count: 256, bytesShare: 0.125 }
 
-/** Refuses a publish, queues it until the log is open, or appends it. */
+/**
+ * Handles a publish in one of three ways: refuses it, queues it until the log accepts writes again, or appends it to
+ * the log.
+ */
 export class Publishing {
   readonly queue: RequestQueue
   /**
@@ -211,8 +220,8 @@ export class Publishing {
    */
   readonly #early = new RequestQueue(earlyLimits.waitMs)
   /**
-   * The number of records that this node had committed when the requests in `#early` were last checked. Only a new
-   * commit can unblock those requests, so they are not checked again until the number changes.
+   * This node's count of committed records when it last checked the out-of-order producer requests in `#early`. Only a
+   * new commit can unblock those requests, so they are not checked again until the count changes.
    */
   #checkedAt = 0
   readonly #context: PublishingContext
@@ -300,11 +309,13 @@ export class Publishing {
     const used = this.#context.unconfirmedBytes() + channels.usage.eviction.excess
     if (!channels.usage.unconfirmed.take(principal, sizeOfAll(messages), used))
       return overloaded('unacknowledged_bytes', 'too many messages are waiting for replication to the other nodes')
-    // Skip the channel limits for the internal messages of presence (leases and member lists). The limits were checked
-    // when each user joined the room, and a refusal here would affect every user in the batch.
+    // Skip the channel limits for the internal messages of presence rooms (leases and member lists). The limits were
+    // already checked when each user joined the room. Also, one batch of these messages covers many users, and a
+    // refusal would affect them all.
     const [{ tenant = '', channel = '' } = {}] = messages
     if (isLeaseTenant(tenant) || isPresenceName(channel)) return undefined
-    // Revocations have a separate limit, so that a user cannot block their own revocation by filling the node's memory.
+    // Messages that revoke a user's access have their own memory limit. Otherwise a user could prevent their own
+    // revocation by filling the node's memory.
     if (tenant === revocationTenant)
       return channels.usage.revocations.checkCapacity(
         splitAll(messages).filter((each) => !channels.open(tenant, each.channel).hasValue).length,
@@ -344,8 +355,8 @@ export class Publishing {
 }
 
 /**
- * Returns the user who is charged for a request that waits for its producer's previous request. A request that an
- * observer or a worker has forwarded has no principal.
+ * Returns the user whose quota is charged while a publish waits for the same producer's previous request. There is no
+ * such user if an observer or a worker has forwarded the publish.
  */
 const userOf = ({ principal, messages: [first] }: Publish): string | undefined =>
   principal ?? (first?.publisher && `${first.tenant}\0${first.publisher}`)

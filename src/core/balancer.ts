@@ -14,7 +14,10 @@ export interface Load {
    * positive.
    */
   readonly weight: number
-  /** How many more subscribers this node or worker would accept. Its share is capped at `subscribers + capacity`. */
+  /**
+   * How many more subscribers this node or worker would accept. Its fair share of all subscribers is capped at
+   * `subscribers + capacity`.
+   */
   readonly capacity: number
 }
 
@@ -37,12 +40,15 @@ export interface Moves {
 
 export const balancerLimits = {
   /**
-   * Balancing begins when the skew exceeds `startSkew`, and continues until it falls below `stopSkew`. See
-   * `measureSkew`.
+   * Balancing begins when the skew (the largest relative deviation of a node from its fair share of subscribers)
+   * exceeds `startSkew`, and continues until it falls below `stopSkew`. See `measureSkew`.
    */
   startSkew: 0.1,
   stopSkew: 0.05,
-  /** A node counts as balanced if its number of subscribers differs from its fair share by no more than this. */
+  /**
+   * The tolerance of balancing: a node counts as balanced if its number of subscribers is within this distance of its
+   * fair share.
+   */
   slack: 3,
   /**
    * How long an imbalance must last before a node acts on it. The subscriber counts that other nodes report can be a
@@ -55,13 +61,13 @@ export const balancerLimits = {
    */
   afterChangeMs: 10_000,
   /**
-   * If the nodes together gain more subscribers than this in a second, clients are reconnecting in a storm. Balancing
-   * then waits, because each move would be one more handshake, and the final load is not known yet.
+   * The threshold for a reconnect storm: the number of subscribers that the whole cluster gains in one second. Above
+   * it, balancing pauses, because moving a client would add one more handshake, and the final load is not known yet.
    */
   stormGrowth: 100,
   /**
-   * The length of one round of moves: long enough for most clients to reconnect, and for their new nodes to report
-   * them.
+   * The duration of one balancing round, in which a node disconnects some subscribers and then checks where they went.
+   * It is long enough for most clients to reconnect, and for their new nodes to report them.
    */
   roundMs: 6000,
   /**
@@ -69,7 +75,10 @@ export const balancerLimits = {
    * triples after a round that has reduced the imbalance.
    */
   part: { first: 0.15, min: 0.005, max: 0.4 },
-  /** How long a node pauses after a round that has not reduced the skew. The pause triples with each such round. */
+  /**
+   * How long a node pauses balancing after a round of moving subscribers has failed to reduce the imbalance. The pause
+   * triples with each failed round.
+   */
   pauseMs: { first: 10_000, max: 300_000 },
   /**
    * The maximum number of subscribers of one kind (polls or streams) that are moved per second, for each process that
@@ -102,7 +111,10 @@ const shareOf = (own: Load, loads: readonly Load[], total = countAll(loads)): nu
   return shareOf(own, loads.toSpliced(loads.indexOf(small), 1), total - capacityOf(small))
 }
 
-/** Returns the largest difference between a node's subscribers and its share, as a fraction of that share. */
+/**
+ * Returns the imbalance of the cluster: the largest difference between any node's subscriber count and its fair share,
+ * as a fraction of that share.
+ */
 export const measureSkew = (loads: readonly Load[], slack = balancerLimits.slack): number =>
   loads.reduce((skew, load) => {
     const share = shareOf(load, loads)
@@ -111,12 +123,13 @@ export const measureSkew = (loads: readonly Load[], slack = balancerLimits.slack
   }, 0)
 
 /**
- * Measures whether a round has helped. Returns how many subscribers the underloaded nodes have gained since `before`,
- * not counting their part of any growth in the total.
+ * Measures whether moving subscribers has helped. Returns how many subscribers the underloaded nodes have gained since
+ * the snapshot `before`, minus the gain that is explained by growth of the cluster's total.
  */
 const measureGain = (before: readonly Load[], loads: readonly Load[]): number => {
-  // Treat a drop in the total as zero growth. The total drops while moved clients are still reconnecting, and
-  // subtracting a negative growth would look like a gain.
+  // If the total number of subscribers has dropped, count its growth as zero. The total drops while moved clients are
+  // still reconnecting. The growth is subtracted from the underloaded nodes' gain, so a negative value would inflate
+  // that gain.
   const growth = Math.max(0, countAll(loads) - countAll(before))
   const emptier = before.filter((load) => load.subscribers < shareOf(load, before))
   const now = loads.filter(({ id }) => emptier.some((load) => load.id === id))
@@ -198,8 +211,8 @@ export class Balancer {
     if (this.#spent >= allowance.shares * shareOf(own, loads)) return 0
     this.#round ??= { endMs: nowMs + roundMs, loads, budget: Math.ceil(own.subscribers * this.#part), moved: 0 }
     const { budget, moved } = this.#round
-    // Move at most a third of the excess per second. Clients that were moved in the last few seconds do not appear in
-    // the other nodes' counts yet, so the excess is only an estimate.
+    // Per second, move at most a third of the subscribers that this node has above its fair share. That excess is only
+    // an estimate, because clients moved in the last few seconds do not appear in the other nodes' counts yet.
     const count = Math.ceil(
       Math.min(excess / 3, (budget * 1000) / roundMs, budget - moved, movesPerSecond * own.weight),
     )
@@ -209,8 +222,8 @@ export class Balancer {
   }
 
   /**
-   * Resets the back-off and the size of rounds, because the way in which clients are routed may have changed, as when a
-   * node has joined.
+   * Resets the balancer's back-off, and the fraction of subscribers that it moves per round. It is called when the
+   * routing of clients may have changed, for example after a node has joined.
    */
   #reset(ids: string, nowMs: number): void {
     this.#ids = ids
@@ -224,8 +237,9 @@ export class Balancer {
   #judge({ loads: before, moved }: Round, loads: readonly Load[], nowMs: number): void {
     const { part, pauseMs } = balancerLimits
     this.#round = undefined
-    // Count the round as a success if the underloaded nodes have gained at least 1/(4N) of the moved clients, for N
-    // nodes. A round-robin proxy would give such a node 1/N, but some clients are still reconnecting.
+    // Count this round of rebalancing as a success if the underloaded nodes have gained at least 1/(4N) of the
+    // disconnected clients, where N is the number of nodes. A round-robin proxy would send each node 1/N; the threshold
+    // is lower because some clients are still reconnecting.
     if (measureGain(before, loads) >= moved / (4 * loads.length)) this.#part = Math.min(part.max, this.#part * 3)
     else {
       this.#part = Math.max(part.min, this.#part / 5)

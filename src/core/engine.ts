@@ -44,7 +44,10 @@ export type LogInput = Extract<
   { readonly type: 'received' | 'receiving' | 'linked' | 'unlinked' | 'refused' | 'dialled' | 'log' }
 >
 
-/** The part of the status that depends on the log. Its counters and gauges are added to those of the engine. */
+/**
+ * The part of the node's status that the replicated log reports. Its counters and gauges are added to those of the
+ * engine.
+ */
 export type LogState = Omit<Status, 'id' | 'name' | 'ready' | 'times'>
 
 /**
@@ -55,8 +58,9 @@ export interface ReplicatedLog {
   /** The message stores of this node. The mesh has one store, and JetStream has one store for each tenant. */
   readonly stores: readonly MessageStore[]
   /**
-   * The message stores that the current step may have changed, so that the engine can skip the others. Only a log with
-   * many stores provides this. The engine then relies on `nextMs` to cover the timeouts of all subscribers too.
+   * The message stores (one per tenant) that the current engine step may have changed, so that the engine can skip the
+   * others. This is optional, and meant for a log with many stores. A log that provides it must also include the
+   * timeouts of all subscribers in `nextMs`.
    */
   readonly touchedStores?: readonly MessageStore[]
   /** True while the node stops. The engine then refuses all requests. */
@@ -71,15 +75,15 @@ export interface ReplicatedLog {
    */
   readonly serves: boolean
   /**
-   * True while a node on JetStream is not ready only because it is starting. The node already receives presence leases
-   * during startup, so that time must not count as an outage.
+   * True while a node on JetStream is not ready only because it is still starting. Presence must not treat this time as
+   * an outage, because the node already receives the leases that keep users in rooms.
    */
   readonly isStarting?: boolean
   /** When the log next needs a call of `tick`, on the monotonic clock. */
   readonly nextMs: number
   /**
-   * Defined only if this node is the announcer, the one node that publishes the member lists of presence rooms. The
-   * value changes whenever the cluster's membership does.
+   * A value that changes whenever the cluster's membership does, which makes this node republish the member lists of
+   * presence rooms. It is undefined unless this node is the announcer, the one node that publishes those lists.
    */
   readonly announcerTerm: string | undefined
   /**
@@ -97,7 +101,7 @@ export interface ReplicatedLog {
   publish(publish: Publish): void
   poll(poll: Poll): void
   cancel(subscriber: Subscriber): void
-  /** Sends these open streams their current cursor. */
+  /** Sends each of these streaming subscribers an up-to-date cursor. */
   refreshCursors(subscribers: readonly Subscriber[]): void
   receive(input: LogInput): void
   tick(): void
@@ -109,8 +113,8 @@ export interface ReplicatedLog {
   /** Sends an outcome to all pending publishes, and tells the other nodes that this node is leaving the cluster. */
   leave(): void
   /**
-   * After `leave`, becomes true once the other nodes have continued without this node. Until then, they still need this
-   * node's acknowledgements.
+   * True once a departing node may shut down, because the other nodes have formed a membership without it. Between the
+   * input `leave` and that moment, they still need this node's acknowledgements.
    */
   readonly hasLeft: boolean
   status(now: Now): LogState
@@ -118,11 +122,15 @@ export interface ReplicatedLog {
   audit(): readonly string[]
 }
 
-/** A shared empty list that steps without effects return, which saves an allocation. It must never be modified. */
+/**
+ * A shared empty list, which `step` returns if it has no effects (actions for the caller). Sharing it saves an
+ * allocation, so it must never be modified.
+ */
 const nothing: Effect[] = []
 
 /**
- * The interval of the sweep, which removes expired messages and idle channels, and publishes presence leases and lists.
+ * The interval of the periodic cleanup (sweep). It removes expired messages and idle channels, and publishes the leases
+ * and member lists of presence rooms.
  */
 const sweepMs = 250
 
@@ -179,7 +187,8 @@ export class Engine {
   }
 
   /**
-   * How much work the last step did for subscribers and on removals. See `Results.work` and `Eviction.work`.
+   * How much work the last call of `step` did, in serving subscribers and in evicting data. See `Results.work` and
+   * `Eviction.work` for the units.
    */
   get work(): number {
     return this.#results.work + this.#usage.eviction.work
@@ -280,8 +289,8 @@ export class Engine {
   }
 
   /**
-   * Checks a publish against the quotas, and reserves memory for its channels. An update of a user's presence state
-   * also reserves a second channel, to which the cluster will later copy that state.
+   * Checks a publish against the quotas, and reserves memory for its channels. If the publish updates a user's presence
+   * state, memory is also reserved for the channel to which the cluster will later copy that state.
    */
   #admit({ messages, principal }: Publish): Refusal | undefined {
     const tenant = messages[0]?.tenant ?? ''
@@ -300,8 +309,8 @@ export class Engine {
   #refusesForward(input: LogInput): boolean {
     if (input.type !== 'received' || input.message.type !== 'forward') return false
     const { observer, number, messages, more } = input.message
-    // If a large publish is split over several frames, refuse it only at the last frame. Otherwise the later frames
-    // could be stored after the refusal.
+    // If a forwarded publish is split over several frames, send the refusal only after its last frame. With an earlier
+    // refusal, the remaining frames could still be stored although the publisher was told that the publish had failed.
     if (more) return false
     if (!isLeaseTenant(messages[0]?.tenant ?? '') || !this.#leases.mayBeOutdated(this.#results.nowMs)) return false
     const publisher = new ForwardedPublisher(input.from, { observer, number })
@@ -327,8 +336,8 @@ export class Engine {
   }
 
   /**
-   * Reclaims capacity by ending subscriptions and patterns of the heaviest user, if this step has admitted a request at
-   * that user's expense.
+   * Frees capacity after a request was admitted although a shared limit was reached. It does so by ending subscriptions
+   * and pattern subscriptions of the user who consumes the most.
    */
   #takeBack(quota: Quota<Holding>): void {
     const workMax = this.#results.work + this.#options.stepWorkMax
@@ -435,7 +444,10 @@ export class Engine {
     return this.#usage.revocations
   }
 
-  /** The channels of each store. The shell may read them between two steps, to serve an operator's query. */
+  /**
+   * The channels of each message store. Code outside the core may read them between two calls of `step`, to serve an
+   * operator's query.
+   */
   get channels(): readonly Channels[] {
     return this.#log.stores.map(({ channels }) => channels)
   }

@@ -72,8 +72,8 @@ export interface ErrorDetails {
 }
 
 /**
- * The codes with which the core refuses a request. Peers send the index of a code or limit, so new ones must be added
- * at the end.
+ * The error codes with which the core refuses a request. Between nodes, a code or the name of a limit is sent as its
+ * index in its list, so new entries must be added at the end.
  */
 export const refusalCodes = [
   'not_ready',
@@ -121,14 +121,14 @@ export type Outcome =
       /** For each message, true if it was a duplicate. Its id is then that of the original message. */
       readonly duplicates: readonly boolean[]
       /**
-       * Set if only part of a batch was stored, because a concurrent request used the same idempotency keys for
-       * different content. The listed messages count as duplicates of that request's messages.
+       * The messages that were not stored, if only part of a batch was. A concurrent request used the same idempotency
+       * keys for different content, so the listed messages count as duplicates of that request's messages.
        */
       readonly errors?: readonly MessageError[]
     }
   /**
-   * If `unknown` is true, the messages may still be delivered, and the client should retry with the same key. Otherwise
-   * nothing was published.
+   * A failed publish. If `unknown` is true, the messages may still be delivered, so the client should retry with the
+   * same idempotency key. Otherwise nothing was published.
    */
   | (Refusal & { readonly ok: false; readonly unknown: boolean })
 
@@ -177,7 +177,7 @@ export class BusError extends Error {
  */
 export const shareHint = 'each tenant and each user has a quota within this limit'
 
-/** Returns the refusal for a shared limit that is exhausted. */
+/** Returns the error for a request that is refused because a limit shared by all users has been reached. */
 export const overQuota = (limit: Refusal['limit']): Refusal =>
   overloaded(limit, `${limit === 'memory' ? 'the memory is full' : `there are too many ${limit}`}; ${shareHint}`)
 
@@ -188,8 +188,8 @@ export const overQuota = (limit: Refusal['limit']): Refusal =>
 export const overUserQuota = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'user_quota' })
 
 /**
- * The refusal that ends a subscription, a stream or an upload of the heaviest user, when another user needs the
- * capacity.
+ * The error with which a node ends a subscription, streaming connection or upload in order to free capacity for another
+ * user. It goes to the user who consumes the most of that capacity.
  */
 export const displaced = overUserQuota(
   'this node is at capacity, and has disconnected its heaviest user: use fewer connections or channels, or retry later',

@@ -22,7 +22,10 @@ export interface ConnectedClient {
   readonly user?: string | undefined
   readonly address: string
   readonly tenant: string
-  /** `ws`, `sse`, `poll`, or `embedded` for the program that hosts the node. */
+  /**
+   * How the client is connected: `ws`, `sse` or `poll`. The value is `embedded` if the client is the program in which
+   * the node runs.
+   */
   readonly transport: string
   /** The client's first few channels and patterns. `channel_count` gives their total number. */
   readonly channels: readonly string[]
@@ -49,7 +52,7 @@ export interface ConnectedClient {
 export interface ClientEvent {
   readonly time: string
   readonly node: string
-  /** Missing if the client was refused before the node knew who it was. */
+  /** The client's user id. It is missing if the client was refused before it was identified. */
   readonly user?: string | undefined
   readonly address: string
   readonly tenant: string
@@ -59,7 +62,10 @@ export interface ClientEvent {
 }
 
 export interface ClientList extends Coverage {
-  /** The number of matching clients, including those beyond the limit. */
+  /**
+   * The total number of clients that match the query, including those that the query's `limit` leaves out of the
+   * response.
+   */
   readonly total: number
   readonly clients: readonly ConnectedClient[]
   /**
@@ -91,9 +97,9 @@ export interface Top extends Coverage, TopRows {}
 /** One page of a channel's retained messages. */
 export interface HistoryPage {
   readonly node: string
-  /** When the node read this page. */
+  /** When the node read this page of the channel's message history. */
   readonly time: string
-  /** True if messages before or within this page were evicted. */
+  /** True if this page of the channel's history is incomplete, because messages before or within it were evicted. */
   readonly gap: boolean
   /** `text` is the JSON of the message as subscribers receive it. */
   readonly messages: readonly { readonly time: string; readonly sender?: string | undefined; readonly text: string }[]
@@ -103,11 +109,14 @@ export interface HistoryPage {
 
 export interface RevocationList {
   readonly node: string
-  /** The number of matching revocations, including those beyond the limit. */
+  /**
+   * The total number of revocations that match the query, including those that the query's `limit` leaves out of the
+   * response.
+   */
   readonly total: number
   /**
-   * The kind `tokens` refuses the tokens that were issued before `time`. A ban without `until` lasts until it is
-   * lifted.
+   * The matching revocations of access. A revocation of the kind `tokens` refuses the tokens that were issued before
+   * `time`. A ban without `until` lasts until it is lifted.
    */
   readonly revocations: readonly {
     readonly kind: 'tokens' | 'ban'

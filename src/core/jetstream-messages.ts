@@ -44,16 +44,19 @@ export interface Delivery extends StreamMessage {
  */
 export type StreamStart = number | { readonly sinceMs: number }
 
-/** The part of a stream that a subscriber wants next. */
+/** The range of old messages that must be fetched next from a JetStream stream for a subscriber. */
 export interface PageRange {
   readonly from: StreamStart
   /** The last stream sequence number that the subscriber needs. */
   readonly until: number
-  /** If present, the page may leave out stream messages that are on none of these channels. */
+  /**
+   * An optional filter for fetching old messages: the result needs to include only the stream messages on these
+   * channels.
+   */
   readonly channels: readonly string[] | undefined
   /**
-   * An optional hint that the page need not be larger than this many bytes, because no more would fit into the
-   * subscriber's response.
+   * An optional size hint for fetching old messages, in bytes. Fetching more is pointless, because it would not fit
+   * into the subscriber's response.
    */
   readonly bytes?: number | undefined
 }
@@ -66,7 +69,7 @@ export interface StreamPage {
   readonly start: number
   readonly end: number
   readonly messages: readonly StreamMessage[]
-  /** The state of the stream after the page was read. */
+  /** The state of the JetStream stream just after this page of old messages was fetched from it. */
   readonly stream: StreamDescription
 }
 
@@ -101,7 +104,7 @@ export interface Announcement {
   readonly tenants: readonly OpenTenant[]
 }
 
-/** A tenant that a node has open. */
+/** Describes one tenant that a node has loaded, in that node's announcement to the other nodes. */
 export interface OpenTenant {
   readonly name: string
   /**
@@ -114,7 +117,10 @@ export interface OpenTenant {
    * able to publish the rooms' member lists.
    */
   readonly knowsLeases: boolean
-  /** True if the node serves the tenant and has had a client in it recently, rather than only standing by. */
+  /**
+   * True if the node serves this tenant and has recently had a client of the tenant. False if it only keeps the tenant
+   * loaded as a standby for other nodes.
+   */
   readonly isUsed: boolean
 }
 
@@ -184,13 +190,16 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
    */
   | { readonly type: 'idle'; readonly epoch: number; readonly delivery: number }
   | { readonly type: 'broken'; readonly epoch: number; readonly reason: string }
-  /** The batch is stored with the sequence number `seq`, possibly by an earlier attempt with the same id. */
+  /**
+   * Reports that JetStream has stored the batch under the sequence number `seq`. An earlier attempt with the same
+   * message id may have stored it.
+   */
   | { readonly type: 'stored'; readonly ticket: number; readonly seq: number }
   | {
       readonly type: 'store_failed'
       readonly ticket: number
       readonly reason: string
-      /** True if the message is certainly not stored. */
+      /** True if the failed request has definitely not stored the message. False if the outcome is unknown. */
       readonly sure: boolean
       /** The error code for the client, present only if a retry cannot succeed. */
       readonly code?: Refusal['code']
@@ -199,19 +208,20 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
   | { readonly type: 'fetch_failed'; readonly fetch: number; readonly reason: string }
 )
 
-// A NATS replica may serve a consumer before the replica has received all messages of the stream. See
+// A NATS replica may serve a consumer before the replica has received all messages of the stream. So a message that a
+// consumer does not deliver may be delayed rather than deleted. See
 // `findings/nats-consumer-misses-confirmed-messages.sh`.
 
 /**
- * Returns the highest sequence number that the stream may have deleted. If a message with a higher number has not
- * arrived, it is delayed and not lost.
+ * Returns the highest sequence number that the stream may have deleted. A missing message with a higher number still
+ * exists, and is merely delayed.
  */
 export const deletedUpTo = ({ first, last, messages }: StreamDescription): number =>
   messages > last - first ? first - 1 : last
 
 /**
- * Returns the sequence number of the first stream message that the publishing node had not yet read when it checked
- * this message for duplicates. Any message from that number up to this message may have the same idempotency key. If
- * the node had read everything, the result is this message's own `seq`.
+ * Returns the first stream sequence number that the duplicate check of this message did not cover, because the
+ * publishing node had not read that far. Any message between that number and this message may have the same idempotency
+ * key. If the node had read the whole stream, the result is this message's own `seq`.
  */
 export const unseenFrom = ({ seq, batch }: StreamMessage): number => (batch ? batch.seen + 1 : seq)

@@ -20,7 +20,10 @@ export const coreDefaults = {
    * up to `bootstrapMs` to find an existing cluster.
    */
   founder: true,
-  /** True for a worker process. It follows its main process like an observer, but is not listed as a node. */
+  /**
+   * True for a worker process (`--workers`). A worker copies messages from its node's main process, as an observer node
+   * would, but is not listed as a node.
+   */
   isWorker: false,
   /** The minimum size of the cluster. A node that can reach fewer members than this serves no clients. */
   quorum: 1,
@@ -40,7 +43,10 @@ export const coreDefaults = {
    * An idle node sends a new record without this delay.
    */
   coalesceMs: 1.5,
-  /** The longest time that new records are held back while earlier ones are still unacknowledged. */
+  /**
+   * The longest time that a node delays replicating new records while it waits for its peers to acknowledge earlier
+   * ones.
+   */
   gatherMs: 10,
   /** The minimum time between two frames to an observer. All records committed in between are sent together. */
   observerPauseMs: 8,
@@ -74,8 +80,8 @@ export const coreDefaults = {
   subscriptionsMax: 10_000_000,
   maxChannels: 1_000_000,
   /**
-   * The percentage of a node-wide limit that one tenant may use. It applies to what remains of the limit after
-   * subtracting the usage of all other tenants.
+   * The percentage of a node-wide limit that one tenant may use. The percentage is taken of the capacity that the other
+   * tenants leave free, not of the whole limit.
    */
   maxTenantShare: 90,
   keysMax: 1_000_000,
@@ -85,11 +91,14 @@ export const coreDefaults = {
   deliveryBytes: 2 ** 18,
   /** The maximum total size of the messages in one frame between nodes. A single larger message is still sent. */
   frameBytes: 512 * 1024,
-  /** The maximum number of messages in one batch to a stream. Further messages follow immediately in the next batch. */
+  /**
+   * The maximum number of messages in one batch to a streaming subscriber. Further messages follow immediately in the
+   * next batch.
+   */
   streamBatchMax: 1000,
   /**
-   * The work budget of one step, in the units of `Results.work`. When it is used up, remaining subscribers are deferred
-   * to later steps.
+   * The maximum work that one engine step may spend on subscribers, in the units of `Results.work` (records skipped and
+   * names compared). The remaining subscribers are served in later steps.
    */
   stepWorkMax: 10_000,
   /**
@@ -105,7 +114,10 @@ export const coreDefaults = {
    */
   presenceTimeoutMs: 60_000,
   presenceGraceMs: 10_000,
-  /** A room with more members than this is announced with their count only, and without their ids. */
+  /**
+   * The maximum number of members that a presence room lists by id. For a larger room, subscribers receive only the
+   * number of members.
+   */
   maxPresenceMembers: 100,
 }
 

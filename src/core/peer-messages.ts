@@ -41,16 +41,16 @@ export type NamedNode = Pick<KnownMember, 'id' | 'name'>
 
 export interface RosterNode extends NamedNode {
   /**
-   * How long the node had been silent when the roster was made. Members that start later continue this count, so that
-   * restarts do not postpone `--dead-node-timeout`.
+   * How long this voting node had been silent when the list of voters (the roster) was made. A member that starts later
+   * counts on from this duration, so that restarts do not postpone `--dead-node-timeout`.
    */
   readonly silentMs: number
 }
 
 /**
- * The nodes that may vote on membership changes when `--quorum` is set: the latest incarnation of every node that was
- * admitted to the cluster, and has neither left nor been removed. Each view has a roster, which a node adopts as soon
- * as it holds all messages that the view starts with.
+ * The nodes that may vote on membership changes when `--quorum` is set. The list has the latest incarnation (process
+ * run) of every node that was admitted to the cluster, and has neither left nor been removed. Each view (agreed
+ * membership) has its own roster. A node adopts that roster as soon as it holds all messages that the view starts with.
  */
 export interface Roster {
   /** The node that proposed the cluster's first membership. It tells apart clusters that were started separately. */
@@ -58,8 +58,8 @@ export interface Roster {
   /** The voting nodes. The list is empty at a node that has just started, and if `--quorum` is not set. */
   readonly nodes: readonly RosterNode[]
   /**
-   * True if acknowledged messages may have been lost, and subscribers have not been told yet. They are told with a gap
-   * event when the next view is installed.
+   * True if acknowledged messages may have been lost, and subscribers have not been told yet. Subscribers receive a gap
+   * event when the next cluster membership (view) takes effect.
    */
   readonly hasLoss: boolean
 }
@@ -115,11 +115,14 @@ export interface MemberState extends KnownMember {
    * records that were fetched for a view change and are not in the log yet.
    */
   readonly have: readonly LogEnd[]
-  /** True while this node has left its view, and is copying the messages of another view in order to join that view. */
+  /**
+   * True while this node is switching to another view (agreed group of cluster members): it has left its old group, and
+   * is copying the messages of the group that it wants to join.
+   */
   readonly isLagging: boolean
   /**
-   * The nodes outside this node's view with which this node has nearly caught up, so that a view change could copy the
-   * remaining records.
+   * The nodes that are not yet in one cluster membership (view) with this node, but whose records this node has almost
+   * all copied. The few remaining records can be copied during a membership change.
    */
   readonly currentWith: readonly NodeId[]
   readonly roster: Roster
@@ -130,8 +133,9 @@ export interface MemberState extends KnownMember {
 }
 
 /**
- * A floor: `channel` has evicted its messages from one origin node up to sequence number `seq`. A subscriber
- * whose cursor is below the floor is told that it has missed messages.
+ * A floor, which is a channel's highest evicted sequence number: of the messages that one node (the origin) has
+ * accepted, `channel` has evicted those up to `seq`. A subscriber whose cursor is below `seq` is told that it has
+ * missed messages.
  */
 export interface Floor {
   readonly tenant: string
@@ -171,8 +175,9 @@ export interface Propose {
 }
 
 /**
- * Rejects a proposed view. If `ballot` is higher than the proposal's, the sender has already promised to join a view
- * with that higher ballot. Otherwise the sender is not willing to join the proposed view at present.
+ * Rejects a proposed view (cluster membership). If this message's `ballot` is higher than the proposal's, the sender
+ * has already promised to join a competing view with that ballot. Otherwise the sender is just not willing to join at
+ * present.
  */
 export interface Nack {
   readonly type: 'nack'
@@ -187,12 +192,17 @@ export interface Nack {
 export interface State {
   readonly type: 'state'
   readonly id: ViewId
-  /** The view that the sender installed last. */
+  /** The id of the last agreed cluster membership (view) that has taken effect at the sender. */
   readonly view: ViewId
-  /** True if the sender has left its last installed view, and may since have committed records of another view. */
+  /**
+   * True if the sender has left the last view (agreed group of members) that it belonged to. It may since have
+   * committed records that it copied from another group.
+   */
   readonly hasSteppedOut: boolean
   readonly have: readonly LogEnd[]
-  /** For each log in `have`, the sequence number up to which the sender has committed it. */
+  /**
+   * For each node's log that `have` lists, the sequence number up to which the sender has committed that log's records.
+   */
   readonly committed: readonly number[]
   readonly time: number
   readonly ready: boolean
@@ -203,16 +213,19 @@ export interface State {
   readonly expired: readonly LogEnd[]
   /** The Lamport time of the newest record in any dead node's log that the sender has discarded. */
   readonly horizon: number
-  /** See `OrderedLog.lossHorizon`. */
+  /**
+   * The Lamport time before which acknowledged messages may have been lost, because the cluster lost its quorum. See
+   * `OrderedLog.lossHorizon`.
+   */
   readonly lossHorizon: number
   /**
-   * The nodes whose logs the sender has discarded, each with its last sequence number. A node that was only cut off may
-   * have returned since.
+   * The nodes that the sender has considered dead and whose logs it has discarded, each with the last discarded
+   * sequence number. Such a node may only have been partitioned, and may have returned since.
    */
   readonly forgotten: readonly LogEnd[]
   /**
-   * The last view for which the sender held all required records (the view's `target`). The fields `closed` and
-   * `roster` belong to that view.
+   * The last proposed membership (view) for which the sender had obtained all records that the proposal required (its
+   * `target`). The fields `closed` and `roster` come from that proposal.
    */
   readonly accepted: ViewId
   readonly closed: readonly ClosedLog[]
@@ -220,8 +233,8 @@ export interface State {
 }
 
 /**
- * Says that a quorum of the cluster has continued without the records of node `origin` that come after `seq`. No member
- * of `view`, or of an earlier view, can have committed those records.
+ * A quorum's decision that the log of the absent node `origin` ends at sequence number `seq`. The later records of that
+ * log cannot have been committed by any member of the cluster membership `view`, or of an earlier membership.
  */
 export interface ClosedLog {
   readonly origin: NodeId
@@ -238,43 +251,53 @@ export interface Sync {
   readonly id: ViewId
   readonly members: readonly NodeId[]
   readonly target: readonly LogEnd[]
-  /** For each log in `target`, a member that holds all required records of that log. */
+  /**
+   * For each node's log that the view change must synchronize (`target`), a member from which the required records can
+   * be fetched.
+   */
   readonly holders: readonly NodeId[]
   /**
-   * For each log in `target`, the highest sequence number that any member has committed. `deciders` names those
-   * members.
+   * For each node's log that the view change must synchronize (`target`), the highest sequence number that any member
+   * has committed. `deciders` names the member that has committed each number.
    */
   readonly decided: readonly number[]
   readonly deciders: readonly NodeId[]
   /**
-   * For each of `members`, the view whose order the member's committed records follow. A member that has left its view
-   * follows no other member's order, and is listed with the view in which it started.
+   * For each node in `members`, the id of the view (agreed membership) in whose message order that node has committed
+   * its records. A node that has left its view shares its order with no other node, so it is listed with the
+   * single-node view in which it started.
    */
   readonly views: readonly ViewId[]
   readonly time: number
   readonly ready: boolean
-  /** The dead nodes whose logs all members discard when this view begins, each with its last sequence number. */
+  /**
+   * The dead nodes whose logs all members discard when the new membership takes effect, each with the last sequence
+   * number of its log.
+   */
   readonly forget: readonly LogEnd[]
   /**
-   * The Lamport time of the newest record in any discarded log. A cursor older than this may have missed messages of
-   * which no node has any trace.
+   * The Lamport time of the newest record in the discarded logs of dead nodes. A subscriber whose cursor is older may
+   * have missed messages from those logs, and no node can check that any more.
    */
   readonly horizon: number
-  /** See `OrderedLog.lossHorizon`. */
+  /**
+   * The Lamport time before which acknowledged messages may have been lost, because the cluster lost its quorum. See
+   * `OrderedLog.lossHorizon`.
+   */
   readonly lossHorizon: number
   /**
-   * The nodes in `target` whose logs some member had already discarded, each with the last discarded sequence number.
-   * All members discard those logs up to that number.
+   * The nodes in `target` that some member had considered dead, and whose logs that member had already discarded. Each
+   * is listed with the last discarded sequence number, and all members discard that node's log up to this number.
    */
   readonly returned: readonly LogEnd[]
   /**
-   * The last sequence number of each dead node's log. Joining nodes need these numbers, because they did not see the
-   * view changes that determined them.
+   * The last sequence number of each dead node's log. The members agreed on these numbers during earlier membership
+   * changes, which a joining node has not seen, so it must be told the numbers.
    */
   readonly ends: readonly DeadEnd[]
   /**
-   * Used only with `--quorum`: the sequence numbers at which a quorum has closed the logs of absent nodes. Later
-   * records in those logs are dropped, unless some member has committed them.
+   * Used only with `--quorum`: for each absent node, the sequence number at which a quorum has declared that node's log
+   * to end. Records after that number are dropped, unless some member has already committed them.
    */
   readonly closed: readonly ClosedLog[]
   readonly roster: Roster
@@ -293,14 +316,21 @@ export interface Install {
 }
 
 /**
- * Requests a stream of pages with the records that the sender is missing, and acknowledges the pages that have arrived.
- * This message is sent after each page, and is retransmitted while no page arrives.
+ * Sent by a node that is catching up: requests the records that it is missing, which arrive as a series of pages
+ * (frames). The message also acknowledges the pages received so far, so it is sent after each page, and is
+ * retransmitted while no page arrives.
  */
 export interface Fetch {
   readonly type: 'fetch'
-  /** The sender's serial number for this stream. A stream with a higher number replaces the previous one. */
+  /**
+   * The number that the requesting node has given to this catch-up transfer. A request with a higher number replaces
+   * the node's previous transfer.
+   */
   readonly stream: number
-  /** The `number` of the last page that the sender has received and applied, or 0 before the first page. */
+  /**
+   * Acknowledges catch-up frames (pages): the `number` of the last page that the requesting node has applied, or 0 if
+   * it has received none.
+   */
   readonly taken: number
   /**
    * Why the sender is fetching records:
@@ -310,56 +340,69 @@ export interface Fetch {
    */
   readonly purpose: 'join' | 'sync' | 'follow'
   /**
-   * For each log, the sequence number after which the stream begins. Like `until`, this field is sent only while
-   * `taken` is 0.
+   * For each node's log, the last sequence number that the requesting node already has; the catch-up transfer begins
+   * after it. Like `until`, this field is sent only until the first page has arrived (while `taken` is 0).
    */
   readonly have: readonly LogEnd[]
   /**
-   * The logs to send, each with the last sequence number to send, whether the records are committed or not. If the list
-   * is empty, the stream carries all committed records of all logs, and continues with records that are committed
-   * later.
+   * The nodes whose logs are requested, each with the last sequence number to send. Uncommitted records are sent too.
+   * An empty list requests the committed records of all logs, including records that are committed during the transfer.
    */
   readonly until: readonly LogEnd[]
 }
 
-/** The next records of a catch-up stream. Each page continues the previous page in Lamport order, across all logs. */
+/**
+ * One frame of the transfer by which a lagging node catches up. It carries the next records from the logs of all nodes,
+ * merged in Lamport order.
+ */
 export interface Page {
   readonly type: 'page'
   readonly stream: number
-  /** The page's serial number, counted across all pages that the sender has ever sent. */
+  /**
+   * The serial number of this page (one frame of a catch-up transfer). The sender uses a single counter for all of its
+   * transfers.
+   */
   readonly number: number
   /**
-   * The `number` of the previous page of this stream, or 0 in the first page. The receiver uses this field to detect a
-   * lost page.
+   * The `number` of the previous page (frame) of this catch-up transfer, or 0 in the first page. The receiver uses this
+   * field to detect a lost page.
    */
   readonly previous: number
-  /** How many sequence numbers remain to be sent in this stream. */
+  /**
+   * How many more log records the sender has to send before the receiving node has caught up, counted in sequence
+   * numbers.
+   */
   readonly remaining: number
   /**
-   * True if, with this page, the sender has sent every record and every floor that it currently has for this stream.
+   * True if this frame brings the node that is catching up fully up to date: the sender has now sent all requested
+   * records that it has, and each channel's highest evicted sequence number.
    */
   readonly isComplete: boolean
   readonly parts: readonly PagePart[]
 }
 
 /**
- * The records of one origin whose sequence numbers are above `after` and at most `to`. Records that are missing from
- * that range were evicted.
+ * A range of records from the log of one origin (the node that accepted the messages): those with sequence numbers
+ * above `after` and at most `to`. Records that are missing from the range were evicted.
  */
 export interface PagePart {
   readonly origin: NodeId
   /**
-   * The sequence number that the stream had reached at its last complete page. `floors` and `lost` describe the
-   * evictions after this number.
+   * The sequence number that this catch-up transfer had reached when a page (one frame of the transfer) last brought
+   * the receiver fully up to date. `floors` and `lost` describe only the evictions after this number.
    */
   readonly since: number
   readonly after: number
   readonly to: number
-  /** The Lamport time of the record with the number `to`, even if that record is evicted. */
+  /**
+   * The Lamport time of the record at the end of this range (sequence number `to`). It is given even if that record was
+   * evicted.
+   */
   readonly time: number
   /**
-   * Records up to this sequence number may have been evicted from any channel. Until a page is complete, the value also
-   * covers the evictions whose `floors` are still to come.
+   * The highest sequence number that may have been evicted without a note of its channel, so any channel may be missing
+   * records up to it. Until the last page of a catch-up, the value also covers evictions whose per-channel details
+   * (`floors`) have not been sent yet.
    */
   readonly lost: number
   readonly floors: readonly Floor[]
@@ -369,7 +412,10 @@ export interface PagePart {
 /** Announces that the sender is stopping, so that the members exclude it without waiting for a timeout. */
 export interface Leave {
   readonly type: 'leave'
-  /** The last view that the sender has promised to join. The sender accepts no further proposals. */
+  /**
+   * The id of the last proposed cluster membership (view) that the departing node has promised to join. The node
+   * accepts no further proposals.
+   */
   readonly promised: ViewId
 }
 
@@ -387,7 +433,10 @@ export interface Relay {
 export type Direct = Heartbeat | RecordBatch | Propose | Nack | State | Sync | Synced | Install | Fetch | Page | Leave
 /** Any message that one member sends to another after their handshake. */
 export type MemberMessage = Direct | Relay
-/** Any message between two nodes, including those between an observer and its source. */
+/**
+ * Any message between two nodes: between cluster members, or between an observer (a non-voting replica) and the node
+ * that it copies from.
+ */
 export type PeerMessage = MemberMessage | ObserverMessage
 
 /**
@@ -399,21 +448,21 @@ export interface Survey {
   readonly asker: NodeId
   readonly number: number
   readonly isReply: boolean
-  /** The query or the reply, as JSON. */
+  /** The JSON text of an operator's query to all nodes, or of one node's reply. */
   readonly text: string
 }
 
 /** Anything that a link between two nodes carries after its handshake. */
 export type LinkMessage = PeerMessage | Survey
 
-/** Sent by an observer to its source, to ask the source to stop sending commits. */
+/** Sent by an observer (a non-voting replica) to the node that it copies from, to stop the replication. */
 export interface Unfollow {
   readonly type: 'unfollow'
 }
 
 /**
- * A member's heartbeat, which observers pass on to their own followers. It proves that a chain of observers still ends
- * at a member.
+ * A cluster member's heartbeat, passed along a chain of observers (non-voting replicas) that copy from each other. It
+ * proves to each observer that its chain is still connected to a member.
  */
 export interface MemberHeartbeat {
   readonly member: NodeId
@@ -422,8 +471,8 @@ export interface MemberHeartbeat {
 }
 
 /**
- * The last sequence number (`seq`) in the log of a dead node. `after` says how long each member's own log was when that
- * member had committed all of the dead node's records. See `Tombstones`.
+ * Describes the end of a dead node's log: `seq` is its last sequence number. For each member, `after` gives the length
+ * of that member's own log at the moment when it had committed all of the dead node's records. See `Tombstones`.
  */
 export interface DeadEnd {
   readonly id: NodeId
@@ -453,44 +502,51 @@ export interface SourceClocks {
   /** The current time of the cluster's clock. */
   readonly clusterMs: number
   /**
-   * When the sender's current view (cluster membership) began, measured by whichever node's clock is furthest behind.
+   * When the sender's current view (cluster membership) began. The nodes' clocks differ, so the time is given by the
+   * clock that is furthest behind.
    */
   readonly viewSinceMs: number
-  /** The current time on whichever node's clock is furthest ahead. */
+  /** The current time according to the most advanced wall clock among the cluster's nodes. */
   readonly latestMs: number
 }
 
 /**
- * Ends the stream of pages to an observer. It comes after the first complete page, so the observer now has everything
- * that the sender has committed.
+ * Tells an observer (a non-voting replica) that its catch-up is finished: it now has every record that the sender has
+ * committed.
  */
 export interface Following {
   readonly type: 'following'
   readonly stream: number
   readonly memberHeartbeat: MemberHeartbeat
-  /** The sequence number up to which the source has committed each origin. */
+  /** For each node's log, the sequence number up to which it is committed at the node that the observer copies from. */
   readonly committed: readonly LogEnd[]
   /**
-   * For each origin in `committed`, the sequence number up to which records may have been evicted without any
-   * per-channel record of the eviction. See `OriginLog.evictedUpTo`.
+   * For each node's log in `committed`, the sequence number up to which records may have been evicted without a note of
+   * which channels they were on. See `OriginLog.evictedUpTo`.
    */
   readonly lost: readonly number[]
-  /** The Lamport time of the latest record that the source has committed. */
+  /** The Lamport time of the latest record committed by the source, which is the node that the observer copies from. */
   readonly time: number
   readonly forgotten: readonly LogEnd[]
   readonly horizon: number
-  /** See `OrderedLog.lossHorizon`. */
+  /**
+   * The Lamport time before which acknowledged messages may have been lost, because the cluster lost its quorum. See
+   * `OrderedLog.lossHorizon`.
+   */
   readonly lossHorizon: number
   readonly deadEnds: readonly DeadEnd[]
   readonly clocks: SourceClocks
   readonly members: readonly KnownMember[]
-  /** How many milliseconds the source lags behind the members. It is 0 for a member. */
+  /**
+   * The replication lag, in milliseconds, of the node that the observer copies from. It is 0 if that node is a cluster
+   * member rather than another observer.
+   */
   readonly behindMs: number
 }
 
 /**
- * Sent by an observer to each node that it could follow, to measure its lag. `sentMs` is a time of the observer's own
- * clock.
+ * A ping with which an observer (a non-voting replica) measures its lag. It goes to each node that the observer could
+ * copy from. `sentMs` is the send time by the observer's own clock.
  */
 export interface Ping {
   readonly type: 'ping'
@@ -498,24 +554,33 @@ export interface Ping {
 }
 
 /**
- * The response to a ping. The response queues behind all records that were sent before it, so the round-trip time shows
- * how far the observer lags.
+ * The response to an observer's ping. It is queued behind all records already on their way to the observer, so the
+ * round-trip time measures the observer's replication lag.
  */
 export interface Pong {
   readonly type: 'pong'
   readonly sentMs: number
-  /** How many milliseconds the sender lags behind the members. It is 0 for a member. */
+  /**
+   * The replication lag of the sender behind the cluster's members, in milliseconds. It is 0 if the sender is itself a
+   * member rather than an observer.
+   */
   readonly behindMs: number
-  /** True if the sender is currently the source of this observer, and sends it every commit. */
+  /**
+   * True if the observer that receives this message is currently replicating from the sender, so that the sender
+   * forwards every committed record to it.
+   */
   readonly isFollowed: boolean
   /**
-   * How suitable the sender is as a source: 0 if it is not ready, higher for a larger view, and higher for a member
-   * than for an observer.
+   * A score by which an observer chooses the node to replicate from. It is 0 if the sender is not ready. It is higher
+   * if the sender's cluster has more members, and higher for a member than for another observer.
    */
   readonly rank: number
 }
 
-/** Consecutive records of one origin that were committed without another origin's record between them. */
+/**
+ * A group of consecutive records from one node's log that are also adjacent in the cluster's commit order, with no
+ * other node's record between them.
+ */
 export interface CommittedRun {
   readonly origin: NodeId
   readonly first: number
@@ -523,23 +588,23 @@ export interface CommittedRun {
 }
 
 /**
- * Sent by a source to its observers: these records were committed, in this order. Without records, it serves as a
- * heartbeat.
+ * Carries newly committed records, in commit order, from a node to the observers (non-voting replicas) that follow it.
+ * Without records, the message serves as a heartbeat.
  */
 export interface Committed {
   readonly type: 'committed'
   readonly memberHeartbeat: MemberHeartbeat
   /**
-   * The sequence number up to which each origin was committed before the first record in `runs`. From it, observers
-   * compute the same message ids as the members.
+   * For each node's log, the sequence number up to which it was committed before the first record in this message
+   * (`runs`). Observers need these numbers to compute the same message ids as the cluster members.
    */
   readonly before: readonly LogEnd[]
   readonly runs: readonly CommittedRun[]
 }
 
 /**
- * Tells an observer that the sender has stopped sending it commits. If `ready` is true, the observer opens a new
- * stream from the same node. Otherwise it chooses another node to follow.
+ * Tells an observer (a non-voting replica) that the sender has stopped replicating to it. If `ready` is true, the
+ * observer restarts replication from the sender. Otherwise it chooses another node to copy from.
  */
 export interface Unfollowed {
   readonly type: 'unfollowed'
@@ -555,7 +620,10 @@ export interface ForwardId {
   readonly number: number
 }
 
-/** Sent by an observer to its source: a client's publish, which only a member can append to the log. */
+/**
+ * Forwards a client's publish from an observer (a non-voting replica) to the node that it copies from, because only a
+ * cluster member can append to the log.
+ */
 export interface Forward extends ForwardId {
   readonly type: 'forward'
   /** The milliseconds that have passed since the observer received this publish from its client. */
@@ -567,7 +635,10 @@ export interface Forward extends ForwardId {
   readonly more: boolean
 }
 
-/** Sent by a source to an observer: the outcome of a publish that the observer has forwarded. */
+/**
+ * Tells an observer (a non-voting replica) the outcome of a client's publish. It is sent by the node to which the
+ * observer has forwarded the publish.
+ */
 export interface Forwarded extends ForwardId {
   readonly type: 'forwarded'
   readonly outcome: Outcome
@@ -579,19 +650,28 @@ export interface ObserverState extends Omit<KnownMember, 'address'> {
   readonly info: NodeInfo
 }
 
-/** Sent by an observer to its source once a second: its own state, and the states of the observers that follow it. */
+/**
+ * A status report that an observer (a non-voting replica) sends once a second to the node that it copies from. It has
+ * the observer's own state, and the states of the observers that copy from it in turn.
+ */
 export interface Observers {
   readonly type: 'observers'
   readonly observers: readonly ObserverState[]
 }
 
-/** The source's reply to `Observers`: all observers of the cluster, so that they can compare their load. */
+/**
+ * The reply to an observer's status report (`Observers`). It lists all observers of the cluster, so that each can
+ * compare its load with the others'.
+ */
 export interface PeerDirectory {
   readonly type: 'directory'
   readonly observers: readonly ObserverState[]
 }
 
-/** Any message between an observer and its source, except `Fetch` and `Page`, which members use too. */
+/**
+ * Any message between an observer (a non-voting replica) and the node that it copies from. The catch-up messages
+ * `Fetch` and `Page` are not included, because members use them too.
+ */
 export type ObserverMessage =
   | Observers
   | PeerDirectory

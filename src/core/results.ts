@@ -1,5 +1,5 @@
-// How the parts of the core report the results of requests. Each result becomes an effect, and is counted for the
-// metrics.
+// The interface through which the core's modules report the results of client requests. Each result becomes an effect
+// (an action for the engine's caller to perform), and is counted for the metrics.
 import { internalError, type Refusal } from './errors.js'
 import { missing } from './log/missing.js'
 import type { NodeId } from './log/node-id.js'
@@ -43,7 +43,7 @@ export class Histogram {
  */
 export class ForwardedPublisher {
   constructor(
-    /** The node from which the publish came, and to which its outcome is sent. */
+    /** The node that has forwarded this publish, and to which the publish's outcome is sent back. */
     readonly peer: NodeId,
     readonly id: ForwardId,
   ) {}
@@ -54,13 +54,16 @@ export class OwnPublisher {
   constructor(readonly settle: (isStored: boolean) => void) {}
 }
 
-/** Turns the results of polls and publishes into effects, and counts them. */
+/**
+ * Turns the results of polls and publishes into effects (actions for the engine's caller to perform), and counts the
+ * results for the metrics.
+ */
 export class Results {
   /** The time of the current step, by the monotonic clock. */
   nowMs = 0
   /**
-   * The work that the current step has done for subscribers. One unit is one record that was skipped, or one name that
-   * was compared.
+   * A measure of the CPU work that the current engine step has spent on subscribers. One unit is one record skipped
+   * during a read, or one channel name compared.
    */
   work = 0
   readonly counters = {
@@ -144,15 +147,15 @@ export class Results {
   }
 
   /**
-   * Sends a delivery as the response to these polls, or to these streams as a page of the messages that they have
-   * missed.
+   * Sends a batch of messages to these subscribers. For a long poll, the batch is the response. For a streaming
+   * subscriber, it is the next part of the messages that the subscriber has missed.
    */
   answer(subscribers: readonly Subscriber[], delivery: Delivery, isStream = false): void {
     this.#count(subscribers, delivery, isStream)
     this.emit({ type: 'answer', subscribers, delivery })
   }
 
-  /** Sends new messages to streams that are up to date. */
+  /** Pushes new messages to the streaming subscribers that have caught up. */
   push(subscribers: readonly Subscriber[], delivery: Delivery): void {
     this.#count(subscribers, delivery, true)
     this.emit({ type: 'push', subscribers, delivery })

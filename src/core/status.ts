@@ -10,9 +10,12 @@ export interface Status {
   readonly ready: boolean
   /** Why the node is not ready, if it is not. */
   readonly unready?: string
-  /** See `NodeInfo.catch_up`. */
+  /** A human-readable description of how far the node is behind while it catches up. See `NodeInfo.catch_up`. */
   readonly catch_up?: string
-  /** The node's phase. In `frozen`, a view change is in progress: publishes wait, but polls are still served. */
+  /**
+   * The node's current phase in the membership protocol. In the phase `frozen`, the cluster's membership is changing:
+   * publishes wait, but subscribers are still served.
+   */
   readonly state: 'joining' | 'ready' | 'frozen' | 'draining'
   readonly view: { readonly id: string; readonly members: readonly string[] }
   readonly members: readonly MemberStatus[]
@@ -42,7 +45,9 @@ export interface Status {
   readonly observer?: ObserverStatus
   /** The processes that serve the clients of this node (`--workers`). */
   readonly workers?: readonly WorkerStatus[]
-  /** The Tryton databases whose notifications this node listens to (`--tryton-listen`). */
+  /**
+   * The databases of Tryton (an ERP system) whose PostgreSQL notifications this node listens to (`--tryton-listen`).
+   */
   readonly feeds?: readonly FeedStatus[]
   /** True if client connections use undocumented functions of Node.js; see `--standard-sockets`. */
   readonly node_internals?: boolean
@@ -62,7 +67,7 @@ export interface WorkerStatus {
 export interface ObserverStatus {
   /** The name of the node that the observer follows, or an empty string if it has none. */
   readonly source: string
-  /** True if the observer has every message that its source has committed. */
+  /** True if this observer is up to date: it has every message that was committed by the node that it copies from. */
   readonly caught_up: boolean
   /** How many milliseconds ago the observer was last caught up. Missing if it never was. */
   readonly behind_ms?: number
@@ -83,9 +88,15 @@ export interface StreamsStatus {
 export interface StreamStatus {
   readonly tenant: string
   readonly stream: string
-  /** `absent`: nothing was published yet, so the tenant has no stream. */
+  /**
+   * The state of the tenant's JetStream stream at this node. `absent` means that the tenant has no stream, because
+   * nothing was published yet.
+   */
   readonly state: 'opening' | 'absent' | 'loading' | 'following' | 'lost'
-  /** False while the stream is interrupted, as during an election of its leader, and for some seconds after that. */
+  /**
+   * True if this node reads the JetStream stream without trouble. It is false during an interruption, such as the
+   * election of the stream's leader, and for some seconds afterwards.
+   */
   readonly steady: boolean
   /**
    * This and the next four fields describe the stream when it was last checked: its first and last sequence numbers,
@@ -102,7 +113,10 @@ export interface StreamStatus {
   readonly lag: number
 }
 
-/** The state of the connection to one Tryton database, whose notifications this node publishes. */
+/**
+ * The state of the connection to one database of Tryton (an ERP system). This node publishes that database's PostgreSQL
+ * notifications as messages.
+ */
 export interface FeedStatus {
   readonly database: string
   readonly state: 'connecting' | 'listening' | 'waiting'
@@ -113,7 +127,7 @@ export interface FeedStatus {
   readonly heard: number
   readonly refused: number
   readonly published: number
-  /** Notifications that another node has published first. */
+  /** The number of database notifications that were duplicates, because another node had already published them. */
   readonly duplicates: number
   readonly dropped: number
   readonly waiting: number
@@ -129,8 +143,9 @@ export interface FeedStatus {
 export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
   readonly self: boolean
   /**
-   * `suspect`: the node has been silent lately. `down`: its address refuses connections. `left`: it has stopped
-   * cleanly, which is not a fault. `partitioned`: it is running, but in another view.
+   * The health of a cluster member. `suspect`: the node has been silent lately. `down`: its address refuses
+   * connections. `left`: it has stopped cleanly, which is not a fault. `partitioned`: it is running, but in a separate
+   * group of members.
    */
   readonly state: 'alive' | 'suspect' | 'down' | 'left' | 'partitioned'
   readonly ready: boolean
@@ -139,14 +154,20 @@ export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
   readonly lag: number
   /** Milliseconds since the last heartbeat from this member, received directly or by gossip. */
   readonly heard_ms: number
-  /** The running nodes from which this member receives nothing over a direct link. */
+  /** The running nodes that this member cannot hear: nothing arrives from them on its own links to them. */
   readonly unheard: readonly NodeId[]
 }
 
-/** The constant fields of the `MemberStatus` that a node reports for itself. */
+/**
+ * The `MemberStatus` fields that never vary when a node describes itself: for example, it is always alive and has no
+ * lag.
+ */
 export const ownStatus = { self: true, state: 'alive', in_view: true, lag: 0, heard_ms: 0, unheard: [] } as const
 
-/** The placeholder that a node announces about itself until the engine receives its first `info` input. */
+/**
+ * Placeholder information that a node announces about itself at start-up, until the engine receives the real values in
+ * its first `info` input.
+ */
 export const noInfo: NodeInfo = {
   version: '',
   uptime_seconds: 0,

@@ -17,8 +17,8 @@ export interface Publish {
   readonly type: 'publish'
   readonly publisher: Publisher
   /**
-   * The messages to publish, which all belong to one tenant. The engine takes single-message blocks, and joins them
-   * into larger blocks. The core accepts either all messages or none.
+   * The messages to publish, which all belong to one tenant and are accepted either all or not at all. Each element
+   * holds one message; the engine merges similar consecutive messages into blocks, which are replicated together.
    */
   readonly messages: readonly Block[]
   readonly ack: 'all' | 'local'
@@ -35,7 +35,10 @@ export interface Subscriber {
    * budget.
    */
   readonly headBytes?: number
-  /** Who is charged for the memory that this subscriber takes. Undefined for API keys, and without access control. */
+  /**
+   * The user whose quota is charged for this subscriber's memory. Undefined if the client uses an API key, or if access
+   * control is off.
+   */
   readonly principal?: string | undefined
 }
 
@@ -52,7 +55,10 @@ export type From =
   | { readonly last: number }
   | { readonly recentMs: number }
 
-/** Makes a subscriber a member of the room with this presence channel, for as long as it stays subscribed. */
+/**
+ * Makes the subscriber a member of a presence room, identified by its presence channel, for as long as it stays
+ * subscribed.
+ */
 export interface Membership {
   readonly channel: string
   readonly id: string
@@ -83,9 +89,9 @@ export interface Poll {
   /** How long the poll waits for a message, in milliseconds. With 0, the poll returns immediately. */
   readonly waitMs: number
   /**
-   * Set for Tryton's clients, which cannot handle errors. If the cursor is invalid, the poll then returns the messages
-   * of the last `lenientMs` milliseconds instead of failing. A gap is also held back until there is a message to send
-   * with it, because these clients would repeat an empty poll in a tight loop.
+   * A time span that turns on a lenient mode for the clients of Tryton (an ERP system), which cannot handle errors. A
+   * poll with an invalid cursor then returns the messages of the last `lenientMs` milliseconds instead of failing. A
+   * gap is reported only together with a message, because these clients would repeat an empty poll in a tight loop.
    */
   readonly lenientMs?: number | undefined
   /**
@@ -94,12 +100,15 @@ export interface Poll {
    */
   readonly bytes?: number | undefined
   /**
-   * Opens a stream instead of a poll. The subscriber receives `subscribed` once it has caught up, and then `push` for
-   * each new message, until it cancels. An `answer` effect interrupts the stream, and the subscriber must poll again
-   * from the cursor of that effect's delivery.
+   * Makes this request a streaming subscription rather than a single long poll. The core emits `subscribed` once the
+   * subscriber has caught up, and then `push` for each new message, until the subscriber cancels. If the core emits
+   * `answer`, streaming has stopped, and the subscriber must poll again from the cursor in that answer.
    */
   readonly isStream?: true
-  /** Asks for the `provenance` of each message, which only operators may see. */
+  /**
+   * If true, each returned message includes its `provenance`: who published it and when. Only operators may see this
+   * information.
+   */
   readonly showsProvenance?: true
 }
 
@@ -110,7 +119,10 @@ export interface Poll {
 export interface DialRefusal {
   readonly address: string
   readonly reason: string
-  /** The id of the node at that address, if the handshake has succeeded but a protocol error has closed the link. */
+  /**
+   * The id of the node that rejects this node. It is known only if the handshake succeeded, and a protocol error then
+   * closed the link.
+   */
   readonly incompatible?: NodeId
 }
 
@@ -124,13 +136,13 @@ export type Input =
   | Publish
   | Poll
   /**
-   * The subscriber has disconnected. If `isMoved`, the balancer closed the connection, so the client stays a member of
-   * its rooms.
+   * The subscriber has disconnected. `isMoved` is true if this node closed the connection to balance load. The client
+   * is then expected to reconnect, and stays a member of its presence rooms.
    */
   | { readonly type: 'cancel'; readonly subscriber: Subscriber; readonly isMoved?: boolean }
   /**
-   * Asks for these streams to be sent their current cursor, because an old cursor eventually expires even on a quiet
-   * channel.
+   * Asks the core to send each of these streaming subscribers an up-to-date cursor. Otherwise a subscriber on a quiet
+   * channel would keep an old cursor, which eventually expires.
    */
   | { readonly type: 'refreshCursors'; readonly subscribers: readonly Subscriber[] }
   /** A message has arrived from an authenticated peer, on the direct link to that peer. */
@@ -147,7 +159,10 @@ export type Input =
   | { readonly type: 'refused'; readonly peer: NodeId }
   /** The results of the attempts to connect to other nodes. The shell sends them whenever they change. */
   | ({ readonly type: 'dialled' } & Dialled)
-  /** The time `engine.wakeAt` has come. A `tick` at any other time does no harm. */
+  /**
+   * A timer input, which the caller sends when the time `engine.wakeAt` is reached. An extra `tick` at any other time
+   * does no harm.
+   */
   | { readonly type: 'tick' }
   /**
    * The node is stopping: it accepts no new requests, finishes pending publishes, and ends the fraction `share` of its
@@ -183,8 +198,11 @@ export interface DeliveredMessage extends MessageBody {
 }
 
 /**
- * Why a subscriber has missed messages: they were evicted, the cursor names an origin that this cluster does not know,
- * the cursor comes from another kind of log, or the cluster has lost its quorum and perhaps acknowledged messages.
+ * Why a subscriber has missed messages. The possible reasons are:
+ * - The messages were evicted.
+ * - The subscriber's cursor refers to a node that this cluster does not know.
+ * - The cursor was issued by another kind of backend (mesh or JetStream).
+ * - The cluster has lost its quorum, and may have lost acknowledged messages.
  */
 export type GapReason = 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost'
 
@@ -206,7 +224,7 @@ export type Effect =
   | { readonly type: 'answer'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
   /** Send new messages to open streams. After `refreshCursors`, the delivery has no messages and only a new cursor. */
   | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
-  /** The subscriber has caught up, and its stream is now live at this cursor. */
+  /** A streaming subscriber has caught up to this cursor, and receives new messages live from now on. */
   | {
       readonly type: 'subscribed'
       readonly subscriber: Subscriber
@@ -214,19 +232,20 @@ export type Effect =
       readonly channels: readonly string[]
     }
   /**
-   * The stream is behind, and must read the messages that it has missed before it goes live. The caller should keep
-   * this `channels` array instead of its own copy, because subscribers with the same channels share the array.
+   * The streaming subscriber is behind, and must read the messages that it has missed before it receives live messages.
+   * The caller should replace its own list of channels with this `channels` array, which saves memory because
+   * subscribers with the same channels share it.
    */
   | { readonly type: 'catching_up'; readonly subscriber: Subscriber; readonly channels: readonly string[] }
   /**
-   * These subscribers were not served, because the step had used up its work budget. Each receives nothing until the
-   * caller submits its poll again, from `cursor` if that is given.
+   * These subscribers were not served, because the engine has reached its limit of work for one step. The caller must
+   * submit each subscriber's poll again, from `cursor` if that is given. Until then, the subscriber receives nothing.
    */
   | { readonly type: 'deferred'; readonly subscribers: readonly Subscriber[]; readonly cursor?: string }
   /** Refuse this subscriber's poll, with the given error code and reason. */
   | ({ readonly type: 'refuse'; readonly subscriber: Subscriber } & Refusal)
   | { readonly type: 'published'; readonly publisher: Publisher; readonly outcome: Outcome }
-  /** Connect to this peer, and keep reconnecting until the effect `forget`. */
+  /** Connect to this peer, and keep reconnecting until the core emits `forget` for it. */
   | { readonly type: 'dial'; readonly peer: NodeId; readonly address: string }
   /** Stop connecting to this peer: it has left, or was restarted. */
   | { readonly type: 'forget'; readonly peer: NodeId; readonly address: string }
@@ -239,8 +258,8 @@ export type Effect =
   | { readonly type: 'hangup'; readonly peer: NodeId; readonly code: number; readonly reason: string }
   | { readonly type: 'report'; readonly report: Report }
   /**
-   * The node must stop. If `isBroken`, a bug has left the engine in an unknown state, so no later effect may be carried
-   * out, and the engine must not be called again.
+   * Tells the caller to stop the node. If `isBroken` is true, a bug has left the engine in an unknown state: the caller
+   * must skip the remaining effects (requested actions), and must not call the engine again.
    */
   | { readonly type: 'stop'; readonly reason: string; readonly isBroken: boolean }
   /** A request to JetStream. */

@@ -34,7 +34,10 @@ const parseHead = (text: string): typeof lastHead => {
  * to it, and it parses them and sends them through that server's `ServerResponse`. It serves one request at a time.
  */
 class ResponseRelay extends Duplex {
-  /** The handler of this relay's requests. Undefined if the node has refused the connection. */
+  /**
+   * The `HttpProtocol` that handles the requests arriving through this fake socket. Undefined if the node has refused
+   * the connection.
+   */
   protocol: HttpProtocol | undefined
   /** The response to the request in progress. Undefined once that response is complete. */
   response: ServerResponse | undefined
@@ -64,8 +67,8 @@ class ResponseRelay extends Duplex {
     if (response.headersSent) return response.write(chunk, 'latin1')
     const end = chunk.indexOf('\r\n\r\n')
     const { status, headers } = parseHead(chunk.slice(0, end).toString('latin1'))
-    // Turn off chunked encoding if the client has asked to close the connection, as the node's own port does. Vite's
-    // proxy is such a client, and would not tell the browser when a chunked response is cut off.
+    // Turn off chunked encoding if the client has sent `Connection: close`, as the node does on its own port. Vite's
+    // development proxy sends that header, and would not tell the browser when a chunked response is cut off.
     if (!response.shouldKeepAlive) response.useChunkedEncodingByDefault = false
     response.writeHead(status, headers)
     const body = chunk.slice(end + 4)
@@ -153,8 +156,9 @@ const servePort = (port: HttpServer): Serve => {
       unread(incoming, rest)
       port.adopt(socket, addressOf(socket))
     } else {
-      // Remove the `Upgrade` header, because no WebSocket can be opened: the program's server has not handed over the
-      // socket, for example because of its `shouldUpgradeCallback`.
+      // Remove the `Upgrade` header, so that the request is treated as plain HTTP. A WebSocket needs the raw socket,
+      // and the embedding application's server has kept it, for example because its `shouldUpgradeCallback` returned
+      // false.
       if (headers.upgrade) delete headers.upgrade
       openRelay(socket, output as ServerResponse).protocol?.take(incoming)
     }
@@ -173,7 +177,10 @@ const requestEvents = new Set(['request', 'upgrade', 'checkContinue', 'checkExpe
  */
 const intercept = (server: Server): Map<string, Serve> => {
   const mounts = new Map<string, Serve>()
-  /** Treats an upgrade as an ordinary request, like a server without a listener for upgrades. */
+  /**
+   * Serves a request with an `Upgrade` header as an ordinary HTTP request, as node:http does when a server has no
+   * `upgrade` listener.
+   */
   const ignoreUpgrade = (incoming: IncomingMessage, socket: Socket, rest: Buffer): void => {
     delete incoming.headers.upgrade
     unread(incoming, rest)
@@ -183,8 +190,8 @@ const intercept = (server: Server): Map<string, Serve> => {
   server.on('upgrade', (incoming, socket, rest) => {
     if (server.listenerCount('upgrade') === 1) ignoreUpgrade(incoming, socket as Socket, rest)
   })
-  // Track the open responses in order to end them when the program closes its server. That server waits for its
-  // connections, and a subscriber never disconnects by itself.
+  // Track the node's open responses, so that they can be ended when the embedding application closes its HTTP server.
+  // Otherwise `close` would wait forever for subscribers, which never disconnect by themselves.
   const outputs = new Map<Socket, Socket | ServerResponse>()
   let wasClosed = false
   const close = server.close.bind(server)
@@ -215,7 +222,10 @@ const intercept = (server: Server): Map<string, Serve> => {
   return mounts
 }
 
-/** A bundler may load this module more than once, so the state of a server is kept on the server. */
+/**
+ * The key of the property on an HTTP server that holds its attached nodes. A module-level map would not work, because a
+ * bundler may load this module more than once.
+ */
 const mountsKey = Symbol.for('carillon.mounts')
 
 /**

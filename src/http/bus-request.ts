@@ -30,8 +30,8 @@ import type { HttpOptions } from './limits.js'
 import type { Responses } from './response.js'
 
 /**
- * The objects that all requests on one port share. They are plain fields, because a getter would make V8 slow down
- * access to all of them.
+ * The services that all requests on one port share. Keep them plain fields: with even one getter on this object, V8
+ * would slow down access to all of its fields.
  */
 export interface BusContext {
   readonly bus: NodeHandle
@@ -91,12 +91,17 @@ export abstract class BusRequest implements ResultHandler {
     return this.context.trustedProxies.clientOf({ headers: this.headers, address: this.connection.address })
   }
 
-  /** The user, address and tenant under which this client's errors and gaps are logged. */
+  /**
+   * The user, IP address and tenant under which this client's errors and gaps (notices of missed messages) are logged.
+   */
   get concerned(): Concerned {
     return { user: this.identity.publisher, address: this.clientAddress, tenant: this.tenant }
   }
 
-  /** Records in the client event log that this client has received a gap on these channels. */
+  /**
+   * Records in the log of per-user events that this client was sent a gap (a notice that it has missed messages) for
+   * these channels.
+   */
   reportGap({ reason }: NonNullable<Delivery['gap']>, channels: readonly string[]): void {
     const names = channels.slice(0, 3).map(plainName).join(', ') + (channels.length > 3 ? ' or others' : '')
     this.context.counters.events.add('gap', `${reason}: ${names}`, this.concerned)
@@ -108,16 +113,17 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Who is charged for this request's memory. Undefined for API keys, which are trusted. Also undefined
-   * without access control, because many users may then share one address.
+   * The user or IP address whose memory quota this request counts against. Undefined, which means no quota, for API
+   * keys, because they are trusted. Also undefined without access control, because many users may then share one
+   * address.
    */
   get memoryPrincipal(): string | undefined {
     return isUnnamed(this.identity) ? undefined : this.principal
   }
 
   /**
-   * Runs `work` now and returns true, or returns false if this client must wait in the work queue. From now on, the CPU
-   * time for the connection's input is charged to this client.
+   * Runs `work` immediately and returns true, or returns false if the node is busy and the work must be queued. In both
+   * cases, the CPU time for this connection's further input is charged to this client.
    */
   tryNow(work: () => void): boolean {
     const { principal } = this
@@ -171,8 +177,8 @@ export abstract class BusRequest implements ResultHandler {
       const identity = await authenticator.admit({ permission, tenant, headers, address, clientAddress })
       if (identity.user !== this.identity.user)
         throw new BusError('forbidden', 'this token is for another user: open a new connection with it')
-      // Refuse the token if it changes a room member's `info`. Member lists show the `info` from the time of
-      // subscribing, so the member must reconnect.
+      // Refuse a renewed token that changes the client's `info`, the profile that other members of a presence room see.
+      // Member lists keep the `info` from the time of subscribing, so the client must reconnect to change it.
       if (wanted.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
         throw new BusError('forbidden', 'this token has a different info claim: open a new connection with it')
       checkAccess(identity, wanted)
@@ -213,11 +219,12 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Throws BusError unless the client may publish these messages. A message that updates a room member's state, or
-   * leaves the room, needs the same permissions as joining that room.
+   * Throws BusError unless the client may publish these messages. A message that updates the client's state in a
+   * presence room, or leaves that room, needs the same permissions as joining the room.
    */
   #authorizePublish(messages: Publish['messages']): void {
-    // Most requests have one message, for which `flatMap` and a Set would cost several times as much as the check.
+    // Handle a publish with a single message separately. It is the usual case, and collecting its channels with
+    // `flatMap` and a Set would cost several times as much as the permission check itself.
     const only = messages.length === 1 ? messages[0] : undefined
     const names = only ? namesIn(only.channel) : messages.flatMap(({ channel }) => namesIn(channel))
     const members = isLeaseTenant(messages[0]?.tenant ?? '') ? names.map(splitPresenceName) : undefined
@@ -233,13 +240,15 @@ export abstract class BusRequest implements ResultHandler {
 
   /**
    * Logs that access was denied, and throws the error. If this node's auth configuration differs from that of most
-   * nodes, unrecognized credentials get a retryable error instead, because clients and proxies treat a 401 as final.
+   * nodes, another node might accept credentials that this one does not recognize. The client then gets a retryable
+   * error, because clients and proxies do not retry a 401.
    */
   deny(action: Permission, error: unknown, channels?: readonly string[]): never {
     this.reportAccess(action, channels, error)
     if (!this.context.bus.health?.hasAuthMismatch || action === 'admin' || !isUnrecognized(error)) throw error
-    // nginx has no active health checks, and cannot tell from a status code that a publish is safe to retry. So the
-    // shipped nginx.conf requests an internal redirect to another node.
+    // If a publish has the header `X-Carillon-Redirect`, which the shipped nginx.conf sets, the error response tells
+    // nginx to redirect it internally to another node. nginx needs this help, because it has no active health checks
+    // and cannot tell from a status code that a publish is safe to retry.
     const redirects = action === 'publish' && this.headers['x-carillon-redirect'] !== undefined
     const headers = redirects ? ['X-Accel-Redirect', '@carillon_next'] : ['Retry-After', '1']
     const advice = "this node's auth configuration differs from that of the other nodes: retry at another node"
@@ -280,8 +289,8 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
-   * Refuses a publish request of this size. An invalid or forbidden request counts towards the publish rate, because
-   * parsing it was as much work as for a valid one.
+   * Refuses an invalid or forbidden publish request, and charges its size in bytes to the client's publish rate limit,
+   * because parsing it was as much work as for a valid one.
    */
   failPublish(error: unknown, bytes: number): void {
     if (error instanceof BusError && !error.limit) this.context.publishRate.chargeRefused(this, bytes)
@@ -294,8 +303,8 @@ export abstract class BusRequest implements ResultHandler {
 }
 
 /**
- * True for an anonymous client or an API key. Such clients may join a room under any member id, while a user must use
- * the `sub` of its token.
+ * True if the client may join a presence room under any member id, which holds for anonymous clients and API keys. A
+ * user must join under the `sub` claim of its token.
  */
 export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
 

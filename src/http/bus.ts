@@ -1,4 +1,4 @@
-// The interface between the client port and the node that runs the core.
+// The interface through which the HTTP server for clients calls the node's core, the pub/sub state machine.
 
 import type { Revocations } from '../core/channels/revocations.js'
 import type { Report } from '../core/report.js'
@@ -23,7 +23,8 @@ export interface Health {
 /** The methods of a node that its client port may call. */
 export interface NodeHandle {
   /**
-   * Passes one input to the core. Each request gets its results through its `ResultHandler`, during or after this call.
+   * Passes one input, such as a publish or a subscription, to the node's pub/sub state machine. The results go to the
+   * request's `ResultHandler`, during or after this call.
    */
   step(input: Input): void
   readonly ready: boolean
@@ -38,8 +39,8 @@ export interface NodeHandle {
   readonly revocations?: Revocations | undefined
   status(): Status
   /**
-   * Returns how many of these room memberships are new, as opposed to renewals or reconnects. Only new ones count
-   * towards the publish rate.
+   * Returns how many of these requests to join a presence room add a new member, rather than renew an existing
+   * membership. Only new members count towards the publish rate limit.
    */
   countJoins(tenant: string, memberships: readonly Membership[]): number
   report(report: Report): void
@@ -48,8 +49,8 @@ export interface NodeHandle {
 /** Receives the results of a request from the core. Every subscriber and publisher of the client port implements it. */
 export interface ResultHandler extends Subscriber {
   /**
-   * Delivers a result from the core to the request that is waiting for it. The result's type is `answer`, `push`,
-   * `subscribed`, `deferred`, `refuse` or `published`.
+   * Passes a result from the core (the pub/sub state machine) to the poll, stream or publish that is waiting for it.
+   * The result's type is `answer`, `push`, `subscribed`, `deferred`, `refuse` or `published`.
    */
   settle(effect: Effect): void
 }

@@ -46,7 +46,10 @@ export class ClientEvents {
     this.#byUser.set(key, others.concat({ ...event, wallMs: Date.now(), count: (same?.count ?? 0) + 1 }))
   }
 
-  /** Returns the events of a user, and the refusals of unknown clients, one of whom may be that user. */
+  /**
+   * Returns the logged events of one user. It also includes the refused requests of unidentified clients, because they
+   * may have come from that user.
+   */
   of(user: string, tenant: string | undefined): readonly Omit<ClientEvent, 'node'>[] {
     return [...new Set([shorten(user), ''])].flatMap((user) =>
       (this.#byUser.peek(user) ?? [])

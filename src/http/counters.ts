@@ -72,7 +72,8 @@ export class Counters {
     // Shed requests are only counted. The monitor logs one event per overload episode, not one per client.
     if (limit === 'queue_delay') return
     if (status < 500 || code === 'overloaded') this.#logOncePerAddress(client.address, limit ?? code)
-    // Leave out health checks, unknown paths and the like, which say nothing about any user's messages.
+    // Add the error to the per-user event log only if the request names a tenant or has hit a limit. Other errors, such
+    // as failed health checks and unknown paths, do not help to explain a user's problems.
     if (client.tenant !== '' || limit) this.events.add('refusal', describeRefusal(refusal), { ...client, user })
   }
 

@@ -36,7 +36,10 @@ export class Directory {
     private readonly options: HttpOptions,
   ) {}
 
-  /** Returns the list of nodes as of this time. Throws BusError while the node is starting. */
+  /**
+   * Returns the list of cluster nodes for clients, rebuilding the cached list if it is out of date. Throws BusError
+   * while the node is starting.
+   */
   at(nowMs = performance.now()): Listing {
     if (this.#listing && nowMs - this.#listing.builtMs < this.options.streamCheckMs) return this.#listing
     const status = this.status()
@@ -47,7 +50,8 @@ export class Directory {
       builtMs: nowMs,
       urls: [...members, ...observers].flatMap(({ url }) => sameUrl(url) || []),
       withLoads: toByteString(JSON.stringify(list, [...publicFields, 'in_view', 'subscribers', 'oldest', 'alone'])),
-      // Keep the same string while the list is unchanged, so that each stream compares a pointer and not the text.
+      // If the list of nodes is unchanged, keep the previous string object. Every stream compares the list with the one
+      // it last sent, and that is fast for identical objects.
       withoutLoads: withoutLoads === this.#listing?.withoutLoads ? this.#listing.withoutLoads : withoutLoads,
       hidden: JSON.stringify({ ready, observers: [], members: [], ...identify(status) }),
       earlyListsLeft: earlyListsMax,
@@ -66,8 +70,9 @@ export class Directory {
   }
 
   /**
-   * Starts to send pings and lists on a stream whose query has `ping=MILLISECONDS`. Returns undefined, and sends
-   * nothing, if the client has no other server to turn to, as behind a single proxy.
+   * Starts to send pings and updates of the list of nodes to a streaming client that has asked for them with
+   * `ping=MILLISECONDS` in its URL. Returns undefined, and sends nothing, if the client has no other server to fail
+   * over to, for example behind a single proxy.
    */
   watch(request: HttpRequest, send: SendFrame): DirectoryWatch | undefined {
     const query = new URLSearchParams(request.query)
@@ -75,12 +80,13 @@ export class Directory {
     if (!(intervalMs > 0)) return undefined
     const isShown = this.isShownTo(request, query)
     if (!isShown && !(Number(query.get('known')) > 1)) return undefined
-    // Pings are sent only during periodic checks, so shorten the interval by one check to keep them from being late.
+    // Subtract one check period (`streamCheckMs`) from the ping interval. Pings are sent only during the periodic check
+    // of all streams, so they could otherwise be up to one period late.
     return new DirectoryWatch(isShown ? this : undefined, intervalMs - this.options.streamCheckMs, send)
   }
 }
 
-/** Sends a frame of this type with the properties of a JSON object. */
+/** Sends the client one frame, given the frame's type and the JSON text of an object with its other properties. */
 type SendFrame = (type: 'nodes' | 'ping', object: string) => void
 
 /**
@@ -115,7 +121,10 @@ export class DirectoryWatch {
     this.#dueMs = nowMs + this.intervalMs
   }
 
-  /** Sends the nodes' current loads to a client that is about to be moved, so that it can choose a less loaded node. */
+  /**
+   * Sends the current load of every node to a client that is about to be disconnected for load balancing, so that it
+   * can reconnect to a less loaded node.
+   */
   sendLoads(): void {
     if (this.directory) this.send('nodes', this.directory.at().withLoads)
   }
@@ -127,8 +136,9 @@ const publicFields = ['ready', 'cluster', 'observers', 'members', 'url', 'state'
 const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
 
 /**
- * Returns fields that identify the cluster without revealing an address, so that `carillon doctor` can detect separate
- * clusters behind one proxy. The node id in them is not secret, because every cursor contains node ids.
+ * Returns response fields that identify this cluster without revealing any node's address. `carillon doctor` compares
+ * them to detect separate clusters behind one proxy. They include a node id, which clients can already see in every
+ * cursor.
  */
 export const identify = ({ members, log, observer }: Status): object => {
   const ids = members.filter(({ in_view: inView }) => inView).map(({ id }) => id)

@@ -69,15 +69,15 @@ export interface ErrorResponse {
 }
 
 /**
- * An error whose response has additional headers. If `isBare` is true, the response has no body, as Tryton's clients
- * expect.
+ * An error whose HTTP response has additional headers. If `isBare` is true, the response has no body, which is what
+ * clients of Tryton (an ERP system) expect.
  */
 export class ErrorWithHeaders extends BusError {
   /**
    * The client that is being refused, for the access log. It is set only if the client's token or API key is genuine.
    */
   identity: Identity | undefined
-  /** The user of a token that is genuine but not valid, for example because it has expired. */
+  /** The user id in a token that has a correct signature but was rejected, for example because it has expired. */
   user: string | undefined
 
   constructor(
@@ -93,7 +93,10 @@ export class ErrorWithHeaders extends BusError {
 interface More extends ErrorDetails {
   /** True if the publish may have succeeded despite this error. */
   readonly unknown?: boolean
-  /** For a partially stored batch: the JSON text that the response would have had if all messages had been stored. */
+  /**
+   * If only some messages of a published batch were stored, this holds the JSON body that a fully successful publish
+   * would have returned.
+   */
   readonly stored?: string
 }
 

@@ -40,14 +40,17 @@ export const httpDefaults = {
   patternsPerRequest: 32,
   /** The maximum number of `*` wildcards in one channel pattern. A pattern with more gets status 400. */
   starsPerPattern: 8,
-  /** The maximum length in bytes of a room member's id. A longer id gets status 400. */
+  /** The maximum length in bytes of the id under which a client joins a presence room. A longer id gets status 400. */
   memberBytes: 128,
-  /** The maximum size in bytes of a room member's `info`, as JSON. A larger one gets status 400. */
+  /**
+   * The maximum size in bytes of `info`, the JSON profile that a client shows to other members of a presence room. A
+   * larger one gets status 400.
+   */
   infoBytes: 512,
   /**
-   * How long a room member stays listed as present without proof that it is still connected. To get that proof, the
-   * node ends a member's long poll after at most half this time, and makes its SSE connection reconnect after twice
-   * this time.
+   * How long a member of a presence room stays listed without proof that it is still connected. A new request is such
+   * proof. So the node ends a member's long poll after at most half this time, and makes a member's SSE connection
+   * reconnect after twice this time.
    */
   presenceTimeoutMs: 60_000,
   /** The maximum number of subscriptions on one connection. A further one gets the error `bad_request`. */
@@ -105,8 +108,9 @@ export const httpDefaults = {
    */
   lingerMs: 2000,
   /**
-   * The maximum number of connections in a lingering close (see `lingerMs`). Any further connection is closed fully as
-   * soon as its last bytes are sent.
+   * The maximum number of closing connections from which the node still reads and discards input, so that a TCP reset
+   * does not destroy their last response (see `lingerMs`). Any further connection is closed fully as soon as its last
+   * bytes are sent.
    */
   lingerMax: 256,
   /**
@@ -144,8 +148,8 @@ export const httpDefaults = {
   /** The maximum number of messages that one client may publish in a burst, if `publishRate` is set. */
   publishBurst: 1000,
   /**
-   * For the publish rate limit, every this many bytes of a request count as one message, if that gives more than its
-   * number of messages.
+   * The number of bytes that count as one message for the publish rate limit. A request is charged by its size or by
+   * its number of messages, whichever is more.
    */
   publishUnitBytes: 4096,
   /**
@@ -167,13 +171,13 @@ export const httpDefaults = {
   proxyHops: 0,
   /** The longest time that any poll waits for messages. */
   longPollTimeoutMs: 300_000,
-  /** How long a poll of the native interface waits if it names no `timeout`. */
+  /** How long a long poll of Carillon's own HTTP API waits for messages if the request has no `timeout`. */
   pollTimeoutMs: 30_000,
   /** The maximum number of messages in the response to a poll that specifies no `limit`. */
   pollLimit: 100,
   /**
-   * Limits one tenant to this percentage of the capacity that the other tenants leave free. It applies to
-   * `maxStreamingConnections` and `inboundBytes`.
+   * The most that one tenant may use of `maxStreamingConnections` and of `inboundBytes`, as a percentage of what the
+   * other tenants leave free.
    */
   maxTenantShare: 90,
   /** The maximum number of open SSE and WebSocket connections. Further ones get status 503. */
@@ -181,8 +185,8 @@ export const httpDefaults = {
   /** The longest time without data on a stream. After it, the node sends a heartbeat. */
   heartbeatIntervalMs: 25_000,
   /**
-   * How long a stream may have unsent bytes before its subscriber is disconnected as too slow. The time to read those
-   * bytes at `writeBytesPerSecond` is added.
+   * How long a streaming subscriber may leave data unread before it is disconnected as too slow. The limit is extended
+   * by the time that reading this data would take at `writeBytesPerSecond`.
    */
   slowMs: 10_000,
   /**
@@ -210,15 +214,18 @@ export const httpDefaults = {
   /** How often all streams are checked for heartbeats, slow clients and expired tokens. */
   streamCheckMs: 1000,
   /**
-   * A Tryton client that polls without a known message id gets the messages that were published within this many
-   * milliseconds before its poll.
+   * How far back in time, in milliseconds, a poll starts if it comes from a client of Tryton (an ERP system) and names
+   * no known message id to resume from.
    */
   firstPollWindowMs: 5000,
   /** Whether common requests are parsed without node:http. Only tests turn this off. */
   fastPath: true,
   /** If true, client connections use only documented functions of Node.js, which is slower. */
   standardSockets: false,
-  /** The ids under which clients may know this node's cluster. The node announces the first. See `identifyCluster`. */
+  /**
+   * The ids that this node accepts when a client names the cluster that it expects. The first is the current id, which
+   * the node tells to clients. The others date from before a secret rotation. See `identifyCluster`.
+   */
   clusterIds: [] as readonly string[],
   /** The origins whose pages may use this node, such as `https://example.org`, or `*` for all. */
   corsOrigins: [] as readonly string[],

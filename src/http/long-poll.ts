@@ -1,9 +1,10 @@
 // A long poll: one request that waits until one of its subscriptions has a result.
 //
 // Each protocol extends `LongPoll`, and provides only the format of the response. Once one subscription has a result,
-// the others are read without waiting, so that each gets a fresh cursor. Subscriptions are passed to the core a few at
-// a time, and other clients are served in between. If the core postpones a subscription, it is passed in again later,
-// unnoticed by the client.
+// the others are read without waiting, so that each gets a fresh cursor.
+//
+// Subscriptions are passed to the core (the pub/sub state machine) a few at a time, and other clients are served in
+// between. If the core cannot serve a subscription yet, the poll retries it later, unnoticed by the client.
 import { performance } from 'node:perf_hooks'
 import { parseCursor } from '../core/log/cursor.js'
 import { coreDefaults } from '../core/options.js'
@@ -17,7 +18,10 @@ import type { PollFormat } from './response.js'
 /** The limits and the waiting time that apply to every subscription of a poll. */
 export type PollTerms = Pick<Poll, 'limit' | 'waitMs' | 'lenientMs' | 'bytes'>
 
-/** What every subscription of a poll must have: the position from which it reads. */
+/**
+ * The field that every subscription in a long-poll request must have: the position in the message history at which it
+ * starts to read.
+ */
 interface Asked {
   readonly from: From
 }
@@ -31,7 +35,10 @@ const backlogged = createErrorResponse('overloaded', 'the client has too many un
 
 export abstract class LongPoll<Wanted extends Asked> {
   readonly #parts: readonly PollPart<Wanted>[]
-  /** The subscriptions that still have to be sent to the core, with the next one at the end. */
+  /**
+   * The subscriptions of this poll that have not yet been passed to the core (the pub/sub state machine), in reverse
+   * order.
+   */
   #due: PollPart<Wanted>[]
   #unsettled: number
   /** The deadline of the poll, in the time of `performance.now()`. `stopWaiting` sets it to 0. */
@@ -56,7 +63,10 @@ export abstract class LongPoll<Wanted extends Asked> {
   protected abstract authorize(wanted: Wanted): Authorized
   /** Adds the result of one subscription to the response. Returns true if the response has reached its size limit. */
   protected abstract take(wanted: Wanted, result: Delivery | ErrorResponse): boolean
-  /** Sends the collected response. A subclass that responds in `take` need not override this. */
+  /**
+   * Sends the poll's response, built from the results that `take` has collected from its subscriptions. A subclass
+   * whose `take` sends the response itself need not override this.
+   */
   protected respond(): void {}
 
   begin(): void {
@@ -66,13 +76,15 @@ export abstract class LongPoll<Wanted extends Asked> {
     if (request.reader) request.reader.hasPolled = true
     if (workQueue.isBusy && connections.isBacklogged(request.principal)) request.refuse(backlogged)
     else this.#send(this.terms.waitMs)
-    // Let the connection check its input. If the client has already closed its sending side, that check ends the poll.
+    // Make the connection check whether the client has already closed its sending side. If so, the poll is ended,
+    // because the client has probably gone.
     request.connection.proceed()
   }
 
   /**
-   * True for the poll of a Tryton client that has no valid message id. Load balancing must not end such a poll early,
-   * because the empty response would give the client no cursor to continue from.
+   * True if this long poll comes from a client of Tryton (an ERP system) that has sent no valid message id to resume
+   * from. Load balancing must not end such a poll early, because the empty response has no message id either, so the
+   * client could miss messages.
    */
   get hasNoPosition(): boolean {
     const from = this.#parts[0]?.wanted.from
@@ -92,8 +104,8 @@ export abstract class LongPoll<Wanted extends Asked> {
       if (this.#due.length > 0 && performance.now() > sliceEndMs) break
     }
     if (this.#due.length > 0) this.#schedule()
-    // Release the array, because thousands of polls wait for a long time, and the garbage collector copies every object
-    // that they keep.
+    // Replace the now empty list of pending subscriptions with a shared empty array. Thousands of polls wait for a long
+    // time, and the garbage collector would have to copy an array for each.
     else this.#due = noParts
   }
 
@@ -107,8 +119,8 @@ export abstract class LongPoll<Wanted extends Asked> {
   }
 
   /**
-   * Passes one subscription to the core. The fields of the input are listed one by one, because an object spread would
-   * be a large part of a poll's CPU cost.
+   * Passes one subscription of this poll to the core (the pub/sub state machine). Its fields are copied one by one,
+   * because an object spread would be a large part of a poll's CPU cost.
    */
   #poll(part: PollPart<Wanted>, waitMs: number): void {
     const { request, terms } = this
@@ -176,8 +188,8 @@ export abstract class LongPoll<Wanted extends Asked> {
 }
 
 /**
- * A poll with a single subscription whose permissions are already checked. Polls that get the same delivery share the
- * bytes of their response.
+ * A long poll with a single subscription, whose permissions are already checked. Polls that receive the same messages
+ * and cursor share one encoded response.
  */
 export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorized }> {
   constructor(
@@ -201,12 +213,15 @@ export class PollOfOne extends LongPoll<Asked & { readonly authorized: Authorize
   }
 }
 
-/** One subscription of a poll. The core sees it as a subscriber of its own. */
+/**
+ * One subscription within a long poll. The core (the pub/sub state machine) treats each of them as a separate
+ * subscriber.
+ */
 class PollPart<Wanted extends Asked> implements ResultHandler {
   #subscription: object | undefined
   /**
-   * True if the core has made this subscription wait for messages. It is reset when the core postpones the
-   * subscription, and when the subscription is passed to the core again.
+   * True while this subscription is registered in the core (the pub/sub state machine) as waiting for messages. It is
+   * reset when the core asks for the subscription to be retried later, and on each such retry.
    */
   hasWaited = false
   isSettled = false
@@ -234,8 +249,8 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
   }
 
   /**
-   * False if this subscription has its result, or if the core has produced the result but not delivered it yet. That
-   * delay occurs when a message has many subscribers, because their results are delivered in batches.
+   * True while this subscription is still waiting for messages. It turns false as soon as a result exists, even if that
+   * result is still queued for delivery, as happens when a message has many subscribers.
    */
   get isOpen(): boolean {
     return !this.isSettled && !(this.hasWaited && this.#subscription === undefined)

@@ -48,7 +48,10 @@ export const toRequestHead = ({
   }
 }
 
-/** Advice for clients that name many channels in the URL. */
+/**
+ * Advice that is added to the error message when a request's URL or headers are too long, which usually means that the
+ * URL lists many channels.
+ */
 const manyChannelsAdvice = 'To subscribe to many channels, send them to POST /{tenant}/bus/poll or over a WebSocket'
 
 /** Returns an error for a request that node:http has accepted, but that exceeds our limits or is ambiguous. */
@@ -91,8 +94,8 @@ export const carriageReturn = 0x0d
 const pieceMax = 4096
 
 /**
- * The most empty lines allowed in a chunked body. The input is split at every empty line, because the request could end
- * there, so each costs a separate call of the parser.
+ * The maximum number of empty lines in a chunked request body. Each one costs a separate call of the parser, because
+ * the request could end at any empty line, so the input is split there.
  */
 export const emptyLinesMax = 10_000
 
@@ -115,12 +118,18 @@ const pieceLength = (bytes: Buffer): number => {
 export class RequestParser extends Duplex {
   /** The parsed request head, once it is complete. */
   head: RequestHead | undefined
-  /** Set if the request is malformed. Nothing further can then be read from the connection. */
+  /**
+   * The error to send if the request is malformed, and otherwise undefined. After such an error, nothing further can be
+   * read from the connection.
+   */
   fault: BusError | undefined
   request: IncomingMessage | undefined
   #emptyLines = 0
 
-  /** `server` must come from `createParserServer`. */
+  /**
+   * Creates a parser for one HTTP request. `server` is the node:http server that does the parsing, and must come from
+   * `createParserServer`.
+   */
   constructor(server: Server) {
     super()
     server.emit('connection', this)
@@ -149,8 +158,8 @@ export const createParserServer = (options: HttpOptions): Server => {
     requireHostHeader: false,
     insecureHTTPParser: false,
   })
-  // Allow one header more than the limit, because node:http silently drops the excess, and `findFault` must be able to
-  // see it.
+  // Let node:http keep one header more than our limit. It silently drops headers beyond its maximum, so without the
+  // extra one `findFault` could not detect a request with too many headers.
   server.maxHeadersCount = options.headersMax + 1
   const parsed = (request: IncomingMessage): void => {
     const parser = request.socket as Duplex as RequestParser

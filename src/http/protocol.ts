@@ -22,7 +22,7 @@ import {
 } from './parser.js'
 import { HttpRequest, type RequestContext } from './request.js'
 
-/** The services of a port that all of its connections share. */
+/** The objects that all HTTP connections on one port share. */
 export interface ProtocolContext {
   readonly requests: RequestContext
   readonly fastPath: FastPath
@@ -56,7 +56,10 @@ const incomplete = createErrorResponse('bad_request', notHttp)
 export class HttpProtocol implements ConnectionHandler, Sheddable {
   /** The request that is being received or handled, if there is one. */
   request: HttpRequest | undefined
-  /** Set while node:http is parsing a request head, or a chunked body. */
+  /**
+   * The node:http parser of the current request. It exists only while the request's headers or chunked body are being
+   * parsed.
+   */
   #parser: RequestParser | undefined
   /**
    * The last request head that the fast path has recognized on this connection. Clients usually repeat it byte for
@@ -106,16 +109,16 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
-   * When the client came to this node, so that the oldest clients are moved first. Behind an HTTP proxy that is the
-   * start of the current poll, because the proxy shares its connections among clients.
+   * When the client connected to this node. Load balancing disconnects the longest-connected clients first. Behind an
+   * HTTP proxy, the start of the current poll is used, because the proxy shares its connections among clients.
    */
   get openedMs(): number {
     return this.request && isForwarded(this.request.headers) ? this.#sinceMs : this.#connectedMs
   }
 
   /**
-   * Makes the client reconnect, for load balancing. Its poll returns the current cursor, and the connection is closed
-   * so that even a TCP load balancer picks a node again.
+   * Makes a long-polling client reconnect, for load balancing. Its waiting poll is answered with the current cursor.
+   * The connection is then closed, so that even a TCP load balancer gets to choose a node again.
    */
   move(): void {
     this.connection.isLeaving = true
@@ -169,8 +172,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     if (permission !== 'subscribe' && permission !== 'connect') return false
     this.#isNew = false
     this.connection.pause()
-    // Queue the request one event-loop iteration later. If the client has already disconnected, the node only notices
-    // that in the next iteration.
+    // Wait one event-loop iteration before queueing the request. Only by then can the node see that the client has
+    // already disconnected, and avoid serving it.
     setImmediate(() => workQueue.deferConnection(() => this.connection.resumeNow(), this))
     return true
   }
@@ -179,7 +182,10 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     return this.connection.isAbandoned
   }
 
-  /** Rejects the request that `#queueSubscriber` has queued. If its client has gone, it is not even parsed. */
+  /**
+   * Rejects, because of overload, a new subscriber's first request that has been waiting in the work queue (see
+   * `#queueSubscriber`). If the client has disconnected, the request is dropped without being parsed.
+   */
   shed(): void {
     const { connection } = this
     if (this.isAbandoned) {
@@ -192,9 +198,9 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
-   * Handles a request that the embedding program's HTTP server has parsed. The connection must be idle. The request is
-   * treated as HTTP/1.0, so that the node sends neither chunks nor `100 Continue`: the program's server takes care of
-   * both.
+   * Handles a request that was parsed by the HTTP server of the application in which this node is embedded. The
+   * connection must be idle. The request is treated as HTTP/1.0, so that the node sends neither chunked encoding nor
+   * `100 Continue`, which the application's server adds itself.
    */
   take(incoming: IncomingMessage): void {
     const request = this.#open({ ...toRequestHead(incoming), isHttp10: true, isLast: false }, false)

@@ -29,11 +29,13 @@ export interface RequestContext extends BusContext {
 export interface Route extends Routable {
   readonly methods: readonly string[]
   /**
-   * The permission that a client needs for this route. If it is set, the node must also be ready to serve. If it is not
-   * set, the handler does its own access checks.
+   * The permission that a client needs for this route. A route with a permission also refuses requests while the node
+   * is not ready. A route without one must do its own access checks in its handler.
    */
   readonly permission?: Permission
-  /** Set if a POST to this route has a JSON body. It names the option that limits the size of that body. */
+  /**
+   * The name of the option that limits the size of this route's POST body. Undefined if the route takes no JSON body.
+   */
   readonly bodyLimit?: 'maxMessageBytes' | 'maxBatchBytes'
   /** Handles a request whose whole body has arrived. It may throw BusError to refuse the request. */
   handle(request: HttpRequest, body: JsonReader): void
@@ -70,8 +72,8 @@ interface WaitingRequest {
 }
 
 /**
- * The part of `HttpProtocol` that a request needs. Requests from a client in the same process use a stub instead of a
- * connection.
+ * The methods of `HttpProtocol`, the reader of a connection's requests, that an `HttpRequest` calls. Requests from a
+ * client in the same process have no connection, and get a stub.
  */
 interface RequestReader {
   readonly connection: Connection
@@ -94,14 +96,18 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   answered = false
   /** The complete response, including its status line, while it waits to be written. */
   reply: Output | undefined
-  /** The stream or long poll that waits for messages on behalf of this request. */
+  /** The streaming subscription or long poll that this request has opened, and that is waiting for messages. */
   stream: WaitingRequest | undefined
-  /** Undefined once a stream has taken over the connection. */
+  /**
+   * The object that reads HTTP requests from this request's connection. Undefined once the connection has switched to
+   * SSE or WebSocket.
+   */
   reader: RequestReader | undefined
   /**
-   * The request's treatment under overload. `shed`: it has already waited too long in the work queue, and is rejected.
-   * `connected`: it follows a long poll on the same connection, so it belongs to a connected subscriber and is not
-   * shed.
+   * How this request is treated under overload:
+   * - `shed`: it is rejected, because it has already waited too long in the work queue.
+   * - `connected`: it is never rejected for overload, because its connection has served a long poll before and so
+   *   belongs to an existing subscriber.
    */
   priority: 'shed' | 'connected' | undefined
   /**
@@ -249,9 +255,9 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * Frees the URL, the headers and the reader of a request whose stream has begun, because the stream may stay open for
-   * days. The headers stay if the client's credentials have to be read from them again. Otherwise only
-   * `X-Forwarded-For` stays, as a copy, because a substring would keep the text of the whole head in memory.
+   * Frees the URL, the headers and the reference to the HTTP request reader once the connection has begun to stream,
+   * because it may stay open for days. The headers are kept if they are needed to authenticate the client again.
+   * Otherwise only `X-Forwarded-For` is kept, as a copy, because a V8 substring would keep all headers in memory.
    */
   dropHead(): void {
     const forwarded = this.headers['x-forwarded-for']
@@ -303,8 +309,9 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * True if this request may be shed under overload. Admin requests, such as a revocation, are never shed. Nor is the
-   * next poll of a connected subscriber, which has only one poll in flight, so queueing delay alone throttles it.
+   * True if this request may be rejected under overload. Admin requests, such as revoking a token, are exempt. So are
+   * repeated long polls on an existing connection: each such client has only one poll in flight, so queueing already
+   * slows it down.
    */
   get #isSheddable(): boolean {
     const permission = this.#target?.route.permission
@@ -319,8 +326,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * Rejects the request with 503 because the node is overloaded. A proxy that retries every 503 at the next node would
-   * multiply the load, so it can request status 429 instead with a header.
+   * Rejects the request with status 503 because the node is overloaded. A proxy can send a request header to get status
+   * 429 in its place. That is for proxies that retry every 503 at another node, which would multiply the load.
    */
   shed(holdMs = 0): void {
     this.refuse(this.headers['x-carillon-shed-status'] === '429' ? { ...shedding, status: 429 } : shedding, holdMs)
@@ -346,7 +353,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     super.publish(command)
   }
 
-  /** Sends a delivery from the core as the response to this poll, in the given format. */
+  /** Sends the messages and cursor that this long poll has received as its response, in the given format. */
   deliver(delivery: Delivery, format: PollFormat): void {
     const { responses } = this.context
     if (this.#hasCommonHead()) this.#send(responses.shared(format, delivery))
@@ -373,7 +380,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
       this.connection.breakOff(own)
       return
     }
-    // Behind a TCP balancer, the client reaches another node only on a new connection.
+    // Close the connection after a 503 if this node is full, or if its auth configuration differs from that of most
+    // nodes. Behind a TCP load balancer, a client can reach another node only by reconnecting.
     const { hasAuthMismatch = false, isFull = false } = bus.health ?? {}
     this.#isLast ||= refusal.status === 503 && (hasAuthMismatch || isFull)
     const reply = this.#buildResponse(refusal.status, [...json, ...refusal.headers], refusal.body)
@@ -411,8 +419,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * True if the connection must close after this response: the client has requested that, the node is stopping, or the
-   * client is being moved to another node.
+   * True if the connection must close after this response: the client has requested that, the node is stopping, or load
+   * balancing wants the client to reconnect to another node.
    */
   get #mustClose(): boolean {
     const { bus, connections } = this.context
@@ -446,8 +454,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
 
   write(nowMs: number): void {
     const { connection, reply } = this
-    // Clear the reference now. If this request object has reached V8's old generation, it would keep the response in
-    // memory until the next full garbage collection.
+    // Drop the reference to the response text as soon as it is written. If this request object has reached V8's old
+    // generation, it would otherwise keep the text in memory until the next full garbage collection.
     this.reply = undefined
     if (reply === undefined || connection.ended) return
     connection.socket.write(plain(reply), 'latin1')
@@ -486,5 +494,8 @@ const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void 
     throw new BusError('too_large', `the body is larger than ${maxBytes} bytes`)
 }
 
-/** Returns the size of a request head beyond 2 KiB, which is charged to the client's address. */
+/**
+ * Returns by how many bytes the request line and headers exceed 2 KiB. Only this excess counts against the memory quota
+ * of the client's IP address.
+ */
 export const chargedHeadBytes = ({ size }: RequestHead): number => Math.max(0, size - freeHeadBytes)

@@ -52,14 +52,14 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
     this.stream = new Stream(streams, request, this)
     streams.add(this.stream)
     request.stream = this.stream
-    // Let the connection check its input. If the client has already closed its sending side, that check ends the
-    // stream.
+    // Make the connection check whether the client has already closed its sending side. If so, the stream is ended,
+    // because the client has probably gone.
     request.connection.proceed()
   }
 
   /**
-   * Sends the response's head, followed by `first`. `started` calls this, so only a stream that never calls `started`
-   * must call it directly.
+   * Sends the response's status line and headers, followed by the text `first`. This normally happens in the `started`
+   * callback, once the starting cursor is known. A stream that never gets that callback must call this method itself.
    */
   begin(first: Output): void {
     this.#hasBegun = true
@@ -78,8 +78,8 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
   }
 
   /**
-   * Ends the stream of a room member periodically, to make the client reconnect. An HTTP response has no ping, so only
-   * a reconnect proves that the client is still there.
+   * Periodically ends the streaming response of a client that is in a presence room, to make it reconnect. A client
+   * cannot answer pings on an HTTP response, so only a reconnect proves that it is still present.
    */
   checkClient(): void {
     const { presenceTimeoutMs, heartbeatIntervalMs } = this.request.context.options

@@ -1,4 +1,4 @@
-// Builds HTTP responses as strings, and shares them among subscribers that get the same delivery.
+// Builds HTTP responses as strings. Subscribers that receive the same messages and cursor share one string.
 import { STATUS_CODES } from 'node:http'
 import type { Delivery } from '../core/step.js'
 import { framed, type Output } from '../runtime/rope.js'
@@ -44,7 +44,7 @@ interface ResponseParts {
   readonly isHead?: boolean
 }
 
-/** Formats a delivery from the core as the body of a poll's response. */
+/** Formats the messages and the cursor that a long poll has received as the body of its HTTP response. */
 export type PollFormat = (delivery: Delivery) => Output
 
 /** A cache entry: the latest poll result that was formatted in one format, with the resulting body. */
@@ -53,7 +53,7 @@ interface SharedResponse {
   readonly body: Output
   /** The complete HTTP response without CORS headers. It is built when first needed. */
   text: Output | undefined
-  /** The number of subscribers that have been sent `text`. */
+  /** How many subscribers have been sent this cached response (`text`). */
   subscribers: number
 }
 
@@ -98,14 +98,14 @@ export class Responses {
   }
 
   /**
-   * Returns the complete response to a poll, for clients that need no CORS headers. Polls with the same delivery get
-   * the same string.
+   * Returns the complete response to a long poll, for clients that need no CORS headers. Polls that receive the same
+   * messages and cursor get the same cached string.
    */
   shared(format: PollFormat, delivery: Delivery): Output {
     const shared = this.#getShared(format, delivery)
     shared.text ??= this.ok(shared.body)
-    // Flatten the concatenated string once when a second subscriber needs it, so that V8 does not do that for every
-    // write.
+    // When a second subscriber needs the same response, flatten the string: V8 keeps a concatenated string as a tree of
+    // pieces, and would otherwise walk that tree for every socket write.
     if (++shared.subscribers === 2 && typeof shared.text === 'string')
       shared.text = Buffer.from(shared.text, 'latin1').toString('latin1')
     return shared.text

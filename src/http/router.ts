@@ -7,7 +7,10 @@ import { checkTenant } from './names.js'
 export interface Routable {
   /** A fixed path such as `/livez`, or one that begins with `/{tenant}`. Paths have no other parameters. */
   readonly path: string
-  /** Matches other spellings of this route's path. Its first capture group is the tenant. */
+  /**
+   * A regular expression for alternative URL paths that also lead to this route. Its first capture group is the
+   * tenant's name.
+   */
   readonly alias?: RegExp
 }
 

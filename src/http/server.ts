@@ -40,8 +40,8 @@ export interface HttpServerOptions {
   readonly authenticator?: Authenticator | undefined
   readonly tls?: Tls | undefined
   /**
-   * Set only for the admin port: the client port's counters, which the admin port shares. Setting this also keeps the
-   * pages of other nodes from using the port through CORS.
+   * The request counters of the client port, given only when this server is the admin port, so that both ports share
+   * them. Their presence also makes this server refuse CORS requests from other nodes' status pages.
    */
   readonly privateCounters?: Counters
 }
@@ -69,7 +69,10 @@ export class HttpServer {
   /** The number of connections that `move` has ended for load balancing. */
   moved = 0
   #pollCounts: { readonly ms: number; count: number }[] = []
-  /** The connections that may be polling. `#polling` drops those that have closed or begun to stream. */
+  /**
+   * The connections on which a client may be long polling. `#polling` removes those that have since closed or switched
+   * to SSE or WebSocket.
+   */
   #httpProtocols: HttpProtocol[] = []
   readonly #server: Server
   /** Further servers for the other IP addresses of the host name. They pass their connections to `#server`. */
@@ -152,9 +155,9 @@ export class HttpServer {
   }
 
   /**
-   * Opens a new connection. It counts against the connection limits even before its TLS handshake, because a connection
-   * that never finishes the handshake still takes memory. A connection beyond a limit is refused only when its request
-   * has arrived, because that may be a probe.
+   * Registers a newly accepted connection. It counts against the connection limits even before its TLS handshake,
+   * because a connection that never finishes the handshake still takes memory. A connection beyond a limit is refused
+   * only once its request has arrived, because the request may be a health check.
    */
   #accept(socket: Socket, handshakes: Handshakes | undefined, remoteAddress = socket.remoteAddress) {
     const { connections, context } = this
@@ -205,8 +208,9 @@ export class HttpServer {
   }
 
   /**
-   * Schedules a check that closes the connections of these users if they have lost their permissions, and then clears
-   * `users`. Callers must always pass the same set, because a call does nothing while a check is pending.
+   * Schedules a check of the permissions of the users in the set `users`. The check closes the connections of those who
+   * have lost access, and then empties the set. Always pass the same Set object: while a check is pending, further
+   * calls do nothing, so users in another set would be missed.
    */
   confirmUsers(users: Set<string>): void {
     if (this.#isConfirming) return
@@ -243,9 +247,9 @@ export class HttpServer {
   }
 
   /**
-   * The number of streaming and long-polling connections, for load balancing. For polls, the highest recent count is
-   * used. One message ends many polls together, and until their clients poll again, the node would wrongly seem to have
-   * less load than other nodes.
+   * The number of subscribers that this port reports for load balancing: its streaming connections, plus the highest
+   * recent number of long polls. The current number of polls would be misleading, because one message ends many polls
+   * together, and their clients take a moment to poll again.
    */
   get subscribers(): number {
     const ms = performance.now()
@@ -272,8 +276,8 @@ export class HttpServer {
     if (streams + polls === 0) return
     const leaving = [...pickOldest(this.streams.all, streams), ...pickOldest(this.#polling(), polls)]
     if (leaving.length === 0) return
-    // A browser reconnects on an idle connection if it has one, such as that of its last publish. A TCP balancer would
-    // then have no chance to choose another node.
+    // Also close the idle keep-alive connections of browsers. A disconnected browser would otherwise reuse one, such as
+    // that of its last publish, and a TCP load balancer could not send it to another node.
     for (const { protocol } of this.connections) if (protocol instanceof HttpProtocol) protocol.closeIfSpare()
     for (const subscriber of leaving) {
       subscriber.move()

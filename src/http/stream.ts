@@ -21,8 +21,8 @@ import type { HttpRequest } from './request.js'
 export type StreamEnd = ErrorResponse | 'slow'
 
 /**
- * Encodes messages and heartbeats for one transport. All subscribers that get the same `Delivery` get the same text, so
- * the text is built only once.
+ * Encodes messages and heartbeats for one transport, such as SSE or WebSocket. A batch of messages (a `Delivery`) that
+ * goes to many subscribers is encoded only once.
  */
 export interface Format {
   /**
@@ -65,9 +65,10 @@ export interface StreamTransport {
 const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: reconnect with the last cursor')
 
 /**
- * How messages reach a stream.
- * - `paging`: the stream requests one page of messages after another from the engine, until it has them all.
- * - `live`: the engine pushes each new message.
+ * The state of a stream's message flow.
+ * - `paging`: the subscriber is catching up. The stream fetches stored messages one batch (page) at a time, until it
+ *   has them all.
+ * - `live`: the subscriber has caught up, and each new message is pushed to it.
  * - `blocked`: the client reads too slowly, so messages are skipped. The stream returns to `paging` when the socket has
  *   drained.
  */
@@ -80,13 +81,17 @@ type Flow = 'paging' | 'live' | 'blocked'
  *    has drained, so a slow client never has more than one batch in memory.
  */
 export class Stream implements ResultHandler {
-  // The client's socket. This and the next fields are used for every message, so they are declared together and copied
-  // here from other objects. With thousands of streams, each extra object that is touched costs a CPU cache miss.
+  // The client's socket. This field and those below it are read for every message, so the stream keeps its own
+  // references to them, side by side. Reaching them through other objects would cost a CPU cache miss per object when
+  // there are thousands of streams.
   readonly socket: Socket
   readonly #format: Format
   readonly #streams: Streams
   readonly #counts: TransportCounts
-  /** Undefined until the client or the engine has named a position. Until then, `#from` applies. */
+  /**
+   * The subscriber's current cursor. Undefined if the client has supplied none and the engine has not returned one yet.
+   * Until then, the stream reads from the start position in `#from`.
+   */
   #cursor: string | undefined
   #flow: Flow = 'paging'
   isClosed = false
@@ -94,7 +99,7 @@ export class Stream implements ResultHandler {
   writtenMs: number
   subscription?: object | undefined
   channels: readonly string[] = []
-  /** The rooms among the stream's channels in which the client is a member, if any. */
+  /** The presence rooms (channels with a member list) that the client has joined through this stream, if any. */
   memberships: readonly Membership[] | undefined
   /**
    * When the node last checked that the client is still connected. Set only for room members, whose presence must be
@@ -105,26 +110,33 @@ export class Stream implements ResultHandler {
   readonly openedMs: number
   /** Since when the socket has had unsent bytes. Infinity if it has none. */
   unsentSinceMs = Number.POSITIVE_INFINITY
-  /** Bytes of messages that were skipped because the socket was full. */
+  /** The total size of the messages that were not sent to this subscriber because its socket's send buffer was full. */
   skippedBytes = 0
-  /** Set if the client gets pings and the list of nodes. */
+  /**
+   * The object that sends this client pings and updates of the list of nodes. Undefined if the client does not get
+   * them.
+   */
   watch: DirectoryWatch | undefined
   readonly request: HttpRequest
   /**
-   * The principal that this stream is charged to. It is copied from the request, because a token refresh or a reload
-   * may change the request's principal while the stream still counts against the quota.
+   * The principal (user or IP address) whose quota this stream counts against. It is saved when the stream opens,
+   * because a token refresh or a configuration reload may change the request's principal, and the quota must be
+   * returned to the original one.
    */
   readonly principal: string | undefined
   readonly transport: StreamTransport
   /**
-   * A connection can carry several subscriptions, each with its own `Stream`. For such a stream, this is the stream
-   * that represents the whole connection.
+   * The parent stream, which represents the whole connection, if this stream is one of several subscriptions on that
+   * connection.
    */
   readonly parent: Stream | undefined
   #children: Set<Stream> | undefined
   /** Where a stream without a cursor begins, such as `earliest`. */
   #from: From = 'earliest'
-  /** The `StreamTransport` callback that is due next. `started` and then `caughtUp` are each called at most once. */
+  /**
+   * Which one-time notification the stream's transport (SSE or WebSocket) gets next: first `started`, when the starting
+   * cursor is known, and then `caughtUp`, when all stored messages have been sent.
+   */
   #nextNotice: 'started' | 'caughtUp' | undefined = 'started'
   #endReason = 'the connection was closed'
 
@@ -161,7 +173,8 @@ export class Stream implements ResultHandler {
   /** Starts to send pings and the list of nodes in the transport's frames, if the client has asked for them. */
   watchNodes(directory: Directory, frames: { one(type: string, none: undefined, object: string): Output }): void {
     this.watch = directory.watch(this.request, (type, object) => {
-      // These frames must not postpone heartbeats, or the node would never check whether the client is still there.
+      // Restore the time of the last write after sending a ping or a list of nodes. Otherwise these frames would keep
+      // postponing the heartbeat, which is when the node checks that the client is still connected.
       const { writtenMs } = this
       this.write(frames.one(type, undefined, object))
       this.writtenMs = writtenMs
@@ -187,7 +200,7 @@ export class Stream implements ResultHandler {
     return this.probedMs !== undefined
   }
 
-  /** This stream, and those of the further subscriptions on its connection. */
+  /** This stream, plus its child streams: one for each further subscription that shares its connection. */
   get family(): readonly Stream[] {
     return [this, ...(this.#children ?? [])]
   }
@@ -253,7 +266,10 @@ export class Stream implements ResultHandler {
     }
   }
 
-  /** Reads missed messages, unless the socket's send buffer is full. */
+  /**
+   * Fetches stored messages that this subscriber has not received yet. Does nothing while the socket's send buffer is
+   * full.
+   */
   resume(): void {
     if (this.isClosed || this.isCurrent || this.channels.length === 0) return
     this.#flow = this.socket.writableNeedDrain ? 'blocked' : 'paging'
@@ -265,7 +281,8 @@ export class Stream implements ResultHandler {
     this.unsentSinceMs = Number.POSITIVE_INFINITY
     this.skippedBytes = 0
     this.request.connection.countUnsent(0)
-    // Fetch the messages that were skipped while the socket was full. Until then, new messages are skipped, too.
+    // The socket has drained, so schedule a fetch of the messages that were skipped while its send buffer was full. New
+    // messages are skipped too until that fetch, to keep the order.
     if (this.#flow === 'blocked') this.#streams.resumeSoon(this)
     for (const child of this.#children ?? []) child.drained()
   }
@@ -304,7 +321,10 @@ export class Stream implements ResultHandler {
     this.#streams.bus.step({ type: 'cancel', subscriber: this, isMoved: this.request.connection.isLeaving })
   }
 
-  /** Asks the engine for the next page, or for pushes if the stream has all messages. */
+  /**
+   * Asks the engine for the next batch of stored messages. If this subscriber has already caught up, asks the engine to
+   * push new messages as they arrive.
+   */
   #poll(): void {
     const { bus, options } = this.#streams
     bus.step({
@@ -323,20 +343,25 @@ export class Stream implements ResultHandler {
 
   #takePage(page: Delivery): void {
     this.#tellStarted()
-    // Another subscription on the same connection may have filled the socket since this page was requested.
+    // Check the send buffer again before writing this page (batch of stored messages). Another subscription on the same
+    // connection may have filled the buffer since the page was requested.
     if (page.messages.length > 0 && this.socket.writableNeedDrain) this.#flow = 'blocked'
     if (this.#flow === 'blocked') return
     this.#flow = 'paging'
     this.#deliver(page)
-    // Do not wait for an empty page, which may never come on a busy channel.
+    // Report that the subscriber has caught up as soon as a batch says that no more stored messages follow. Waiting for
+    // an empty batch could take forever on a busy channel.
     if (!page.more) this.#tellCaughtUp()
-    // Unlike a message id, the page's cursor says which losses must not cause a gap. A client that pauses here needs
-    // it, or it would receive a gap when it resumes.
+    // Send the cursor of this batch of stored messages in a heartbeat if it differs from the last message's id. The
+    // cursor also records which evicted messages the client need not be warned about. A client that resumed from the
+    // message id would get a false gap (a notice of missed messages).
     else if (page.cursor !== (page.messages.at(-1)?.id ?? page.cursor))
       this.write(this.#format.heartbeat(page.cursor, true))
   }
 
-  /** Tells the client where it starts. Later changes of the cursor are sent with messages or heartbeats. */
+  /**
+   * Sends the client the cursor at which its subscription starts. Later cursors are sent with messages or heartbeats.
+   */
   #tellStarted(): void {
     if (this.#nextNotice !== 'started') return
     this.#nextNotice = this.#from === 'now' ? undefined : 'caughtUp'
@@ -374,8 +399,8 @@ const expired = new BusError('unauthorized', 'the token has expired')
 const checkedMax = 32
 
 /**
- * A heartbeat may be sent early by this fraction of its interval, so that it shares a packet with a ping. With the
- * defaults, that is 10 s, the client libraries' ping interval.
+ * The fraction of the heartbeat interval by which a heartbeat may be sent early, so that it shares a packet with a
+ * ping. By default this comes to 10 s, which equals the client libraries' ping interval.
  */
 const earlyShare = 0.4
 
@@ -384,8 +409,8 @@ export class Streams {
   readonly bus: NodeHandle
   readonly options: HttpOptions
   /**
-   * The time of the last periodic check. Streams use it instead of reading the clock, because their limits are in
-   * seconds.
+   * The time at which all streams were last checked for heartbeats and slow clients. Streams use it as the current time
+   * to save reading the clock, which is precise enough for timeouts of several seconds.
    */
   nowMs = Math.floor(performance.now())
   /** The metrics counters of each transport, by the transport's name. */
@@ -394,9 +419,12 @@ export class Streams {
   #slow = 0
   readonly #all = new Set<Stream>()
   readonly #quota: Quota<Stream>
-  /** Streams for which a call of `resume` is waiting in the work queue. */
+  /** The streams that are already scheduled to fetch their next batch of stored messages (`resume`). */
   readonly #resuming = new Set<Stream>()
-  /** Streams whose catching up is postponed, because their principal has too much unread data on its connections. */
+  /**
+   * The streams that must wait before they fetch more stored messages, because their user or IP address has too much
+   * unread data on its connections.
+   */
   readonly #postponed = new Set<Stream>()
   #timer: NodeJS.Timeout | undefined
 
@@ -406,12 +434,18 @@ export class Streams {
     this.#quota = new Quota(context.options.maxStreamingConnections, context.options)
   }
 
-  /** One stream for each connection. The child streams of a connection's individual subscriptions are left out. */
+  /**
+   * Returns one stream for each streaming connection. If a connection carries several subscriptions, their individual
+   * streams are left out.
+   */
   get all(): readonly Stream[] {
     return [...this.#all].filter(({ parent }) => !parent)
   }
 
-  /** Yields all streams, including child streams. Streams may open and close meanwhile. */
+  /**
+   * Yields every open stream: one for each streaming connection, and one for each subscription that shares a
+   * connection. Streams may open and close during the iteration.
+   */
   [Symbol.iterator](): Iterator<Stream> {
     return this.#all.values()
   }
@@ -430,7 +464,7 @@ export class Streams {
     return counts
   }
 
-  /** The number of additional streaming connections that every tenant can still open. */
+  /** How many more streaming connections the node can accept, whichever tenant opens them. */
   get capacity(): number {
     return this.#quota.leastCapacity
   }
@@ -475,13 +509,19 @@ export class Streams {
     transport.counts.open += count
   }
 
-  /** True if this stream's principal has too many unread bytes, summed over all of its connections. */
+  /**
+   * True if this stream's principal (its user or IP address) has left too many bytes unread, summed over all of that
+   * principal's connections.
+   */
   isBacklogged({ request }: Stream): boolean {
     const { connections } = this.context
     return connections.unsent.used > 0 && connections.isBacklogged(request.principal)
   }
 
-  /** Lets the stream read one page of missed messages soon. Other work runs between two pages. */
+  /**
+   * Schedules the stream to fetch one batch of the stored messages that it has not sent yet. Other work runs between
+   * two batches.
+   */
   resumeSoon(stream: Stream): void {
     if (this.#resuming.has(stream)) return
     this.#resuming.add(stream)
@@ -498,8 +538,8 @@ export class Streams {
     this.nowMs = Math.floor(ms)
     const due = new Set<Stream>()
     for (const stream of this.#all) {
-      // Only a recent write can have left unsent bytes. Looking at each idle socket would cost several CPU cache
-      // misses.
+      // Check for a slow reader only on streams that have written recently, or are known to have unsent or skipped
+      // data. Inspecting every idle socket would cost several CPU cache misses each.
       const mayBeSlow = stream.writtenMs >= previousMs || stream.unsentSinceMs <= previousMs || stream.skippedBytes > 0
       if (mayBeSlow && this.#isSlow(stream)) workQueue.defer(() => this.#endSlow(stream))
       else if (stream.watch?.check(this.nowMs)) due.add(stream)
@@ -519,8 +559,9 @@ export class Streams {
    * changed while this work was queued.
    */
   #attend(streams: readonly Stream[]): void {
-    // Send a heartbeat early if it can share a packet with a ping or another heartbeat, because an idle connection
-    // costs little besides its system calls. Pings are spread evenly, so heartbeats stay spread after a broadcast, too.
+    // Send a heartbeat early if the connection is about to send a ping or another heartbeat, so that both take one
+    // system call. System calls are the main cost of an idle connection. Pings are spread evenly over time, so this
+    // also keeps heartbeats from all falling due together after a broadcast.
     const idle = new Set(
       streams.filter((stream) => this.#isIdle(stream, earlyShare * this.options.heartbeatIntervalMs)),
     )

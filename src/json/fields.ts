@@ -12,15 +12,18 @@ const renamed = { min_copies: 'min_replicas', settled: 'acked_below', visit: 'pr
 type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 
 /**
- * A parser for a JSON object, defined by one reader function for each known property. Each function gets the
- * `JsonReader` and `source`, a context value that the caller supplies.
+ * A parser for a JSON object, defined by one function for each known property. Each function reads its property's value
+ * from the `JsonReader`, and also gets `source`, an arbitrary context value from the caller.
  */
 export class Fields<Values extends object, Source> {
   readonly names: readonly string[]
   readonly #readers: readonly FieldReader<unknown, Source>[]
   readonly #refused: readonly (readonly [name: string, message: string])[]
 
-  /** `refused` names properties that must not be silently skipped, each with its error message. */
+  /**
+   * `refused` maps each forbidden JSON property to the error message that a request with that property gets. Other
+   * unknown properties are skipped.
+   */
   constructor(
     readers: { readonly [Name in keyof Values]: FieldReader<Values[Name], Source> } & {
       readonly [name: string]: FieldReader<unknown, Source>

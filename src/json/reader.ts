@@ -95,7 +95,9 @@ export class JsonReader {
     }
   }
 
-  /** Enters the object or array that starts here. */
+  /**
+   * Consumes the opening bracket of the JSON object or array at the current position, so that its contents can be read.
+   */
   open(): void {
     const { jsonDepth } = this.limits
     if (++this.#depth > jsonDepth) throw new BusError('bad_json', `the body is nested deeper than ${jsonDepth} levels`)
@@ -196,7 +198,10 @@ export class JsonReader {
     this.#isFirst = false
   }
 
-  /** Reads the next value with `read`. If that throws, `recover` reads the same value again from its start. */
+  /**
+   * Reads the next JSON value with the function `read`. If `read` throws, the reader rewinds to the start of the value,
+   * and calls `recover` to read it again.
+   */
   attempt<Value>(read: () => Value, recover: (error: unknown) => Value): Value {
     const [at, depth] = [this.at, this.#depth]
     try {

@@ -88,7 +88,10 @@ export const shared = Buffer.from(memory, 0, sharedBytes)
 
 const scratch = Buffer.from(memory, sharedBytes, scratchBytes)
 
-/** What the scratch area currently holds: a copy of the bytes `from` to `to` of the JSON reader whose id is `user`. */
+/**
+ * Describes the bytes that were last copied into WebAssembly memory for searching: the offsets `from` to `to` in the
+ * input of the JSON reader whose id is `user`.
+ */
 let user = 0
 let from = 0
 let to = 0
@@ -100,7 +103,10 @@ let users = 0
  */
 export const registerReader = (bytes: Buffer): number => (bytes === shared ? 0 : ++users)
 
-/** Copies the bytes from `at` on to the scratch memory, unless they are there already. */
+/**
+ * Copies the input, starting at offset `at`, into the scratch area of the WebAssembly memory, where the SIMD search can
+ * read it. Does nothing if the scratch area already holds those bytes.
+ */
 const copyToScratch = (bytes: Buffer, by: number, at: number, end: number): void => {
   if (user === by && at >= from && at < to) return
   user = by
@@ -124,8 +130,9 @@ const findInCopy = (bytes: Buffer, start: number, end: number, by: number): numb
 
 /**
  * Returns the offset of the next quote, backslash or control character in a JSON string, or `end` if there is none. The
- * result's sign bit is set if the search passed a non-ASCII byte; `decodeIndex` clears that bit. `by` is the reader's
- * id from `registerReader`. The bytes must not change while that id is in use.
+ * result's sign bit is set if the search passed a non-ASCII byte; `decodeIndex` clears that bit.
+ * `by` identifies the calling JSON reader, and comes from `registerReader`. A copy of the input is cached under that
+ * id, so the input must not change between calls.
  */
 export const findStringEnd = (bytes: Buffer, start: number, end: number, by: number): number =>
   by === 0 ? find(start, end) : findInCopy(bytes, start, end, by)

@@ -39,7 +39,10 @@ export class ClientPort {
   readonly #siblings: AdminParts['siblings']
   /** The port on which the server actually listens, which matters if the options ask for port 0. */
   port = 0
-  /** True if clients can reach this node: it has a client port, or is attached to the server of a program. */
+  /**
+   * True if clients can reach this node: it has its own client port, or is attached to the HTTP server of the
+   * application that embeds it.
+   */
   isReachable = false
   readonly #adminPort: { readonly server: HttpServer; readonly address: Address } | undefined
 

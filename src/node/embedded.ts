@@ -88,8 +88,8 @@ export interface Node<Channels extends object = AnyChannels> extends Bus<Channel
    */
   attach(server: Server, options?: { readonly path?: string | undefined }): void
   /**
-   * Closes the program's subscriptions, ends those of clients, and leaves the cluster. Await your publishes before you
-   * call it.
+   * Shuts down the embedded node: ends the subscriptions of your program and of remote clients, and leaves the cluster.
+   * Await your publishes before you call it.
    */
   close(): Promise<void>
 }

@@ -14,7 +14,10 @@ export class LocalCluster {
   readonly observers: readonly SupervisedProcess[]
   readonly urls: readonly string[]
 
-  /** Prepares one process for each plan. `eventsOf` returns the callbacks for a node, such as `onCrash`. */
+  /**
+   * Creates a supervised child process for each planned node, without starting it. `eventsOf` returns the callbacks for
+   * a node, such as `onCrash`.
+   */
   constructor(plans: readonly NodePlan[], eventsOf: (plan: NodePlan) => ProcessEvents) {
     const supervise = (plan: NodePlan): SupervisedProcess => new SupervisedProcess(plan, eventsOf(plan))
     this.members = plans.filter(({ observes }) => !observes).map(supervise)

@@ -39,8 +39,9 @@ const mib = 2 ** 20
 const ownBytes = 64 * mib
 
 /**
- * The largest fraction of the heap that each limit may use. The rest is for requests in progress and for garbage.
- * `unacknowledged` covers published messages that wait on the heap until the cluster or JetStream accepts them.
+ * For each memory limit, the largest fraction of the JavaScript heap that it may be set to. The rest of the heap is for
+ * requests in progress and for garbage. `unacknowledged` is the limit on published messages that the cluster or
+ * JetStream has not accepted yet.
  */
 const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connections: 0.3 }
 /**
@@ -48,7 +49,10 @@ const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connecti
  * fraction of the total.
  */
 const addressShare = 0.25
-/** The largest fraction of the memory outside the heap that each limit may use. Retained messages are stored there. */
+/**
+ * For each memory limit, the largest fraction of the process's off-heap memory that it may be set to. Retained messages
+ * are stored off the heap.
+ */
 const outsideShares = { retention: 0.6, inbound: 0.2, unacknowledged: 0.15 }
 
 export interface MemoryBudget {

@@ -26,8 +26,8 @@ const loadsIn = ({ members, observers = [], observer }: Status, states = ['alive
   const nodes = observer ? observers : members.filter(({ state }) => states.includes(state))
   return nodes.flatMap(
     ({ id, name, ready, subscribers = 0, polls = 0, capacity = 0, processes = 0, weight, settings }) => {
-      // If a node announces weight 0 although it has free capacity, it is overloaded or has an auth configuration
-      // mismatch.
+      // Set `declines` if this node has free capacity but asks for no new clients (load-balancing weight 0). That
+      // happens when it is overloaded, or when its auth configuration differs from that of most nodes.
       const load = { subscribers, polls, capacity, weight: processes, declines: weight === 0 && capacity > 0 }
       return ready && processes > 0 ? { id, name, ...load, access: accessOf(settings) } : []
     },
@@ -183,16 +183,16 @@ export class Monitor {
   #assess(subscribers: number, isFull: boolean, nowMs: number): Health {
     const status = this.node.status()
     const own = { id: status.id, access: accessOf([...this.node.settings.values()]) }
-    // Count partitioned members too, because just after a view change the other members briefly still appear as
-    // partitioned.
+    // Include the members that are marked as partitioned (unreachable). Just after a change of cluster membership,
+    // healthy members briefly still have that state.
     const others = loadsIn(status, ['alive', 'partitioned']).filter(({ id }) => id !== own.id)
     const prevailing = findPrevailing([own, ...others])
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
     const isSure = this.health.hasAuthMismatch || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
     const hasAuthMismatch = isSure && differs(own)
-    // A node that is out of rotation gets no requests at all from the proxy, not even polls or publishes. So it leaves
-    // the rotation only if the healthy nodes have capacity for the subscribers of all full or misconfigured nodes.
-    // Otherwise, in a nearly full cluster, the one node with a free slot would receive every request.
+    // Take this node out of the load balancer's rotation only if the healthy nodes have capacity for the subscribers of
+    // all full or misconfigured nodes. A node that is out of rotation gets no requests at all, not even publishes.
+    // Without this condition, the one node with a free slot in a nearly full cluster would receive every request.
     const spare = others.reduce(
       (sum, load) => sum + (load.capacity === 0 || differs(load) ? -load.subscribers : load.capacity),
       0,
@@ -216,7 +216,8 @@ export class Monitor {
     const hasOneAccess = new Set(loads.flatMap(({ access }) => access || [])).size <= 1
     this.mayMove = this.node.balances && hasOneAccess && !loads.some(({ declines }) => declines)
     if (own && this.mayMove) this.move(this.#balancer.check(own, loads, nowMs))
-    // Allow for the balancer's tolerance twice, because it applies to streaming connections and to polls separately.
+    // If any node has long polls, double the imbalance that is tolerated. The balancer evens out streaming connections
+    // and polls separately, and each kind may be off by the full tolerance.
     this.skew = measureSkew(loads, balancerLimits.slack * (loads.some(({ polls }) => polls > 0) ? 2 : 1))
     if (this.skew <= this.limits.skewMax) this.#evenMs = nowMs
     const counts = loads.map(({ name, subscribers }) => `${name} ${subscribers}`).join(', ')

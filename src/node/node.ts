@@ -126,8 +126,8 @@ export class NodeRuntime implements NodeHandle {
     this.monitor = new Monitor(this, limits.monitor, siblings?.move ?? ((moves) => this.http.server.move(moves)))
     const bridged = { bus: this, report, http, random }
     this.#bridges = createBridges(options.trytonListen, options.retentionSeconds * 1000, bridged)
-    // The id and address are placeholders here. They are filled in when the peer port is bound, before any peer can
-    // connect.
+    // Create this node's identity with a placeholder id and address. The real ones are filled in when the port for
+    // other nodes is bound, before any of them can connect.
     this.#self = { id: '' as NodeId, name: options.name, address: options.advertise }
     this.#backend = createBackend({
       self: this.#self,
@@ -147,7 +147,7 @@ export class NodeRuntime implements NodeHandle {
     })
   }
 
-  /** See `StepLoop.failed`. */
+  /** Resolves with the reason if this node has hit a fatal error and must be closed. See `StepLoop.failed`. */
   get failed(): Promise<string> {
     return this.#loop.failed
   }
@@ -272,8 +272,8 @@ export class NodeRuntime implements NodeHandle {
     this.#log.level = options.logLevel
     this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
     this.#authenticator?.applyConfig(secrets)
-    // Keep the previous cluster ids too, because a client that was idle throughout a secret rotation knows only an old
-    // id.
+    // Accept the cluster's previous ids too. The id is derived from the cluster's secret, so a client that was idle
+    // throughout a secret rotation knows only an old id.
     const clusterIds = [
       ...new Set(identifyCluster(options, secrets).concat(this.http.server.context.options.clusterIds)),
     ]

@@ -24,11 +24,11 @@ interface LoopContext {
 const answersMax = 500
 
 /**
- * The loop keeps three rules:
+ * The loop that drives the engine (the node's pub/sub state machine) keeps three rules:
  * 1. The engine is never re-entered. Inputs that arise during a call (a step) are queued until that call ends.
  * 2. Inputs that arrive before the engine exists are queued, too.
- * 3. If a request's handler throws, the other effects are still carried out. If the engine throws, the node stops: see
- *    `failed`.
+ * 3. If a request's handler throws, the other actions that the engine has requested are still carried out. If the
+ *    engine throws, the node stops: see `failed`.
  */
 export class StepLoop {
   readonly #wakeTimer = new WakeTimer(() => this.#wake())
@@ -129,8 +129,9 @@ export class StepLoop {
   }
 
   /**
-   * Delivers a result of the engine to the subscriber or publisher that waits for it. The cast is safe, because all
-   * subscribers and publishers implement `ResultHandler`.
+   * Delivers a result of the engine to the subscriber or publisher that waits for it. The engine treats that recipient
+   * as an opaque value. Casting it to `ResultHandler` is safe, because all subscribers and publishers implement that
+   * interface.
    */
   #settle(handler: object, effect: Effect): void {
     try {
@@ -152,8 +153,8 @@ export class StepLoop {
   }
 
   /**
-   * Sends messages to streams. This duplicates `#settle` on purpose: here the call to `settle` only ever gets `Stream`
-   * objects, so it stays monomorphic and V8 can inline it.
+   * Passes messages to streaming subscribers. This duplicates the general method `#settle` on purpose: a separate call
+   * site that sees only `Stream` objects stays monomorphic, so V8 can inline the call.
    */
   #push(effect: Extract<Effect, { type: 'push' | 'deferred' }>): void {
     for (const subscriber of effect.subscribers)
@@ -177,8 +178,9 @@ export class StepLoop {
 }
 
 /**
- * Returns a version of an input that is safe to queue. The messages of a publish are copied, because they point into
- * the socket's read buffer, which is about to be reused.
+ * Returns a version of an engine input (an event for the node's state machine) that stays valid while it waits in the
+ * queue. The messages of a publish are copied, because they point into the socket's read buffer, which is about to be
+ * reused.
  */
 export const keepable = (input: Input): Input =>
   input.type === 'publish' ? { ...input, messages: input.messages.map(detachBlock) } : input

@@ -24,8 +24,8 @@ export const reportMs = 1000
 export const silentReports = 3
 
 /**
- * Returns how many periodic reports a process must miss to be considered hung: `silentReports`, plus as many as are due
- * within `--max-observer-lag`.
+ * Returns how many periodic status reports a worker or main process must miss to be considered hung. That is
+ * `silentReports`, plus the number of reports that are normally sent during the time `--max-observer-lag`.
  */
 export const hungReports = ({ maxObserverLag }: Options): number => silentReports + (maxObserverLag * 1000) / reportMs
 
@@ -54,7 +54,7 @@ export type WorkerMessage =
   | { readonly configuration: 'wanted' }
   /** The worker's regular report of its state and of the token keys that it has fetched. */
   | { readonly report: Snapshot; readonly keys: FetchedKeys | undefined }
-  /** A user of the example page has asked to stop the node with this name. */
+  /** A request to stop the node with this name. It comes from a user of the built-in demo web page. */
   | { readonly stop: string }
   /** An operator has asked that all nodes forget the crashed node with this id. */
   | { readonly remove: NodeId }
@@ -68,7 +68,10 @@ interface NodeMessage {
   /** Why the main process is not ready, or undefined if it is ready. */
   readonly unready: Refusal | undefined
   readonly keys: FetchedKeys | undefined
-  /** How many subscribers the worker should move to other workers or nodes. */
+  /**
+   * How many subscribers the worker should disconnect for load balancing, so that they reconnect to other workers or
+   * nodes.
+   */
   readonly move: Partial<Moves>
   readonly health: Health
 }
@@ -88,7 +91,7 @@ export class ProcessMetrics {
 
   constructor(
     private readonly send: (message: MetricsMessage) => void,
-    /** Collects the metrics that this process sends when the other process asks for them. */
+    /** Collects this process's metrics, to answer a request for them from the main process or a worker. */
     private readonly collect: () => Promise<readonly string[]>,
   ) {}
 
@@ -138,7 +141,8 @@ class MainProcess implements Siblings {
   readonly removeNode = (id: NodeId): void => send({ remove: id })
 
   readonly collectMetrics = async (): Promise<readonly string[]> => {
-    // Allow twice the timeout that the main process uses itself to collect the metrics from the workers.
+    // Wait twice as long for the main process's reply as the main process waits for the workers' metrics, because it
+    // must collect those before it can reply.
     const all = await this.#metrics.ask(2 * reportMs)
     return all.length > 0 ? all : this.#ownMetrics()
   }
@@ -172,7 +176,8 @@ class MainProcess implements Siblings {
   #check(node: NodeRuntime): void {
     this.report()
     if (++this.#missed <= silentReports) return
-    // The main process has stopped reporting, so drop its data. Status requests now show only this worker's own state.
+    // The main process has stopped reporting, so forget the node-wide status that it last sent. Status requests now
+    // show only this worker's own state.
     this.wholeNode = undefined
     this.unready = silent
     this.isMainHung = this.#missed > hungReports(node.config.options)

@@ -41,8 +41,9 @@ const readOwnId = (reader: JsonReader): string | undefined => {
 }
 
 /**
- * Parses a message, keeping its bytes unchanged except for the field `message_id`. The result points into the socket's
- * read buffer, so it is valid only until that buffer is reused. `detachBlock` makes an independent copy.
+ * Parses a published message, keeping its bytes unchanged except for the field `message_id`. The result points into the
+ * socket's read buffer, so it is valid only until that buffer is reused. To keep the message longer, copy it with
+ * `detachBlock`.
  */
 export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayload => {
   if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
@@ -79,11 +80,13 @@ export interface DedupKeySource {
   readonly tenant: string
   /** The user who publishes. See `Identity.publisher`. */
   readonly user?: string | undefined
-  /** The publishing user's id, in the form in which the log's records store it. */
+  /**
+   * The publishing user's id as it is stored with each message: unchanged if it is a valid name, and otherwise hashed.
+   */
   readonly publisher?: string | undefined
   /**
-   * The JSON text `,"sender":…` that tells subscribers who published the message. Set only if the publisher's token
-   * asks for it.
+   * The JSON fragment `,"sender":…`, which is added to delivered messages to tell subscribers who published them.
+   * Present only if the publisher's token has the claim `sender`.
    */
   readonly sender?: string | undefined
 }
@@ -103,8 +106,8 @@ export const createDedupKeySource = ({ context, tenant, identity }: BusRequest):
 const literalMax = { key: 16, user: 64 }
 
 /**
- * Returns a name unchanged if it is short, and otherwise its hash. The hash is prefixed with a control character, which
- * names cannot contain, so that a hash never equals another client's name.
+ * Shortens an idempotency key or user id for storage: a long value is replaced by its hash. The hash is prefixed with a
+ * control character, which real values cannot contain, so that it never collides with an unhashed value.
  */
 const shorten = (name: string, lengthMax: number): string =>
   detachString(
@@ -114,8 +117,8 @@ const shorten = (name: string, lengthMax: number): string =>
   )
 
 /**
- * Returns a user id in the form in which the log's records store it. Operators see the result, so the id is hashed only
- * if it is not a valid name.
+ * Returns a user id in the form that is stored with the user's messages. The id is hashed only if it is not a valid
+ * name, so that operators can normally read it.
  */
 const toPublisher = (user: string, { channelBytes }: HttpOptions): string =>
   fits(user, channelBytes) ? user : shorten(user, 0)
@@ -130,9 +133,9 @@ export const createDedupKey = (
   digest?: number,
   ackedBelow?: number,
 ): DedupKey => ({
-  // Do not scope a producer id (a key without a digest) to a token that has no `sub`. A producer id cannot be guessed,
-  // and its dedup key must stay the same when such a token is renewed with different permissions, or a retry would be
-  // stored twice.
+  // Deduplication keys are normally scoped to the user. The exception is a producer id (`digest` is undefined) from a
+  // token without `sub`. Such a token's user name is derived from its permissions, so it can change on renewal, and a
+  // retry would then be stored twice. Omitting the user is safe, because a producer id cannot be guessed.
   user:
     user === undefined || (digest === undefined && user.startsWith('no-sub:')) ? '' : shorten(user, literalMax.user),
   key: shorten(key, literalMax.key),
@@ -150,8 +153,9 @@ const producerKey = /^carillon:([\w-]{16,64}):(\d{1,15})$/
 export interface Defaults {
   readonly traceparent?: string | undefined
   /**
-   * Set if the client numbers its messages so that retries can be recognized. `dedupKey` identifies the client, and
-   * `number` is the sequence number for the next message that has no idempotency key.
+   * The state of an idempotent producer: a client that numbers its messages so that the node can recognize retries.
+   * `dedupKey` identifies the client, and `number` is the sequence number for its next message without an idempotency
+   * key. Undefined for other clients.
    */
   readonly producer?: { readonly dedupKey: DedupKey; number: number } | undefined
 }

@@ -17,7 +17,8 @@ export const readChannels = (reader: JsonReader, options: HttpOptions): readonly
   if (reader.kind !== 'array') wrongType(reader, 'channels must be a list of strings')
   reader.open()
   if (!reader.nextItem()) return []
-  // Start with a one-element array, because nearly all requests name a single channel.
+  // Create the array with its first channel already in it, which avoids growing an empty array. Nearly all requests
+  // name a single channel.
   const channels = [checkChannel(readString(reader, 'a channel'), options)]
   while (reader.nextItem()) {
     if (channels.length === options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
@@ -80,8 +81,8 @@ export const checkMember = (id: string, presenceSession: string | undefined, { m
 }
 
 /**
- * Encodes a member as the JSON object that member lists show. With access control, `info` comes from the token, so that
- * users cannot choose what others read about them.
+ * Encodes a member of a presence room as JSON for the room's member list. If access control is on, the member's profile
+ * (`info`) is taken from the token rather than from the request, so that users cannot forge their profile.
  */
 const encodeMember = (id: string, given: string | undefined, { identity, context }: BusRequest): string => {
   const { infoBytes } = context.options
@@ -134,8 +135,8 @@ const unescaped = /^[ !#-[\]-~]*$/
 const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : toByteString(JSON.stringify(text)))
 
 /**
- * Returns the first part of a delivered message's JSON, up to and including `message_id`. The caller appends the rest
- * of the message (its `tail`) exactly as it was published.
+ * Returns the start of the JSON in which a message is delivered to subscribers, up to and including the field
+ * `message_id`. The caller appends the remaining bytes of the published message (its `tail`) unchanged.
  */
 export const headText = ({ channel, channels, head, id }: DeliveredMessage): string => {
   const all = channels ? `"channels":[${channels.map(quoted)}],` : ''
@@ -143,6 +144,9 @@ export const headText = ({ channel, channels, head, id }: DeliveredMessage): str
   return head === '' ? `${name}{"message_id":"${id}",` : `${name}${head}"${id}"`
 }
 
-/** Returns the JSON that follows a delivered message's payload: fields such as `late`, and the closing brace. */
+/**
+ * Returns the end of a delivered message's JSON, which follows the payload: optional metadata fields, and the closing
+ * brace.
+ */
 export const endText = ({ late, attributes = '' }: DeliveredMessage): string =>
   late ? `,"late":true${attributes}}` : `${attributes}}`

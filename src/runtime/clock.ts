@@ -1,5 +1,5 @@
-// The nondeterministic inputs that the core gets from outside: the clocks, random numbers, and the timer for its next
-// deadline.
+// The sources of nondeterminism: clocks, random numbers and a timer. They are kept outside the core (the node's pub/sub
+// state machine), so that the core stays deterministic.
 import { randomInt } from 'node:crypto'
 import { performance } from 'node:perf_hooks'
 import type { Now } from '../core/log/lamport-order.js'
@@ -32,7 +32,10 @@ export class WakeTimer {
 
   constructor(private readonly onWake: () => void) {}
 
-  /** True if the timer will fire in this turn of the event loop. The caller then need not compute the next deadline. */
+  /**
+   * True if the timer is already set to fire in this turn of the event loop. No deadline can be earlier, so the caller
+   * can skip computing its next deadline.
+   */
   get isDue(): boolean {
     return this.#immediate !== undefined
   }

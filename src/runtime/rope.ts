@@ -9,7 +9,10 @@ export type Output = string | Rope
 const stringMax = 16 * 1024
 /** A text of this length or more is kept as a separate part of the body, to avoid copying it. */
 const longText = 2048
-/** Shorter texts are concatenated into parts of about this size. */
+/**
+ * Short strings are concatenated until they reach about this size, and are then stored as one part of the response
+ * body.
+ */
 const partBytes = 8192
 
 /**

@@ -30,7 +30,8 @@ export class BufferedSocket extends Socket {
   receiver: Receiver | undefined
 
   constructor(handle: AcceptedHandle) {
-    // Without `manualStart`, node:net would read before the fields of this class exist.
+    // `manualStart` keeps node:net from reading inside the base constructor, before the fields of this subclass are
+    // initialized.
     const options = { handle, onread, manualStart: true, allowHalfOpen: true, writableHighWaterMark: fullBytes }
     super(options as SocketConstructorOpts)
   }

@@ -65,9 +65,9 @@ export class SupervisedProcess {
   #restart: NodeJS.Timeout | undefined
   #crashes = 0
   /**
-   * True if a crash leads to a restart. It stays false until the process has been ready once, because an earlier exit
-   * means that it cannot start at all. An exit by SIGKILL or SIGHUP also sets it, because that is not the process's
-   * fault.
+   * True if the child process will be restarted when it crashes. It becomes true once the process has reported that it
+   * is ready, because an earlier crash means that it cannot start at all. It also becomes true when SIGKILL or SIGHUP
+   * ends the process, because those signals come from outside.
    */
   #mayRestart = false
   /** False after `kill` and `stop`, so that the exit of the process is not treated as a crash. */

@@ -1,7 +1,7 @@
 // The version of this build, such as `1.0.0-rc.1+6dfb614`. The commit after the plus sign tells apart the builds
 // between two releases. It is missing if the sources were built outside a git checkout.
 
-/** `build.mjs` replaces this name by a string. */
+/** The version of this build. The build script `build.mjs` replaces this identifier with a string literal. */
 declare const BUILD_VERSION: string
 
 export const version = BUILD_VERSION

@@ -32,13 +32,13 @@ interface Task {
 
 export const sheddingLimits = {
   /**
-   * A request that has waited this long is shed. That is long enough for a burst to drain, and leaves more than half of
-   * the 5 s for which the client libraries wait.
+   * A request that has waited this long in the queue is rejected (load shedding). The time is long enough for a short
+   * burst to be served, but less than half of the client libraries' 5 s timeout.
    */
   delayMaxMs: 2000,
   /**
-   * During overload, a principal's new requests are rejected on arrival if its oldest queued request has waited this
-   * long. A request whose client has disconnected is also shed after this time.
+   * During overload, new requests from a principal (a user or IP address) are rejected on arrival if its oldest queued
+   * request has waited this long. A queued request whose client has disconnected is also dropped after this time.
    */
   targetMs: 500,
   /**
@@ -51,29 +51,37 @@ export const sheddingLimits = {
   /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
   floodMs: 2000,
   /**
-   * During a connection flood, the node stops prioritizing accepts while at least this many new subscribers are queued,
-   * so that it accepts them only as fast as it serves them. Publishers do not count, because they reuse their
-   * connections.
+   * The number of queued new subscribers at which, during a connection flood, the node stops giving priority to
+   * accepting connections. It then accepts subscribers only as fast as it serves them. Publishers are not counted,
+   * because they reuse their connections.
    */
   floodWaiting: 32,
   /** The reported queueing delay, `delayMs`, is the maximum over a window of this length. */
   windowMs: 5000,
 }
 
-/** One principal's queued tasks, and its deficit in the round robin. */
+/**
+ * The queued tasks of one principal (a user or IP address), and how much CPU time it has used beyond its fair share.
+ */
 interface WorkAccount {
   readonly principal: string
   readonly tasks: Queue<Task>
-  /** How much more time this principal has used than the other waiting principals. */
+  /**
+   * How much more CPU time this principal (a user or IP address) has used than the others with queued work. It is
+   * skipped until they have caught up.
+   */
   debtMs: number
 }
 
-/** The CPU time that each waiting principal gets before it is the next principal's turn. */
+/**
+ * The quantum of the round robin: the CPU time that one principal (a user or IP address) gets before the next one's
+ * queued work runs.
+ */
 const quantumMs = 0.25
 
 /**
- * When both are queued, the node's own work, such as pings and deliveries, gets this many times as much CPU time as all
- * principals together.
+ * The weight of the node's own work, such as pings and deliveries, relative to client requests. When both are queued,
+ * its own work gets this many times as much CPU time as all clients together.
  */
 const ownWeight = 3
 
@@ -81,15 +89,15 @@ const ownWeight = 3
 export const immediateMs = 1
 
 /**
- * The largest factor by which the time for queued work in one event-loop turn may exceed `turnMs`. The time is extended
- * to match what sockets and timers took, so that queued work cannot starve.
+ * Queued tasks normally get `turnMs` in each turn of the event loop. If socket and timer callbacks took longer than
+ * that, the tasks get equally long so that they do not starve, but at most this multiple of `turnMs`.
  */
 const stretchMax = 20
 
 /**
- * The names of pseudo-principals, which are charged for work that no client has caused. `node` is for pings,
- * deliveries and timeouts. `connections` is for new subscribers, which may arrive in floods. `tasks` is for the long
- * tasks of `complete`.
+ * The names of the accounts that are charged for CPU time that belongs to no single user or IP address. `node` is for
+ * pings, deliveries and timeouts. `connections` is for new subscribers, which may arrive in floods. `tasks` is for long
+ * tasks that the `complete` method runs in slices.
  */
 const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks' }
 
@@ -102,14 +110,17 @@ const stepsPerCheck = 16
 export class WorkQueue {
   readonly #accounts = new Map<string, WorkAccount>()
   /**
-   * The principals that have work waiting, in the order in which they will be served. The one being served, `#current`,
-   * is not included.
+   * The principals (users or IP addresses) that have queued work, in the order in which they will be served. The one
+   * being served, `#current`, is not included.
    */
   readonly #round = new Queue<WorkAccount>()
   #current: WorkAccount | undefined
-  /** The account of the node's own work, which takes no part in the round. */
+  /**
+   * The queue of the node's own tasks, such as pings and deliveries. It is scheduled separately from the round robin
+   * among clients.
+   */
   readonly #own: WorkAccount = { principal: ownWork.node, tasks: new Queue(), debtMs: 0 }
-  /** The principal whose queued work is running right now. */
+  /** The principal (user or IP address) whose queued task is running right now. */
   #running: string | undefined
   #waiting = 0
   #immediate: NodeJS.Immediate | undefined
@@ -122,8 +133,9 @@ export class WorkQueue {
   #pausedMs = 0
   #hasAccepted = false
   /**
-   * The process's CPU time when the queue began to skip turns so that the port could accept connections. Wall-clock
-   * time would not do: a container's CPU limit pauses the process, and each pause would use up the time for accepting.
+   * The process's CPU time at the moment when the queue began to postpone its tasks in favor of accepting new
+   * connections. It is used to limit how long tasks are postponed. With wall-clock time, a pause imposed by a
+   * container's CPU limit would use up that allowance.
    */
   #skippingSinceMs: number | undefined
   /**
@@ -146,8 +158,9 @@ export class WorkQueue {
   }
 
   /**
-   * True if connections arrive faster than the node can even reject them. Rejecting costs a third of serving, so the
-   * node then stops prioritizing accepts, and lets the kernel drop the excess.
+   * True if connections arrive faster than the node can even reject them; a rejection costs about a third of the CPU
+   * time of serving. The node then stops giving priority to accepting connections, so that the kernel's accept queue
+   * overflows and drops the excess.
    */
   get isFlooded(): boolean {
     return this.now() - this.#acceptingSinceMs >= sheddingLimits.floodMs
@@ -163,7 +176,7 @@ export class WorkQueue {
     return this.now() < this.#longestWait.untilMs ? this.#longestWait.ms : 0
   }
 
-  /** Returns the time at which the work of this event-loop turn should end. */
+  /** Returns the time at which the queue should stop running tasks in this iteration of the event loop. */
   untilMs(): number {
     if (this.#untilMs === undefined) {
       this.#untilMs = this.now() + this.options.turnMs
@@ -181,8 +194,8 @@ export class WorkQueue {
   }
 
   /**
-   * Runs a principal's work immediately and returns true, if there is time left in this turn of the event loop. If it
-   * returns false, the caller must pass the work to `defer`.
+   * Runs `work` immediately and returns true, if there is time left in this turn of the event loop. The time is charged
+   * to the principal (a user or IP address). If the result is false, the caller must queue the work with `defer`.
    */
   tryNow(principal: string, work: Work): boolean {
     if (principal === this.#running) work()
@@ -191,8 +204,8 @@ export class WorkQueue {
       const startMs = this.now()
       work()
       this.#spentMs += this.now() - startMs
-      // Schedule a reset of the time budget only once it is used up. Resetting it in every turn of the event loop would
-      // cost a lightly loaded node an extra callback each time.
+      // Schedule a callback to reset the time budget for unqueued requests only when that budget is used up. Resetting
+      // it in every turn of the event loop would cost a lightly loaded node an extra callback each time.
       if (this.#spentMs >= immediateMs) setImmediate(this.#refill)
     }
     return true
@@ -250,23 +263,26 @@ export class WorkQueue {
     })
   }
 
-  /** Queues the first request of a new subscriber. For fair scheduling, all of them together count as one principal. */
+  /**
+   * Queues the first request of a new subscriber. All new subscribers together get the CPU share of a single user, so
+   * that a reconnect storm cannot starve other clients.
+   */
   deferConnection(work: Work, request?: Sheddable): void {
     this.defer(work, ownWork.connections, request)
   }
 
   /**
-   * Records that the port has accepted a connection, so more may be waiting. Node.js accepts only one connection in
-   * each turn of the event loop, so the queue skips its work in the next turn to keep that turn short. Otherwise new
-   * clients and health checks would wait in the kernel's accept queue, where the node can neither measure their delay
-   * nor prioritize them.
+   * Records that the port has accepted a connection, which suggests that more are waiting. The queue then runs no tasks
+   * in the next turn of the event loop: Node.js accepts only one connection per turn, so short turns accept faster.
+   * Otherwise new clients and health checks would wait in the kernel's accept queue, where the node can neither measure
+   * their delay nor prioritize them.
    */
   accepted(): void {
     this.#hasAccepted = true
     this.#schedule()
   }
 
-  /** Returns the account that is served next. */
+  /** Returns the task queue whose turn is next: that of the node's own work, or that of a user or IP address. */
   #next(): WorkAccount | undefined {
     const own = this.#own
     if (this.#accounts.size === 0) own.debtMs = 0
@@ -289,8 +305,9 @@ export class WorkQueue {
   }
 
   /**
-   * Runs or sheds one task of a principal. During overload the newest connection is served first (adaptive LIFO),
-   * because its client has the most time left for the rest of its handshake.
+   * Runs the next queued task of a principal (a user or IP address), or rejects it if it has waited too long. During
+   * overload, new connections are served newest first (adaptive LIFO), because the newest client is the furthest from
+   * its timeout.
    */
   #serve({ principal, tasks }: WorkAccount, nowMs: number): void {
     const oldest = tasks.first ?? missing()

@@ -32,8 +32,8 @@ export interface Shared {
 }
 
 /**
- * A packet that is queued for a client until its entry has been read back from the shared log. Calling the function
- * sends the packet to the socket immediately.
+ * A packet that waits to be sent to a client until its event has come back from the log that all servers share. Calling
+ * the function sends the packet immediately.
  */
 type Owed = (socket: Socket) => void
 
@@ -87,8 +87,8 @@ export class CarillonAdapter extends Adapter {
   constructor(nsp: Namespace, shared: Shared) {
     super(nsp)
     this.#shared = shared
-    // Wrap the cleanup of an empty child namespace in a microtask, because Socket.IO installs that cleanup only after
-    // it has created the adapter.
+    // Use a microtask to wrap Socket.IO's function that removes an empty child namespace. That function does not exist
+    // yet, because Socket.IO installs it only after creating the adapter.
     queueMicrotask(() => this.#deferCleanup())
   }
 
@@ -137,8 +137,8 @@ export class CarillonAdapter extends Adapter {
   }
 
   override broadcast(packet: Packet, opts: BroadcastOptions): void {
-    // Keep an event that has an acknowledgement id local to this server, because the id has no meaning on other
-    // servers.
+    // If the event expects an acknowledgement, send it only to this server's clients, because its acknowledgement id
+    // has no meaning on other servers.
     const target = toTarget(packet.id === undefined ? opts : { ...opts, flags: { ...opts.flags, local: true } })
     this.#emit(packet, target, undefined, (receivers, event, offset) => this.#write(receivers, event, offset))
   }
@@ -153,13 +153,14 @@ export class CarillonAdapter extends Adapter {
     const [target, others] = [toTarget(opts), peers.count]
     const request = peers.open(target.flags.timeout ?? 0, (ack) => onAck(writer.unpack(ack)[1]))
     this.#emit(packet, target, request.id, (receivers, event, offset) => {
-      // Set the id on the packet, because Socket.IO uses it to remove the sockets' callbacks after a timeout.
+      // Put the acknowledgement id on the packet, because Socket.IO uses that id to remove the sockets' acknowledgement
+      // callbacks after a timeout.
       packet.id = this.#write(receivers, event, offset, onAck)
       request.expect(target.flags.local ? [] : undefined)
       void request.outcome.then(({ values, error }) => {
-        // Socket.IO expects one `onCount` call per server, as counted when the broadcast began. Servers may have come
-        // or gone since, so report zero for each of the other servers, and the total number of clients in one final
-        // call.
+        // Socket.IO expects one `onCount` call (a server's number of recipients) for each server that existed when the
+        // broadcast began. Servers may have come or gone since, so make exactly that many calls: report the total in
+        // the last call, and zero in the others.
         for (let i = 0; i < others; i++) onCount(0)
         if (!error) onCount(values.reduce((sum: number, count) => sum + Number(count), receivers.size))
       })
@@ -280,8 +281,9 @@ export class CarillonAdapter extends Adapter {
   }
 
   #applyToSockets(call: EntryContent & { type: 'join' | 'leave' | 'disconnect' }): void {
-    // Discard the queued events of already disconnected sockets that this join, leave or disconnect targets, because
-    // their recorded rooms are now out of date. Their clients receive the remaining events when they recover.
+    // If this join, leave or disconnect targets sockets that have already disconnected, discard the events still queued
+    // for them, because the rooms recorded for those sockets are now out of date. Their clients receive the discarded
+    // events when they recover.
     for (const [{ owed }, rooms] of this.#leaving) if (isTarget(call.opts, rooms)) owed.clear()
     const opts = { rooms: new Set(call.opts.rooms), except: new Set(call.opts.except) }
     if (call.type === 'disconnect') super.disconnectSockets(opts, call.close)
@@ -315,8 +317,8 @@ export class CarillonAdapter extends Adapter {
     const { opts, request } = event
     const receivers = this.#findReceivers(opts)
     if (request === undefined) {
-      // Also send this event to disconnecting clients that still have later events queued. Otherwise those later events
-      // would move the client's offset past this event, and a recovery would not replay it.
+      // Also send this event to disconnecting clients that still have later events waiting to be sent. If they skipped
+      // it, the later events would advance their recovery offset past this event, and a recovery would never replay it.
       for (const [local, rooms] of this.#leaving) if (local.owed.size > 0 && isTarget(opts, rooms)) receivers.add(local)
       this.#write(receivers, event, offset)
       return
@@ -382,10 +384,10 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Takes over the session of a reconnecting client, and returns the events that the client has missed, or undefined if
-   * the client cannot recover. The servers that may own the session are asked to close the old socket and to log the
-   * session's latest data. Once they have replied or been declared dead, this server has read every event that the
-   * client can have received.
+   * Takes over the session of a reconnecting client. Returns the events that the client has missed, or undefined if the
+   * client cannot recover. First, each server that may own the session is asked to close the old socket and to log the
+   * session's latest data. Once all have replied or been declared dead, this server's copy of the log has every event
+   * that they may have sent to the client.
    */
   async #claim(pid: string, offset: string): Promise<Replay | undefined> {
     const { log, peers, history, sessions } = this.#shared
@@ -425,8 +427,8 @@ export class CarillonAdapter extends Adapter {
     const local: Local = { socket, held: { nsp: this.nsp.name, sid, pid, epoch, source: socket }, owed: new Set() }
     this.#restored.delete(sid)
     if (this.#isClosed || (replay && !this.#catchUp(local, replay))) {
-      // The namespace is closed or the recovered session is out of date, so suppress all packets and drop the
-      // connection before the client learns that it was accepted. The client then reconnects and starts over.
+      // Reject this connection, because the namespace is closed or the recovered session is out of date. Suppress all
+      // packets, so that the client never sees the connection as accepted. It then reconnects and starts over.
       socket.packet = () => {}
       process.nextTick(() => socket.conn.close())
       return
@@ -443,8 +445,8 @@ export class CarillonAdapter extends Adapter {
   }
 
   /**
-   * Adds to a recovery the events that arrived while the application's middlewares ran. Returns false if, in that time,
-   * the session has ended, changed its rooms or been taken over by another server.
+   * Extends a recovering client's list of missed events with those that arrived while the application's middlewares
+   * ran. Returns false if the session has meanwhile ended, changed its rooms or been taken over by another server.
    */
   #catchUp(local: Local, replay: Replay): boolean {
     const stateOf = ({ claims, rooms }: Replay): string => JSON.stringify([claims, ...rooms])
@@ -515,8 +517,9 @@ export class CarillonAdapter extends Adapter {
     clearTimeout(local.timer)
     this.#locals.delete(socket.id)
     this.#byPid.delete(socket.pid)
-    // If the client may recover, keep its events queued until they are read back from the log. Events that were sent
-    // earlier would have no offset, and the recovery would fail. If the client cannot recover, send the events now.
+    // If the disconnecting client may recover its session, keep its pending events queued until they come back from the
+    // shared log. Only then do they get the offsets that a recovery needs. If the client cannot recover, send the
+    // events now.
     if (mayReturn) this.#leaving.set(local, new Set(socket.rooms))
     else sendOwed(local)
     this.#shared.sessions?.write(held, mayReturn ? 'closed' : 'ended', undefined, () => this.#leaving.delete(local))

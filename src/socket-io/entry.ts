@@ -54,8 +54,9 @@ export type EntryContent =
   | { readonly type: 'fetch'; readonly opts: BroadcastTarget; readonly request: string }
   | { readonly type: 'serverEvent'; readonly args: unknown[]; readonly request?: string | undefined }
   /**
-   * A server's reply to the request with the id `to`. The first reply carries `values`. If the request was a broadcast,
-   * each acknowledgement from that server's clients follows as a further reply with `ack`.
+   * A Socket.IO server's reply to another server's request; `to` is the request's id. The first reply carries the
+   * results in `values`. If the request was a broadcast, each client's acknowledgement follows in a further reply, in
+   * `ack`.
    */
   | { readonly type: 'reply'; readonly to: string; readonly values?: unknown[]; readonly ack?: readonly unknown[] }
   /** Announces that the client of this session has reconnected to the server that writes this entry. */

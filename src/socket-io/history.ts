@@ -23,7 +23,7 @@ interface Kept {
   readonly batch: EntryBatch
   /** The position of this batch among all batches that this server has read. */
   readonly number: number
-  /** The keys of the sessions for which this batch holds an `open` entry. */
+  /** The keys of the sessions whose rooms are listed in this batch, by a session entry with the state `open`. */
   readonly sessions: string[]
   /**
    * The decoded entries, filled in when a recovery first needs them. Until then only the batch's JSON text is kept,
@@ -41,8 +41,8 @@ interface RecoveryPosition {
 /** Follows one session through the log, and collects the events that its client has missed. */
 export class Replay {
   /**
-   * What the client has missed, in log order. An item without an `event` stands for a session entry, and only advances
-   * the client's offset.
+   * The events that the client has missed, in log order. An item without an `event` comes from a log entry about the
+   * session itself, and serves only to advance the client's recovery offset.
    */
   readonly missed: { readonly offset: string; readonly event: AdapterEntry<'event'> | undefined }[] = []
   session: AdapterEntry<'session'>
@@ -53,8 +53,8 @@ export class Replay {
   closedAt = Number.POSITIVE_INFINITY
   hasEnded = false
   /**
-   * The id of the server that owned the session at the replay's current position. Of all broadcasts with the `local`
-   * flag, the client receives only this server's.
+   * The id of the server to which the client was connected at the point of the log that is being replayed. A broadcast
+   * with the `local` flag is replayed only if that server has emitted it.
    */
   #owner: string
   #kept: Kept
@@ -144,7 +144,8 @@ export class Replay {
 /** An index of one session's log entries, so that a recovery need not search the log. */
 interface Trail {
   /**
-   * The log positions of the session's `open` entries, which list its rooms. A replay starts at one of these positions.
+   * The log positions of the entries that list this session's rooms (state `open`). A replay of missed events starts at
+   * one of them, because it must know the client's rooms.
    */
   readonly positions: RecoveryPosition[]
   epoch: number

@@ -79,9 +79,9 @@ class SocketIoServer implements Shared {
     this.writer = new PacketWriter(io)
     this.history = awayMs === undefined ? undefined : new RecoveryHistory(awayMs)
     this.sessions = awayMs === undefined ? undefined : new Sessions(this.log, awayMs, onError)
-    // Listen for nodes that leave the cluster, but only if the embedded node talks to its peers directly (it has a peer
-    // address). With JetStream, a NATS outage makes all other nodes seem to leave, and a reconnecting client would then
-    // be recovered without waiting for its latest `socket.data`.
+    // Watch for nodes that leave the cluster only with the mesh backend, in which the embedded node has a peer address.
+    // With JetStream, a NATS outage makes all other nodes seem to leave. Their Socket.IO servers would be considered
+    // dead, and their clients would be recovered without the latest `socket.data`.
     if (bus.address) bus.on?.('peerLeft', this.#peerLeft)
     bus.on?.('peerJoined', this.peers.beat)
   }
@@ -110,17 +110,17 @@ class SocketIoServer implements Shared {
         for (const old of this.#draining) if (old.nsp.name === entry.nsp) old.receive(entry, offset)
       adapter?.receive(entry, offset)
     } finally {
-      // Reply on behalf of the namespace if it does not exist here, or if another server is taking over one of our
-      // sessions. This runs even if a `disconnect` listener has thrown; otherwise the reconnecting client would keep
-      // waiting for this server's reply.
+      // Reply to the other server's request here, if the namespace does not exist on this server, or if the request
+      // takes over one of our sessions. Reply even if a `disconnect` listener has thrown, or the reconnecting client
+      // would keep waiting.
       const mustReply = entry.type === 'claim' ? this.#handOver(sessionKey(entry)) : !adapter
       if (to && mustReply) this.log.append(entry.nsp, { type: 'reply', to })
     }
   }
 
   /**
-   * Gives up a session that another server is taking over. Returns true if the other server is waiting for this
-   * server's reply.
+   * Gives up a client's session because the client has reconnected to another server. Returns true if that server is
+   * waiting for this server to confirm the handover.
    */
   #handOver(key: string): boolean {
     return Boolean(this.sessions?.handOver(key) || this.history?.findTrail(key)?.holders.includes(this.log.uid))

@@ -58,8 +58,9 @@ interface AdapterLogOptions {
 
 export interface LogListener {
   /**
-   * Receives a batch before its entries are passed to `entry`. `isLive` is false for historical batches, which were
-   * published before this server started. Historical batches are skipped once a live batch has been received.
+   * Called with each batch of the log, before its entries are passed one by one to `entry`. `isLive` is false for a
+   * batch that was published before this server started. Once a live batch has been passed, older batches are no longer
+   * passed.
    */
   batch(batch: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void
   /** Receives every batch in log order, so that the listener can retain it for connection state recovery. */
@@ -100,9 +101,9 @@ export const logLimits = {
    */
   refusedMs: 30_000,
   /**
-   * How long a newly started server waits for the log's history before it opens a second subscription for the live
-   * entries. The other servers respond to its first heartbeat within this time, so its first request still reaches
-   * them.
+   * How long a newly started server waits for the log's history before it opens a second subscription for live entries.
+   * By then the other servers have responded to its first heartbeat, so it knows which servers must reply to its first
+   * request.
    */
   historyMs: 1000,
 }
@@ -113,7 +114,10 @@ export const logLimits = {
  */
 export const noOffset = ''
 
-/** The upper bound of a batch's random tag. It is small enough that the sum of two tags is a safe integer. */
+/**
+ * The upper bound of the random number (tag) that identifies a batch. Tags are added up to compute log positions, so
+ * the sum of two tags must be a safe integer.
+ */
 const tagsMax = 2 ** 48 - 1
 
 /**
@@ -132,19 +136,22 @@ export class Log {
   #subscription: Subscription<unknown> | undefined
   #shortcut: Subscription<unknown> | undefined
   /**
-   * The tags of the batches that the temporary live subscription (`#shortcut`) has already delivered, and that the main
-   * subscription has not reached yet.
+   * The identifiers (tags) of the batches that the temporary live subscription (`#shortcut`) has already delivered. The
+   * main subscription is still reading history, and must not deliver these batches again.
    */
   readonly #ahead = new Set<number>()
   #resolveCaughtUp = (): void => {}
   readonly #caughtUp = new Promise<boolean>((resolve) => {
     this.#resolveCaughtUp = () => resolve(true)
   })
-  /** The callbacks of this server's entries that have not been read back yet, by sequence number. */
+  /**
+   * The callbacks for the entries that this server has written to the shared log and has not yet received back from it,
+   * by sequence number.
+   */
   readonly #pending = new Map<number, Returned>()
   /** For each server, the parts received so far of a batch that was split over several messages. */
   readonly #parts = new Map<string, BatchPart[]>()
-  /** The tag and time of each server's latest batch, by server id. */
+  /** The random identifier (tag) and the time of each Socket.IO server's latest batch, by server id. */
   readonly #last = new Map<string, Pick<BatchPart, 'tag' | 'at'>>()
   #unsent: string[] = []
   #written = 0
@@ -175,7 +182,10 @@ export class Log {
     return text
   }
 
-  /** Calls `callback` once all entries that were appended so far have been read back, or given up as lost. */
+  /**
+   * Calls `callback` once every entry that this server has appended so far has come back through its subscription to
+   * the shared log, or is considered lost.
+   */
   afterPending(callback: () => void): void {
     const last = this.#pending.get(this.#written - 1)
     if (!last) callback()
@@ -186,7 +196,10 @@ export class Log {
       })
   }
 
-  /** Resolves once all entries that were appended so far have been read back, or given up as lost. */
+  /**
+   * Resolves once every entry that this server has appended so far has come back through its subscription to the shared
+   * log, or is considered lost.
+   */
   drain(): Promise<void> {
     return new Promise((resolve) => this.afterPending(resolve))
   }
@@ -203,8 +216,9 @@ export class Log {
 
   /** Reads the channel until the log is closed. After an error, subscribes again from the last cursor. */
   async #read(): Promise<void> {
-    // Start reading two minutes before the recovery window. One minute is needed because an idle session is written
-    // only once a minute, and the other because a batch's key is computed from the batches of the preceding minute.
+    // Start reading the log two minutes before the oldest time from which a client may recover. One extra minute is
+    // needed because an idle session is written to the log only once a minute. The other is needed because a batch's
+    // position key is computed from the batches of the preceding minute.
     let from = `last:${Math.ceil((this.options.awayMs + 2 * logLimits.activeMs) / 1000)}s`
     let refusedAt = Number.POSITIVE_INFINITY
     while (!this.#hasEnded) {
@@ -228,8 +242,9 @@ export class Log {
   async #send(): Promise<void> {
     while (this.#unsent.length > 0) {
       const first = this.#written - this.#unsent.length
-      // Put only the first heartbeat into the first batch, so that this server's requests come after the other servers'
-      // responses to that heartbeat in the log.
+      // Send this server's first heartbeat in a batch of its own. The other servers respond to it with their own
+      // heartbeats, which then precede this server's first request in the log. That way the server knows who must reply
+      // to the request.
       const text = `[${this.#unsent.splice(0, first === 0 ? 1 : this.#unsent.length)}]`
       const pause = this.options.batchMs > 0 && sleep(this.options.batchMs)
       if (!(await this.#publishPatiently(first, text))) this.#lose()
@@ -362,10 +377,10 @@ export class Log {
   }
 
   /**
-   * Computes the key that identifies a batch's position in the log: the sum of the random tags of each server's latest
-   * batch. After a network partition, two servers may have read different batches before the same batch. They then
-   * compute different keys, so an offset from one server is invalid at the other server, and a client cannot recover
-   * there and silently miss events.
+   * Computes the key that identifies a batch's position in the shared log, and from which recovery offsets are built.
+   * Each batch has a random tag, and the key is the sum of the tags of each server's latest batch. If a network
+   * partition made two servers read different batches, their keys differ. A client's offset from one server is then
+   * rejected by the other, instead of silently skipping events.
    */
   #computeKey({ uid, tag, at }: BatchPart): string {
     let sum = tag
@@ -397,8 +412,8 @@ const assemble = (received: Map<string, BatchPart[]>, part: BatchPart): string |
 }
 
 /**
- * True if this error is a refusal that may be temporary, as when the nodes briefly ran without the application's API
- * key. An invalid or oversized request would only be refused again.
+ * True if Carillon has refused a request for a reason that may be temporary, so that a retry makes sense. For example,
+ * the nodes may briefly have run without the application's API key. False for an invalid or oversized request.
  */
 const mayPass = (error: unknown): boolean =>
   Object(error).name === 'RefusedError' && !/^(bad_|too_large)/.test(Object(error).code)

@@ -43,7 +43,10 @@ interface ServerReplies {
 }
 
 interface Request {
-  /** The ids of the servers that must reply. Set when this server reads its own request back from the log. */
+  /**
+   * The ids of the servers that must reply to this request. They are determined when the request comes back to this
+   * server from the shared log.
+   */
   asked?: readonly string[]
   /** The ids of the servers in `asked` that have not replied yet. */
   missing?: Set<string>
@@ -153,10 +156,10 @@ export class Peers {
   }
 
   /**
-   * Records that this server has read one of its own batches back, which proves that the message bus works. At
-   * start-up, this shortens the time until silent servers count as dead, because live servers respond to the first
-   * heartbeat promptly. After an outage of the bus, it extends that time, so that the other servers' heartbeats can
-   * arrive again.
+   * Notes that one of this server's own batches has come back from the shared log, which proves that the message bus
+   * works. The deadlines after which silent servers count as dead are then adjusted. At start-up they are shortened,
+   * because live servers respond promptly to this server's first heartbeat. After an outage of the bus they are
+   * extended, so that the other servers' heartbeats have time to arrive.
    */
   #noteOwnBatch(): void {
     const choose = this.#returnedAt === 0 ? Math.min : Math.max

@@ -7,7 +7,7 @@ import type { HistoryRecord } from './checker/history.js'
 
 type Untimed<L> = L extends HistoryRecord ? Omit<L, 'at'> : never
 
-/** Records the history in memory and, if requested, in a file. */
+/** Records the events of a test run (publishes, deliveries and faults) in memory and, if requested, in a file. */
 export class Recorder {
   readonly lines: HistoryRecord[] = []
   readonly #startMs = performance.now()
@@ -57,12 +57,12 @@ export class UnavailableError extends Error {
 /** Data shared by publishers and subscribers. */
 export interface RunContext {
   readonly targets: readonly VerifiedNode[]
-  /** The names of the targets that are members of the cluster, and not observers. */
+  /** The names of the nodes under test that are cluster members, as opposed to observers (read-only replicas). */
   readonly members: readonly string[]
   /** The prefix of this run's channels. Each channel is named with this prefix, a hyphen and a number. */
   readonly room: string
   readonly channels: readonly string[]
-  /** The URL path of the bus in the tenant under test: `/{tenant}/bus`. */
+  /** The URL path of the publish and subscribe API for the tenant under test: `/{tenant}/bus`. */
   readonly path: string
   readonly token: string | undefined
   readonly recorder: Recorder

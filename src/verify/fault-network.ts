@@ -24,7 +24,7 @@ interface LinkFaults {
   readonly delays: ReadonlyMap<string, number>
 }
 
-/** A node behind a proxy. */
+/** A node under test whose peers reach it through a fault-injecting proxy. */
 interface ProxiedNode {
   readonly name: string
   readonly peerPort: number
@@ -46,7 +46,7 @@ export type CutKind = (typeof cutKinds)[number]
 export interface Cut {
   readonly kind: CutKind
   readonly node: string
-  /** The nodes from which the cut separates the affected node. */
+  /** The nodes that the target node of this network fault is cut off from. */
   readonly others: readonly string[]
   /** The latency that a `delay` fault adds, in milliseconds. */
   readonly ms: number
@@ -57,17 +57,23 @@ export interface FaultyNetwork {
   /** The kinds of link faults that this network can inject. */
   readonly kinds: readonly CutKind[]
   cut(cut: Cut): void
-  /** True if this network can also cut observers' links, in addition to one cut between members. */
+  /**
+   * True if this test network can cut the links of observers (read-only replicas) while a network fault between cluster
+   * members is also active.
+   */
   readonly cutsObservers?: boolean
   heal(cut: Cut): Promise<void>
   /** Called before the process of this node is killed. */
   down(node: string): void
-  /** Called when the process of this node runs again. */
+  /** Tells the test network that the named node has been restarted, so that connections to it are allowed again. */
   up(node: string): Promise<void>
   close(): void
 }
 
-/** Connects the nodes through proxies. There is at most one cut at a time. */
+/**
+ * A test network in which the nodes reach each other through TCP proxies that can inject link faults. At most one such
+ * fault is active at a time.
+ */
 export class ProxyNetwork implements FaultyNetwork {
   readonly kinds = cutKinds
   readonly #proxies: ReadonlyMap<string, FaultProxy>

@@ -70,8 +70,8 @@ interface FaultsOptions {
 }
 
 /**
- * Returns what the history records about a network cut. A delay is marked as mild, because it should not cause the
- * cluster to exclude a node.
+ * Returns the fields with which a network fault is recorded in the test's event log. A fault that only adds latency is
+ * marked as mild, meaning that the cluster should not exclude a node because of it.
  */
 const describeCut = ({ kind, ms, others }: Cut, lastsMs: number) => {
   const rest = `from ${others.join(' and ')}, ${lastsMs} ms`
@@ -106,8 +106,8 @@ export class FaultInjector {
   }
 
   /**
-   * Plans additional faults for observers. All observers may fail together, because the cluster's members still have
-   * every message.
+   * Plans additional faults for observers (read-only replicas). All observers may fail together, because the cluster's
+   * members still have every message.
    */
   #observerFaults(): readonly PlannedFault<SupervisedProcess>[] {
     const { observers, random, network } = this.options

@@ -28,7 +28,7 @@ const withPattern = (channels: readonly string[], context: RunContext, random: P
     ? { channels: [], ending: '' }
     : { channels: channels.slice(1), ending: random.pick(context.channels).slice(-1) }
 
-/** All publishers and subscribers of a run. */
+/** All publishers and subscribers of one `carillon verify` test run. */
 export class RunClients {
   published = 0
   delivered = 0

@@ -33,12 +33,15 @@ interface PublisherOptions {
   readonly random: Prng
   /** The average interval between two messages, in milliseconds. */
   readonly everyMs: number
-  /** True to number the messages as the client libraries do, instead of giving them idempotency keys. */
+  /**
+   * True if this publisher makes retries idempotent with a producer id and sequence numbers, as the client libraries
+   * do. False if it uses idempotency keys.
+   */
   readonly isProducer: boolean
   readonly onMessage: () => void
 }
 
-/** How a message is published. */
+/** The options for publishing one test message, such as whether to retry and how many replicas to require. */
 interface PublishMode {
   /** True to retry until the message is acknowledged. False for a single attempt. */
   readonly retry: boolean
@@ -49,7 +52,10 @@ interface PublishMode {
   readonly also?: string
 }
 
-/** A replica count that no cluster can reach, so that every node refuses a message that requires it. */
+/**
+ * An impossibly high value for a publish's minimum number of replicas. The test uses it for publishes that every node
+ * must refuse.
+ */
 const tooManyReplicas = 256
 const giveUpMs = 30_000
 const retryMs = { least: 10, most: 120 }
@@ -58,7 +64,10 @@ const retryMs = { least: 10, most: 120 }
 export class CheckedPublisher {
   #count = 0
   #tries = 0
-  /** The producer id and sequence number of the current message, if this publisher is a producer. */
+  /**
+   * The producer id and sequence number by which nodes deduplicate retries of the current message. Present only if this
+   * publisher uses sequence numbers rather than idempotency keys.
+   */
   #numbering = { producer: randomUUID(), sequence: 0 }
   #stopped = false
   #halted = false
@@ -69,14 +78,15 @@ export class CheckedPublisher {
     const { name, context, random, everyMs, onMessage } = this.options
     let dueMs = performance.now() + random.between(0, everyMs)
     while (!this.#stopped) {
-      // Schedule the next message. After a stall, the schedule lags by at most one second, so that catching up does not
-      // flood the nodes.
+      // Schedule the next publish. After a stall, the publisher makes up for at most one second of missed publishes, so
+      // that it does not flood the nodes.
       dueMs = Math.max(dueMs + random.wait(everyMs), performance.now() - 1000)
       await sleep(Math.max(0, dueMs - performance.now()))
       const [channel, also] = [random.pick(context.channels), random.pick(context.channels)]
       const isShared = also !== channel && random.chance(0.2)
       const mode = { ...this.#randomMode(), ...(isShared && { also }) }
-      // Like the client libraries, continue as a new producer after giving up on a message.
+      // After giving up on a message, switch to a new producer id (the id under which messages are numbered for
+      // deduplication), as the client libraries do.
       if (await this.publish(`${name}-${++this.#count}`, channel, mode)) this.#numbering.sequence++
       else this.#numbering = { producer: randomUUID(), sequence: 0 }
       onMessage()
@@ -124,7 +134,8 @@ export class CheckedPublisher {
     const node: VerifiedNode = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
     const attemptNumber = this.#tries++
-    // Put the channel into the idempotency key, because other runs on the same nodes use the same message names.
+    // Include the channel name in the idempotency key to make the key unique to this test run. Other runs on the same
+    // nodes use the same message names, but different channels.
     const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
     const dedupKey = isProducer ? this.#numbering : keyed
     const least = minReplicas > 1 ? { minReplicas } : {}
@@ -132,7 +143,8 @@ export class CheckedPublisher {
     const sent = { message, try: attemptNumber, publisher: name, node: node.name, by, channel, sum } as const
     context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...dedupKey, ...least })
     const terms = minReplicas > 1 ? `,"min_replicas":${minReplicas}` : ''
-    // Shuffle the channels, to test that a retry is recognized whatever their order.
+    // Shuffle the message's list of channels, to test that a node recognizes a retry as a duplicate even if the
+    // channels are in a different order.
     const target = also ? { channels: random.shuffled([channel, also]) } : { channel }
     const body = `${JSON.stringify({ ...target, ...dedupKey }).slice(0, -1)},"message":${text}${terms}}`
     const outcome = await (by === 'ws' ? bySocket : byHttp)(context, node, body)

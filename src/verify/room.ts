@@ -23,7 +23,7 @@ interface Tab {
   readonly client: Client
   readonly room: Presence
   readonly transport: TransportName
-  /** The URLs of all nodes that this tab's client has used or tried. */
+  /** The URLs of all nodes that the client of this simulated browser tab has connected to, or tried to. */
   readonly servers: ReadonlySet<string>
 }
 
@@ -46,8 +46,9 @@ export class CheckedRoom {
   ) {}
 
   /**
-   * Starts the watchers and the members. No member leaves in the last seconds of `durationMs`, so that `converge`
-   * seldom has to wait for the member lists to catch up.
+   * Starts the simulated members of the presence room, and the clients that watch its member list. No member leaves in
+   * the last seconds of `durationMs`, so that the lists are usually up to date when the final check (`converge`)
+   * begins.
    */
   start(durationMs: number): void {
     const { context, random } = this
@@ -64,8 +65,8 @@ export class CheckedRoom {
   }
 
   /**
-   * Waits until every watcher's list shows exactly the members that are present, or until the checker's time limit for
-   * that has passed.
+   * Waits until every client that watches the presence room lists exactly the members that are present, or until the
+   * time allowed for presence updates has passed.
    */
   async converge(signal: AbortSignal): Promise<void> {
     this.#stop.abort()
@@ -117,7 +118,7 @@ export class CheckedRoom {
     }
   }
 
-  /** Resolves when the member is connected, or the run ends. */
+  /** Resolves when the simulated member has connected to the presence room, or when the test ends. */
   async #open(member: string, random: Prng): Promise<Tab> {
     const { targets, recorder } = this.context
     const transport = random.pick(transports)
@@ -130,7 +131,7 @@ export class CheckedRoom {
       this.#present.add(member)
       recorder.add({ type: 'member', member, phase: 'connected', transport })
     })
-    // Ignore a failure here, because the client's error handler has already recorded it.
+    // Ignore a failure to connect, because the client's error handler has already recorded it in the test's event log.
     await Promise.race([connected.catch(() => {}), this.#stopped])
     return { client, room, transport, servers }
   }

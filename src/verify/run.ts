@@ -17,11 +17,11 @@ import { Prng } from './prng.js'
 import { CheckedRoom } from './room.js'
 import { ViewMonitor } from './view-monitor.js'
 
-/** Options of a run. Times are in milliseconds. */
+/** The options of one `carillon verify` test run. Times are in milliseconds. */
 export interface VerifyOptions {
   /**
-   * The nodes to test: either `targets` that are already running, or `plans` for nodes that this run starts and stops.
-   * `areOwn` means that nobody else uses the running nodes, and that they retain all messages.
+   * The nodes to test: `targets` lists nodes that are already running, and `plans` describes nodes that the test itself
+   * starts and stops. `areOwn` is true if the running nodes have no other users and retain all messages.
    */
   readonly nodes:
     | { readonly targets: readonly VerifiedNode[]; readonly areOwn?: true }
@@ -41,7 +41,7 @@ export interface VerifyOptions {
   readonly faults: readonly FaultKind[]
   /** The value of `--quorum` with which the nodes run. */
   readonly quorum?: number
-  /** The path of a file to which the history is written. */
+  /** The path of a file to which the test writes its event log (every publish, delivery and fault). */
   readonly history?: string
   /** Interrupts the run. The result then covers only the events before the interruption. */
   readonly signal: AbortSignal
@@ -50,7 +50,7 @@ export interface VerifyOptions {
 
 export interface RunProgress {
   readonly phase: 'starting' | 'running' | 'draining'
-  /** Progress of the phase `running`, from 0 to 1. */
+  /** How much of the test's `running` phase (load and faults) has passed, from 0 to 1. */
   readonly share: number
   readonly published: number
   readonly delivered: number
@@ -64,10 +64,13 @@ const outputMax = 2000
 
 const busPathOf = (tenant: string): string => `/${encodeURIComponent(tenant)}/bus`
 
-/** Creates a random prefix for channel names, which separates a run from other users of the nodes. */
+/**
+ * Creates a random prefix for the test's channel names, so that they cannot collide with the channels of other users of
+ * the cluster.
+ */
 const createPrefix = (): string => `verify-${randomBytes(6).toString('hex')}`
 
-/** One run against one cluster. */
+/** One execution of the `carillon verify` test against one cluster. */
 class Verification {
   readonly #recorder: Recorder
   readonly #context: RunContext
@@ -76,8 +79,8 @@ class Verification {
   readonly #viewMonitor: ViewMonitor
   readonly #load: RunClients
   /**
-   * The presence workload. It runs only if this run has started the nodes itself, because the checker's time limits for
-   * presence assume the default node options.
+   * The part of the test that checks presence. It runs only on nodes that the test has started itself, because the time
+   * limits that it checks assume the default node options.
    */
   readonly #room: CheckedRoom | undefined
   readonly #random: Prng
@@ -203,7 +206,8 @@ class Verification {
   }
 
   /**
-   * Tests whether the nodes let this run subscribe to patterns, which a token allows only with the claim `patterns`.
+   * Tests whether the nodes accept wildcard subscriptions from the test's clients. A token permits them only if it has
+   * the claim `patterns`.
    */
   async #allowsPatterns(): Promise<boolean> {
     const { targets, room, path, token } = this.#context

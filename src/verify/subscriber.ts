@@ -10,12 +10,15 @@ interface SubscriberOptions {
   readonly name: string
   readonly context: RunContext
   readonly channels: readonly string[]
-  /** If set, the subscriber also uses a pattern that matches the channels whose names end with this text. */
+  /**
+   * An optional channel name suffix. If given, the subscriber also subscribes to a wildcard pattern that matches the
+   * channels with this suffix.
+   */
   readonly ending: string | undefined
   readonly random: Prng
   /**
-   * If set, the subscriber reads all retained messages from this node. Otherwise it reads new messages from randomly
-   * chosen nodes.
+   * An optional node from which the subscriber reads all retained messages. Without it, the subscriber reads only new
+   * messages, from randomly chosen nodes.
    */
   readonly onlyNode: VerifiedNode | undefined
   readonly onMessage: () => void
@@ -101,8 +104,8 @@ export class CheckedSubscriber {
   }
 
   /**
-   * Records the entries of one response. To simulate an interrupted client, it sometimes stops partway and returns
-   * false. The nodes must then deliver the remaining entries again.
+   * Records the messages and other events of one response. To simulate an interrupted client, it sometimes discards the
+   * rest of the response and returns false. The nodes must then deliver the discarded events again.
    */
   #handle(entries: readonly ReceivedEntry[], at: SubscriberLocation): boolean {
     const { random } = this.options

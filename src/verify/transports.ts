@@ -11,8 +11,8 @@ import { subprotocol } from '../client/io.js'
 import { attemptTimeoutMs, type RunContext } from './context.js'
 
 /**
- * An event that a subscriber has received, and the cursor after that event. An entry without an event only advances the
- * cursor.
+ * One item of a subscriber's response: an event, such as a message, and the cursor from which to resume after it. An
+ * item without an event only advances the cursor.
  */
 export interface ReceivedEntry {
   readonly event?: BusEvent | undefined

@@ -97,10 +97,10 @@ export class ViewMonitor {
     try {
       const { text } = await askNode(adminUrl, { path: '/cluster', token: this.context.token, timeoutMs })
       const { view, ready = false, log }: Partial<Status> = JSON.parse(text)
-      // Report a leader election in NATS JetStream as a membership change, because both stall the delivery of messages.
-      // The checker then tolerates delays, and a false leave that follows from a delayed leave, but none of the
-      // anomalies of a network partition. A node that is lagging or loading a stream reports the same state, so the
-      // verdict says how long that state has lasted.
+      // Record a leader election in NATS JetStream as a cluster membership change, because both stall message delivery.
+      // The checks then tolerate delays, including a presence member that is wrongly dropped because its earlier leave
+      // arrived late. They do not tolerate the anomalies of a network partition. A node that is lagging or loading a
+      // stream looks the same as an election, so the test result states how long this condition lasted.
       const isInterrupted = log?.kind === 'jetstream' && log.streams.some(({ steady }) => !steady)
       if (view) return { view: isInterrupted ? `interrupted at ${name}` : view.id, members: view.members, ready }
       this.isRefused = true

@@ -82,7 +82,10 @@ const describe = ({ streams }: HttpServer, node: string, client: OpenClient): Co
   }
 }
 
-/** Registers the survey that lists clients, and returns the function that serves `/clients`. */
+/**
+ * Registers the handler for the cluster-wide query that lists connected clients, and returns the function that serves
+ * `/clients`.
+ */
 export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: Filter) => Promise<ClientList>) => {
   const { workQueue, counters } = server.context
   const ask = surveys.define('clients', async (filter: Filter) => {
@@ -104,8 +107,8 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
     const total = values.reduce((sum, value) => sum + value.total, 0)
     const clients = values.flatMap((value) => value.clients).slice(0, filter.limit)
     const all = values.flatMap((value) => value.events).sort((a, b) => a.time.localeCompare(b.time))
-    // If there are too many events, drop those of unidentified clients before the user's own, because anybody can cause
-    // events of unidentified clients.
+    // If the response has too many events (refusals, gaps and disconnects), keep those of the requested user and drop
+    // those of unidentified clients first, because anybody can cause the latter.
     const kept = all.toSorted((a, b) => Number('user' in a) - Number('user' in b)).slice(-clientLimits.events)
     return { ...coverage, total, clients, events: all.filter((event) => kept.includes(event)) }
   }

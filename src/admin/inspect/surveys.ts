@@ -12,11 +12,20 @@ import type { Status } from '../../core/status.js'
 import { messageOf } from '../../runtime/error-message.js'
 
 export const surveyLimits = {
-  /** How long the process that started a survey waits for the other replies, after it has computed its own reply. */
+  /**
+   * How long a process that has sent a query to all other processes waits for their replies, counted from when its own
+   * result is ready.
+   */
   waitMs: 5000,
-  /** The maximum number of concurrent surveys that a process starts, and also the maximum number that it replies to. */
+  /**
+   * The limit on concurrent surveys (queries sent to every process of the cluster). It applies separately to the
+   * surveys that a process starts and to those that it answers.
+   */
   open: 16,
-  /** The number of recent surveys that a process remembers, so that it forwards each query only once. */
+  /**
+   * How many recent cluster-wide queries (surveys) a process remembers. Queries are flooded between the nodes, and
+   * remembering them lets a process forward each only once.
+   */
   remembered: 4096,
   /** The maximum size of a query or reply, in bytes. It must not exceed the default `max_payload` of NATS. */
   bytes: 1_000_000,
@@ -25,13 +34,13 @@ export const surveyLimits = {
 interface KnownNode {
   readonly id: NodeId
   readonly name: string
-  /** False if the process is unlikely to reply. A survey does not wait for such a process. */
+  /** False if the process is unlikely to reply. A cluster-wide query does not wait for such a process. */
   readonly isRunning: boolean
 }
 
 /**
- * One process's reply to a survey. Each reply lists the processes that its sender knows, so that the process that
- * started the survey can tell whose reply is missing.
+ * One process's reply to a survey (a query sent to every process of the cluster). Each reply also lists the processes
+ * that its sender knows, so that the querying process can tell whose reply is missing.
  */
 interface Reply {
   readonly id: NodeId
@@ -46,8 +55,8 @@ export interface Replies<Value> extends Coverage {
 }
 
 /**
- * Sends a query to all processes. If `earlier`, the result of a related survey, is given, the new survey does not wait
- * for the processes that failed to reply to the earlier survey.
+ * Sends a query to all processes of the cluster. `earlier` is the optional result of a previous, related query:
+ * processes that did not answer that query are not waited for again.
  */
 export type Ask<Question, Value> = (question: Question, earlier?: Coverage) => Promise<Replies<Value>>
 
@@ -63,8 +72,8 @@ interface SurveyPorts {
 export class Surveys {
   readonly #handlers = new Map<string, (question: never) => unknown>()
   /**
-   * For each recent survey, the function that handles its replies. The function collects the replies if this process
-   * started the survey, and otherwise forwards them.
+   * The reply handler of each recent survey (a query sent to every process of the cluster). If this process started the
+   * survey, the handler collects the replies. Otherwise it forwards them towards the process that did.
    */
   readonly #routes = new LRUCache<string, (reply: Survey) => void>({ max: surveyLimits.remembered })
   #asked = 0
@@ -78,8 +87,8 @@ export class Surveys {
   }
 
   /**
-   * Registers this process's handler for one kind of survey, and returns the function that starts such a survey.
-   * Queries and results must be serializable as JSON.
+   * Registers this process's handler for one kind of survey (a query sent to every process of the cluster), and returns
+   * the function that starts such a survey. Queries and results must be serializable as JSON.
    */
   define<Question, Value>(kind: string, answer: (question: Question) => Value | Promise<Value>): Ask<Question, Value> {
     this.#handlers.set(kind, answer)
@@ -118,7 +127,10 @@ export class Surveys {
     })
   }
 
-  /** Handles a survey's query or reply that has arrived from the neighbour `from`. */
+  /**
+   * Handles a frame of a survey (a query sent to every process of the cluster) that the directly connected peer `from`
+   * has sent. The frame is either the query or a reply.
+   */
   receive(from: NodeId, survey: Survey): void {
     const route = this.#routes.get(keyOf(survey))
     try {
@@ -168,7 +180,10 @@ export class Surveys {
 
 const keyOf = ({ asker, number }: Survey): string => `${asker} ${number}`
 
-/** Returns the processes that are listed as known in `replies`, but have no reply in `present`. */
+/**
+ * Finds the processes that have not answered a cluster-wide query. Each reply lists the processes that its sender
+ * knows; this returns those that are listed in `replies` but have no reply in `present`.
+ */
 const findMissing = (replies: readonly Reply[], present: readonly Reply[]): readonly KnownNode[] => {
   const ids = new Set(present.map(({ id }) => id))
   return replies.flatMap(({ known }) => known.filter(({ id }) => !ids.has(id)))

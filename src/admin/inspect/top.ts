@@ -1,8 +1,8 @@
 // Implements `/top`, which ranks channels, tenants and users by message rate, retained bytes or subscribers.
 //
-// Statistics are collected only during a query. The query samples the commits for one second, and scans the channels
-// and clients in short time slices. Each process reports only its top rows, so a later round asks all processes for the
-// values of exactly the rows that will be shown.
+// Statistics are collected only while a query runs: it counts newly committed messages for one second, and scans the
+// channels and clients in short time slices. The query has two rounds. First, each process reports its own top entries.
+// Then all processes report their values for the entries that will be shown, so that those totals are complete.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Channel, SharedChannels } from '../../core/channels/channel.js'
 import type { Channels } from '../../core/channels/channels.js'
@@ -19,7 +19,10 @@ const sampleMs = 1000
 
 export interface TopQuestion extends Filter {
   readonly sort: (typeof topOrders)[number]
-  /** Rows whose values a process must report even if they are not among its top rows. */
+  /**
+   * The channels, tenants or users for which a process must report statistics, even if they are not among that
+   * process's top entries.
+   */
   readonly wanted?: TopRows
 }
 
@@ -29,8 +32,8 @@ const forEachKind = <T>(make: (kind: keyof TopRows) => T): Record<keyof TopRows,
 const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
 
 /**
- * Accumulates the values of the rows of one table. Once a row is complete, it is kept only if it is among the top rows
- * or was explicitly requested.
+ * Accumulates the statistics for one `/top` ranking, with one row per channel, tenant or user. A finished row is kept
+ * only if it ranks among the highest or was explicitly requested.
  */
 class Ranking {
   readonly open = new Map<string, TopRow>()
@@ -89,7 +92,10 @@ class Census {
     return (this.question.tenant ?? tenant) === tenant && this.#glob.matches(name)
   }
 
-  /** Returns the two rows to which a user's activity is added: the tenant's row and the user's row. */
+  /**
+   * Returns the two rows of the `/top` statistics in which a user's activity is counted: the total of the user's
+   * tenant, and the user's own total.
+   */
   #owners(tenant: string, user: string | undefined): readonly TopRow[] {
     return [this.#rankings.tenants.row(tenant), this.#rankings.users.row(tenant, user)]
   }
@@ -106,7 +112,8 @@ class Census {
   }
 
   *countMessages(): Generator<void, TopRows> {
-    // A message on several channels counts for each of them, but only once for its tenant and its publisher.
+    // A message that was published to several channels is counted once for each channel, but only once in the totals of
+    // its tenant and of its publisher.
     const shared = new Set<unknown>()
     for (const store of this.stores)
       for (const { tenant, name, ring } of store.all()) {
@@ -168,7 +175,10 @@ const combine = (question: TopQuestion, parts: readonly TopRows[]): TopRows =>
     return ranking.rows
   })
 
-/** Registers the surveys that collect the statistics, and returns the function that serves `/top`. */
+/**
+ * Registers the handlers for the cluster-wide queries that collect channel, tenant and user statistics, and returns the
+ * function that serves `/top`.
+ */
 export const defineTop = (
   surveys: Surveys,
   server: HttpServer,
@@ -186,8 +196,9 @@ export const defineTop = (
   })
   return async (question) => {
     const first = await askSubscribers(question)
-    // In the mesh, each ready node has all messages, so this node can count them alone. On JetStream, a node has only
-    // the messages of the tenants that it has opened, so all nodes must count.
+    // Decides which nodes count messages for a `/top` query. In a mesh cluster, each ready node has all messages, so
+    // this node counts alone. On JetStream, a node has only the messages of the tenants that it has opened, so all
+    // nodes must count.
     const only = bus.ready && bus.status().log.kind === 'mesh' ? surveys.ownName : ''
     const messages = await askMessages({ ...question, only, wanted: combine(question, first.values) }, first)
     const wanted = combine(question, [...first.values, ...messages.values])

@@ -89,7 +89,7 @@ class Company {
   }
 }
 
-/** One side of the chat, with a client of its own. */
+/** One of the two users in the example chat. Each has its own instance of the client library. */
 class Person {
   readonly root: HTMLElement
   /** Ids of the messages that this person published and received. */

@@ -55,8 +55,8 @@ export const visible = (text: string): string =>
 export type Tone = 'good' | 'warn' | 'bad' | ''
 
 /**
- * The state that the page shows for a node. It combines the node's own report with what the currently polled node says
- * about it.
+ * The state that the status page shows for a node. It combines what the node reports about itself with what is reported
+ * about it by the node that supplies the page's cluster overview.
  */
 export type NodePhase = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'partitioned' | 'down' | 'left'
 
@@ -64,8 +64,8 @@ export const describePhase = (
   { state, ready, in_view: inView }: Pick<MemberStatus, 'state' | 'ready' | 'in_view'>,
   own: Status['state'] | undefined,
 ): NodePhase => {
-  // Show a node that is separate from the cluster and not yet ready as joining rather than as partitioned, because
-  // every new node starts out on its own.
+  // A node that is outside the cluster and not yet ready is shown as "joining" rather than "partitioned", because every
+  // new node is alone until it has joined.
   if (state === 'partitioned' && !ready) return 'joining'
   if (state !== 'alive') return state
   if (own === 'draining') return 'draining'
@@ -107,7 +107,8 @@ export interface Sentence {
 export const sentence = (all: readonly NodeSummary[]): Sentence => {
   // Leave out the nodes that were stopped cleanly, because a clean stop is not a fault.
   const nodes = all.filter(({ phase }) => phase !== 'left')
-  // The list is empty if the page is behind a proxy and has no admin token, because the node then hides its peers.
+  // The list of nodes is empty if the status page is opened through a proxy without an admin token. All that is known
+  // then is that one node responds.
   if (nodes.length === 0) return { text: 'The node is reachable.', tone: 'good' }
   const said: string[] = []
   let tone: Tone = 'good'

@@ -23,7 +23,8 @@ const stretch = (values: readonly number[], from: number, to: number): readonly 
 export const layout = (count: number, width: number, height: number): { spots: readonly Spot[]; radius: number } => {
   const isNarrow = width < 480
   const radius = count <= 8 ? (isNarrow ? 17 : 22) : count <= 16 ? 13 : 7
-  // With exactly two nodes, start at the left, so that they stand side by side.
+  // The first node is normally drawn at the top of the picture. With exactly two nodes it is drawn at the left, so that
+  // the two stand side by side.
   const turn = count === 2 ? Math.PI : -Math.PI / 2
   const angles = Array.from({ length: count }, (_, i) => turn + (2 * Math.PI * i) / count)
   const side = isNarrow ? 52 : Math.max(90, width * 0.13)

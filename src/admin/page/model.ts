@@ -12,7 +12,7 @@ const splitWords = (name: string): readonly string[] => name.match(/[^-._:/ ]+|[
 
 const shared = (all: readonly (readonly string[])[]): number => {
   const [first = []] = all
-  // Keep at least one word of each name.
+  // When removing the common prefix and suffix from node names, keep at least one word of each name.
   const most = Math.min(...all.map((words) => words.length)) - 1
   for (let i = 0; i < most; i++) if (all.some((words) => words[i] !== first[i])) return i
   return Math.max(0, most)
@@ -73,7 +73,7 @@ export interface Model {
   readonly links: readonly LinkModel[]
 }
 
-/** With more nodes than this, only broken links are shown. */
+/** If the cluster has more nodes than this, the status page's diagram shows only the broken links between nodes. */
 const meshMax = 12
 
 const hasEnded = ({ state }: Pick<MemberStatus, 'state'>): boolean => state === 'down' || state === 'left'
@@ -101,7 +101,10 @@ export const byText = (a: string, b: string): number => a.localeCompare(b, 'en',
 const byName = <Named extends { readonly name: string }>(nodes: readonly Named[]): Named[] =>
   [...nodes].sort((a, b) => byText(a.name, b.name))
 
-/** Combines the latest reports into what the page shows: members first, then observers. */
+/**
+ * Combines the nodes' latest status reports into the status page's list of nodes: cluster members first, then observers
+ * (read-only replicas).
+ */
 export const createModel = (poller: Poller): Model => {
   const status = poller.listening.report?.status
   const members = byName(status?.members ?? [])

@@ -120,7 +120,7 @@ const drawChart = ({ title, format }: (typeof charts)[number], dots: readonly Do
 
 let samples: readonly (Totals & { readonly at: number })[] = []
 
-/** Adds the current totals to the charts. */
+/** Appends the current cluster-wide metrics to the status page's charts. */
 const sample = (): void => {
   const now = performance.now() / 1000
   const totals = sumTotals(poller.isDisconnected ? [] : createModel(poller).nodes)

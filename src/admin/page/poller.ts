@@ -61,7 +61,10 @@ const hiddenMs = 15_000
 const timeoutMs = 2000
 /** The timeout of an admin query that a node forwards to all other nodes. */
 const inspectMs = 20_000
-/** The page switches to another node after this time without a report. */
+/**
+ * If the node that supplies the status page's data sends no status report for this long, the page switches to another
+ * node.
+ */
 const staleMs = 4000
 /** Rates are computed only over at least this interval, because shorter intervals give noisy values. */
 const rateMs = 500
@@ -141,7 +144,10 @@ export class Poller {
     return this.ports.fetch(url, { headers, signal: AbortSignal.timeout(limitMs), cache: 'no-store' })
   }
 
-  /** Sends an admin query to the current node. Resolves with the response, or with an error message. */
+  /**
+   * Sends an admin query to the node from which the status page currently gets its data. Resolves with the response, or
+   * with an error message.
+   */
   async inspect<Answer extends object>(path: string, query: Record<string, string>): Promise<Answer | string> {
     try {
       const response = await this.request(`${this.listening.url}${path}?${new URLSearchParams(query)}`, inspectMs)

@@ -1,7 +1,7 @@
 // Computes rates and latencies for the status page from two successive reports of a node.
 import type { HistogramData, Status } from '../../core/status.js'
 
-/** What a node did between two of its reports: messages per second, and a latency in milliseconds. */
+/** A node's activity between two of its status reports: its message rates per second, and a latency in milliseconds. */
 export interface Point {
   readonly published: number | undefined
   readonly committed: number
@@ -44,7 +44,8 @@ export const computePoint = (last: CounterSample, { status, atMs }: CounterSampl
   const rate = (name: string): number =>
     (Math.max(0, (status.counters[name] ?? 0) - (last.status.counters[name] ?? 0)) * 1000) / (atMs - last.atMs)
   return {
-    // Report no publish rate for an observer. It forwards publishes to a cluster member, which already counts them.
+    // Report no publish rate for an observer (a read-only replica). It forwards publishes to a cluster member, which
+    // already counts them.
     published: status.observer ? undefined : rate('published'),
     committed: rate('committed'),
     delivered: rate('delivered'),

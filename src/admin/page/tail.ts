@@ -10,7 +10,7 @@ import type { TokenBox } from './token.js'
 const linesMax = 200
 /** The maximum number of characters that are shown of each message. */
 const lettersMax = 2000
-/** Interval between updates of the list. */
+/** The interval at which the status page redraws its list of live messages. */
 const showMs = 150
 
 export interface Followed {

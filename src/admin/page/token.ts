@@ -44,7 +44,8 @@ export class TokenBox {
 
   /** Opens the token form and shows why the node refused the request, without moving the keyboard focus. */
   ask(why: string): void {
-    // Do nothing if this reason was already shown, so that a form that the user has closed does not keep reopening.
+    // Do not open the token form again for a refusal that it has already shown. Otherwise the form would keep reopening
+    // after the user has closed it.
     if (why === this.#asked) return
     this.#asked = why
     setText(elementById('token-news'), why)

@@ -100,7 +100,10 @@ export class StreamConsumer {
     return { type: 'reading', epoch, stream, from: delivered.stream_seq + 1, pending, serverMs: Date.parse(created) }
   }
 
-  /** Passes the buffered messages to the core, and stops holding back later messages. */
+  /**
+   * Passes the messages that were buffered while the NATS consumer was starting to the core. Later messages are passed
+   * on as they arrive.
+   */
   #release(): void {
     const { epoch, report } = this.#options
     const messages = this.#collected.splice(0)

@@ -32,8 +32,8 @@ export const pageLimits = {
   /** Looking up one message by its subject costs as much as scanning this many consecutive messages. */
   lookupCost: 32,
   /**
-   * After this many lookups, the node switches to scanning if the messages lie so close together that a scan is
-   * cheaper.
+   * The number of single-message lookups after which the node checks whether reading the stream sequentially would be
+   * cheaper. It switches to that if the wanted messages lie close together.
    */
   probes: 8,
 }
@@ -53,8 +53,8 @@ export const fetchPage = async (options: PageOptions): Promise<StreamPage> => {
 }
 
 /**
- * Builds a page by looking up the messages of these channels one by one. Returns undefined if the caller must scan the
- * whole range instead.
+ * Fetches a page of old messages by asking NATS for these channels' messages one at a time. Returns undefined if the
+ * caller must instead read the whole range of the stream sequentially.
  */
 const lookUp = async (
   options: PageOptions,
@@ -65,8 +65,8 @@ const lookUp = async (
   const name = formatStreamName(prefix, tenant)
   const before = await manager.streams.info(name)
   const known = streamFrom(before)
-  // Fall back to a scan if messages were deleted manually, or if a new stream leader has not caught up yet. Lookups
-  // would silently skip such missing messages.
+  // Read the stream sequentially instead of looking up messages by subject, if messages were deleted manually or a new
+  // stream leader has not caught up yet. Lookups would skip the missing messages without noticing.
   if (deletedUpTo(known) >= known.first || known.last < until) return undefined
   const start = Math.max(from, known.first)
   const next = async (subject: string, seq: number) => {
@@ -88,8 +88,9 @@ const lookUp = async (
     if (messages.push(message) === pageLimits.probes && seq - start < pageLimits.probes * pageLimits.lookupCost)
       return undefined
     bytes += data.length
-    // End the page at a message that could be a duplicate, because its idempotency key may have been used earlier on
-    // another channel. The core must scan the preceding messages to find out, so further lookups would be wasted.
+    // Stop fetching at a message that could be a duplicate, because its idempotency key may have been used earlier on
+    // another channel. To find out, the core must fetch the preceding messages of all channels, so further lookups by
+    // channel would be wasted.
     const needsScan =
       unseenFrom(message) < seq && message.batch?.messages.some(({ dedupKey }) => dedupKey?.digest !== undefined)
     if (needsScan || bytes >= options.bytes || performance.now() > endMs) {
@@ -101,8 +102,8 @@ const lookUp = async (
   const after = await manager.streams.info(name)
   const stream = streamFrom(after)
   if (after.cluster?.leader !== before.cluster?.leader) return undefined
-  // Start the page no earlier than the stream's current first message. NATS may have discarded old messages while the
-  // lookups were running.
+  // Report the fetched range as starting no earlier than the stream's current first message. NATS may have discarded
+  // old messages while this node was looking up messages one by one.
   return {
     start: Math.max(start, stream.first),
     end,
@@ -134,9 +135,9 @@ const scan = async (options: PageOptions): Promise<StreamPage> => {
 }
 
 /**
- * Builds a page from scanned messages. The page ends at the first hole that a deleted message has left in the sequence
- * numbers. Throws if the scan is empty because a NATS replica is lagging; otherwise the messages would appear to have
- * been deleted.
+ * Builds a page (one fetch result) from consecutive stream messages. The page ends before the first sequence number
+ * that is missing because its message was deleted. Throws if a lagging NATS replica has returned no messages, because
+ * an empty page would wrongly mean that they were deleted.
  */
 export const toPage = (
   scanned: readonly StreamMessage[],
@@ -178,8 +179,8 @@ const pull = (
         if (error || message.headers?.code) return end(error)
         const delivered = parseReplySubject(message.reply)
         if (delivered) messages.push({ ...delivered, batch: decodeBatch(message.data, tenant) })
-        // Count the bytes here too, including subjects and headers as NATS does. NATS 2.9 sends no final status if the
-        // messages add up to exactly `max_bytes`.
+        // Count the received bytes as NATS does, including subjects and headers, to detect the end of the pull request.
+        // NATS 2.9 sends no final status if the messages add up to exactly `max_bytes`.
         const { subject, reply = '', headers, data } = message
         bytesLeft -= Buffer.byteLength(`${subject}${reply}${headers ?? ''}`) + data.length
         if (delivered?.pending === 0 || messages.length === limits.batch || bytesLeft <= 0) end()

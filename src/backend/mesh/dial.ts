@@ -28,7 +28,10 @@ interface DialDependencies extends Pick<BackendOptions, 'self' | 'tls'>, Pick<Ha
 /** Why a connection attempt has failed: a WebSocket close code, or an error code of the operating system. */
 export interface DialFailure {
   readonly code: number | string
-  /** An explanation for the operator. It is set if this node, rather than the peer, has detected the error. */
+  /**
+   * An explanation of the failed connection attempt, for the operator. It is present only if this node, rather than the
+   * peer, has detected the error.
+   */
   readonly reason?: string
 }
 
@@ -176,7 +179,7 @@ interface TlsServer {
  */
 const detectTls = async ({ address, ip, options, signal }: DialDependencies): Promise<TlsServer | undefined> => {
   const { host, port } = parseAddress(address) ?? { host: '', port: 0 }
-  // The probe sends no data, so it need not verify the certificate.
+  // This connection only tests whether the server speaks TLS, and sends no data, so it need not verify the certificate.
   const socket = connect({ host, port, ...(ip && { lookup: answering(ip) }), rejectUnauthorized: false })
   // The socket may emit more errors after the first error has ended the probe. Ignore them, so that they are not thrown
   // as unhandled.

@@ -124,8 +124,9 @@ export class Dialer {
   }
 
   /**
-   * Redials the `--join` addresses that may be load balancers, even though they have already led to a linked peer. Such
-   * an address may lead to other nodes too. Without the redial, groups of nodes could remain separate clusters.
+   * Dials again those `--join` addresses that may be load balancers, even if this node already has a link to a peer
+   * behind them. Another attempt may reach a different node. Otherwise groups of nodes could fail to find each other,
+   * and remain separate clusters.
    */
   #dialShared(): void {
     const { self, connect, linked } = this.#dependencies
@@ -180,8 +181,8 @@ export class Dialer {
   }
 
   /**
-   * Reports that a peer refuses this node, because a protocol error has closed the link between them. A new link does
-   * not clear that status, since the handshake succeeds even between nodes that cannot parse each other's frames.
+   * Marks a peer as refusing this node, after a protocol error has closed the link between them. The mark stays even if
+   * a new link opens, because the handshake also succeeds between nodes that cannot parse each other's later frames.
    */
   markIncompatible(peer: NodeId, error: string): void {
     clearTimeout(this.#incompatible.get(peer)?.timer)
@@ -205,8 +206,8 @@ export class Dialer {
   }
 
   /**
-   * Dials a peer once while a link to it still exists. On success, the new link replaces the old one. If the TCP
-   * connection is refused, the core is told that the peer's process has ended.
+   * Makes one attempt to replace an existing link to a peer with a new connection. If the TCP connection is refused,
+   * the core is told that the peer's process has ended.
    */
   async #dialBeside({ address, ip, own }: DialTarget, peer: NodeId): Promise<void> {
     const outcome = await this.#dependencies.connect(address, ip)
@@ -245,8 +246,8 @@ export class Dialer {
   #report(): void {
     const targets = [...this.#targets.values()]
     const seeds = targets.filter(({ seed }) => seed)
-    // Check whether the `--join` addresses lead only to observers (nodes that are not cluster members). Reaching an
-    // observer is an error only in that case, because one DNS name may cover members and observers alike.
+    // Report an error only if all `--join` addresses lead to observers (non-voting replicas), through which a node
+    // cannot join. Reaching some observers is normal, because one DNS name may cover both members and observers.
     const hasNoMember =
       !this.#hasFoundSelf && seeds.every(({ peer, isTried }) => (peer ? this.#dependencies.cannotJoin(peer) : isTried))
     const refusals = targets.flatMap(({ address, seed, peer, refusal }): DialRefusal[] => {

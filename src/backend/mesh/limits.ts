@@ -32,8 +32,8 @@ export const peerDefaults = {
   /** The maximum number of addresses that a node dials, including the `--join` addresses. */
   addressesMax: 1024,
   /**
-   * The maximum delay before the first attempt to restore a lost link. No process restarts that quickly, so if the peer
-   * has crashed, the attempt is refused and the crash is detected immediately.
+   * The maximum delay before the first attempt to restore a lost link. It is shorter than any process restart. So if
+   * the peer has crashed, its port still refuses the connection, which reveals the crash immediately.
    */
   redialMs: 10,
   /** The delay before the second attempt to restore a lost link. */
@@ -62,8 +62,8 @@ export const peerDefaults = {
   /** How long new connections are refused from a peer that has violated the protocol. */
   blockedMs: 10_000,
   /**
-   * How long a peer counts as incompatible after a protocol error has closed its link. This is longer than `blockedMs`,
-   * so that a persistent incompatibility recurs on the next link before the status expires.
+   * How long a peer is reported as incompatible after a protocol error has closed its link. This is longer than the ban
+   * on reconnecting (`blockedMs`), so that the report does not flap if the next link fails in the same way.
    */
   incompatibleMs: 30_000,
   /** How long a closing link may take before its socket is destroyed. */

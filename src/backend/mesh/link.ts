@@ -75,8 +75,8 @@ const pingAfter = 2
 /** A link counts as quiet after this many periodic checks without received bytes, which is one second by default. */
 const quietAfter = 4
 /**
- * While a link is quiet, each periodic check tries to open a replacement, until this many checks have passed without a
- * frame. After that, only every fourth check tries.
+ * Limits how often a silent link is redialled. For this many periodic checks without a received frame, every check
+ * tries to open a replacement link. After that, only every fourth check does.
  */
 const eagerChecks = 16
 
@@ -159,8 +159,8 @@ export class Link {
   send(bytes: Uint8Array): number {
     if (!this.open) return 0
     if (this.queued + bytes.length <= this.#options.queueBytes) {
-      // Without compression, the `ws` library has no send queue of its own, so the frames that it sends stay in order
-      // with the frames that are written directly to the socket here.
+      // Writing frames straight to the TCP socket cannot reorder them with frames sent through the `ws` library,
+      // because `ws` has no send queue of its own while compression is off.
       if (bytes.length <= shortFrameBytes) this.#raw.write(createFrame(bytes, this.peer.dialled))
       else this.#socket.send(bytes)
       return bytes.length + headerBytes(bytes.length, this.peer.dialled)

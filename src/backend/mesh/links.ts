@@ -255,8 +255,9 @@ export class Links {
         const refusal = this.#reasonToRefuse(hello.id) ?? (taken ? alreadyLinked : undefined)
         greeting = refusal === undefined
         if (greeting) this.#inProgress.add(hello.id)
-        // Close the outdated link now, or the peer would keep it and refuse the new link. The interruption is short,
-        // because the new link needs only one more round trip.
+        // The old link to this peer was authenticated before a secret or CA was removed. Close it now, or the peer
+        // would keep it and refuse the new link. The interruption is short, because the new link needs only one more
+        // round trip.
         if (greeting && old?.isOutdated) old.abort(closeCodes.doubled)
         return refusal
       },
@@ -287,10 +288,11 @@ export class Links {
   }
 
   /**
-   * Decides whether to accept an incoming link when a link to that peer may already exist. If the peer dialled the old
-   * link, that link must be dead, or the peer would not dial again. If this node dialled the old link, both nodes may
-   * have dialled simultaneously, and the link dialled by the node with the lower id wins. If the old link wins, a ping
-   * first checks that it still works.
+   * Decides whether to accept an incoming link from a peer that may already have a link.
+   * - If the peer dialled the old link, the new link wins, because a peer dials again only if its link is dead.
+   * - If this node dialled the old link, both may have dialled simultaneously. The link dialled by the node with the
+   *   lower id wins.
+   * - Before the old link is kept, a ping checks that it still works.
    */
   #admit(peer: NodeId, decide: (refusal?: PeerError) => void): void {
     const old = this.#links.get(peer)
@@ -414,7 +416,7 @@ const entriesMax = 1024
  */
 export class RefusalLog {
   readonly #reported = new Map<string, number>()
-  /** The number of all refusals, including those that were not logged. */
+  /** The total number of refused peer connections, including those that were not logged. */
   count = 0
 
   constructor(
@@ -437,8 +439,8 @@ export class RefusalLog {
 
 /**
  * Lists the credentials by which this node authenticates peers: its secrets, and the certificates of `--peer-ca`. If a
- * reload removes an item from the list, a peer that was accepted before could now be refused. A node without secrets
- * accepts everyone, so adding the first secret also counts as removing an item.
+ * reload removes an item from this list, connected peers must authenticate again. Having no secret, which admits
+ * everyone, counts as an item too, so adding the first secret has the same effect.
  */
 const listTrusted = (secrets: readonly Uint8Array[], tls: Tls | undefined): readonly string[] => [
   ...(secrets.length === 0 ? ['everyone'] : secrets.map((secret) => Buffer.from(secret).toString('hex'))),

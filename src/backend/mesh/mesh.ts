@@ -70,9 +70,10 @@ export class Mesh implements Backend {
   }
 
   /**
-   * The addresses from `--join` and `--observe`, without this node's own address. The own address stays in the list if
-   * it is a DNS name, because that name may also resolve to other nodes. It also stays for a worker: a worker has no
-   * peer port, and advertises the address of the main process, which it must follow.
+   * The addresses from `--join` and `--observe`, with this node's own address filtered out. There are two exceptions:
+   * - A DNS name is kept, because it may also resolve to other nodes.
+   * - A worker process keeps the address, because it really belongs to the main process, to which the worker must
+   *   connect.
    */
   get #joinAddresses(): readonly string[] {
     const { join, observe, listen } = this.#options

@@ -362,8 +362,8 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
 const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type as PackedMessage['type']]))
 
 /**
- * Returns the codec for the fields of a message type. The cast is safe, because the table pairs each type with its own
- * fields.
+ * Returns the codec for the fields of one type of peer message. The cast is safe, because the table of message types
+ * maps each type to the codec of exactly that type.
  */
 const findBodyCodec = (type: PackedMessage['type']): Field<object> => shapes[type][1] as Field<object>
 

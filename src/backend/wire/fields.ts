@@ -102,8 +102,8 @@ export const struct = <T extends object>(fields: FieldCodecs<T>): Field<T> => {
 }
 
 /**
- * Returns a field that also rejects parsed values for which `holds` is false. `what` describes the expected value in
- * the error.
+ * Wraps the codec of a field with an extra validation: parsing fails if `holds` returns false for the value. `what`
+ * describes the expected value in the error message.
  */
 export const where = <T>(field: Field<T>, what: string, holds: (value: T) => boolean): Field<T> => ({
   pack: (value) => field.pack(value),
@@ -125,8 +125,5 @@ export const clock = where(wholeMs, 'a time', (ms) => ms <= clockMostMs)
  */
 export const originsMax = 65_536
 
-/**
- * A field for a list of pairs: a node's id, and the last sequence number in the log of messages that this node has
- * accepted.
- */
+/** The codec for a list of pairs, each with a node's id and the last sequence number of that node's log. */
 export const logEnds = list(pair(nodeId, count), originsMax)

@@ -38,8 +38,8 @@ const channelsMax = 1000
 const originsMax = 4096
 const attributesBytes = 4096
 /**
- * The expected size of one block's encoded metadata (a row), in bytes. It determines the initial size of the write
- * buffer.
+ * The expected size, in bytes, of the encoded metadata for one block (a group of consecutive messages). It determines
+ * the initial size of the write buffer.
  */
 const rowBytes = 32
 
@@ -47,22 +47,19 @@ export const name = text(nameBytes, 1)
 const block = bytes(0, Number.POSITIVE_INFINITY)
 
 /**
- * The bits of the `flags` field in a block's metadata. The most common flags have the lowest bits, so that the field
- * usually fits into one byte.
+ * The bits of the `flags` field in the encoded metadata of a block (a group of consecutive messages). The most common
+ * flags have the lowest bits, so that the field usually fits into one byte.
  */
 const has = {
   /**
-   * The record has the same dedup key as the previous record. If the key is a producer id, the producer's sequence
-   * numbers continue from that record.
+   * This flag marks a record with the same idempotency key or producer id as the previous record. With a producer id,
+   * the producer's sequence numbers continue from the previous record.
    */
   sameDedupKey: 1,
   samePosition: 2,
   ageMs: 4,
   position: 8,
-  /**
-   * The sequence number does not directly follow that of the previous record, because the records in between were
-   * evicted.
-   */
+  /** This flag marks a jump in sequence numbers: the records between the previous record and this one were evicted. */
   hole: 16,
   dedupKey: 32,
   batchRemaining: 64,
@@ -73,17 +70,24 @@ const has = {
   ttlMs: 2048,
   attributes: 4096,
   head: 8192,
-  /** The publisher differs from that of the previous record. An empty string means that the record has no publisher. */
+  /**
+   * This flag marks a record whose publisher differs from that of the previous record. The new publisher is encoded as
+   * a string, which is empty if the record has none.
+   */
   publisher: 16_384,
   lastValue: 32_768,
   /**
-   * The block has several messages. The row then gives the number of messages after the first, and the length and
-   * channel of each. The remaining payload bytes belong to the first message.
+   * This flag marks a block (a group of consecutive messages encoded together) that has more than one message. Its
+   * metadata then gives the number of further messages, and the length and channel of each. The first message's length
+   * is what remains of the block's payload bytes.
    */
   columns: 65_536,
 }
 
-/** The optional integer fields of a dedup key, each with its maximum value. */
+/**
+ * The optional integer fields of a message's deduplication key (its idempotency key or producer id), each with its
+ * maximum value.
+ */
 const dedupKeyFields = [
   ['digest', 2 ** 31 - 1],
   ['ackedBelow', Number.MAX_SAFE_INTEGER],
@@ -171,9 +175,9 @@ class RowWriter extends BinaryWriter {
   }
 
   /**
-   * Writes a log position: two bits that say whether its list of origins and its time are included, and then a sequence
-   * number for each origin. The origins are omitted if they equal those of the previous position. The time is omitted
-   * for a `SharedPosition`, which has none.
+   * Writes a log position, which consists of a sequence number for each origin (a node that has accepted messages) and
+   * a time. Two leading bits say whether the list of origins and the time are included. The list is omitted if it
+   * equals that of the previous position. The time is omitted for a `SharedPosition`, which has none.
    */
   #position(position: PositionSource): void {
     const [origins, ...seqs] = isShared(position) ? position : [position.origins, ...position.seqs]
@@ -296,9 +300,9 @@ class RowReader extends BinaryReader {
 }
 
 /**
- * Encodes blocks of one origin. Their Lamport times and sequence numbers must ascend, and the sequence numbers must be
- * above `after`. The result may point into the record store, so it must be copied into a frame before the next engine
- * step.
+ * Encodes records from one node's log, grouped into blocks of consecutive messages. Their Lamport times and sequence
+ * numbers must ascend, and the sequence numbers must be above `after`. The result may share memory with the record
+ * store, so it must be copied into a frame before the next engine step.
  */
 export const packRecords = (records: readonly StampedBlock[], after: number): Uint8Array[] => {
   if (records.length === 0) return []
@@ -351,9 +355,9 @@ export const parseConsecutive = (raw: unknown, first: number): StampedBlock[] =>
 }
 
 /**
- * Returns a field for messages that have not been added to a log yet. They reuse the encoding of log records, with
- * their position in the list as a dummy sequence number and time. Their payloads are copied, because a message may wait
- * for a later step, and must not keep its whole frame in memory.
+ * Returns the codec for a list of messages that have not been added to a log yet. The messages are encoded like log
+ * records, with their list index as a dummy sequence number and time. Parsing copies the payloads, so that a queued
+ * message does not keep its whole frame in memory.
  */
 export const messageList = (max: number): Field<readonly Owned<Block>[]> => ({
   pack: (blocks) => {

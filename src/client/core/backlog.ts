@@ -84,7 +84,10 @@ export class Backlog {
     this.isFull ||= this.#share >= 1
   }
 
-  /** Advances the end cursor without adding an event, for example after a heartbeat. */
+  /**
+   * Advances the cursor that marks how far the subscription has received, without queuing an event. Used, for example,
+   * when a heartbeat carries a newer cursor.
+   */
   advance(cursor: string): void {
     const last = this.#entries.at(-1)
     this.end = cursor

@@ -46,11 +46,12 @@ export class Discovery {
     // Vary the interval by ±50 %, so that many clients do not send their requests at the same moment.
     this.#nextMs = now.ms + options.pingIntervalMs * (0.5 + network.random())
     const server = feed.server ?? pool.pick(now.ms)
-    // Send the URL that the client uses for this server. A node with access control reveals the list of nodes only if
-    // that URL is the node's own, and not a proxy's.
+    // Tell the node which URL the client uses to reach it, so that it can detect a proxy. If access control is on, a
+    // node does not reveal the list of nodes to clients that come through a proxy.
     this.#ask({ server, token }, `/cluster?server=${encodeURIComponent(server)}`, (text, failure) => {
       if (failure) return this.#failed(server, failure)
-      // Stop asking if the node lists no addresses. The client is then behind a proxy, and has no other node to choose.
+      // Stop requesting the list of nodes if the node has sent an empty list. An empty list means that the client is
+      // behind a proxy, and so cannot choose another node.
       if (pool.takeList(parseJson(text) ?? {}) && pool.size === 1) this.#nextMs = Number.POSITIVE_INFINITY
       if (pool.hasObserverFor(server, network.now.ms)) feed.leave(server)
     })
@@ -83,9 +84,9 @@ export class Discovery {
    * its connection, which may still work.
    */
   #failed(server: string, failure: Failure): void {
-    // Do not fail over on a status below 500, which means that a proxy hides `/cluster` or that the token is refused,
-    // while the node may be healthy. A node that sheds this request is alive too, and still serves its existing
-    // clients.
+    // Fail over only if the failed request to `/cluster` suggests that the node is down. A status below 500 does not:
+    // it means that a proxy blocks the path or that the token was refused. Nor does the error `overloaded`, because
+    // such a node still serves its existing clients.
     const isHidden = (failure.status !== undefined && failure.status < 500) || failure.code === 'overloaded'
     if (!isHidden && this.network.pool.urls.length > 1) this.feed.leave(server, failure)
   }

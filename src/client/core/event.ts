@@ -15,7 +15,8 @@ export interface Message<Body = Content, Channel extends string = string> {
    */
   readonly channel: Channel
   /**
-   * All of the message's channels that this subscription includes. Present only if there is more than one such channel.
+   * For a message that was published to several channels: those of them that this subscription covers. Present only if
+   * the subscription covers more than one of them.
    */
   readonly channels?: readonly string[]
   /** The published object, plus the `message_id` that the node added. */
@@ -70,8 +71,8 @@ export interface Frame
   readonly id?: unknown
   readonly cursor?: string
   /**
-   * Set in the heartbeat frame that ends a poll's response. True if the node has more messages that did not fit into
-   * the response.
+   * True if the node has more messages than fit into a long poll's response. Appears only in the heartbeat frame at the
+   * end of that response.
    */
   readonly more?: boolean
   readonly error?: { readonly code?: string; readonly message?: string }

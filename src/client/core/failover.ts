@@ -8,17 +8,23 @@ import type { Tokens } from './tokens.js'
 const attemptMinMs = 50
 
 /**
- * How many times nodes may deny access before a request fails, by the kind of denial. Behind a proxy, the client cannot
- * choose the node, so it can only retry and hope to reach another node.
+ * How many access denials the client tolerates before it fails a request, for each kind of denial. Retrying makes sense
+ * because a single node may be misconfigured. Behind a proxy, several retries may be needed to reach a different node.
  */
 export const refusalsMax = {
-  /** The token is valid but lacks a permission, or the node does not accept the host name. */
+  /**
+   * The number of denials that the client tolerates if its token is valid but lacks a permission, or if the node does
+   * not accept the request's host name.
+   */
   permission: 2,
-  /** The token is refused as invalid, and no node has served this client yet. */
+  /**
+   * The number of denials that the client tolerates if its token is refused as invalid and no node has ever served this
+   * client.
+   */
   newClient: 4,
   /**
-   * The token is refused as invalid although nodes have been serving this client, which suggests that the refusing node
-   * is misconfigured.
+   * The number of denials that the client tolerates if its token is refused as invalid although nodes have served this
+   * client before. The limit is high, because the refusing node is probably misconfigured.
    */
   servedClient: 12,
 }
@@ -30,8 +36,9 @@ export const refusalsMax = {
 const accessStatuses = new Set([401, 403, 421])
 
 /**
- * The error codes of a node that is starting or stopping. With these codes, `Retry-After` does not block the server,
- * but only widens the random delay, because behind a proxy the next request to the same URL reaches another node.
+ * The error codes of a node that is starting or stopping. After these errors, the client may retry the URL before the
+ * `Retry-After` delay has elapsed, because behind a proxy the URL leads to another node next time. `Retry-After` then
+ * only widens the range of the random retry delay.
  */
 const restartCodes = /^(not_ready|draining)$/
 
@@ -55,7 +62,10 @@ const isProxyRefusal = (failure?: Failure): boolean => failure?.isRefusal === tr
 export class Failover {
   /** When the next attempt may begin. */
   retryMs = 0
-  /** The number of rounds in which every known node has failed. It determines the back-off. */
+  /**
+   * How many times in a row the client has tried all known nodes without success. The back-off delay grows with this
+   * count.
+   */
   rounds = 0
   /** True if the last attempt timed out, or was shed by an overloaded node. */
   isOverloaded = false
@@ -70,8 +80,8 @@ export class Failover {
   #refusals = 0
   #pageReturns = 0
   /**
-   * Calls of the application's token function are numbered. The next attempt waits until the call with this number has
-   * finished.
+   * Makes the next attempt wait for a new token. The client numbers its calls of the application's token function, and
+   * this is the number of the call that must finish first.
    */
   #awaitedCall = 0
 
@@ -93,7 +103,10 @@ export class Failover {
     return { server: network.pool.pick(network.now.ms, besides), token }
   }
 
-  /** True if the server has failed in this round, or its `Retry-After` has not passed. */
+  /**
+   * True if the server should be skipped for now: it has already failed in the current pass over all servers, or its
+   * `Retry-After` delay has not elapsed.
+   */
   #isExcluded(server: string): boolean {
     return this.#tried.has(server) || (this.#retryAfterMs.get(server) ?? 0) > this.network.now.ms
   }

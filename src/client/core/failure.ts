@@ -21,7 +21,10 @@ export interface Failure {
   readonly hintMs?: number
   /** If a node has refused a batch, the errors of the individual messages that caused the refusal. */
   readonly errors?: readonly BatchError[]
-  /** The body of the response, if the node has stored all messages of the batch except for its `errors`. */
+  /**
+   * The body of the response to a partly successful publish: the node has stored the whole batch except for the
+   * messages listed in `errors`. Undefined for other failures.
+   */
   readonly partial?: object
 }
 
@@ -99,8 +102,8 @@ const passingStatuses = new Set([408, 425, 429])
 
 /**
  * The HTTP statuses with which a proxy says that the request itself is invalid. The client gives up if every server
- * returns such a status. 403 and 404 are not listed, because a proxy may return them while its node is briefly
- * unavailable.
+ * returns such a status. 403 and 404 are deliberately omitted, because a proxy may return them while the node behind it
+ * is briefly unavailable.
  */
 const requestRefused = new Set([400, 401, 409, 411, 413, 414, 415, 417, 422, 431])
 

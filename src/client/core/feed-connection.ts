@@ -21,7 +21,10 @@ export class FeedConnection implements Attempt {
   isOpen = false
   /** True once a node has sent a frame on this connection, which proves that the transport works. */
   isLive = false
-  /** True once the node has shown that it sends a ping or its list of nodes every `pingIntervalMs`. */
+  /**
+   * True once the node has shown that it sends heartbeats on this connection every `pingIntervalMs`, either as pings or
+   * as node lists. Only then can a missing heartbeat count as a failure.
+   */
   isPinged = false
   #numbers = 0
 
@@ -48,8 +51,9 @@ export class FeedConnection implements Attempt {
   #poll(wanted: readonly FeedEntry[], isReturn: boolean, listener: ExchangeListener): Exchange {
     const { path, options } = this.network
     const subscriptions = wanted.map((entry) => this.#request(entry, isReturn && entry.server === this.server))
-    // Check whether this server has already accepted every subscription. If not, the poll must return immediately, so
-    // that the new subscriptions get a cursor and miss nothing.
+    // Check whether this server has already accepted every subscription. If one is new, the long poll must return
+    // without waiting, so that the subscription gets its starting cursor immediately and cannot miss messages if the
+    // poll fails.
     const isKnown = wanted.every(({ server }) => server === this.server)
     if (isKnown) for (const entry of wanted) entry.state = 'on'
     // Let the poll wait for new messages only if all subscriptions have caught up. Otherwise `onCaughtUp` would not be
@@ -88,8 +92,8 @@ export class FeedConnection implements Attempt {
     }
     for (const [subscription, entry] of entries) {
       if (entry.state !== 'off' && !wanted.has(entry)) {
-        // Unsubscribe, but keep the entry so that frames already in flight are still accepted. Otherwise a slow
-        // subscriber would have to fetch those messages twice.
+        // Unsubscribe, but keep accepting the subscription's frames that are already in flight. Otherwise a
+        // subscription that is merely paused because the application is slow would have to fetch those messages again.
         entry.state = 'off'
         network.send(exchange, { type: 'unsubscribe', subscription })
       }
@@ -105,15 +109,16 @@ export class FeedConnection implements Attempt {
   }
 
   /**
-   * True if an SSE connection or long poll must be reopened because the subscriptions or the token have changed. Always
-   * false while a subscription is still waiting for the node to accept it.
+   * True if an SSE connection or long poll must be reopened because the subscriptions or the token have changed.
+   * Reopening is postponed (the result is false) until the node has responded to all subscriptions that are already
+   * requested.
    */
   isOutdated(wanted: ReadonlySet<FeedEntry>, token: string): boolean {
     const requested = [...this.entries.values()].filter(({ state }) => state !== 'off')
     if (requested.some((entry) => entry.state === 'pending' && wanted.has(entry))) return false
     if (wanted.size === 0 || [...wanted].some(({ state }) => state === 'off')) return true
-    // Reopen the request if this client has left a presence room, because the node lists the client as present for as
-    // long as the old request is open.
+    // Reopen the SSE connection or long poll if this client has left a presence room. The node lists the client as
+    // present for as long as the request with which it joined stays open.
     if (requested.some((entry) => isMember(entry) && !wanted.has(entry))) return true
     return this.transport === 'sse' && (token !== this.token || requested.length > wanted.size)
   }

@@ -10,7 +10,10 @@ import type { TransportName } from './options.js'
 export type SubscriptionStatus =
   /** The subscription is established at `server`, and will miss no message from now on. */
   | { readonly type: 'connected'; readonly server: string; readonly transport: TransportName }
-  /** The node or the token function has failed. The client retries after `ms` milliseconds. */
+  /**
+   * The subscription is waiting to reconnect, because the node or the application's token function has failed. The
+   * client retries after `ms` milliseconds.
+   */
   | { readonly type: 'waiting'; readonly server: string; readonly reason: string; readonly ms: number }
   /**
    * The subscription has ended and delivers no more messages. If there is no `error`, the application closed the
@@ -22,15 +25,17 @@ export type SubscriptionStatus =
 export interface SubscriptionInterest {
   readonly channels: readonly string[]
   readonly patterns?: readonly string[] | undefined
-  /** The id under which the client is a member of the subscribed rooms, for as long as the subscription is active. */
+  /**
+   * The member id under which the client is listed in the subscribed presence rooms while the subscription is active.
+   */
   readonly member?: string | undefined
   readonly presenceSession?: string | undefined
   readonly info?: unknown
   /**
-   * True if only the channel's newest message matters, as for a room's member list. Each new connection then requests
-   * the newest message instead of resuming from a cursor, because the previous node may have crashed with a list that
-   * the other nodes never received. If the channel has no message, the subscriber receives a gap event with the reason
-   * `empty`.
+   * True if the subscription needs only the channel's newest message, as for a presence room's member list. After a
+   * reconnect, the subscription then asks for the newest message rather than resuming from its cursor: the cursor may
+   * point to a message that was lost when the previous node crashed. If the channel has no message, the subscriber
+   * receives a gap event with the reason `empty`.
    */
   readonly isState?: true
 }
@@ -62,7 +67,10 @@ export class FeedEntry {
    * once connected.
    */
   reason = ''
-  /** The subscription's number on the current connection. Only frames that carry this number are accepted. */
+  /**
+   * The number that identifies this subscription in frames on the current connection. It changes each time the
+   * subscription is requested, so that stale frames are ignored.
+   */
   number: number | undefined
   /**
    * Whether the subscription is not requested (`off`), requested and awaiting the node's response (`pending`), or
@@ -82,8 +90,8 @@ export class FeedEntry {
   /** True if a node refused the subscription as `forbidden`, and the client is retrying at a second node. */
   hasAppealed = false
   /**
-   * Calls of the application's token function are numbered. This subscription is not requested again until the call
-   * with this number has finished.
+   * Makes this subscription wait for a newer token before it is requested again. The client numbers its calls of the
+   * application's token function, and this is the number of the call that must finish first.
    */
   awaitedCall = 0
   /**
@@ -99,22 +107,25 @@ export class FeedEntry {
   constructor(
     private readonly network: Network,
     readonly subscriber: FeedSubscriber,
-    /** How many times the token function had been called when the subscription was created. */
+    /**
+     * How many times the client had called the application's token function when this subscription was created. Tokens
+     * from later calls are newer than the subscription.
+     */
     readonly callsBefore: number,
   ) {
     this.connectByMs = network.now.ms + (subscriber.connectTimeoutMs ?? Number.POSITIVE_INFINITY)
   }
 
   /**
-   * Builds the request for this subscription, with a new subscription number. `isNextPoll` is true if the request goes
-   * to the server that served the subscription's previous poll.
+   * Builds the request that asks a node to start this subscription, and assigns a new number by which frames refer to
+   * the subscription. `isNextPoll` is true for a long poll to the server that also served the previous poll.
    */
   request(subscription: number, isNextPoll: boolean): object {
     const { channels, patterns, member, presenceSession, info, isState, backlog } = this.subscriber
     const { now, options } = this.network
-    // A subscription that tracks only a channel's newest message must fetch that message again periodically, because
-    // behind a proxy each poll may reach a different node. Doing so on every poll would be a busy loop, because such a
-    // poll returns immediately.
+    // Periodically ask again for the channel's newest message, if the subscription tracks only that message (as for a
+    // presence room's member list). Behind a proxy, each long poll may reach a different node, whose newest message may
+    // differ. Asking in every poll would cause a busy loop, because the node responds to such a poll immediately.
     if (isState && (!isNextPoll || now.ms >= this.#stateMs + options.pollTimeoutMs)) {
       this.#stateMs = now.ms
       this.awaitsState = true
@@ -132,7 +143,10 @@ export class FeedEntry {
     }
   }
 
-  /** Adds a frame's event to the backlog. If the frame has no event, only advances the backlog's end cursor. */
+  /**
+   * Adds the event in a frame to the subscription's queue of unprocessed events. If the frame has no event, as with a
+   * heartbeat, only the position from which the subscription resumes is advanced.
+   */
   take(frame: Frame, text: string, cursor: string, transport: TransportName): void {
     const { backlog, withText } = this.subscriber
     const isPresent = showsPresent(frame, transport, backlog.end)

@@ -41,31 +41,34 @@ export class Feed {
   readonly #failover: Failover
   readonly #transport: TransportChoice
   #connection: FeedConnection | undefined
-  /** The server of the previous connection, to which the client reconnects. Undefined if that connection failed. */
+  /**
+   * The server to reconnect to, if the previous connection ended without a failure. Undefined if the client must choose
+   * a server afresh.
+   */
   #server: string | undefined
   /**
-   * The time at which the back-off may be reset: `steadyMs` after the first successful connection since the last
-   * failure.
+   * The time at which the connection counts as stable, so that the reconnect back-off may be reset. It is `steadyMs`
+   * after the client first reconnected successfully following a failure.
    */
   #steadyFromMs = Number.POSITIVE_INFINITY
   /** When bytes last arrived on the connection, for any subscription. */
   #heardMs = Number.NEGATIVE_INFINITY
   /**
-   * When the set of requested subscriptions must next be recomputed. Most steps only pass messages on, and skip that
-   * work.
+   * The time at which the client must next recompute which subscriptions to request from the node. Until then, it only
+   * passes incoming messages on.
    */
   #reviewMs = 0
   #token: string | undefined
   #settledCall = 0
   /**
-   * The maximum number of new (never accepted) subscriptions to request together. When a node refuses a whole request,
-   * this limit is halved repeatedly to find the subscription that is at fault.
+   * The maximum number of new subscriptions (those that no node has accepted yet) in one request. When a node refuses a
+   * whole request, this limit is halved repeatedly to isolate the subscription that caused the refusal.
    */
   #unprovenMax = Number.POSITIVE_INFINITY
   #hasReported = false
   /**
-   * True if the client seems to be behind a proxy, because its last working streaming connection received no ping. A
-   * node omits pings if the client has no other server to fail over to.
+   * True if the client seems to be behind a proxy. The evidence is that its last working WebSocket or SSE connection
+   * received no ping: nodes ping only clients that could fail over to another server URL.
    */
   #isBehindProxy = false
   #page: PageState = 'active'
@@ -87,9 +90,10 @@ export class Feed {
   }
 
   /**
-   * True if the client must request the list of nodes, because no streaming connection will supply it: the client uses
-   * long polling, or all known nodes have failed. Always false behind a proxy, where nodes reveal no list, and the
-   * requests would double the number of new connections just when all clients reconnect.
+   * True if the client must fetch the list of nodes over HTTP, because it has no WebSocket or SSE connection on which a
+   * node pushes the list. This happens with long polling, or when all known nodes have failed.
+   * Always false behind a proxy. Nodes reveal no list there, and the extra requests would double the number of new
+   * connections just when all clients reconnect.
    */
   get lacksList(): boolean {
     if (this.#isBehindProxy) return false
@@ -109,8 +113,8 @@ export class Feed {
   }
 
   /**
-   * Makes the next step recompute which subscriptions to request. Called, for example, when a full backlog has free
-   * space again.
+   * Makes the client recompute which subscriptions to request from the node, the next time its state machine runs.
+   * Called, for example, when a paused subscription has room for events again.
    */
   review(): void {
     this.#reviewMs = 0
@@ -123,8 +127,9 @@ export class Feed {
    */
   setPage(state: PageState): void {
     const holdsMember = this.#connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
-    // When the user returns to the page, discard the back-off and any transport fallback. WebKit fails every request
-    // while a navigation is pending, so those failures say nothing about nodes or transports.
+    // When the user navigates back to the web page, reset the reconnect back-off and undo any fallback to another
+    // transport. WebKit fails every request while the user is navigating away, so the failures recorded then were not
+    // caused by a node or a transport.
     if (this.#page === 'left') {
       this.network.pageReturns++
       this.#transport.restore()
@@ -140,8 +145,8 @@ export class Feed {
    */
   leave(server: string, failure?: Failure): void {
     if (this.#connection?.server !== server) return
-    // Stay connected if another request timed out while messages are still arriving on this connection: on a slow link,
-    // that request was merely queued behind the messages.
+    // Keep the subscriptions' connection open if a separate HTTP request to the node timed out while messages are still
+    // arriving. The node is evidently alive; on a slow link, the request was merely delayed by the message traffic.
     if (failure?.isTimeout && this.#heardMs > this.network.now.ms - feedLimits.steadyMs) return
     if (failure) this.#failOver(this.#connection, failure)
     else this.#move(server)
@@ -168,8 +173,8 @@ export class Feed {
     }
     if (this.#transport.upgrade()) {
       this.#disconnect(this.#server)
-      // Make each subscription report a new `connected` status, so that the application learns which transport is used
-      // after the upgrade attempt.
+      // The client is about to try its preferred transport again. Make each subscription report its `connected` status
+      // anew, so that the application learns which transport ends up being used.
       for (const entry of this.#entries.values()) entry.server = undefined
     }
     const token = this.tokens.get()
@@ -180,8 +185,8 @@ export class Feed {
   }
 
   /**
-   * Updates or replaces the connection so that it uses the current token, and carries exactly the subscriptions whose
-   * backlog is not full.
+   * Updates or replaces the connection so that it uses the current token and carries all subscriptions, except those
+   * that are paused because their queue of unprocessed events is full.
    */
   #requestWanted(token: string | undefined): void {
     const wanted = this.#wanted()
@@ -248,10 +253,11 @@ export class Feed {
     }
     this.#receive(connection, extractElements(reply.text, 'frames'))
     if (this.#connection !== connection) return
-    // Reorder the subscriptions for the next poll. Served subscriptions move to the back, so that the subscriptions
-    // that did not fit into this response come first next time. Subscriptions that were not part of this poll go last:
-    // if a poll has too many subscriptions, the node refuses the last ones, and a new subscription must not displace an
-    // established subscription.
+    // Reorder the subscriptions for the next long poll, because a node serves them in the order given:
+    // 1. Subscriptions that did not fit into this response come first, so that they do not starve.
+    // 2. Subscriptions that were just served come next.
+    // 3. Subscriptions that were not in this poll come last. A node refuses the last subscriptions of a poll that has
+    //    too many, and a new subscription must not displace an established one.
     const served = (frames as readonly Frame[]).map(({ subscription = -1 }) => connection.entries.get(subscription))
     for (const entry of [...served, ...[...this.#entries.values()].filter(({ state }) => state === 'off')])
       if (entry && this.#entries.delete(entry.subscriber)) this.#entries.set(entry.subscriber, entry)
@@ -319,8 +325,9 @@ export class Feed {
     const { rounds } = this.#failover
     connection.isLive = true
     this.#failover.worked(connection.server)
-    // Restore the back-off count that `worked` has just cleared. The count is kept until the connection has lasted a
-    // while; otherwise a node that accepts connections and then fails immediately would be retried without a pause.
+    // Keep the back-off at its previous level, although `Failover.worked` has just reset it. The back-off should be
+    // reset only after the connection has lasted a while. Otherwise a node that accepts connections and then fails
+    // immediately would be retried without a pause.
     this.#failover.rounds = rounds
     this.#steadyFromMs = Math.min(this.#steadyFromMs, this.network.now.ms + feedLimits.steadyMs)
     this.#hasReported = false
@@ -339,8 +346,8 @@ export class Feed {
     entry.server = undefined
     this.review()
     const isBusy = code === 'overloaded' || code === tooFast
-    // Check whether this is a WebSocket that authenticates by cookie. It keeps the cookies with which it was opened, so
-    // it must be reopened in case the user has logged in since.
+    // Check whether the connection is a WebSocket that authenticates by cookie. A WebSocket sends cookies only in its
+    // handshake, so it must be reopened to pick up a login that has happened since.
     const hasOldCookies = connection.transport === 'ws' && connection.token === ''
     const servesOthers = [...connection.entries.values()].some((other) => other.server === server)
     if (code === 'forbidden' && (tokens.canRenew || hasOldCookies) && !entry.hasRenewed) {
@@ -348,8 +355,9 @@ export class Feed {
       entry.awaitedCall = tokens.askForNewer(entry.callsBefore)
       if (hasOldCookies) this.#disconnect(server)
     } else if (code === 'forbidden' && !entry.hasAppealed && (entry.wasServed || !servesOthers)) {
-      // Retry at a second node, where the API key may have different permissions. That moves the whole connection, so a
-      // new subscription gets this retry only if the current node serves no other subscription of this client.
+      // Retry the forbidden subscription once at another node, where the API key may have different permissions. All
+      // subscriptions share one connection and must move together. So a subscription that was never accepted gets this
+      // retry only if the move disturbs no working subscription.
       for (const each of [entry, ...connection.entries.values()]) each.hasAppealed = true
       network.pool.denied(server, network.now.ms)
       this.#disconnect(undefined)
@@ -368,8 +376,9 @@ export class Feed {
     const isAboutToken = frame.id !== undefined || (failure.code === 'unauthorized' && connection.isLive)
     if (failure.code === 'moved') this.#move(connection.server)
     else if (isAboutToken) {
-      // Discard the token if it was rejected, and reconnect without reporting an error. The new request may carry a
-      // newer token or cookie, and its response shows whether the client may continue.
+      // The node has refused the credentials of an open connection. Discard the token if it is invalid, and reconnect
+      // without reporting an error. The new connection may carry a newer token or cookie, and only if it is refused too
+      // has the client lost access.
       if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
       this.#disconnect(connection.server)
     } else if (!failure.isRefusal && connection.endsRoutinely && this.network.now.ms >= this.#steadyFromMs) {
@@ -406,8 +415,8 @@ export class Feed {
       if (!failover.retriesWithNewerToken(refusal, [...this.#entries.values()])) this.#endRefused(carried, refusal)
       return
     }
-    // Report no status to the subscriptions while a refused request is being retried at another node or with a newer
-    // token.
+    // Do not tell the subscriptions' `onStatus` callbacks about a refusal while the client is still retrying it at
+    // another node or with a newer token.
     if (!refusal && failure.isRefusal && failure.isFromNode) return
     if (refusal) {
       // Report the refused token only once, and keep retrying: the token may be signed with a new key that the nodes do

@@ -11,8 +11,8 @@ import { RevokeCall, type RevokeRequest } from './revoke-call.js'
 import { Tokens } from './tokens.js'
 
 /**
- * The inputs that come from the application. They take effect at the next `tick`, so that calls made together share one
- * request.
+ * The state machine's inputs that stand for calls by the application, such as a publish. They are acted on at the next
+ * `tick` input, so that calls made together can share one request.
  */
 type UserInput =
   | { readonly type: 'subscribe' | 'unsubscribe'; readonly subscriber: FeedSubscriber }
@@ -25,7 +25,10 @@ type UserInput =
   | { readonly type: 'publish'; readonly publish: PublishCall }
   | { readonly type: 'cancel'; readonly publish: PublishCall; readonly reason: unknown }
   | { readonly type: 'revoke'; readonly request: RevokeRequest }
-  /** Rejects all unfinished publishes. `Client` closes its subscriptions before it sends this input. */
+  /**
+   * The input that closes the client's state machine, which rejects all unfinished publishes. `Client` has already
+   * closed its subscriptions by then.
+   */
   | { readonly type: 'close' }
 
 export type ClientInput =
@@ -122,8 +125,8 @@ export class ClientMachine {
     for (const call of this.#revokes) call.evaluate()
     this.#revokes = this.#revokes.filter(({ isOver }) => !isOver)
     this.#discovery.evaluate(!this.#outbox.isEmpty)
-    // Cancel the next tick if there are no subscriptions and no pending publishes. A subscription may have scheduled
-    // that tick just before it ended in this step.
+    // Cancel the state machine's wake-up timer if there are no subscriptions and no pending publishes. A subscription
+    // that has just ended may have left a deadline behind.
     if (this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#revokes.length === 0)
       network.wakeAt = Number.POSITIVE_INFINITY
     network.watch()

@@ -15,22 +15,25 @@ export type ClientEffect =
       readonly method: string
       readonly headers: { readonly [name: string]: string }
       readonly body: string | undefined
-      /** If true, a successful response is an SSE stream, whose events are reported as `frames` inputs. */
+      /**
+       * True if the response is expected to be an SSE stream. Its events are then passed to the client's state machine
+       * as they arrive, as inputs of type `frames`.
+       */
       readonly isStream: boolean
     }
   | { readonly type: 'connect'; readonly io: number; readonly url: string; readonly token: string }
   | { readonly type: 'send'; readonly io: number; readonly text: string }
   /**
-   * Ends a request or socket if it is still open. The state machine emits this effect exactly once for every request
-   * and socket.
+   * Tells `Client` to close a request or socket, if it is still open. The state machine asks for this exactly once for
+   * every request and socket.
    */
   | { readonly type: 'abort'; readonly io: number }
   | { readonly type: 'getToken'; readonly call: number; readonly isRefused: boolean }
   /** Passes a background error, which cannot be thrown to any caller, to the application's `onError` callback. */
   | { readonly type: 'report'; readonly error: CarillonError }
   /**
-   * Calls one of the application's callbacks. The call is left to `Client`, so that application code never runs in the
-   * middle of a state machine step.
+   * Tells `Client` to call one of the application's callbacks. The state machine never calls them itself, so that
+   * application code cannot run while the machine's state is half updated.
    */
   | { readonly type: 'notify'; readonly notify: () => void }
 
@@ -41,7 +44,8 @@ export type NetworkInput = { readonly io: number } & (
   /** Another chunk of a successful response's body has arrived. */
   | { readonly type: 'progress' }
   /**
-   * JSON frames have arrived on a WebSocket or SSE connection. An empty list only shows that the connection is alive.
+   * An event: JSON frames have arrived on a WebSocket or SSE connection. The list of frames may be empty, which just
+   * signals that the connection is alive.
    */
   | { readonly type: 'frames'; readonly texts: readonly string[] }
   | { readonly type: 'failed'; readonly failure: Failure }
@@ -97,8 +101,8 @@ export interface Exchange {
 export const assumedUploadRate = 50
 
 /**
- * Publish batches may grow until a request takes this fraction of `attemptTimeoutMs`. The fraction is below one half,
- * because two pipelined requests may share the link.
+ * The target duration of a publish request, as a fraction of `attemptTimeoutMs`. Batches may grow until their requests
+ * take this long. The fraction is below one half, because two pipelined requests may share the bandwidth.
  */
 const growthShare = 0.4
 
@@ -116,7 +120,10 @@ export const retryBudget = { burst: 3, refillMs: 2000, perSuccess: 0.1 }
 export class Network {
   now: ClientTime = { ms: 0, wall: 0 }
   effects: ClientEffect[] = []
-  /** When the state machine must be run again: the earliest future time that was passed to `isDue`. */
+  /**
+   * The time at which the client's state machine must run again: the earliest of its pending deadlines, as collected by
+   * `isDue`.
+   */
   wakeAt = Number.POSITIVE_INFINITY
   /** The estimated upload speed, in characters per millisecond. */
   uploadRate = assumedUploadRate
@@ -126,16 +133,19 @@ export class Network {
    */
   provenSize = 0
   /**
-   * The factor by which the client extends its timeouts. The client sees nothing of a large frame until the frame is
-   * complete, so on a slow link a fixed timeout would expire on every retry. The factor doubles when a working
+   * The factor by which the client multiplies its timeouts on a slow link. A WebSocket reports a large frame only once
+   * it is complete, so with a fixed timeout the client might never receive the frame. The factor doubles when a working
    * WebSocket times out, and halves with each heartbeat received.
    */
   timeoutMultiplier = 1
-  /** How many times the user has navigated back to the browser page. Each return cancels all back-off delays. */
+  /**
+   * How many times the user has navigated away from the web page and come back. When this count changes, the client
+   * cancels its back-off delays and retries immediately.
+   */
   pageReturns = 0
   /**
-   * The state of the retry budget: the time at which its next retry becomes available. The further this time is in the
-   * past, the more retries are available.
+   * The state of the token bucket that limits the client's retries, stored as the time at which the next retry is
+   * allowed. The further this time lies in the past, the more retries the bucket holds.
    */
   budgetMs = Number.NEGATIVE_INFINITY
   readonly pool: Pool
@@ -192,8 +202,8 @@ export class Network {
     const path = this.pool.qualify(server, request.path)
     const method = body === undefined ? 'GET' : 'POST'
     const size = body?.length ?? 0
-    // Extend the timeout for a large body. The normal timeout allows half of `attemptTimeoutMs` for the upload, so add
-    // any estimated upload time beyond that half.
+    // Give a request with a large body more time. Half of `attemptTimeoutMs` is meant for the upload. If the upload is
+    // estimated to take longer, add the difference to the timeout.
     const extraMs = Math.max(0, size / this.uploadRate - this.options.attemptTimeoutMs / 2)
     const exchange = this.#add(path, limitMs + Math.round(extraMs), listener, size)
     const headers = {
@@ -249,8 +259,9 @@ export class Network {
    */
   measureUpload({ size }: Exchange, elapsedMs: number): void {
     this.uploadRate = Math.max(size / Math.max(1, elapsedMs), Math.min(2 * this.uploadRate, assumedUploadRate))
-    // The client cannot tell latency from low bandwidth, and smaller requests would only lower the throughput of a
-    // distant or busy node. So requests shrink only if they take longer than `attemptTimeoutMs`.
+    // Update the maximum size of a publish request. It grows after a fast response, but shrinks only if a request of
+    // that size would take longer than `attemptTimeoutMs`. A slow response may be due to latency rather than low
+    // bandwidth, and smaller requests would then only reduce throughput.
     const grownSize = (size / Math.max(1, elapsedMs)) * growthShare * this.options.attemptTimeoutMs
     this.provenSize = Math.max(grownSize, Math.min(this.provenSize, this.uploadRate * this.options.attemptTimeoutMs))
   }
@@ -272,7 +283,7 @@ export class Network {
     }
   }
 
-  /** Schedules a step for the earliest timeout of any open request or socket. */
+  /** Schedules the state machine to run again at the earliest timeout of any open request or socket. */
   watch(): void {
     for (const { sinceMs, limitMs } of this.#open.values()) this.wakeAt = Math.min(this.wakeAt, sinceMs + limitMs)
   }

@@ -67,8 +67,8 @@ export interface PublishCall {
   /** The message as JSON text. */
   readonly json: string
   /**
-   * Set if this publish updates a member's presence instead of sending a message. `json` is then sent as the request's
-   * `state` or `leave` property, as chosen by `field`.
+   * The details of a presence request, if this publish is one: it updates a room member's state or leaves the room.
+   * `field` names the request property (`state` or `leave`) in which `json` is sent. Undefined for ordinary messages.
    */
   readonly presence?:
     | {
@@ -86,8 +86,9 @@ export interface PublishCall {
 interface QueuedMessage {
   readonly publish: PublishCall
   /**
-   * The message's idempotency key: either given by the application, or built by `#retireProducer` from the message's
-   * former producer id and sequence number.
+   * The message's idempotency key. It normally comes from the application. If the client switches to a new producer id
+   * while the message is pending, the key is built from the old id and the message's sequence number, so that retries
+   * are still deduplicated.
    */
   key: string | undefined
   /** The message's sequence number under the current producer id. It is assigned when the message is first sent. */
@@ -108,13 +109,16 @@ interface QueuedMessage {
   /** True if a node refused the message as `forbidden`, and the client is trying once more with a newer token. */
   hasRenewed: boolean
   /**
-   * True if a copy of this process had already used the message's sequence number, and the client is retrying once
-   * under a new producer id.
+   * True if this message is being retried under a new producer id, because a clone of this process (restored from a
+   * snapshot) had already used its old producer id and sequence number. Only one such retry is made.
    */
   isRenumbered?: true
 }
 
-/** The characters that a message adds to a request besides its `text` and payload, assuming a short idempotency key. */
+/**
+ * The estimated overhead of one message in a publish request, in characters: everything except its serialized
+ * properties and its payload. The estimate assumes a short idempotency key.
+ */
 const itemOverhead = 53
 
 export const outboxLimits = {
@@ -123,8 +127,9 @@ export const outboxLimits = {
   /** The maximum size of one request, in characters. A larger message is sent in a request of its own. */
   batchSize: 2 ** 20,
   /**
-   * Limits the size of a request to what the client can upload in this many milliseconds at its estimated upload speed.
-   * If `Network.provenSize` is larger, that size is the limit instead.
+   * The upload time that a publish request should not exceed, in milliseconds. Multiplied by the estimated upload
+   * speed, it gives the size limit of a batch. The limit is raised if larger requests have recently succeeded
+   * (`Network.provenSize`).
    */
   batchMs: 1000,
   /** The maximum number of messages that may wait to be sent. Further publishes are refused. */
@@ -132,8 +137,8 @@ export const outboxLimits = {
   /** The maximum total size of the messages that may wait to be sent, in characters. */
   queueSize: 2 ** 27,
   /**
-   * The scan for timed-out publishes visits at most this many queued messages per millisecond, on average. See
-   * `#expire`.
+   * Limits the CPU time spent on scanning the publish queue for timed-out messages: on average, at most this many
+   * messages are checked per millisecond. See `#expire`.
    */
   scanRate: 1000,
   /** A client that has published nothing for this many milliseconds switches to a new producer id. See `add`. */
@@ -188,11 +193,11 @@ export class Outbox {
   #refusedBatch = new Set<QueuedMessage>()
   readonly #failover: Failover
   /**
-   * The current limit on messages per request. It is lowered while the client searches for the message that got a batch
-   * refused.
+   * The current limit on messages per publish request. If a node refuses a batch without saying which message is
+   * invalid, the limit is halved repeatedly to isolate that message.
    */
   #batchCount = outboxLimits.batchCount
-  /** When to scan the queue for timed-out publishes again. Steps before that time skip the scan. */
+  /** The earliest time at which the publish queue is next scanned for timed-out messages. */
   #firstEndMs = Number.POSITIVE_INFINITY
   #hasReported = false
   /**
@@ -224,11 +229,12 @@ export class Outbox {
       )
       return
     }
-    // Switch to a new producer id after a pause, because this process may now be one of many copies restored from a
-    // snapshot (Lambda SnapStart, CRIU). If the copies shared a producer id, the cluster would drop one copy's messages
-    // as duplicates of another copy's. The client could not detect that, because a request that a proxy has retried is
-    // also reported as a duplicate. Browser clients keep their id: they are never copied, and are so numerous that new
-    // ids would fill the nodes' memory for producers.
+    // Switch to a new producer id if the client has been idle. The process may meanwhile have been snapshotted and
+    // restored as many copies (Lambda SnapStart, CRIU). If the copies shared a producer id, the cluster would drop one
+    // copy's messages as duplicates of another's. The client could not notice the loss, because a harmless retry by a
+    // proxy is also reported as a duplicate.
+    // Browser clients keep their id. They are never copied, and they are so numerous that new ids would fill the nodes'
+    // tables of producers.
     const hasPaused = Math.abs(network.now.wall - this.#addedWallMs) > outboxLimits.pauseMs
     if (hasPaused && !network.options.isInPage) this.#retireProducer()
     this.#addedWallMs = network.now.wall
@@ -301,8 +307,8 @@ export class Outbox {
       parts.push(start, item.text, item.publish.json, '}')
     }
     const [sequence, ackedBelow] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
-    // Include both clocks in the producer id, because processes restored from the same snapshot may also share the
-    // state of their random generator.
+    // Mix the wall-clock time and the monotonic time into the random producer id. Processes restored from one snapshot
+    // may generate identical random numbers, so randomness alone would not make the id unique.
     const { wall, ms } = network.now
     if (sequence !== undefined) producer.id ||= `${this.createId()}-${Math.floor(wall)}-${Math.floor((ms % 1) * 1e6)}`
     const numbering =
@@ -334,19 +340,18 @@ export class Outbox {
       if (item.endMs <= this.network.now.ms) this.#reject(item)
       else this.#firstEndMs = Math.min(this.#firstEndMs, item.endMs)
     }
-    // In a long queue, some publish times out at almost every step, so scan a long queue less often. A full queue is
-    // scanned every 100 ms.
+    // The longer the publish queue, the less often it is scanned for timed-out messages. Otherwise a long queue, in
+    // which some message is always timing out, would be scanned constantly. A full queue is scanned every 100 ms.
     const pauseMs = Math.floor(this.#items.size / outboxLimits.scanRate)
     this.#firstEndMs = Math.max(this.#firstEndMs, this.network.now.ms + pauseMs)
   }
 
   /**
-   * Returns the next batch of messages to send, after the first `skip` messages, which are already in flight.
-   *
-   * Under overload, the oldest messages are always about to time out, so sending them would only produce unknown
-   * outcomes. A client that is falling behind therefore rejects a message early if the message's remaining time is less
-   * than both `attemptTimeoutMs` and half of its total timeout. A message that may already be stored is sent anyway,
-   * because its outcome is already unknown.
+   * Returns the next batch of messages to send. `skip` is the number of queued messages that are already in flight.
+   * If the client is falling behind, messages that are about to time out are rejected rather than sent, because they
+   * would time out in flight with an unknown outcome. "About to time out" means that the time left is below both
+   * `attemptTimeoutMs` and half of the message's total timeout. A message that an earlier attempt may have stored is
+   * still sent, because its outcome is unknown already.
    */
   #nextBatch(skip: number): readonly QueuedMessage[] {
     const batch: QueuedMessage[] = []
@@ -363,8 +368,9 @@ export class Outbox {
         (item.publish.options.timeoutMs ?? options.publishTimeoutMs) / 2,
       )
       if (isBehind && !item.inDoubt && item.endMs - now.ms < neededMs) {
-        // Rejecting a message that has a sequence number changes the producer id, which must not happen while an
-        // earlier request is in flight.
+        // Stop here if the message that is about to be rejected already has a sequence number, and another request is
+        // in flight. Rejecting such a message makes the client switch to a new producer id, which is unsafe until that
+        // request has finished.
         if (skip > 0 && item.number !== undefined) return []
         this.#reject(item)
         continue
@@ -372,11 +378,12 @@ export class Outbox {
       const [first] = batch
       size += item.text.length + item.publish.json.length + itemOverhead
       if (first && (batch.length >= this.#batchCount || item.terms !== first.terms || size > sizeMax)) break
-      // Add no new messages to a batch that was refused. Each new message could get the batch refused again, so the
-      // batch might never succeed.
+      // When resending messages from a refused batch, do not mix in newer messages. A newer message could be invalid
+      // too and get the batch refused again, so the older messages might never be stored.
       if (first && this.#refusedBatch.has(first) && !this.#refusedBatch.has(item)) break
-      // End the batch at a jump in sequence numbers, which must be consecutive in a request. Jumps occur when a later
-      // request was confirmed before an earlier one.
+      // End the batch if the next message's sequence number is not consecutive, because one request can carry only
+      // consecutive numbers. Numbers are missing from the queue when a later request was confirmed before an earlier
+      // one.
       if (item.key === undefined) {
         const number = item.number ?? Math.max(this.#producer.next, expected ?? 0)
         if (number !== (expected ?? number)) break
@@ -390,7 +397,8 @@ export class Outbox {
   #end(request: PublishRequest, inDoubt: boolean): void {
     this.#mayOverlap = false
     this.#requests = this.#requests.filter((each) => each !== request)
-    // Reset the proven request size, because the request may have timed out for being too large.
+    // Forget the request size that earlier uploads have shown to be safe, so that the next batches are smaller. This
+    // request may have timed out because it was too large.
     if (inDoubt) this.network.provenSize = 0
     this.network.abort(request.exchange)
     if (inDoubt) for (const item of request.batch) item.inDoubt = true
@@ -400,8 +408,8 @@ export class Outbox {
     const { attempt, batch } = request
     const failover = this.#failover
     this.#end(request, failure.inDoubt === true)
-    // Ignore the failure unless this request carries the oldest pending message. A pipelined request may have failed
-    // only because the request before it failed, and its messages are sent again afterwards.
+    // Act on a failed publish request only if it carries the oldest pending message. A later, pipelined request may
+    // have failed merely because the earlier request did, and its messages will be resent anyway.
     const [oldest] = this.#items.values()
     if (!oldest || !request.open.has(oldest)) return
     if (failure.isRefusal) this.#refusedBatch = request.open
@@ -420,8 +428,8 @@ export class Outbox {
    * messages, halves the batch size until the invalid message is sent alone.
    */
   #refused(batch: readonly QueuedMessage[], refusal: RefusedError, { errors = [] }: Failure): void {
-    // Reject a message as `forbidden` only if the whole batch was refused with that code, because only then has the
-    // client already retried with a newer token.
+    // Select the per-message errors that are final. A `forbidden` error is final only if it is also the error of the
+    // whole batch, because only in that case has the client already retried with a newer token.
     const named = errors.filter(({ index, code }) => batch[index] && (code !== 'forbidden' || code === refusal.code))
     this.#refuseNamed(batch, named, refusal.server)
     if (named.length > 0) return
@@ -436,8 +444,9 @@ export class Outbox {
 
   #refuseOne(item: QueuedMessage, refusal: RefusedError): void {
     this.#failover.reset()
-    // If the application gave no idempotency key, `key_conflict` proves that a copy of this process has used the same
-    // producer id and sequence number.
+    // Detect a clone of this process, such as one restored from a snapshot. For a message without an idempotency key,
+    // the error `key_conflict` means that another process has published a different message with this client's producer
+    // id and sequence number.
     const isTaken = refusal.code === 'key_conflict' && item.publish.options.key === undefined
     if (isTaken && !item.inDoubt && !item.isRenumbered) {
       if (item.number !== undefined) this.#retireProducer()
@@ -446,8 +455,8 @@ export class Outbox {
   }
 
   /**
-   * Resolves the publishes of a request. The messages listed in `errors` are treated as refused, because the node has
-   * not stored them.
+   * Resolves the promises of the messages in a successful publish request. The messages listed in the response's
+   * `errors` were not stored, and are handled as refused.
    */
   #resolve(request: PublishRequest, response: PublishResponse, errors: readonly BatchError[] = []): void {
     const { attempt, batch } = request
@@ -456,21 +465,22 @@ export class Outbox {
     this.#requests = this.#requests.filter((each) => each !== request)
     this.#failover.worked(attempt.server)
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
-    // Do not pipeline requests after a refusal. More invalid messages may follow, and a request that is pipelined
-    // behind a refused request waits at the node for a second in vain.
+    // Turn off pipelining after a node has refused a batch, because more invalid messages may follow. If the first of
+    // two pipelined requests is refused, the node holds the second for a full second, waiting for messages that never
+    // come.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
     const open = batch.map((item, i) => !errors.some(({ index }) => index === i) && this.#remove(item))
-    // Replace the Map with a copy, to reduce garbage collection. In V8, each hash table that a Map has outgrown points
-    // to its successor. Once such a table is in the old generation, all later messages survive until a full collection,
-    // which costs a quarter of a busy publisher's time. A new Map breaks that chain. A long queue is not copied, so
-    // that the work per message stays constant.
+    // Replace the Map with a copy, to make garbage collection cheaper. When a Map grows, V8 links its old hash table to
+    // the new one. If an old table has reached the old generation, this chain keeps all later messages alive until a
+    // full collection, which costs a busy publisher a quarter of its time. A new Map starts a new chain. A large Map is
+    // not copied, so that the work per message stays constant.
     if (this.#items.size <= 4 * batch.length) this.#items = new Map(this.#items)
     this.#refuseNamed(batch, errors, attempt.server)
     this.network.notify(() =>
       batch.forEach(({ publish }, i) => {
         const published = versions ? { id: '', version: versions[i], replicas } : { id: ids?.[i] ?? '', replicas }
-        // Report a duplicate only if the application gave an idempotency key. Any other duplicate comes from the
-        // client's own retry.
+        // Tell the application that its message was a duplicate only if it supplied an idempotency key. Without a key,
+        // a duplicate merely results from an automatic retry by this client.
         const isDuplicate = publish.options.key !== undefined && repeated.has(i)
         if (open[i]) publish.resolve(isDuplicate ? { ...published, duplicate: true } : published)
       }),
@@ -495,17 +505,18 @@ export class Outbox {
   }
 
   /**
-   * Switches to a new producer id. Pending messages that have a sequence number get idempotency keys that encode their
-   * old producer id and that number. The switch is needed in two cases:
-   * 1. A copy of this process may share the old id.
-   * 2. The client has given up on a numbered message that may have been stored. The application may retry that message
-   *    much later, so the cluster must remember its sequence number for deduplication. Further requests under the old
-   *    id would let the cluster forget that number.
+   * Switches to a new producer id, under which the client numbers its messages for deduplication. Pending messages that
+   * already have a sequence number get an idempotency key made of the old id and that number. The switch is needed in
+   * two cases:
+   * 1. A clone of this process, restored from a snapshot, may be using the old id.
+   * 2. The client has given up on a message that may have been stored. The application may retry it much later, so the
+   *    cluster must still recognize its sequence number then. Further requests under the old id would allow the cluster
+   *    to forget the number.
    */
   #retireProducer(): void {
     for (const item of this.#items.values()) {
-      // Stop at the first message that was never sent. Messages are sent in order, so no later message has a sequence
-      // number.
+      // Stop at the first queued message that was never sent. Messages get their sequence numbers when they are first
+      // sent, in queue order, so the remaining messages have none.
       if ((item.number ?? item.key ?? item.isRenumbered) === undefined) break
       if (item.number !== undefined) item.key = `carillon:${this.#producer.id}:${item.number}`
       item.number = undefined
@@ -523,8 +534,8 @@ const notJson = (what: string): RefusedError =>
  */
 function unchanged(this: { readonly [name: string]: unknown }, name: string, value: unknown): unknown {
   const original = this[name]
-  // Check the value from before `toJSON` in the cases where `toJSON` would hide a problem: a Buffer would become a list
-  // of numbers, and an invalid Date would become null.
+  // Validate the original value, not the result of its `toJSON` method, where that result would hide a problem:
+  // `toJSON` turns a Buffer into a list of numbers, and an invalid Date into null.
   const judged = ArrayBuffer.isView(original) || original instanceof Error || value === null ? original : value
   const kind = Object.prototype.toString.call(judged).slice(8, -1)
   const isFine = /^(Object|Array|String|Boolean|Null|Undefined)$/.test(kind) || Number.isFinite(judged)

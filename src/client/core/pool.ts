@@ -8,13 +8,14 @@ export interface ReportedMember {
   readonly ready?: boolean
   readonly subscribers?: number
   /**
-   * The node's relative capacity for clients. A node's load is its number of subscribers divided by this weight. A node
-   * with weight 0 is out of rotation, because it is full or has an auth configuration mismatch.
+   * The node's relative capacity for clients. A node's load is its number of subscribers divided by this weight. Weight
+   * 0 means that clients should avoid the node, because it is full or its auth configuration differs from that of the
+   * other nodes.
    */
   readonly weight?: number
   /**
-   * True if the node is an observer. Subscribers prefer observers, which leaves the other nodes more time for
-   * publishes.
+   * True if the node is an observer: a non-voting node that copies the cluster's messages. Subscribers prefer
+   * observers, which leaves the voting members more time for publishes.
    */
   readonly observes?: boolean
 }
@@ -73,7 +74,10 @@ export const normal = (url: string): string | undefined => {
   }
 }
 
-/** Returns the nodes that pass the test, or all nodes if no node passes. */
+/**
+ * Filters a list of nodes with a predicate. If no node matches, returns the unfiltered list, so that there is always a
+ * node to choose.
+ */
 const narrow = (nodes: readonly PoolNode[], test: (node: PoolNode) => boolean): readonly PoolNode[] =>
   nodes.some(test) ? nodes.filter(test) : nodes
 
@@ -146,8 +150,9 @@ export class Pool {
   }
 
   /**
-   * Stops using this node without marking it as failed, so that the next `pick` chooses again. The same node may be
-   * chosen, because another of its worker processes may be less loaded.
+   * Stops using this node without marking it as failed, so that the client chooses a node afresh for its next
+   * connection. Choosing the same node again is fine, because the connection may reach a less loaded worker process
+   * there.
    */
   release(url: string): void {
     if (this.#home === url) this.#home = undefined
@@ -162,7 +167,7 @@ export class Pool {
     return nodes.reduce((a, b) => (b.avoidUntilMs < a.avoidUntilMs ? b : a)).url
   }
 
-  /** True if at least one node outside `besides` is ready and has not failed recently. */
+  /** True if at least one node, not counting those listed in `besides`, is ready and has not failed recently. */
   hasHealthy(nowMs: number, besides: ReadonlySet<string>): boolean {
     return [...this.#nodes.values()].some((node) => isHealthy(node, nowMs) && !besides.has(node.url))
   }
@@ -184,7 +189,8 @@ export class Pool {
     if (this.#home === url) this.#home = undefined
     const node = this.#nodes.get(url)
     if (!node) return
-    // Probe all unconfirmed nodes again, because the failed node may have been the client's only source of node lists.
+    // Probe again all discovered nodes that have never responded to this client. The client needs another usable node,
+    // because the failed node may have been its only source of the cluster's node list.
     for (const other of this.#nodes.values()) if (!other.proven) this.toProbe.add(other.url)
     const { firstMs, maxMs } = poolSettings.avoid
     const windowMs = Math.min(maxMs, firstMs * 2 ** node.failures++)
@@ -192,23 +198,23 @@ export class Pool {
   }
 
   /**
-   * Records that a node has denied access. If the node is an observer, all observers are avoided, so that the retry
-   * goes to a cluster member. Observers compare their auth configuration only with each other, so they may all be out
-   * of date together.
+   * Records that a node has denied the client access. If the node is an observer (a non-voting node), the client avoids
+   * all observers, so that it retries at a voting member. Observers compare their auth configuration only with each
+   * other, so all of them may have an outdated one.
    */
   denied(url: string, nowMs: number): void {
     this.failed(url, nowMs)
     const denier = this.#nodes.get(url)
     if (!denier?.observes) return
-    // Avoid the other observers for slightly less time, so that the client tries another observer next if it cannot
-    // reach any cluster member.
+    // Put the other observers (non-voting nodes) on a slightly shorter back-off than the observer that denied access.
+    // If no voting member is reachable, the client then tries a different observer first.
     for (const node of this.#nodes.values())
       if (node.observes) node.avoidUntilMs = Math.max(node.avoidUntilMs, denier.avoidUntilMs - 1)
   }
 
   /**
-   * Updates the pool from a node list that a node has sent. Returns true if a ready node has sent an empty list, as it
-   * does for clients behind a proxy.
+   * Updates the client's known nodes from a node list that a node has sent. Returns true if the client appears to be
+   * behind a proxy, which a ready node signals by sending an empty list.
    */
   takeList({ ready, cluster, members, observers }: NodeList): boolean {
     const listed = [...nodesIn(members), ...nodesIn(observers).map((each) => ({ ...each, observes: true }))]
@@ -220,15 +226,17 @@ export class Pool {
   }
 
   /**
-   * Adds or updates the listed nodes. If the list is complete, also forgets the discovered nodes that are not listed.
-   * Returns the URLs of the nodes that must be probed before they can be used.
+   * Updates the client's known nodes from a node list that the cluster has sent. If the list is complete, previously
+   * discovered nodes that it lacks are forgotten. Returns the URLs of the nodes that must be probed for reachability
+   * before use.
    */
   learn(members: readonly ReportedMember[], isComplete = true): readonly string[] {
     const reported = new Set<string>()
     for (const member of members) {
       const url = normal(member.url)
-      // Skip an unavailable node whose URL was already listed. A crashed node stays in the list next to its replacement
-      // at the same URL, and must not make the replacement look unavailable.
+      // If the cluster's node list has several entries with one URL, do not let an unavailable entry override an
+      // earlier entry. A crashed node stays listed next to its replacement at the same URL, and must not make the
+      // replacement look unavailable.
       if (url === undefined || (reported.has(url) && !isAvailable(member))) continue
       reported.add(url)
       const node = this.#nodes.get(url) ?? (this.#isAllowed(url) ? this.#add(url, false) : undefined)
@@ -250,13 +258,14 @@ export class Pool {
   }
 
   /**
-   * True if the client should move from the node at this URL to an observer: this node is not an observer, and a usable
-   * observer exists.
+   * True if the client should move from the node at this URL to an observer (a non-voting node meant to serve
+   * subscribers). That is the case if this node is not an observer and a usable observer exists.
    */
   hasObserverFor(url: string, nowMs: number): boolean {
     const nodes = [...this.#nodes.values()].filter((node) => isHealthy(node, nowMs))
-    // Require that the cluster has reported a load for this URL. A URL without a load belongs to a proxy rather than a
-    // node, and the client must not bypass its proxy.
+    // Move to an observer (a non-voting node) only if the current URL is known to be a node's own, which is the case if
+    // the cluster has reported a load figure for it. Any other URL belongs to a proxy, which the client must not
+    // bypass.
     return (
       nodes.some((node) => node.url === url && node.load !== undefined && !node.observes) && nodes.some(isOpenObserver)
     )

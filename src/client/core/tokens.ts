@@ -4,7 +4,10 @@ import { CarillonError } from './errors.js'
 import { messageOf, parseJson } from './failure.js'
 import type { Network } from './network.js'
 
-/** A token is renewed when a quarter of its lifetime is left, but no earlier than this long before it expires. */
+/**
+ * The earliest that a token is renewed, as the time before its expiry. A token is normally renewed when a quarter of
+ * its lifetime is left; this limit keeps long-lived tokens from being renewed too early.
+ */
 const marginMaxMs = 30_000
 /**
  * The minimum interval between calls of the token function, in case the function keeps returning a token that is about
@@ -24,9 +27,9 @@ const decodeClaims = (token: string): { readonly exp?: unknown; readonly iat?: u
 }
 
 /**
- * Returns how many milliseconds a token remains valid, or Infinity if it has no expiry. The device's clock may be
- * wrong, so the result never exceeds the token's total lifetime (`exp - iat`). If the token seems to have expired
- * already, that total lifetime is returned.
+ * Returns how many milliseconds a token remains valid, or Infinity if it has no expiry. Two rules guard against a wrong
+ * clock on the device. The result never exceeds the token's total lifetime (`exp - iat`). And a token that seems to
+ * have expired already is assumed to have its total lifetime left.
  */
 const computeLifetimeMs = (token: string, wallMs: number): number => {
   const { exp, iat } = decodeClaims(token)
@@ -42,9 +45,15 @@ const computeLifetimeMs = (token: string, wallMs: number): number => {
 export class Tokens {
   /** Why no token is available, if the application's token function has failed. */
   reason = ''
-  /** How many calls of the application's token function have been started. This count also numbers the calls. */
+  /**
+   * How many times the client has called the application's token function. Each call is identified by the value of this
+   * counter when it started.
+   */
   calls = 0
-  /** The number of the latest call of the token function that has returned or failed. */
+  /**
+   * The client numbers its calls of the application's token function. This is the number of the latest call that has
+   * finished, successfully or not.
+   */
   settled = 0
   /**
    * True if the application gave a token function rather than a fixed token, so that a refused token can be replaced.
@@ -62,8 +71,8 @@ export class Tokens {
    */
   #givenBy = 0
   /**
-   * The call number that `askForNewer` last returned. Refused requests are retried once that call of the token function
-   * has finished.
+   * Identifies the call of the application's token function that is expected to bring a newer token (calls are numbered
+   * 1, 2, 3, …). Requests that were refused as `forbidden` are retried once that call has finished.
    */
   #promised = 0
   /** The deadline of the running call of the token function. Undefined if no call is running. */
@@ -107,9 +116,10 @@ export class Tokens {
   }
 
   /**
-   * Arranges for the token function to be called again, because the user may have gained a permission since the current
-   * token was issued. A pending call is reused if its number is above `after`. The current token stays in use
-   * meanwhile. Returns the number of the call to wait for, or 0 if there is no token function.
+   * Requests a newer token from the application's token function, because the user may have gained a permission since
+   * the current token was issued. The current token stays in use meanwhile.
+   * Calls of the token function are numbered. Returns the number of the call to wait for, or 0 if there is no token
+   * function. If a call with a number above `after` is already pending, no further call is made.
    */
   askForNewer(after = this.calls): number {
     if (!this.canRenew || this.#promised > Math.max(after, this.settled)) return this.#promised

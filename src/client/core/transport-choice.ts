@@ -5,8 +5,8 @@ import type { Network } from './network.js'
 import { type TransportName, transportsFor } from './options.js'
 
 /**
- * How many times a transport may fail to open before the client falls back, if that transport has worked before or the
- * application chose it.
+ * How many failed connection attempts the client tolerates on a transport before it falls back to the next transport.
+ * Applies only to a transport that has worked before or that the application chose explicitly.
  */
 const fullTrust = 2
 
@@ -54,8 +54,8 @@ export class TransportChoice {
   }
 
   /**
-   * Undoes any fallback since the last working connection, because the failures turned out not to be caused by the
-   * transport.
+   * Returns to the transport that last worked. Called when the connection failures that caused a fallback to another
+   * transport turn out to have had a different cause.
    */
   restore(): void {
     this.#level = this.#workingLevel

@@ -25,11 +25,12 @@ export const recentShare = 1 / 8
 export const runShare = 1 / 64
 
 /**
- * Retained messages in the total order. Each origin's messages form a circular linked list in the columns of the record
- * store, so adding or removing any message takes constant time and no heap.
+ * A list of retained messages in the cluster-wide message order. The messages accepted by each node form a circular
+ * linked list, whose links are stored in the records themselves. Adding or removing any message thus takes constant
+ * time and allocates no heap memory.
  */
 class MessageList {
-  /** The oldest message of each origin. */
+  /** The oldest message in this list from each origin (the node that accepted the message). */
   #heads: Entry[] = []
 
   get oldest(): Entry | undefined {
@@ -88,8 +89,8 @@ class Account implements Evictable {
 
   evictOldest(bytesMax = 0): boolean {
     const { oldest } = this.messages
-    // A publisher with many channels may have only recent messages. They must be charged to its account before they can
-    // be evicted.
+    // Only messages that are charged to a publisher's account can be evicted, and the newest messages are normally not
+    // charged yet. Charge them now, because a publisher with many channels may have no older messages.
     if (!oldest) return this.accounts.chargeOldestRecent() > 0
     this.accounts.store.evict(oldest, Math.min(bytesMax, this.shares.bytes.amount * runShare))
     return true
@@ -122,15 +123,16 @@ export class Accounts {
     private readonly usage: Usage,
     private readonly orderedLog: OrderedLog,
     /**
-     * `evict` evicts a message, together with up to `bytesMax` bytes of the following messages in its run. `drop`
-     * removes a channel that has no messages.
+     * Callbacks that free memory. `evict` evicts a message, together with up to `bytesMax` bytes of the following
+     * messages in its batch. `drop` removes a channel that has no messages.
      */
     readonly store: { evict(entry: Entry, bytesMax: number): void; drop(channel: Channel): void },
   ) {}
 
   /**
    * Updates the memory accounting for messages: `count` is 1 when they are retained, and -1 when they are evicted.
-   * Pinned messages are skipped, because their memory is charged to their channels.
+   * Pinned messages (those never evicted to free memory) are skipped, because their memory is charged to their
+   * channels.
    */
   countMessages(entries: readonly Entry[], count: 1 | -1): void {
     const charged: Entry[] = []
@@ -147,8 +149,9 @@ export class Accounts {
   }
 
   /**
-   * Charges the next run of messages to its publisher, if the run is no longer among the store's newest messages.
-   * Returns the number of messages charged. If that is 0, the caller must remove this store from `Eviction.uncharged`.
+   * Charges the next batch of messages to its publisher's memory account, unless the batch is among the store's newest
+   * messages, which are exempt. Returns the number of messages charged. If that is 0, the caller must remove this store
+   * from `Eviction.uncharged`.
    */
   chargeNext(countMax: number): number {
     const { bytes, heap } = this.#recent
@@ -172,8 +175,9 @@ export class Accounts {
   }
 
   /**
-   * Charges the oldest uncharged message, and up to `bytesMax` bytes of its run, to the publisher's account, which
-   * makes these messages eligible for eviction. Returns the number of messages charged.
+   * Charges the oldest message that is not yet in a publisher's memory account to its publisher, together with up to
+   * `bytesMax` bytes of the following messages in its batch. Only charged messages can be evicted to free memory.
+   * Returns the number of messages charged.
    */
   chargeOldestRecent(bytesMax = 0): number {
     const oldest = earliestOf(this.orderedLog.origins.map((origin) => origin.oldestRecent()))

@@ -21,8 +21,9 @@ class TenantChannels {
   /** All channels of this tenant by name, including its patterns. */
   readonly channels = new Map<string, Channel>()
   /**
-   * A sorted index of the channels that have messages or floors, in which a new pattern subscription searches
-   * for matches. It is undefined for the internal presence tenant, which has no pattern subscriptions.
+   * A sorted index in which a new pattern subscription searches for matching channels. It lists the channels that
+   * retain messages or remember evictions. Undefined for the internal tenant that stores presence data, which has no
+   * pattern subscriptions.
    */
   readonly names: NameIndex<Channel> | undefined
   readonly patterns = new PatternIndex()
@@ -113,8 +114,8 @@ export abstract class ChannelMap {
   }
 
   /**
-   * Links a channel to the patterns that match it, when the channel gets its first message or floor. Its name
-   * is thus matched once, instead of for every message.
+   * Links a channel to the pattern subscriptions that match it. Called when the channel gets its first message or
+   * eviction marker (floor), so that its name is matched once and not for every message.
    */
   protected index(channel: Channel): void {
     const tenant = this.#of(channel.tenant)

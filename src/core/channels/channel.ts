@@ -1,8 +1,9 @@
-// The data structures of one channel: its ring of messages, its record of evictions, and its waiting subscribers.
+// The data structures of one channel: its ring buffer of messages, its floors, and its waiting subscribers.
 //
-// `Channels` creates and fills these objects, and `Subscribers` reads them. A channel's floors say how far it has
-// evicted the messages of each origin, which is how a subscriber with an old cursor learns of a gap. `groupAudiences`
-// groups the subscribers of the changed channels, so that one response can be built for each group.
+// A floor is the highest sequence number that the channel has evicted from the messages of one origin (the node that
+// accepted them). A subscriber whose cursor is below a floor has missed messages. `Channels` creates and fills these
+// objects, and `Subscribers` reads them. `groupAudiences` groups the subscribers of the changed channels, so that one
+// response can be built for each group.
 import { Int32Ring } from '../log/arena.js'
 import type { Cursor } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
@@ -38,7 +39,10 @@ export class Ring {
     return this.length > 0 ? this.at(this.length - 1) : undefined
   }
 
-  /** Inserts a record at its position in the total order. Returns true if it is now the newest record in the ring. */
+  /**
+   * Inserts a record at its sorted position in the channel's ring buffer. Returns true if it is now the channel's
+   * newest record.
+   */
   insert(entry: Entry): boolean {
     const { last } = this
     const isNewest = last === undefined || precedes(last, entry)
@@ -47,14 +51,17 @@ export class Ring {
     return isNewest
   }
 
-  /** Appends a record, which must be ordered after all records in the ring. */
+  /**
+   * Appends a message record to the channel's ring buffer. The record must sort after all records already in the
+   * buffer.
+   */
   push(entry: Entry): void {
     this.#cells.push(entry.cell)
   }
 
   /**
-   * Removes a record from the ring. After an exception, the record may already have been removed. In that case, no
-   * other record must be removed instead.
+   * Removes a record from the channel's ring buffer. Does nothing if the record is not there, which can happen after an
+   * exception has interrupted an earlier eviction.
    */
   remove(entry: Entry): void {
     // Eviction nearly always removes the oldest record, which needs no search.
@@ -130,8 +137,8 @@ export class Channel implements ChannelRef {
    */
   metIn = 0
   /**
-   * True while the channel counts towards the node's limit on channels: from its first message until it has neither
-   * messages nor floors.
+   * True while the channel counts towards the node's limit on channels: from its first message until it retains no
+   * messages and no longer remembers any evictions.
    */
   isCounted = false
   /**
@@ -142,8 +149,8 @@ export class Channel implements ChannelRef {
   /** True if this object was removed from the node. A new channel may have the same name by now. */
   gone = false
   /**
-   * The subscription patterns that match this channel. The list is filled only while the channel has messages or
-   * floors, and may still contain patterns that were removed.
+   * The subscription patterns that match this channel. The list is filled only while the channel retains messages or
+   * remembers evictions, and may still contain patterns that were removed.
    */
   patterns = noPatterns
   /** The user whose request created this channel, and who is charged its `heapBytes`. See `Usage`. */
@@ -156,7 +163,10 @@ export class Channel implements ChannelRef {
    * subscribers.
    */
   reservedUntilMs = 0
-  /** True while the channel has a last value, which is then the only record in its ring. */
+  /**
+   * True while the channel holds a last value: a newest message that is retained as the channel's current state. The
+   * channel then retains no other message.
+   */
   hasValue = false
 
   constructor(
@@ -169,9 +179,9 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * The floors that subscribers' cursors are compared with to detect missed messages. A channel that retains only its
-   * newest message returns no floors while it has a message. That channel still updates `floors`, because other nodes
-   * may have different retention rules.
+   * The floors (highest evicted sequence numbers) that a subscriber's cursor is compared with to detect missed
+   * messages. The result is empty for a channel that is configured to retain only its newest message, as long as it has
+   * one. Such a channel still updates `floors`, because other nodes may have different retention rules.
    */
   get losses(): ReadonlyMap<OriginLog, LocalFloor> {
     return this.hasValue || (this.retention.isState && this.ring.length > 0) ? noFloors : this.floors
@@ -181,7 +191,10 @@ export class Channel implements ChannelRef {
     return this.hasValue ? this.ring.at(0) : undefined
   }
 
-  /** True if a message that this node accepts for the channel becomes a last value. */
+  /**
+   * True if this is a last-value channel under this node's retention rules: each message published through this node is
+   * then retained as the channel's current value.
+   */
   get isLastValue(): boolean {
     return this.hasValue || this.retention.lastsMs !== undefined
   }
@@ -199,7 +212,7 @@ export class Channel implements ChannelRef {
     return this.losses.size > 0 && [...this.losses].some(isLater)
   }
 
-  /** True if the channel has no messages and no floors, so it no longer remembers any evictions. */
+  /** True if the channel retains no messages and remembers no evictions. */
   get isEmpty(): boolean {
     return this.ring.length === 0 && this.floors.size === 0
   }
@@ -241,9 +254,9 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * Removes this channel's floors that are older than `atMs`, and raises each origin's `evictedUpTo` instead, which is
-   * a single floor for all channels. Merging frees memory. It may cause false reports of missed messages, but never
-   * hides a real loss.
+   * Frees memory by removing this channel's floors (highest evicted sequence numbers) that last changed before `atMs`.
+   * Each is merged into `evictedUpTo` of its log, a single floor for all channels. Merging may cause false reports of
+   * missed messages, but never hides a real loss.
    */
   mergeFloors(atMs: number): void {
     for (const [origin, floor] of this.floors) {
@@ -254,9 +267,10 @@ export class Channel implements ChannelRef {
   }
 
   /**
-   * If the channel's last value dates from `acceptedAtMs` or earlier, raises its origin's floor as if the value had
-   * been evicted. A subscriber whose cursor is before the value then receives a gap. That subscriber may have missed a
-   * deletion, or may already have received the value from a node that has forgotten the value's origin.
+   * If the channel's last value was published at or before `acceptedAtMs`, marks its sequence number as evicted,
+   * although the value stays stored. A subscriber whose cursor is before the value then receives a gap event. Such an
+   * old cursor is unreliable: the subscriber may have missed a deletion, or may have already received the value from a
+   * node that has discarded the value's log.
    */
   markOldValue(acceptedAtMs: number): void {
     const { value } = this
@@ -264,7 +278,7 @@ export class Channel implements ChannelRef {
     value.origin.evictedUpTo = Math.max(value.origin.evictedUpTo, value.seq)
   }
 
-  /** Removes this channel's floor for an origin. */
+  /** Forgets which sequence numbers this channel has evicted from the given node's log. */
   forget(origin: OriginLog): void {
     this.floors.delete(origin)
     if (this.floors.size === 0) this.floors = noFloors
@@ -273,16 +287,19 @@ export class Channel implements ChannelRef {
 
 /**
  * A subscription pattern such as `orders.*`, represented as a channel without messages. It has its own subscribers, and
- * takes over the floors of the channels that it matches. So waiting, quotas and the detection of missed
- * messages use the same code as for plain channels.
+ * inherits the eviction markers (floors) of the channels that it matches. So waiting, quotas and the detection of
+ * missed messages use the same code as for plain channels.
  */
 export class Pattern extends Channel {
   readonly glob: Glob
-  /** The channels that this pattern matches, among those that have messages or floors. */
+  /**
+   * The channels that this pattern matches. Only channels that retain messages, or remember having evicted some, are
+   * included.
+   */
   readonly channels = new Set<Channel>()
   /**
-   * The name at which the search for matching channels continues in the next step. Undefined once the search is
-   * complete.
+   * The channel name at which this pattern's search for matching channels resumes in the next engine step. Undefined
+   * once the search is complete.
    */
   searchFrom: string | undefined
   /** True if all channels that this pattern has matched so far are last-value channels. */
@@ -295,8 +312,8 @@ export class Pattern extends Channel {
   }
 
   /**
-   * Copies the floors of a matching channel to this pattern, so that the pattern's subscribers learn when they
-   * have missed messages on that channel.
+   * Copies a matching channel's floors (highest evicted sequence numbers) to this pattern, so that the pattern's
+   * subscribers learn when they have missed messages on that channel.
    */
   cover({ losses }: Channel): void {
     if (losses.size === 0) return
@@ -309,7 +326,7 @@ export class Pattern extends Channel {
  * memory as long as any of these channels retains it.
  */
 export class SharedChannels implements ChannelRef {
-  /** The channels that have not evicted the message yet. */
+  /** The channels that still retain this message, out of the several channels that it was published to. */
   readonly channels: Set<Channel>
 
   constructor(
@@ -342,8 +359,8 @@ export class TimeoutNode {
  */
 export class WaitingSubscription extends TimeoutNode {
   /**
-   * Set if this subscriber has missed messages and has not been told yet. The gap is reported together with its next
-   * message.
+   * The reason for a gap (missed messages) that this subscriber has not been told about yet, or undefined if there is
+   * none. The gap is reported together with the subscriber's next message.
    */
   gap: GapReason | undefined
   /**
@@ -410,8 +427,8 @@ export class WaitingSubscription extends TimeoutNode {
 }
 
 /**
- * A group of subscribers that follow exactly the same subset (`channels`) of the channels that have just changed. They
- * can share one response.
+ * A group of subscribers that can share one response, because among the channels with new messages they all follow
+ * exactly the same ones (`channels`).
  */
 export interface Audience {
   readonly channels: readonly Channel[]
@@ -419,8 +436,8 @@ export interface Audience {
 }
 
 /**
- * The maximum number of changed channels for which a group of subscribers stores a list. Longer lists are computed on
- * demand, because storing them for every group would take too much memory.
+ * A group of subscribers stores the list of its channels with new messages only if the list has at most this many
+ * entries. Longer lists are computed on demand, because storing them for every group would take too much memory.
  */
 const listedMax = 16
 
@@ -431,12 +448,17 @@ const listedMax = 16
 class AudienceGroup implements Audience {
   readonly subscriptions: WaitingSubscription[] = []
   size = 0
-  /** Caches the result of `with`: the group to which this group's subscribers move if they also follow `channel`. */
+  /**
+   * Caches the last result of the `with` method: the group for those of this group's subscribers that also follow
+   * `channel`.
+   */
   #next: { readonly channel: Channel; readonly group: AudienceGroup } | undefined
 
   constructor(
     private readonly changed: ReadonlySet<Channel>,
-    /** The changed channels of this group's subscribers, or undefined if there are too many to list. */
+    /**
+     * The channels with new messages that this group's subscribers follow, or undefined if there are too many to list.
+     */
     private listed: readonly Channel[] | undefined,
   ) {}
 
@@ -444,12 +466,15 @@ class AudienceGroup implements Audience {
     return this.listed ?? this.subscriptions[0]?.channels.filter((channel) => this.changed.has(channel)) ?? []
   }
 
-  /** Moves one subscriber out of this group because it also follows `channel`, and returns its new group. */
+  /**
+   * Moves one subscriber from this group to the group of those subscribers that follow this group's channels plus
+   * `channel`. Returns the new group.
+   */
   with(channel: Channel): AudienceGroup {
     if (this.#next?.channel !== channel) {
       const listed = this.listed && this.listed.length < listedMax ? [...this.listed, channel] : undefined
-      // If the subscriber is alone in this group, reuse the group. That avoids allocating a new group for each of its
-      // changed channels.
+      // If the subscriber is the only member of this group, update the group in place. Otherwise a new group would be
+      // allocated for each of the subscriber's channels that has new messages.
       if (this.size === 1) {
         this.listed = listed
         return this

@@ -1,6 +1,7 @@
 // Retention: which committed messages each channel retains, and when they are evicted. The message store adds messages
-// in the order of the log. Every eviction that a subscriber could notice raises the channel's floor for the message's
-// origin, so a subscriber whose cursor is below that floor receives a gap, and never misses a message silently.
+// in log order. Each channel remembers its highest evicted sequence number (its floor) for each node that accepted
+// messages. Every eviction that a subscriber could notice raises a floor. A subscriber whose cursor is below a floor
+// receives a gap event, and so never misses a message silently.
 
 import { overUserQuota, type Refusal } from '../errors.js'
 import { byOrderPosition, compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
@@ -21,13 +22,16 @@ import { revocationTenant } from './revocations.js'
 import { costs, Usage } from './usage.js'
 
 /**
- * A channel's floors are kept for this many retention periods. After that, they are merged into
- * `OriginLog.evictedUpTo`, a coarser floor that covers all channels.
+ * A channel remembers its own floors (highest evicted sequence numbers) for this many retention periods. After that,
+ * they are merged into `OriginLog.evictedUpTo`, a coarser floor that covers all channels.
  */
 const floorRetentions = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
 const sweepCount = 4000
-/** The cost of removing a channel, and of propagating an eviction to one pattern, in the units of `Eviction.work`. */
+/**
+ * The work charged for removing a channel, and for passing an eviction on to one matching pattern subscription. One
+ * unit of work is the removal of one message from one channel (see `Eviction.work`).
+ */
 const removalWork = { channel: 8, pattern: 1 / 8 }
 
 /**
@@ -46,7 +50,10 @@ const patternIdleMs = 60_000
  */
 export const maintenanceLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
 
-/** Anything that names a channel which must exist: a block to be published, or a room membership. */
+/**
+ * Any part of a request that needs a channel to exist: a group of messages to be published, or a membership in a
+ * presence room.
+ */
 type ChannelUser = Pick<Block, 'channel' | 'columns'>
 
 /**
@@ -89,21 +96,24 @@ export class Channels extends ChannelMap {
   #nowhere: ChannelRef = { tenant: '', name: '\0' }
   #nowMs = 0
   /**
-   * The number of channels that the current sweep has yet to check. The next field is the channel at which the sweep
-   * was interrupted.
+   * The number of channels that the current cleanup pass (sweep) has yet to check. `#interrupted`, below, is the
+   * channel at which the pass ran out of work budget.
    */
   #sweepLeft = 0
   #interrupted: Channel | undefined
   readonly #accounts: Accounts
   /**
-   * A listener that is called whenever a floor rises, so that it can forward the floor to the nodes that are copying
-   * from this node.
+   * A listener that is called whenever a channel's floor (its highest evicted sequence number) rises. It forwards the
+   * new floor to the nodes that replicate from this node.
    */
   floorListener: { raised(channel: Channel, origin: OriginLog, seq: number): void } | undefined
   /** Callbacks that are invoked for each new message while an operator is measuring message rates. */
   readonly taps: ((entry: Entry) => void)[] = []
   count = 0
-  /** The number of channels that have messages or floors. Only these count towards the limit on channels. */
+  /**
+   * The number of channels that retain messages or still remember evictions. Only these count towards the node's limit
+   * on channels.
+   */
   size = 0
 
   constructor(
@@ -207,8 +217,9 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Starts counting a channel towards the limit on channels. A channel counts from its first message until its
-   * floors have expired, but not if it only has subscribers.
+   * Starts counting a channel towards the node's limit on channels. A channel counts from its first message until it
+   * has no messages and its record of evictions has expired. A channel that has only ever had subscribers does not
+   * count.
    */
   #count(channel: Channel): void {
     if (channel.isCounted) return
@@ -251,8 +262,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Cleans up a channel that has no messages or floors left: it stops counting towards the limit on channels,
-   * and is deleted if it has no subscribers either.
+   * Cleans up a channel that has no messages and no longer remembers any evictions. The channel stops counting towards
+   * the limit on channels, and is deleted unless it has subscribers.
    */
   #dropIfUnused(channel: Channel): void {
     const hasContent = !(channel.isEmpty || channel instanceof Pattern)
@@ -272,8 +283,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Removes a channel that has no messages, without waiting for its floors to expire. The floors are merged into
-   * coarser floors that cover several channels.
+   * Removes a channel that has no messages, even if it still remembers evictions. Its eviction markers (floors) are
+   * merged into coarser ones that cover several channels, so subscribers still learn of missed messages.
    */
   #drop(channel: Channel): void {
     for (const [origin, { seq }] of channel.floors) {
@@ -339,16 +350,17 @@ export class Channels extends ChannelMap {
     if (!last) channel.hasValue = false
     const isPinned = last && (channel.retention.pinnedMs !== undefined || last.lastValue)
     this.#accounts.assign(channel, isPinned ? undefined : (last?.publisher ?? channel.publisher ?? ''))
-    // For a presence channel, notify the listener, unless the channel briefly holds two messages. In that case the
-    // older message is about to be evicted, which calls this method again.
+    // Notify presence tracking that this presence channel has changed. Skip the notification while the channel briefly
+    // holds two messages: the older one is about to be evicted, and that eviction calls this method again.
     if (channel.retention.pinnedMs !== undefined && channel.ring.length < 2)
       this.onPresence?.(channel, channel.ring.length > 0)
     if (hasLost) for (const pattern of channel.patterns) pattern.cover(channel)
   }
 
   /**
-   * Adds a committed run of messages to their channels. If the dedup key shows that the run is a duplicate, returns the
-   * original message instead. Only a run with a single record can be a duplicate (see `MessageStore.runAt`).
+   * Adds a batch (run) of committed messages to their channels. If deduplication finds that the batch repeats a stored
+   * message, adds nothing and returns that message. Only a batch of one message can be a duplicate (see
+   * `MessageStore.runAt`).
    */
   keep(run: Run, nowMs: number): Repeat | undefined {
     this.#nowMs = nowMs
@@ -359,8 +371,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Adds a run of messages that another node has already committed. That node has checked for duplicates, so the check
-   * is not repeated.
+   * Adds a batch of messages that another node has already committed. That node has checked them for duplicates, so the
+   * check is not repeated.
    */
   adopt(run: Run, nowMs: number): void {
     this.#nowMs = nowMs
@@ -370,8 +382,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Undoes a call of `keep` that threw partway. The idempotency key is released, so that a retry of the message is
-   * stored.
+   * Rolls back the storing of a message after `keep` has thrown an exception partway. The message's idempotency key is
+   * released, so that a retry is not dropped as a duplicate.
    */
   abandon(entry: Entry): void {
     if (entry.kept) return
@@ -387,8 +399,9 @@ export class Channels extends ChannelMap {
   #insert(run: Run): void {
     const { origin, seq, acceptedAtMs, lastValue } = run[0]
     const channels = this.#fillRings(run)
-    // Each request brings its own copy of the publisher's name. Let the records refer to the equal string that the
-    // channel already holds, or the node would keep one more string for each retained request.
+    // Replace the publisher's name in the records with the equal string that the channel already holds. Each request
+    // brings its own copy of the name, so the node would otherwise keep one extra string for each request whose
+    // messages it retains.
     const shared = channels[0]?.publisher === run[0].publisher ? channels[0].publisher : run[0].publisher
     for (const entry of run) {
       entry.publisher = shared
@@ -414,7 +427,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Puts the records of a run into the rings of their channels, and returns those channels. The list may have repeats.
+   * Inserts a batch of records into the message buffers of their channels, and returns those channels. A channel may
+   * appear in the result more than once.
    */
   #fillRings(run: Run): Channel[] {
     const channels: Channel[] = []
@@ -429,8 +443,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Inserts a record into the ring of each of its channels, updates the bookkeeping of those channels, and appends them
-   * to `channels`.
+   * Inserts a message into the buffer of each channel that it was published to, and updates those channels'
+   * bookkeeping. The channels are appended to the output array `channels`.
    */
   #enter(entry: Entry, pass: number, channels: Channel[]): void {
     const { channelRef } = entry
@@ -439,8 +453,8 @@ export class Channels extends ChannelMap {
     if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
     for (const channel of channelsOf(entry)) {
       this.#count(channel)
-      // The remaining records of the run can simply be appended, unless the run arrived late and the ring already has
-      // newer records.
+      // Append the remaining messages of the batch to the channel's buffer without searching for their position, unless
+      // the batch arrived late and the buffer already has newer messages.
       if (channel.ring.insert(entry)) channel.metIn = pass
       this.#wake(channel)
       this.#changed(channel, false)
@@ -449,19 +463,22 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Evicts all records that precede a channel's newest last value. That last value is evicted too if an ordinary
-   * message follows it. This node's own retention rule is ignored, so that all nodes retain the same value.
+   * Evicts all messages that are older than the channel's newest last value (a message marked to be retained as the
+   * channel's current state). The last value itself is evicted if an ordinary message follows it. This node's own
+   * retention settings are ignored, so that all nodes retain the same value.
    */
   #keepLatest(channel: Channel): void {
     const { ring } = channel
     const entries = Array.from({ length: ring.length }, (_, index) => ring.at(index) as Entry).sort(byOrderPosition)
     const latest = entries.pop() as Entry
     channel.hasValue = latest.lastValue !== undefined
-    // An ordinary message replaces a last value, but does not replace other ordinary messages.
+    // An ordinary message evicts the channel's last value (a message retained as the channel's current state), if there
+    // is one. Earlier ordinary messages stay.
     if (!channel.hasValue) entries.splice(entries.findLastIndex(({ lastValue }) => lastValue) + 1)
     for (const entry of entries) {
-      // If a last value is replaced by its own copy, a subscriber that has not received the original may skip the copy.
-      // So raise the floor, which gives that subscriber a gap.
+      // A last value is republished as a copy when the node that accepted it has died. If the copy replaces the
+      // original here, a subscriber that has not received the original may skip the copy too. So mark the original's
+      // sequence number as evicted, which gives that subscriber a gap event.
       const { origin, seq } = entry
       if (compareOrderPositions(entry, orderPositionOf(latest)) === 0)
         origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
@@ -487,9 +504,9 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Evicts a message from all its channels, together with as much of its run as `bytesMax` and the step's work budget
-   * allow. An exception is logged instead of thrown, because all nodes evict the same message at about the same time,
-   * so a bug here would crash the whole cluster.
+   * Evicts a message from all its channels, together with as many following messages of its batch as `bytesMax` and the
+   * step's work budget allow. Exceptions are caught and logged: all nodes evict the same message at about the same
+   * time, so an uncaught exception would crash the whole cluster.
    */
   #evict(first: Entry, bytesMax = 0): void {
     const { eviction } = this.usage
@@ -519,16 +536,17 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Removes a message from one channel, and raises the channel's floor, so that subscribers who missed the
-   * message get a gap event. The floor is not raised for a message with a time to live that has expired or has been
-   * replaced by a newer message. `#finishEviction` must follow.
+   * Removes a message from one channel, and raises the channel's floor (its highest evicted sequence number), so that
+   * subscribers who missed the message get a gap event. A message with a time to live does not raise the floor if it
+   * has expired or was replaced by a newer message. The caller must call `#finishEviction` afterwards.
    */
   #evictFrom(channel: Channel, entry: Entry): void {
     this.usage.eviction.work += 1 + Math.floor(channel.patterns.length * removalWork.pattern)
     channel.ring.remove(entry)
     const isReplaced = entry.isPinned || (channel.retention.isState && channel.ring.length > 0)
-    // The channel needs no floor if the record belongs to a forgotten log, or is a last value that was copied out of a
-    // dead node's log. Subscribers who missed such a record receive a gap anyway.
+    // The channel need not record this eviction if the message belongs to a log that the cluster has discarded, or is a
+    // last value that was copied out of a dead node's log. Subscribers who missed such a message receive a gap event
+    // anyway.
     const { origin, seq, lastValue } = entry
     const isMarked = origin.slot < 0 || (lastValue && (lastValue.original || seq <= origin.evictedUpTo))
     if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced)))
@@ -589,8 +607,8 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Applies a floor received from another node, which says that a channel has evicted this origin's messages
-   * up to `floor.seq`.
+   * Applies an eviction marker (floor) received from another node. The marker says that a channel has evicted the
+   * messages of one node's log up to the sequence number `floor.seq`.
    */
   raise(origin: OriginLog, floor: Floor, nowMs: number): void {
     const channel = this.open(floor.tenant, floor.channel)
@@ -612,8 +630,9 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Cleans up the next few channels: removes their expired messages, merges their old floors into the floor for all
-   * channels, and removes idle channels. If `isNew` is false, only the unfinished work of the previous sweep is done.
+   * Runs the periodic cleanup (sweep) on the next few channels. It removes their expired messages, merges their old
+   * eviction markers (floors) into a marker shared by all channels, and removes idle channels. If `isNew` is false, it
+   * only finishes the work left over from the previous sweep.
    */
   sweep(nowMs: number, isNew = true): void {
     this.#nowMs = nowMs
@@ -631,7 +650,8 @@ export class Channels extends ChannelMap {
         this.#sweepLeft = 0
         return
       }
-      // A channel that only has subscribers holds nothing that could expire.
+      // Skip a channel that has subscribers but no messages and no record of past evictions, because nothing in it can
+      // expire.
       if (!channel.isCounted && channel.subscribers.length > 0 && channel.isEmpty) continue
       if (channel.patterns.some(({ gone }) => gone)) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
       if (!this.#dropExpired(channel, nowMs)) this.#interrupted = channel
@@ -642,10 +662,12 @@ export class Channels extends ChannelMap {
   }
 
   /**
-   * Evicts a channel's expired messages, oldest first. A presence message is retained for `pinnedMs` regardless of its
-   * time to live, because after a network partition it must still override an older presence message from the other
-   * side. For the same reason, a last value is retained until its own expiry time. Returns false if the step's work
-   * budget runs out before the channel is done.
+   * Evicts a channel's expired messages, oldest first. Returns false if the step's work budget runs out before the
+   * channel is done.
+   *
+   * Two kinds of message outlive their time to live, because after a network partition they must still override older
+   * messages from the other side. A presence message is retained for `pinnedMs`, and a last value until its own expiry
+   * time.
    */
   #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
@@ -659,8 +681,8 @@ export class Channels extends ChannelMap {
 
   /**
    * Removes the messages and idempotency keys of one node's log, up to `seq`, because the cluster has agreed to discard
-   * that log. Work that exceeds the current step's budget continues in later steps, and the sweep removes the log's
-   * floors.
+   * that log. Work that exceeds the current step's budget continues in later steps. The channels' eviction markers
+   * (floors) for that log are removed later, by the periodic sweep.
    */
   forget(origin: OriginLog, seq = Number.POSITIVE_INFINITY): void {
     // Drop uncommitted records directly from the log, because no channel holds them yet.
@@ -687,7 +709,10 @@ export class Channels extends ChannelMap {
   }
 }
 
-/** Returns the maximum number of these prefixes that any one channel name could match at the same time. */
+/**
+ * Returns the largest number of these pattern prefixes that a single channel name can start with. For example, the
+ * result for `a`, `ab` and `c` is 2.
+ */
 const countOverlap = (prefixes: readonly string[]): number => {
   const chain: string[] = []
   let most = 0

@@ -26,8 +26,8 @@ import type { DedupAccount, DedupQuota, DedupRecords } from './dedup-quota.js'
 import type { Eviction } from './eviction.js'
 
 /**
- * The dedup record of an idempotency key is retained for this long after the key expires, so that all nodes still
- * recognize a retry that was in flight.
+ * An expired idempotency key is remembered for this much longer, so that all nodes still recognize a retry that was in
+ * flight when the key expired.
  */
 const graceMs = 10_000
 
@@ -42,8 +42,8 @@ export const dedupRecordsMax = 4096
 export interface Repeat {
   readonly id: string
   /**
-   * Set if the publish must be refused instead of acknowledged as a duplicate: either its content differs from the
-   * original's, or the original's id is no longer known.
+   * The error with which a repeated publish must be refused, or undefined if it can be acknowledged as a duplicate. It
+   * is refused if its content differs from the original message's, or if the original's id is no longer known.
    */
   readonly conflict?: Refusal | undefined
 }
@@ -69,7 +69,7 @@ interface DedupContext {
  */
 export class DedupKeys {
   readonly #context: DedupContext
-  /** For each origin, the sequence number up to which its dedup records have expired. */
+  /** For each node's log, the sequence number up to which the records kept for duplicate detection have expired. */
   readonly #expiredUpTo = new WeakMap<OriginLog, number>()
   /**
    * The cached result of the last `#findAccount` call. All messages in a producer's request share one `DedupKey`
@@ -77,8 +77,8 @@ export class DedupKeys {
    */
   #recent: { readonly dedupKey: DedupKey; readonly account: DedupAccount } | undefined
   /**
-   * The producer's `DedupKey` object from the last call of `hold`. A different object means that a new request has
-   * begun.
+   * The `DedupKey` object that was last passed to `hold` for a producer. All messages of one publish request share this
+   * object, so a different object means that a new request has begun.
    */
   #lastHeld: DedupKey | undefined
 
@@ -92,8 +92,8 @@ export class DedupKeys {
   }
 
   /**
-   * True if neither this message nor any later message from the same producer can be a duplicate, so that the rest of
-   * the block need not be checked.
+   * True if this message and all later messages from the same producer are certain to be new. The rest of the batch
+   * then needs no duplicate check.
    */
   areNew({ tenant, dedupKey, number = 0 }: Block | Entry): boolean {
     if (!dedupKey) return true
@@ -145,8 +145,8 @@ export class DedupKeys {
       const isOther = first && first.contentBytes > 0 && differs(first.borrow(), message)
       return { id: idBefore(later, distance), conflict: isOther ? keyConflict : undefined }
     }
-    // The original was stored, but its exact id is no longer known. Respond with the id of a later message from the
-    // same producer, which is still a valid cursor.
+    // This publish is a duplicate of a stored message whose exact id is no longer known. Respond with the id of a later
+    // message from the same producer, which the client can still use as a cursor.
     const ackedBelow = this.#entryOrNone(cells.at(-1))?.dedupKey?.ackedBelow ?? 0
     return {
       id: formatId(dedupRecord),
@@ -154,7 +154,10 @@ export class DedupKeys {
     }
   }
 
-  /** Retains a record as the dedup record for its dedup key, and releases the dedup records that it makes redundant. */
+  /**
+   * Retains a record so that retries with the same idempotency key or producer sequence number are recognized. Releases
+   * the earlier records that this one makes redundant.
+   */
   hold(entry: Entry): void {
     const { tenant, dedupKey } = entry
     if (!dedupKey) return
@@ -172,8 +175,8 @@ export class DedupKeys {
   }
 
   /**
-   * Makes the last record of a producer's run the dedup record that covers the whole run. The last record replaces the
-   * run's first record, which `admit` must already have made a dedup record.
+   * For a batch of consecutive messages from one producer, retains only the last record to detect duplicates of the
+   * whole batch. It replaces the batch's first record, which `admit` must already have retained.
    */
   holdRun(run: Run): void {
     const { tenant, dedupKey } = run[0]
@@ -183,7 +186,10 @@ export class DedupKeys {
     this.#extend(this.#findAccount(tenant, dedupKey), dedupKey, lastOf(run), run.length - 1)
   }
 
-  /** Adds a dedup record, and charges the account for the resulting change in its number of dedup records. */
+  /**
+   * Retains a record for duplicate detection, and updates its user's count of such records. The count may not grow,
+   * because the new record can make older records redundant.
+   */
   #add(account: DedupAccount, dedupKey: DedupKey, entry: Entry, isNewRequest: boolean): void {
     const cells = listCells(account.dedupKeys.get(dedupKey.key))
     const before = cells.length
@@ -200,17 +206,18 @@ export class DedupKeys {
   }
 
   /**
-   * Adds a record to the dedup records of its dedup key. Returns false if a better dedup record already exists for the
-   * same sequence number.
+   * Adds a record to those retained to detect duplicates of its idempotency key or producer. If a record with the same
+   * sequence number is already retained, only one of the two is kept. Returns false if the new record is the one
+   * dropped.
    */
   #insert(cells: number[], entry: Entry): boolean {
     const index = this.#search(cells, entry.number)
     this.#joinRanges(cells, index, entry)
     const rival = this.#entryOrNone(cells[index])
     if (rival?.number === entry.number) {
-      // Both sides of a network partition may have accepted the same idempotency key or sequence number. Every node
-      // then chooses the same dedup record: the record from which more message ids can be computed or, in a tie, the
-      // later record.
+      // Both sides of a network partition may have accepted the same idempotency key or sequence number. All nodes must
+      // keep the same one of the two records for duplicate detection. They keep the record from which the ids of more
+      // preceding messages can be computed or, in a tie, the later record.
       if (rival.preceding === entry.preceding ? !precedes(rival, entry) : rival.preceding > entry.preceding) {
         rival.since = entry.since
         entry.dedupKey = undefined
@@ -224,8 +231,9 @@ export class DedupKeys {
   }
 
   /**
-   * Merges the sequence number range of a new dedup record at `index` with the earlier ranges that it overlaps or
-   * touches. All dedup records in the merged range get the same `since`, as `#cover` expects.
+   * Each record retained for duplicate detection covers a range of a producer's sequence numbers. This method merges
+   * the range of the new record at `index` with the earlier ranges that it overlaps or touches. All records in the
+   * merged range get the same range start, `since`, as `#cover` expects.
    */
   #joinRanges(cells: readonly number[], index: number, entry: Entry): void {
     const { number, since } = entry
@@ -238,8 +246,9 @@ export class DedupKeys {
   }
 
   /**
-   * Replaces the producer's last dedup record with `entry`, so that a long request needs only one dedup record. Returns
-   * false, and changes nothing, unless the current dedup record lies exactly `distance` records before `entry`.
+   * Makes `entry` the record that is retained to detect this producer's duplicates, replacing the latest such record,
+   * so that a request with many messages retains only one. Returns false, and changes nothing, unless the replaced
+   * record lies exactly `distance` records before `entry`.
    */
   #extend({ dedupKeys }: DedupAccount, dedupKey: DedupKey, entry: Entry, distance = 1): boolean {
     const dedupRecords = dedupKeys.get(dedupKey.key)
@@ -257,9 +266,9 @@ export class DedupKeys {
   }
 
   /**
-   * Drops the dedup records for sequence numbers below `ackedBelow`, which the producer will not retry (as in RIFL, Lee
-   * et al., SOSP 2015). A dedup record is dropped only if the next dedup record covers its sequence number, so that a
-   * delayed old attempt is still recognized.
+   * Drops the records kept for duplicate detection whose producer sequence numbers are below `ackedBelow`, because the
+   * producer will not retry those (as in RIFL, Lee et al., SOSP 2015). A record is dropped only if the next record's
+   * range includes its sequence number, so that a delayed old attempt is still recognized as a duplicate.
    */
   #dropAcked(cells: number[], ackedBelow: number): void {
     const end = this.#search(cells, ackedBelow)
@@ -276,7 +285,10 @@ export class DedupKeys {
     letGo(this.#entry(cells.splice(index, 1)[0]))
   }
 
-  /** Releases the dedup records that have expired. The dedup records of one origin expire in log order. */
+  /**
+   * Releases the expired records that were retained for duplicate detection. Within one node's log, they expire in log
+   * order.
+   */
   expire(nowMs: number, eviction: Eviction): void {
     const { orderedLog, budgets } = this.#context
     const hasDedupRecords = budgets.keys.dedupRecords + budgets.producers.dedupRecords > 0
@@ -290,7 +302,10 @@ export class DedupKeys {
       else this.#expiredUpTo.set(origin, origin.committed)
   }
 
-  /** Releases an origin's dedup records up to `seq`, because the origin's log is being discarded. */
+  /**
+   * Releases the records kept for duplicate detection in one node's log, up to `seq`, because that log is being
+   * discarded.
+   */
   forget(origin: OriginLog, seq: number): void {
     this.#releaseWhile(origin, (entry) => entry.seq <= seq)
   }
@@ -323,8 +338,8 @@ export class DedupKeys {
   }
 
   /**
-   * Returns the `DedupAccount` for this user's idempotency keys or producers, or a new empty account. A new account is
-   * registered in the budget only when its first dedup record is added.
+   * Returns the `DedupAccount` that tracks this user's idempotency keys or producers, or a new empty account if there
+   * is none. A new account counts towards the deduplication memory budget only once its first entry is added.
    */
   #findAccount(tenant: string, dedupKey: DedupKey): DedupAccount {
     if (this.#recent?.dedupKey === dedupKey && this.#recent.account.size > 0) return this.#recent.account
@@ -376,13 +391,13 @@ export class DedupKeys {
 }
 
 /**
- * Checks each message of a request for a dedup key conflict, either with the stored message in `repeats` or with an
- * earlier message of the same request. Returns each message's conflict, if any. The check cannot wait until the commit,
- * when it would be too late to refuse the request's other messages.
+ * Checks whether a request reuses a deduplication key for different content. Each message is compared with the stored
+ * message that has its key (in `repeats`), and with the earlier messages of the request. Returns each message's
+ * conflict, if any. The check runs before the commit, while the whole request can still be refused.
  */
 export const findConflicts = (messages: readonly NewMessage[], repeats: readonly (Repeat | undefined)[]) => {
-  // A producer's consecutive sequence numbers cannot conflict with each other, so only batches with idempotency keys
-  // need to be searched.
+  // Only a batch with idempotency keys can use one key twice, so only such a batch is searched for conflicts. In a
+  // producer's batch, every message has a different sequence number.
   const hasKeys = messages.length > 1 && messages.some(({ dedupKey }) => dedupKey && dedupKey.ackedBelow === undefined)
   const firsts = hasKeys ? new Map<string, NewMessage>() : undefined
   return messages.map((message, i): Refusal | undefined => {
@@ -408,8 +423,9 @@ const letGo = (entry: Entry): void => {
 }
 
 /**
- * True if `entry` is `distance` after `previous` in Lamport time and sequence number. The id of `previous` can then be
- * computed from that of `entry` with `idBefore`, so `previous` need not be kept.
+ * True if both the Lamport time and the sequence number of `entry` exceed those of `previous` by exactly `distance`.
+ * The message id of `previous` can then be computed from that of `entry` with `idBefore`, so `previous` need not be
+ * kept.
  */
 const follows = (previous: Entry, entry: Entry, distance: number): boolean =>
   previous.positionSource === entry.positionSource &&
@@ -425,8 +441,8 @@ const differs = (first: NewMessage, { channel, tail }: NewMessage): boolean =>
   first.tail.length !== tail.length || first.channel !== channel || `${first.tail}` !== `${tail}`
 
 /**
- * Returns a function that copies a dedup key and adds `keyCheckedUpTo` and `holdMs` to the copy. Consecutive messages
- * that share a `DedupKey` object also share the copy.
+ * Returns a function that copies a message's deduplication key and adds the fields `keyCheckedUpTo` and `holdMs`.
+ * Consecutive messages with the same `DedupKey` object get the same copy.
  */
 export const completeDedupKeys = (
   keyCheckedUpTo: number,

@@ -6,8 +6,9 @@ import { missing } from '../log/missing.js'
 import type { Results } from '../results.js'
 
 /**
- * The cells (storage addresses) of the dedup records of one idempotency key or producer, in ascending order of sequence
- * number. A single cell is stored without an array, which saves a fifth of a key's memory.
+ * The storage addresses (cells) of the records that are retained to detect duplicates for one idempotency key or
+ * producer, in ascending order of sequence number. A single address is stored without an array, which saves a fifth of
+ * a key's memory.
  */
 export type DedupRecords = number | number[]
 
@@ -22,11 +23,14 @@ export interface DedupAccount {
   readonly budget: DedupQuota
   readonly store: { releaseAll(dedupRecords: DedupRecords): void }
   /**
-   * The dedup records of each of this user's idempotency keys or producers, with the least recently used key or
-   * producer first.
+   * Maps each of this user's idempotency keys or producers to the records that are retained to detect its duplicates.
+   * The least recently used key or producer comes first.
    */
   readonly dedupKeys: Map<string, DedupRecords>
-  /** The total number of dedup records for this user's idempotency keys or producers. */
+  /**
+   * The number of records that are retained to detect duplicates, across all of this user's idempotency keys or
+   * producers.
+   */
   size: number
 }
 
@@ -54,8 +58,8 @@ export class DedupQuota {
   ) {}
 
   /**
-   * The used part of the budget, measured in dedup records. The overhead of the first account is not counted, so that a
-   * single publisher can use the whole limit.
+   * How much of the deduplication budget is used, measured in records retained for duplicate detection. Each user's
+   * bookkeeping overhead counts too, except for the first user's, so that a single publisher can use the whole budget.
    */
   get used(): number {
     return this.dedupRecords + accountCost * Math.max(0, this.accounts.size - 1)

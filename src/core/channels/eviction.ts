@@ -11,8 +11,8 @@ export interface Evictable {
   readonly publisher: string
   readonly shares: Retained
   /**
-   * Evicts the publisher's oldest message and up to `bytesMax` bytes of its run, or does preparatory work for that
-   * eviction. Returns false if there is nothing to evict.
+   * Evicts the publisher's oldest message, and up to `bytesMax` bytes of the messages that follow it in the same batch.
+   * A call may only prepare that eviction. Returns false if there is nothing to evict.
    */
   evictOldest(bytesMax?: number): boolean
   /**
@@ -28,10 +28,13 @@ export interface Evictable {
  */
 export type Retained = Readonly<Record<'bytes' | 'heap' | 'channels', Share<Evictable>>>
 
-/** A limit that applies jointly to channels with retained messages and to channels that exist for subscribers. */
+/**
+ * A limit on channels that counts both kinds together: channels that retain messages, and channels that exist only
+ * because they have subscribers.
+ */
 interface ChannelLimit {
   readonly limit: { readonly max: number; readonly share: number; capacityFor(tenant: string): number }
-  /** The bytes that correspond to one unit of the limit. */
+  /** The number of bytes of channel memory that count as one unit of this limit, for converting between the two. */
   readonly unitBytes: number
   /**
    * Channels are evicted when less than this fraction of the limit is free. Eviction thus starts before any request has
@@ -41,27 +44,30 @@ interface ChannelLimit {
 }
 
 /**
- * When a limit is nearly reached, publishers' channels are evicted only while they use more than this fraction of the
- * limit. Otherwise subscribers have caused the shortage. The threshold for empty (`dead`) channels is much lower,
- * because removing them loses no messages.
+ * When a limit on channels is nearly reached, the channels created by publishers are evicted only while they use more
+ * than this fraction of the limit. Below that, the shortage is due to subscribers' channels. Channels without messages
+ * (`dead`) have a much lower threshold, because removing them loses no messages.
  */
 export const channelShares = { withMessages: 0.5, dead: 0.05 }
 
 /**
- * When only the fraction `free` of a limit is left, a publisher's channels are also evicted if that publisher alone
- * uses more than the fraction `own`. The publisher may have created those channels at a less loaded node, which had no
- * reason to refuse them.
+ * An extra eviction rule for a nearly full limit on channels: when only the fraction `free` of the limit is left, any
+ * publisher that alone uses more than the fraction `own` has its channels evicted. The publisher may have created those
+ * channels through a less loaded node, which had no reason to refuse them.
  */
 const lastResort = { free: 0.1, own: 0.25 }
 
 /**
- * Messages are charged to their publishers only while they use more than these fractions of their limits, which saves a
- * fifth of the core's work on a node with spare capacity. Charging begins early enough to be complete when a limit is
- * reached. The heap threshold is lower, so that the accounts fit into memory even if each message has a different
- * publisher.
+ * Per-publisher accounting of retained messages is on only while the messages use more than these fractions of their
+ * memory limits. Leaving it off saves a fifth of the core's work on a node with spare capacity. The thresholds are low
+ * enough for the accounting to catch up before a limit is reached. The heap threshold is the lower one, so that the
+ * accounts fit into memory even if each message has a different publisher.
  */
 const chargedFrom = { bytes: 0.75, heap: 0.2 }
-/** The cost of charging one message to its publisher, in the units of `Eviction.work`. */
+/**
+ * The work of attributing one message to its publisher's memory account. One unit of work is the removal of one message
+ * from one channel (see `Eviction.work`).
+ */
 const chargeWork = 0.25
 
 /**
@@ -79,7 +85,7 @@ export class Eviction implements Retained {
   readonly bytes = new Share<Evictable>()
   readonly heap = new Share<Evictable>()
   readonly channels = new Share<Evictable>()
-  /** The part of the `channels` memory that is used by channels without any messages. */
+  /** The heap memory of the channels that have no messages left. It is included in the total, `channels`. */
   readonly dead = new Share<Evictable>()
   /**
    * The stores that may have messages which are not yet charged to their publishers. Those messages must be charged
@@ -100,7 +106,9 @@ export class Eviction implements Retained {
   isBehind = false
   /** The account from which a message was most recently evicted. It is cleared once `report` has logged it. */
   #loser: Evictable | undefined
-  /** The heap memory of publishers' channels, in bytes, when `fitChannels` last checked it. */
+  /**
+   * The heap memory, in bytes, of the channels that are charged to publishers, as of the last check by `fitChannels`.
+   */
   #fitted = 0
   #reportedMs = Number.NEGATIVE_INFINITY
 
@@ -130,9 +138,10 @@ export class Eviction implements Retained {
   }
 
   /**
-   * Evicts messages until they fit within their limits. Any remaining excess counts towards `unacknowledgedBytes`,
-   * which applies backpressure to publishers. If the excess outgrows that limit too, as it may while a node copies from
-   * a larger node, the step's work budget is ignored: a long step is better than a crash.
+   * Evicts retained messages until they fit within the memory limits, or the step's work budget is used up. Any
+   * remaining excess counts towards `unacknowledgedBytes`, which applies backpressure to publishers. If the excess
+   * outgrows the limit for `unacknowledgedBytes` too, the work budget is ignored, because a long step is better than
+   * running out of memory. That can happen while a node replicates from a node with more memory.
    */
   fitMessages(): void {
     const { total, options } = this
@@ -149,8 +158,8 @@ export class Eviction implements Retained {
   }
 
   /**
-   * Charges all eligible messages to their publishers' accounts. Returns false if the work has to continue in a later
-   * step.
+   * Attributes retained messages to their publishers' memory accounts, so that the heaviest publisher can be chosen for
+   * eviction. The newest messages are exempt. Returns false if the work has to continue in a later engine step.
    */
   #chargeAll(): boolean {
     while (this.uncharged.length > 0) {
@@ -184,7 +193,10 @@ export class Eviction implements Retained {
     }
   }
 
-  /** Must be called for each channel that gets its first message. */
+  /**
+   * Requests an immediate eviction pass if channel memory has grown quickly while a limit on channels is nearly
+   * reached. Must be called whenever a channel gets its first message.
+   */
   channelAdded(tenant: string): void {
     this.isBehind ||= this.channels.amount > this.#fitted * urgentGrowth && this.#isCrowded(tenant, channelShares.dead)
   }
@@ -198,8 +210,8 @@ export class Eviction implements Retained {
   }
 
   /**
-   * True if this tenant has nearly reached a channel limit, and the publishers' channels counted in `channels` use more
-   * than `fraction` of that limit.
+   * True if this tenant has nearly reached a limit on channels, and the channels charged to publishers (whose memory is
+   * `channels`) use more than `fraction` of that limit.
    */
   #isCrowded(tenant: string, fraction: number, channels = this.channels, freeMax = 1): boolean {
     return this.channelLimits.some(({ limit, unitBytes, free }) => {

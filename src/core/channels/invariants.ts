@@ -34,7 +34,10 @@ export const auditMemory = ({ orderedLog, forgetting }: Channels): string[] => {
   return broken
 }
 
-/** Checks the floors and the order of every channel (invariants I7 and I9), and the totals of messages and bytes. */
+/**
+ * Checks each channel's eviction markers (floors) and the order of its messages (invariants I7 and I9). Also checks the
+ * store's total counts of messages and bytes.
+ */
 export const auditChannels = (channels: Channels): string[] => {
   const broken: string[] = []
   let count = 0
@@ -88,8 +91,8 @@ const auditOrigin = (origin: OriginLog): string[] => {
 }
 
 /**
- * Checks that each dedup record is listed in its account, in the order of sequence numbers, and that the budgets count
- * exactly these dedup records (invariant I11).
+ * Checks the records that are retained for duplicate detection (invariant I11). Each must be listed in its user's
+ * account, in the order of sequence numbers, and the memory budgets must count exactly these records.
  */
 export const auditDedupRecords = (stores: readonly Channels[], { budgets }: Usage): string[] => {
   const broken: string[] = []

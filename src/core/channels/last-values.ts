@@ -1,9 +1,9 @@
 // Last values. A last value is the newest message of a channel with a retention rule such as `sensor:*=newest:30d`.
 //
-// `Channels` pins these records in their rings, and reports them to this module. Last values are never evicted to free
-// memory, so this module refuses new values that would exceed their share of the memory. It also creates the copies
-// that move last values out of a dead node's log, and lists those copies in the order in which subscribers read them.
-// The README has the rules.
+// `Channels` stores these messages and reports them to this module. Last values are never evicted to free memory, so
+// this module refuses new values that would exceed their share of the memory. When a node has died, this module copies
+// the last values from its log for a live node to republish, and lists those copies in the order in which subscribers
+// read them. The README has the rules.
 import type { Refusal } from '../errors.js'
 import { splitAll } from '../log/block.js'
 import { ticksPerMs } from '../log/lamport-order.js'
@@ -48,7 +48,10 @@ export class LastValues {
   readonly #hasRules: boolean
   readonly #quota: Quota<never>
   readonly #reservations = new Set<Reservation>()
-  /** The last values that were copied out of dead nodes' logs, sorted by the order positions of their originals. */
+  /**
+   * The last values that were copied out of dead nodes' logs, sorted by the positions of the original messages in the
+   * cluster-wide message order.
+   */
   readonly #copies = new NameIndex<{ readonly name: string; readonly channel: Channel }>()
 
   constructor(channels: ChannelMap, options: CoreOptions, usage: Usage) {
@@ -115,15 +118,19 @@ export class LastValues {
   }
 
   /**
-   * Yields the copied last values whose originals are ordered after this Lamport time and origin, in the order of the
-   * originals. The default origin sorts after every node id.
+   * Yields the last values that were copied out of dead nodes' logs, in the order of their original messages, starting
+   * after the given Lamport time and node id. If the node id is omitted, all values with exactly that Lamport time are
+   * skipped.
    */
   *copiesAfter(time: number, origin = '~'): Generator<Entry, undefined> {
     for (const { channel } of this.#copies.from(`${keyOf(time, origin)}\0`)) yield channel.value as Entry
   }
 }
 
-/** Yields a copy of each last value in these logs, for a member to append to its own log. */
+/**
+ * Yields a copy of each last value in these dead nodes' logs. A live member appends the copies to its own log, so that
+ * the values survive when those logs are discarded.
+ */
 export function* copyValues(origins: readonly OriginLog[], nowMs: number): Generator<NewMessage> {
   for (const origin of origins)
     for (const seq of origin.lastValueSeqs) {
@@ -135,7 +142,7 @@ export function* copyValues(origins: readonly OriginLog[], nowMs: number): Gener
     }
 }
 
-/** Returns a string key that sorts in the same way as a record's position in the total order. */
+/** Returns a string sort key for a record. Comparing two keys gives the cluster-wide order of their messages. */
 const keyOf = (time: number, origin: string): string => String(time).padStart(16, '0') + origin
 
 const principalOf = ({ tenant, publisher }: Pick<Entry, 'tenant' | 'publisher'>): string => `${tenant}\0${publisher}`

@@ -9,7 +9,10 @@ export const patternName = (pattern: string): string => patternMark + pattern
 
 export const isPatternName = (name: string): boolean => name.startsWith(patternMark)
 
-/** Returns a pattern as its client wrote it. Other names stay unchanged. */
+/**
+ * Converts the internal name of a pattern subscription back to the pattern that the client sent. An ordinary channel
+ * name is returned unchanged.
+ */
 export const plainName = (name: string): string => (isPatternName(name) ? name.slice(1) : name)
 
 const separator = '\n'
@@ -46,7 +49,10 @@ export const isLeaseTenant = (tenant: string): boolean => tenant.endsWith('\u000
 export const describeTenant = (tenant: string): string =>
   isLeaseTenant(tenant) ? `${publicTenantOf(tenant)} (presence)` : tenant
 
-/** Returns the name of the tenant that clients see, for either that tenant or its internal lease tenant. */
+/**
+ * Returns the public name of a tenant. For the internal tenant that stores another tenant's presence leases, that is
+ * the other tenant's name.
+ */
 export const publicTenantOf = (tenant: string): string => (isLeaseTenant(tenant) ? tenant.slice(0, -1) : tenant)
 
 /**
@@ -59,8 +65,8 @@ export const publicTenantOf = (tenant: string): string => (isLeaseTenant(tenant)
 export type PresenceKind = 'lease' | 'left' | 'update' | 'copy'
 
 /**
- * The parts of a channel name in the internal presence tenant. `presenceSession` is empty in the channels for a user's
- * state, and for clients that gave no presence session.
+ * The parsed name of an internal channel that stores presence data. `presenceSession` is empty if the channel stores a
+ * user's presence state, or if the client gave no session id.
  */
 export type PresenceName = readonly [room: string, member: string, presenceSession: string, kind: PresenceKind]
 

@@ -23,7 +23,10 @@ export const shareLimits = {
    * all usage can be reclaimed.
    */
   narrowReserve: 0.1,
-  /** The threshold that is used instead of `narrowReserve` for limits where some usage cannot be reclaimed. */
+  /**
+   * A limit's capacity counts as scarce when less than this fraction of it is free. This threshold applies to limits
+   * where some usage cannot be reclaimed from users. Other limits use `narrowReserve`.
+   */
   wideReserve: 0.25,
 }
 
@@ -38,16 +41,22 @@ export class SharedLimit {
 
   constructor(
     public max: number,
-    /** The fraction, from 0 to 1, that one group may use of the capacity that the other groups are not using. */
+    /**
+     * The fairness factor of a shared limit, from 0 to 1. One group (such as a tenant) may use this fraction of the
+     * capacity that all other groups leave free.
+     */
     readonly share: number,
   ) {}
 
-  /** The remaining capacity of the group with the highest usage, which is the first group to be refused. */
+  /**
+   * How much more of the shared limit its heaviest group (such as a tenant) may use. That group is the first to be
+   * refused.
+   */
   get leastCapacity(): number {
     return this.#capacityBeside([...this.#byGroup.values()].reduce((a, b) => Math.max(a, b), 0))
   }
 
-  /** Returns how much more this group may use. */
+  /** Returns how much more of the shared limit this group (a tenant, a client address or a user) may use. */
   capacityFor(group: string): number {
     return this.#capacityBeside(this.usedBy(group))
   }
@@ -70,16 +79,19 @@ export class SharedLimit {
   }
 }
 
-/** The items that are charged to one principal, oldest first, and how much of each quota those items use. */
+/**
+ * The resources, such as waiting polls, that are charged to one user, oldest first, and how much of each quota they
+ * use.
+ */
 interface Held<Item> {
   items: Set<Item> | undefined
   readonly amounts: number[]
 }
 
 /**
- * Tracks the items and the quota usage of each principal. Trusted clients have no principal, and are not listed. Quotas
- * that count the same items share one instance, because the cache misses of a separate map per quota would make a long
- * poll 10% slower.
+ * Tracks what each principal (the user who is charged for a request) holds, such as waiting polls, and how much of each
+ * quota that uses. Trusted clients have no principal, and are not tracked. Several quotas can share one instance,
+ * because a separate map per quota would make a long poll 10% slower through cache misses.
  */
 export class Holdings<Item> {
   readonly #byPrincipal = new Map<string | undefined, Held<Item>>()
@@ -97,7 +109,7 @@ export class Holdings<Item> {
     return [...this.#byPrincipal.keys()]
   }
 
-  /** Returns a principal's items, or undefined if it has none. */
+  /** Returns the resources, such as waiting polls, that are charged to a user, or undefined if there are none. */
   get(principal: string | undefined): ReadonlySet<Item> | undefined {
     return this.#byPrincipal.get(principal)?.items
   }
@@ -141,9 +153,10 @@ export class Holdings<Item> {
 }
 
 /**
- * A limit that tenants and their users share. The caller first calls `admits`, then records what it allocates, and
- * finally ends the items that `takeBack` yields. This order ensures that no item disappears while a request is being
- * handled, and that no user is evicted for a request that then fails for another reason.
+ * A capacity limit that tenants and their users share. When it is full, capacity is reclaimed from the heaviest user.
+ * The caller first asks `admits`, then records what it allocates, and finally ends the resources (such as waiting
+ * polls) that `takeBack` yields. In this order, no resource disappears while a request is being handled, and no user is
+ * evicted for a request that then fails for another reason.
  */
 export class Quota<Item> extends SharedLimit {
   readonly #column: number
@@ -155,15 +168,16 @@ export class Quota<Item> extends SharedLimit {
    */
   readonly #large = new Map<string, string>()
   /**
-   * Set if a request was admitted at the expense of `principal`, whose items must be evicted until the total usage has
-   * dropped to `level`.
+   * The capacity that is still to be reclaimed after a request was admitted at another user's expense. That user is
+   * `principal`, whose resources must be evicted until the total usage has dropped to `level`. Undefined if nothing is
+   * to be reclaimed.
    */
   debt: { readonly principal: string; readonly level: number } | undefined
 
   constructor(
     max: number,
     { maxTenantShare }: { readonly maxTenantShare: number },
-    /** The items of each principal that can be evicted to reclaim capacity. */
+    /** Each user's resources, such as waiting polls, that the node can end to free capacity for other users. */
     readonly holdings = new Holdings<Item>(),
     private readonly reserve = shareLimits.narrowReserve,
   ) {
@@ -202,8 +216,8 @@ export class Quota<Item> extends SharedLimit {
   }
 
   /**
-   * Returns the principal, if any, from whom capacity should be reclaimed for a user of this tenant whose usage would
-   * grow to `own`.
+   * Chooses the heavy user who must give up capacity so that a requesting user of this tenant can grow its usage to
+   * `own`. Returns undefined if no user is heavy enough.
    */
   #findLargest(tenant: string, own: number): string | undefined {
     const principals = this.#principals
@@ -211,7 +225,8 @@ export class Quota<Item> extends SharedLimit {
     let most = own * shareLimits.excess
     for (const [principal, home] of this.#large) {
       const held = this.heldBy(principal)
-      // A tenant that has used up its share must not grow at the expense of a smaller tenant.
+      // Do not reclaim capacity from a user of another tenant unless that one user holds more than the whole requesting
+      // tenant. Otherwise a large tenant could grow at the expense of a smaller one.
       if (held <= most || !this.holdings.get(principal) || (home !== tenant && held <= this.usedBy(tenant))) continue
       largest = principal
       most = held
@@ -221,8 +236,8 @@ export class Quota<Item> extends SharedLimit {
   }
 
   /**
-   * Yields the items to evict, oldest first, from the principal whose capacity is being reclaimed. The caller must end
-   * each item before it requests the next item.
+   * Yields the resources (such as waiting polls) to take away from a heavy user to make room for another user, oldest
+   * first. The caller must release each resource before it requests the next.
    */
   *takeBack(): Generator<Item> {
     const { principal, level = 0 } = this.debt ?? {}

@@ -15,13 +15,13 @@ export interface Retention {
   /** True if the newest message replaces all earlier ones. A replaced message is skipped, and no gap is reported. */
   readonly isState: boolean
   /**
-   * Set for presence channels, whose messages are retained for this long and are never evicted to make space for other
-   * messages.
+   * How long the messages of a presence channel are retained, or undefined for other channels. Presence messages are
+   * never evicted to make space for other messages.
    */
   readonly pinnedMs?: number
   /**
-   * Set for last-value channels: each message that this node accepts for the channel becomes a last value, which is
-   * retained for this long.
+   * How long the channel's newest message is retained as its last value, or undefined if this is not a last-value
+   * channel. It applies to the messages that this node accepts from publishers.
    */
   readonly lastsMs?: number
 }

@@ -5,16 +5,19 @@ import type { Refusal } from '../errors.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 
-/** Clients cannot use this tenant, because its name is a control character. */
+/**
+ * The name of the internal tenant that stores revocations. Clients cannot use this tenant, because its name is a
+ * control character.
+ */
 export const revocationTenant = '\u0002'
-/** The tenant of a revocation that applies to all tenants. */
+/** The placeholder tenant name that marks a revocation as applying to all tenants. */
 export const allTenants = '*'
 
 const yearMs = 365 * 86_400_000
 
 /**
- * How long each kind of revocation is retained, and the maximum number of revocations at a node: both as an absolute
- * count, and per byte of `maxMemory`.
+ * Limits for token revocations and bans: how long each kind is retained, and how many a node may hold. The maximum
+ * number is given both as an absolute count and per byte of `maxMemory`.
  */
 export const revocationLimits = { keptMs: { tokens: yearMs, ban: 100 * yearMs }, count: 100_000, perByte: 1 / 16_384 }
 
@@ -94,9 +97,9 @@ export class Revocations {
   }
 
   /**
-   * Returns the revocation, if any, that denies a user access to a tenant for which `isWanted` is true. `issuedMs` is
-   * undefined for a token without `iat`. Such a token counts as issued before the revocation, until an operator lifts
-   * the user's ban.
+   * Returns the ban or token revocation, if any, that applies to this user in a tenant selected by `isWanted`.
+   * `issuedMs` is the issue time of the user's token, or undefined if the token has no `iat` claim. A token without
+   * `iat` counts as issued before the revocation, until an operator lifts the user's ban.
    */
   find(
     user: string,

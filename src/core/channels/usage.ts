@@ -24,10 +24,12 @@ export const costs = {
   key: 330,
   subscriber: 3000,
   subscription: 45,
-  /** The cost of recording that one pattern matches one channel. */
+  /** The heap memory, in bytes, of the link between a pattern subscription and one channel that it matches. */
   match: 50,
   origin: 110,
-  /** The memory of one publisher's account, which tracks that publisher's retained messages and channels. */
+  /**
+   * The heap memory, in bytes, of the bookkeeping object that tracks one publisher's retained messages and channels.
+   */
   account: 800,
 } as const
 
@@ -41,8 +43,8 @@ const messageShare = 0.25
 const keptFree = { memory: 0.4, channels: 0.2 }
 
 /**
- * The memory budgets for idempotency keys and for producers, as fractions of `maxMemory`. They come on top of
- * `maxMemory`, not out of it. Half of this memory lies outside the heap.
+ * The memory budgets for idempotency keys and for producers, as fractions of `maxMemory`. These budgets are in addition
+ * to `maxMemory`. Half of their memory lies outside the JavaScript heap.
  */
 const dedupShares = { keys: 0.25, producers: 0.1 }
 

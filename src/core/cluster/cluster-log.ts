@@ -71,7 +71,10 @@ export abstract class ClusterLog {
   readonly staging: Staging
   readonly #unknownOrigins: UnknownOrigins
 
-  /** `silenceMs` is the longest time that this node may take to detect the failure of another node. */
+  /**
+   * Creates the log. The parameter `silenceMs` is the longest time that this node may take to detect the failure of
+   * another node.
+   */
   constructor({ self, options, random, now, results, usage, onPresence }: LogContext, silenceMs: number) {
     this.now = now
     this.self = self
@@ -108,7 +111,7 @@ export abstract class ClusterLog {
   abstract readonly viewSinceMs: number
   /** The highest current reading among the clocks of all known nodes. */
   abstract readonly latestMs: number
-  /** The clocks that this node reports to the observers that follow it. */
+  /** The clock readings that this node sends to the observers that follow it. */
   abstract readonly clockTimes: SourceClocks
   abstract readonly viewMembers: readonly KnownMember[]
   /** The observers that follow other nodes, as far as those nodes have reported them. */
@@ -129,7 +132,10 @@ export abstract class ClusterLog {
   /** Handles a publish that an observer has forwarded on behalf of its client. */
   abstract forwarded(from: NodeId, forward: Forward): void
 
-  /** True while an existing cluster, which this node has not discovered yet, may be about to admit this node. */
+  /**
+   * True while this node may belong to a running cluster that it has not discovered yet, and that could still admit it
+   * as a member.
+   */
   protected get expectsCluster(): boolean {
     return false
   }

@@ -27,7 +27,10 @@ export class PeerState {
    * refuses our connections.
    */
   heardByOthers = false
-  /** The last time at which the direct link had been silent for half of the suspect timeout. */
+  /**
+   * The last time at which this node noticed that it had received nothing on its direct link to the peer for half of
+   * the suspect timeout.
+   */
   quietMs = Number.NEGATIVE_INFINITY
   /**
    * When the peer last relayed a message to this node through a third node, although its direct messages do arrive.
@@ -154,7 +157,10 @@ export class FailureDetector {
    * still list them.
    */
   readonly #removedUnknown = new Set<NodeId>()
-  /** For each node that this node knows only from the roster, the time since which it has been silent. */
+  /**
+   * For each node that is listed as a voter but has never sent this node a heartbeat, the time from which its silence
+   * is measured.
+   */
   readonly #silentSinceMs = new Map<NodeId, number>()
 
   constructor(
@@ -428,9 +434,9 @@ export class FailureDetector {
     const peer = this.#peers.get(id)
     if (!peer) return
     if (direct) peer.detouredMs = Number.NEGATIVE_INFINITY
-    // Record that the peer is relaying its messages, unless this node has recently found the direct link silent and
-    // relayed its own messages. The peer would then be relaying only in response to this node's relaying, which says
-    // nothing about the link.
+    // A relayed message from the peer suggests that the peer is not receiving this node's direct messages, so record
+    // the time. Skip this if this node has itself recently relayed messages to the peer, because the peer may then be
+    // relaying only in response.
     else if (nowMs - peer.quietMs > 2 * this.options.suspectTimeoutMs && !this.#isQuiet(peer, nowMs))
       peer.detouredMs = nowMs
   }

@@ -26,7 +26,10 @@ import type {
 import type { Results } from '../results.js'
 import type { Tombstones } from './tombstones.js'
 
-/** What `Followers` needs of the node that is being followed, which may be a member or an observer. */
+/**
+ * The interface through which `Followers` accesses the local node, a member or an observer, whose commits it streams to
+ * observers.
+ */
 interface FollowedNode {
   readonly options: CoreOptions
   readonly now: Now

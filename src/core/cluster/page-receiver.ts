@@ -50,7 +50,7 @@ export class PageReceiver {
   readonly #log: ReceiverContext
   #opened = 0
   #isFar = false
-  /** The number of records that are left to copy, as reported by the last page. */
+  /** The number of records that are left to copy, as the sender reported in the latest frame of the catch-up stream. */
   #remaining = 0
   /**
    * The number of records that were left to copy at the last progress check. `isLosing` is true if that number had not
@@ -117,8 +117,9 @@ export class PageReceiver {
       ? now.ms + options.suspectTimeoutMs / 2
       : Math.min(stream.currentUntilMs, now.ms + queueMs)
     this.#noteProgress(page.remaining, now.ms)
-    // With such a long round trip, this node would respond to every view proposal too late, so it must not count as
-    // caught up. Close the stream. The next stream measures the round trip again, in case the sender was only busy.
+    // The round trip to the sender is so long that this node would respond to every view proposal too late. Close the
+    // catch-up stream, so that this node does not count as caught up. The next stream measures the round trip again, in
+    // case the sender was only busy.
     if (this.#isFar && page.isComplete) this.streams.delete(from)
     else this.#ask(from, stream)
     return 'taken'

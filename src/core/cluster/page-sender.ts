@@ -31,16 +31,19 @@ const syncWindowBytes = 2 ** 20
  */
 export const queueMs = 100
 /**
- * The maximum number of channels that are scanned for eviction floors to build one page. Scanning that many takes about
- * a millisecond.
+ * The maximum number of channels that are checked for evictions while one catch-up page is built. Checking that many
+ * takes about a millisecond.
  */
 const scanMax = 20_000
 /**
- * The maximum number of channels whose newly raised eviction floors a stream tracks individually. Beyond that number,
- * the stream rescans all channels instead.
+ * The maximum number of channels that a catch-up stream remembers as having evicted records that it had yet to send. If
+ * more channels do so, the stream scans all channels for evictions again.
  */
 const raisedMax = 50_000
-/** The estimated size of one eviction floor in a page, in bytes, excluding its tenant and channel names. */
+/**
+ * The estimated bytes needed to send one channel's highest evicted sequence number to a node that is catching up,
+ * excluding the tenant and channel names.
+ */
 const floorBytes = 32
 /** A catch-up stream ends if its receiver has been silent for this many times `suspectTimeoutMs`. */
 const silences = 3
@@ -51,8 +54,8 @@ export interface SenderContext {
   readonly now: Now
   send(to: readonly NodeId[], page: Page): void
   /**
-   * Returns the sequence number up to which records of this log may be missing on this node without an eviction floor
-   * that records the loss.
+   * Returns the sequence number up to which this node's copy of the log may lack records whose channels are unknown, so
+   * that the loss could affect any channel.
    */
   lostUpTo(origin: OriginLog): number
   /** Called when an observer has been sent all committed records, and from now on must be sent each new commit. */
@@ -142,7 +145,10 @@ interface OpenPart {
   readonly floors: Floor[]
 }
 
-/** The catch-up stream to one receiver. It tracks which records and eviction floors have been sent. */
+/**
+ * The catch-up stream to one receiver. It tracks which records have been sent, and which channels' evictions have been
+ * reported.
+ */
 class OutgoingStream {
   readonly number: number
   readonly purpose: Fetch['purpose']
@@ -156,15 +162,16 @@ class OutgoingStream {
   readonly #log: SenderContext
   readonly #until: ReadonlyMap<NodeId, number>
   /**
-   * The last sequence number that was sent from each log. `#since` holds the same numbers as of the last complete page.
+   * For each log, the last sequence number that this catch-up stream has sent. `#since` holds those numbers as they
+   * were when the receiver was last fully caught up.
    */
   readonly #sent: Map<NodeId, number>
   #since: ReadonlyMap<NodeId, number>
   /** For each log, the sequence number of the last record that could not be read because of a bug. */
   readonly #failed = new Map<NodeId, number>()
   /**
-   * The channels that have not been scanned for eviction floors yet. Each stream scans the channels once, after it has
-   * sent the records.
+   * The channels that this catch-up stream has yet to check for evictions to report to the receiver. Each stream checks
+   * all channels once, after it has sent the records.
    */
   #unsearched: Iterator<Channel> | undefined
   /** The channels that have evicted a record before this stream could send it. */
@@ -172,9 +179,15 @@ class OutgoingStream {
   #previous = 0
   #isComplete = false
   #sentMs = 0
-  /** The Lamport time of the last record of the publish batches that this stream has started to send. */
+  /**
+   * The Lamport time at which the latest publish batch ends, among the batches that this catch-up stream has started to
+   * send.
+   */
   #batchEndTime = 0
-  /** The number of bytes sent since a page last ended at a boundary between publish batches. */
+  /**
+   * The number of bytes that this catch-up stream has sent since one of its frames last ended exactly at the end of a
+   * publish batch.
+   */
   #bytesInBatches = 0
 
   constructor(log: SenderContext, { stream, purpose, have, until }: Fetch) {
@@ -234,7 +247,7 @@ class OutgoingStream {
     this.#unsearched = this.#log.store.channels.all()
   }
 
-  /** Builds the next page. Its size exceeds `bytesMax` by at most one record. */
+  /** Builds the next page (one frame of the catch-up stream). Its size exceeds `bytesMax` by at most one record. */
   createPage(number: number, bytesMax: number): Page {
     const { store, now } = this.#log
     const open = store.orderedLog.origins.flatMap((origin): OpenPart | [] => {
@@ -245,8 +258,8 @@ class OutgoingStream {
     })
     let bytes = this.#addRecords(open, bytesMax)
     const isAtEnd = open.every(({ next }) => !next)
-    // Eviction floors are sent after the records, because a receiver can apply a floor only once it has committed the
-    // log up to the floor's sequence number.
+    // Each channel's highest evicted sequence number is sent after the records, because the receiver can apply that
+    // number only once it has committed the log that far.
     if (isAtEnd) bytes += this.#addFloors(open, bytesMax - bytes)
     const isComplete = isAtEnd && !this.#unsearched && this.#raised.size === 0
     const parts = open.map((part) => this.#closePart(part, isComplete))
@@ -274,7 +287,8 @@ class OutgoingStream {
         this.#bytesInBatches = 0
         return bytes
       }
-      // The records of a batch have consecutive Lamport times.
+      // Compute the Lamport time at which this record's publish batch ends. The time rises by one with each record of a
+      // batch.
       this.#batchEndTime = Math.max(this.#batchEndTime, entry.time + entry.batchRemaining)
       const { origin, end } = part
       const rival = earliestOf(heads.filter((head) => head !== entry))
@@ -292,16 +306,19 @@ class OutgoingStream {
       records.push(copy)
       return sizeOf(copy)
     } catch (error) {
-      // Skip a run of records that cannot be copied, and report it as lost, so that the receiver's subscribers get a
-      // gap event. Retrying would not help: every member would fail on the same record, and the transfer would never
-      // finish.
+      // If copying these records throws an error, skip them and report them as lost, so that the receiver's subscribers
+      // are told that they have missed messages. Retrying would not help: every member would fail on the same record,
+      // and the transfer would never finish.
       origin.records.onFailure(error)
       this.#failed.set(origin.id, lastOf(run).seq)
       return 0
     }
   }
 
-  /** Adds the eviction floors that the receiver still lacks to the page, and returns their size in bytes. */
+  /**
+   * Adds eviction floors (each channel's highest evicted sequence number) that the receiver still lacks to the catch-up
+   * page, and returns their size in bytes.
+   */
   #addFloors(open: readonly OpenPart[], bytesMax: number): number {
     const raised = this.#raised.values()
     let bytes = 0
@@ -325,8 +342,8 @@ class OutgoingStream {
 
   #closePart({ origin, after, end, next, records, floors }: OpenPart, isComplete: boolean): PagePart {
     const { id } = origin
-    // Extend the page's range over any evicted records that directly follow it, because the log positions of the
-    // records in this page may refer to their sequence numbers.
+    // Extend the range of sequence numbers that this catch-up page covers, so that it includes the evicted records just
+    // after its last record. The log positions sent in the page may refer to those sequence numbers.
     const to = next ? next.seq - 1 : end
     const lost = Math.max(this.#log.lostUpTo(origin), this.#failed.get(id) ?? 0, isComplete ? 0 : origin.highestFloor)
     this.#sent.set(id, to)
@@ -368,13 +385,12 @@ class SendWindow {
     for (const { bytes } of taken) this.#inFlight -= bytes
     const roundTripMs = nowMs - last.sentMs
     this.#shortestMs = Math.min(this.#shortestMs, roundTripMs)
-    // Do not use the round trip of an empty page to resize the window. If the empty page was sent when a large page had
-    // almost arrived, the link would seem to have carried all bytes in flight in that short time, and the window would
-    // grow too large.
+    // Do not resize the send window when an empty catch-up page is acknowledged. Its round trip can be very short even
+    // while many bytes are in flight, so the bandwidth would be overestimated.
     if (last.bytes === 0) return true
     const gain = Math.min(2, (1.5 * this.#shortestMs + queueMs) / roundTripMs)
-    // Do not shrink the window unless pages are queueing. Otherwise, having few bytes in flight only means that there
-    // was little to send.
+    // Shrink the send window only if catch-up pages are queueing on the way to the receiver. Without queueing, few
+    // bytes in flight mean only that there was little to send, and not that the link is slow.
     const bytes = Math.max(gain * last.inFlight, gain >= 1 ? this.bytes : windowLimits.least)
     this.bytes = Math.min(windowLimits.most, bytes)
     return true

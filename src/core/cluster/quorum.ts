@@ -44,7 +44,10 @@ const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): numbe
       nodes.some((node) => node.id === id) && (roster.founder === founder || roster.nodes.length === 0),
   ).length
 
-/** True if the voter has been a member of a cluster that was founded separately from the one with this roster. */
+/**
+ * True if the voting node comes from a different cluster than `roster` (the list of nodes that may vote), that is, from
+ * a cluster that was founded separately.
+ */
 export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, 'view' | 'roster'>): boolean =>
   view.ballot > 0 && roster.nodes.length > 0 && roster.founder !== founder
 
@@ -55,16 +58,16 @@ export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, '
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
   const { quorum, isHandedOver, isGone, silentMs } = rules
   const rosters = voters.map(({ roster }) => roster)
-  // A voter may know of a data loss for which no installed view has given the subscribers a gap yet.
+  // Check whether some voting node knows of a data loss that has not been reported to subscribers yet.
   const owesGap = rosters.some(({ hasLoss }) => hasLoss)
   if (quorum === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: owesGap } }
   const best = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
   const votes = countVotes(best, voters)
   const known = new Map([...rosters, best].flatMap(({ nodes }) => nodes.map((node) => [node.name, node])))
   const absent = [...known.values()].filter(({ id, name }) => !isGone(id) && voters.every((each) => each.name !== name))
-  // Check that every earlier quorum includes at least one of these voters. `quorum` votes guarantee that overlap, and
-  // so do fewer votes if the quorum is large, such as 2 of 2 or 3 of 4. But with fewer votes, no new node may be added
-  // while another node is absent, because the absent node would keep computing quorums with the old cluster size.
+  // Check that these voters overlap with every earlier quorum. Having `quorum` votes guarantees an overlap. Fewer votes
+  // also do if the quorum is large for the cluster, such as 2 of 2 or 3 of 4. But with fewer votes, no new node may be
+  // added while another node is absent, because the absent node would keep computing quorums with the old cluster size.
   const keepsSize = absent.length === 0 || voters.every(({ name }) => known.has(name))
   const remembers = known.size === 0 || votes >= quorum || (votes + quorum > known.size && keepsSize)
   const isSafe = remembers || isHandedOver

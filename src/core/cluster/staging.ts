@@ -21,15 +21,22 @@ interface StagingContext {
   readonly now: Now
 }
 
-/** The records and eviction floors that have been copied from one origin's log, but have not been applied yet. */
+/**
+ * The records and eviction floors (each channel's highest evicted sequence number) that were copied from one node's
+ * log, but have not been applied yet.
+ */
 interface Staged {
-  /** The staged records, whose sequence numbers are above `from`. There are none if `log.received` equals `from`. */
+  /**
+   * The copied records that are waiting to enter the node's log. Their sequence numbers start after `from`, so there
+   * are none if `log.received` equals `from`.
+   */
   readonly log: OriginLog
   from: number
-  /** The nodes that sent the staged records. */
+  /** The nodes from which the buffered records were copied. */
   readonly senders: Set<NodeId>
   /**
-   * The sequence number of the last record of the newest staged publish batch, even if that record has not arrived yet.
+   * The sequence number at which the newest publish batch in the buffer of copied records ends, even if the batch's
+   * last record has not arrived yet.
    */
   batchEnd: number
   /**
@@ -37,13 +44,13 @@ interface Staged {
    * position in the total order.
    */
   undecided: number
-  /** `floors`, `lost` and `owed` describe the evictions after this sequence number. */
+  /** The sequence number after which the eviction information in the fields `floors`, `lost` and `owed` applies. */
   since: number
   floors: Floor[]
   lost: number
   /**
-   * If the catch-up stream `stream` ends before it has delivered all eviction floors, every channel must be treated as
-   * evicted up to this sequence number.
+   * The sequence number up to which all channels must be treated as evicted if the catch-up stream (`stream`) ends
+   * early, before it has reported what each channel has really evicted.
    */
   owed: number
   stream: number
@@ -88,8 +95,8 @@ export class Staging {
   }
 
   /**
-   * True if more bytes are staged than a sender can retain and have in flight, which means that the copy may never
-   * finish.
+   * True if the buffer of copied records holds more bytes than the sending node can retain plus the bytes that can be
+   * in transit. The copy may then never finish.
    */
   get isFull(): boolean {
     // If last values are in use, double the limit, because they may take up as many bytes as all other retained
@@ -104,14 +111,14 @@ export class Staging {
   }
 
   /**
-   * Stages the records and floors of a page. Returns false if the page would leave a hole in a log, because earlier
-   * staged records have been dropped. With `isCommitting`, the caller promises to call `commit` next, unless a batch is
-   * incomplete.
+   * Buffers the records and eviction information of one catch-up page. Returns false if the page would leave a hole in
+   * a log, because earlier buffered records have been dropped. With `isCommitting`, the caller promises to call
+   * `commit` next, unless a publish batch is incomplete.
    */
   add({ parts, stream, isComplete }: Page, sender: NodeId, isCommitting: boolean): boolean {
     if (parts.some(({ origin, after }) => after > this.reach(origin))) return false
-    // Records that will be committed in this engine step bypass staging and go straight into the log, which saves a
-    // third of the work.
+    // Append the copied records straight to the log if they will be committed in this engine step. Skipping the staging
+    // buffer saves a third of the work.
     const isDirect = isCommitting && this.bytes === 0 && parts.every(endsBetweenBatches)
     for (const part of parts) {
       const staged = this.#open(part)
@@ -120,13 +127,14 @@ export class Staging {
       staged.senders.add(sender)
       for (const block of blocksAfter(part.records, log.received)) this.#append(staged, log, block)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
-      // A new stream will not deliver the eviction floors that the previous stream had yet to send, so treat that range
-      // as lost.
+      // The previous catch-up stream ended before it reported which channels had evicted the records in this range, and
+      // the new stream will not report that either. So treat the range as lost for all channels.
       if (stream !== staged.stream) staged.lost = Math.max(staged.lost, staged.owed)
       staged.stream = stream
       staged.owed = part.lost > part.since ? part.lost : 0
-      // All eviction floors are sent before a page is marked complete, so any range that such a page still reports as
-      // lost is permanently lost.
+      // The sender marks a catch-up page as complete only after it has reported the evictions of all channels. If such
+      // a page still reports a range of records as lost, no later page will say which channels are affected, so the
+      // loss is final.
       if (isComplete) staged.lost = Math.max(staged.lost, staged.owed)
       staged.since = Math.min(staged.since, part.since)
       for (const floor of part.floors) staged.floors.push(floor)
@@ -135,8 +143,8 @@ export class Staging {
   }
 
   /**
-   * Returns the staging state for the origin of this page part. If the part does not continue the records that are
-   * already staged, those records are dropped first.
+   * Returns the buffer of copied records for the log to which this part of a catch-up page belongs. If the part's
+   * records do not directly follow the buffered records, the buffer is emptied first.
    */
   #open({ origin: id, after, since }: PagePart): Staged {
     const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: 0, stream: 0 }
@@ -162,7 +170,7 @@ export class Staging {
     return run
   }
 
-  /** Frees the staged records of a log up to the sequence number `to`. */
+  /** Frees the copied records of one log that are waiting to be applied, up to the sequence number `to`. */
   #release({ log }: Staged, to?: number): void {
     for (const entry of log.between(0, to)) {
       this.bytes -= entry.size
@@ -171,7 +179,10 @@ export class Staging {
     this.#records.endStep()
   }
 
-  /** Frees all staged records of a log. Staging for that log then restarts after the sequence number `seq`. */
+  /**
+   * Frees all copied records of one log that are waiting to be applied. The next record to be buffered for that log
+   * must follow the sequence number `seq`.
+   */
   #empty(staged: Staged, seq: number): void {
     this.#release(staged)
     staged.log.restart(seq)
@@ -180,15 +191,16 @@ export class Staging {
   }
 
   /**
-   * Drops the staged records of a log if `isUseless` returns true, and returns whether they were dropped. `isUseless`
-   * receives the nodes that sent the records, and the sequence number of the first record without a position in the
-   * total order.
+   * Drops the buffered copies of one log's records if the callback `isUseless` returns true, and returns whether they
+   * were dropped. The callback receives the nodes that sent the records, and the sequence number of the first record
+   * that its sender had not committed.
    */
   dropIf(id: NodeId, isUseless: (senders: readonly NodeId[], undecided: number) => boolean): boolean {
     const staged = this.#staged.get(id)
     if (!staged || staged.log.received === staged.from || !isUseless([...staged.senders], staged.undecided))
       return false
-    // Keep the eviction floors that may apply to records which have already entered the log.
+    // Keep the eviction floors (each channel's highest evicted sequence number) that may concern records which are
+    // already in the log.
     const seq = this.#context.tombstones.held(id)
     this.#empty(staged, Math.min(seq, staged.from))
     staged.floors = staged.floors.map((floor) => ({ ...floor, seq: Math.min(floor.seq, staged.from) }))
@@ -198,18 +210,23 @@ export class Staging {
     return true
   }
 
-  /** Drops all staged records. */
+  /** Drops all records that were copied from other nodes and have not entered the log yet. */
   drop(): void {
     for (const id of this.ids) this.dropIf(id, () => true)
   }
 
-  /** Drops all staged records and all floors, because the log is being emptied. */
+  /**
+   * Drops all records and eviction information that were copied from other nodes and not yet applied. Called when the
+   * log is being emptied.
+   */
   clear(): void {
     this.drop()
     this.#staged.clear()
   }
 
-  /** Moves the staged records up to `target` into the log, without committing them. */
+  /**
+   * Moves the buffered copies of records into the log, up to the sequence numbers in `target`, without committing them.
+   */
   move(target: readonly LogEnd[]): void {
     const { store, tombstones, now } = this.#context
     for (const [id, seq] of target) {
@@ -228,8 +245,8 @@ export class Staging {
 
   #moveRecords({ log, from }: Staged, origin: OriginLog, to: number): void {
     const { ms } = this.#context.now
-    // For each record that this node already holds but has not committed, adopt the sender's decision about it, such as
-    // its position in the total order.
+    // If this node already holds a copied record but has not committed it, take over the results of the sender's
+    // commit, such as the record's log position.
     for (const held of origin.between(Math.max(from, origin.committed), to)) {
       if (held.positionSource) continue
       const copy = log.at(held.seq)?.copy(ms)
@@ -243,8 +260,8 @@ export class Staging {
   }
 
   /**
-   * Commits all staged records at the positions that their sender assigned, and applies their eviction floors. The
-   * sender must have committed all of these records.
+   * Commits all buffered copies of records in the order in which their sender committed them, and applies the evictions
+   * that the sender has reported. The sender must have committed all of these records.
    */
   commit(): void {
     const { store } = this.#context
@@ -263,9 +280,9 @@ export class Staging {
   }
 
   /**
-   * Applies all known evictions to the committed records, because this node is about to serve them. If the eviction
-   * floors for a range of records are still missing, every channel is treated as evicted up to the end of that range.
-   * That may cause false gaps, but never hides a loss.
+   * Applies the evictions that the sending node has reported, before this node serves the copied records to clients. If
+   * it is still unknown which channels evicted the records in some range, all channels are treated as evicted up to the
+   * end of that range. Subscribers may then be wrongly told that they missed messages, but no loss goes unreported.
    */
   finish(): void {
     for (const [id, staged] of this.#staged) {
@@ -278,8 +295,8 @@ export class Staging {
   }
 
   /**
-   * Applies the staged eviction floors of one log. Each floor is capped at the last committed record, because later
-   * records may still arrive (invariant I7).
+   * Applies the eviction floors (each channel's highest evicted sequence number) that were copied for one log. Each
+   * floor is capped at the last committed record, because later records may still arrive (invariant I7).
    */
   #applyFloors(staged: Staged, lost: number): void {
     const { store } = this.#context
@@ -292,8 +309,8 @@ export class Staging {
   }
 
   /**
-   * Returns the sequence number up to which records of this log may be missing without an eviction floor that records
-   * the loss.
+   * Returns the sequence number up to which this log may lack records whose channels are unknown, so that the loss
+   * could affect any channel.
    */
   lostUpTo({ id }: OriginLog): number {
     const staged = this.#staged.get(id)
@@ -315,8 +332,8 @@ export const uncommitted = (
 }
 
 /**
- * Groups records that another node has committed into runs. A record without a position in the total order forms a run
- * of its own.
+ * Groups copied records into runs: consecutive records that can be committed together. A record that carries no commit
+ * position from its sender forms a run of its own.
  */
 export function* toRuns(entries: Iterable<Entry>): Generator<Run> {
   let run: [Entry, ...Entry[]] | undefined

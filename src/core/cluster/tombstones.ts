@@ -28,15 +28,15 @@ const forgottenMax = 1024
  */
 const deadShare = 1 / 3
 /**
- * When there are more dead nodes' logs than `deadShare` allows, they are cut down to this fraction of that limit. The
- * headroom avoids a further cleanup at every restart.
+ * When dead nodes have left more logs than the limit (`deadShare`) allows, logs are discarded until their number is
+ * this fraction of the limit. The headroom avoids another cleanup at every node restart.
  */
 const keptShare = 3 / 4
 
 /**
- * After this many retention periods, a record that was committed after a dead node's last record has certainly been
- * evicted. A cursor that missed the dead node's last record has missed this record too, and so gets a gap event even
- * without the dead node's log.
+ * The number of retention periods after which a record has certainly been evicted. Once a record that follows a dead
+ * node's log is this old, that log is no longer needed to detect missed messages: a subscriber that missed the end of
+ * the log also missed the evicted record, and gets a gap event for it.
  */
 const gapRetentions = 3
 
@@ -125,9 +125,10 @@ export class Tombstones {
     )
     const crowding = this.#crowding(dead)
     const mayForget = !members.mayLiveOutside(proposed, nowMs)
-    // True if no subscriber can have missed the end of this log, and a later record from another node exists (or the
-    // log is empty). Observers discard a log later than members do, and meanwhile need that later record to tell that a
-    // cursor without an entry for the log has read all of it.
+    // True if no subscriber can have missed the end of this dead node's log, and either the log is empty or another
+    // node's record has been committed after it. Observers need that later record, because they discard the log later
+    // than members do: if a cursor no longer lists the log but has passed the later record, they know that it has read
+    // the whole log.
     const isRead = (origin: OriginLog): boolean => !missed(origin) && (origin.received === 0 || this.#hasLater(origin))
     // True if the log's node died so recently that a lagging observer may not know it yet. Such an observer keeps
     // serving clients for up to `--max-observer-lag`.
@@ -202,8 +203,9 @@ export class Tombstones {
   }
 
   /**
-   * Replaces what this node knows about where dead nodes' logs end: deletes the entries for the logs in `known`, and
-   * adds the `ends` received from another node. A received end is ignored if this node holds records beyond it.
+   * Updates this node's table of the last sequence number in each dead node's log. Deletes the entries for the logs in
+   * `known`, and adds `ends`, the entries received from another node. A received entry is ignored if this node holds
+   * later records of that log.
    */
   learnEnds(known: readonly LogEnd[], ends: readonly DeadEnd[]): void {
     for (const [id] of known) this.#ends.delete(id)
@@ -226,8 +228,8 @@ export class Tombstones {
   }
 
   /**
-   * Called when a view is installed. Every node outside the view now counts as dead, so this records where its log
-   * ends, and that each member's next record comes after that end.
+   * Called when a view is installed. Every node outside the view now counts as dead. Records where each dead node's log
+   * ends, and that the next record of every member is ordered after that whole log.
    */
   begin(members: readonly NodeId[]): void {
     for (const { id, received } of this.orderedLog.origins) {

@@ -28,8 +28,8 @@ export interface MessageStoreOptions {
   readonly usage: Usage
   readonly onPresence?: PresenceListener
   /**
-   * True if messages after `before` were evicted from these channels before their waiting subscribers got them. Those
-   * subscribers must then poll again, to read from JetStream.
+   * True if these channels have evicted messages newer than the log position `before`, which their waiting subscribers
+   * have not received yet. Those subscribers must then poll again, to read the messages from JetStream.
    */
   mustPollAgain?(channels: readonly Channel[], before: Position): boolean
   /**
@@ -51,8 +51,9 @@ export interface StoreContext extends MessageStoreOptions {
 const freshStartWork = 6
 
 /**
- * The estimated cost of putting a message into a response, in units of the per-step work budget: per message, per byte,
- * and per entry in its id for a node that is unknown here.
+ * The estimated cost of putting a message into a response, in units of the per-step work budget. It has three parts: a
+ * fixed cost per message, a cost per byte, and a cost for each unknown node that the message's id (a version vector)
+ * must list.
  */
 export const deliveryWork = { message: 8, byte: 1 / 128, origin: 3 }
 
@@ -107,8 +108,8 @@ export class DeliveryBuilder {
   }
 
   /**
-   * Returns the position of a waiting subscriber, either now or as of `before`. The position may be ahead of this
-   * node's log, if the subscriber came from another node.
+   * Returns a waiting subscriber's read position: the current one, or the one it had when this node's log ended at
+   * `before`. The position may be ahead of this node's log, if the subscriber came from another node.
    */
   ofSubscription({ ahead }: WaitingSubscription, before?: Position): ReadPosition {
     if (!ahead) return before ? this.at(before) : this.tip
@@ -124,8 +125,9 @@ export class DeliveryBuilder {
   }
 
   /**
-   * Returns `before` without the entries for discarded logs that the subscriber has already read that far at another
-   * node, according to its cursor `ahead`. Those entries would make it look as if the subscriber had missed messages.
+   * Returns the log position `before`, without its entries for discarded logs that the subscriber has already read up
+   * to that position at another node. `ahead` is the subscriber's cursor from that node. If those entries stayed, the
+   * subscriber would wrongly be told that it has missed messages.
    */
   #without(before: Position, ahead: Cursor): Position {
     const { orderedLog } = this.context
@@ -162,14 +164,16 @@ export class DeliveryBuilder {
    */
   find({ limit, bytes }: Poll, start: ReadPosition, channels: readonly Channel[]): readonly Entry[] | undefined {
     const { options } = this.context
-    // A last-value channel has only one message, so any number of such channels can be read with ordinary pagination.
+    // Use the ordinary paginated read if the request has no `last` or `recentMs` option. It also serves a `last`
+    // request for many last-value channels, because each of those channels holds only one message.
     if (start.recentMs === undefined && (start.last === undefined || areManyLastValues(channels, options)))
       return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
     // yet, so it could not be resumed in a later step.
     const page = this.#page(limit, bytes, freshStartWork * options.lastChannelsMax)
-    // Give up early if the patterns match more than four times the channel limit. The count includes empty channels,
-    // which linger for three retention periods, so the exact limit is checked below.
+    // Give up early if the patterns match more than four times as many channels as one request may read. The margin is
+    // needed because this cheap count includes empty channels, which linger for three retention periods. The exact
+    // limit is checked below, on the channels that have messages.
     if (countMatches(channels) > 4 * options.lastChannelsMax) return undefined
     const all = [...new Set(listed(channels))].filter(({ ring }) => ring.length > 0)
     page.step.work += all.length
@@ -260,8 +264,8 @@ export class DeliveryBuilder {
         const names = entry.channelRef.all.filter(isSelected).map(({ name }) => name)
         messages[i++] = onChannels(message, names)
       } else messages[i++] = message
-      // Fast path: if the subscriber's cursor now equals this message's id, the remaining messages of the run are
-      // delivered with their ordinary ids.
+      // Fast path: if the subscriber's cursor now equals this message's id, the remaining messages of the same stored
+      // batch can be delivered with their own ids, without computing a cursor for each.
       if (!entries[i]?.continues(entry) || reading.poll?.showsProvenance || last !== formatId(entry)) continue
       const run = restOfRun(entries, i)
       if (!run) continue
@@ -282,18 +286,20 @@ export class DeliveryBuilder {
     const oldestId = gap && this.#findOldestId(channels, entries)
     const delivery = results.makeDelivery(messages, isLast ? last : reading.text(), gap, oldestId)
     if (!reading.hasMore) return delivery
-    // Once the subscriber has read past all evicted messages, drop `reported` from its cursor, which makes the cursor
-    // short again.
+    // The cursor's `reported` field says which lost messages the subscriber has already been told about. Once the
+    // subscriber has read past all evicted messages, drop the field to shorten the cursor.
     if (!hasValues && reading.reported && !hasLossesAhead(channels, reading)) reading.reported = undefined
     const nextHash = needsHash ? hashFloors(channels, reading) : 0
     const cursor = withReported(delivery.cursor, reading.reported, hasValues ? reading.lastOrigin : undefined, nextHash)
-    // Avoid the object spread in the common case, because it would add a fifth to the cost of a short page.
+    // Avoid an object spread in the common case, because it would make building a response with few messages 20%
+    // slower.
     return gap ? { ...delivery, cursor, more: true } : { messages, cursor, more: true }
   }
 
   /**
-   * Returns the id of the oldest message that is still available after a gap. Returns undefined if that message is a
-   * copy of a last value, because a copy has no id of its own.
+   * Returns the id of the oldest message that is still available to a subscriber who has missed messages. Returns
+   * undefined if that message is a last value that was copied out of a dead node's log, because such a copy has no id
+   * of its own.
    */
   #findOldestId(channels: readonly Channel[], entries: readonly Entry[]): string | undefined {
     const isMany = countMatches(channels) > this.context.options.patternChannelsMax
@@ -351,8 +357,8 @@ export const toDelivered = (
 const sharedTextBytes = 2 ** 16
 
 /**
- * Returns the records from index `from` onwards that belong to the same run as the record before that index. Only
- * records with a short payload and a single channel are included.
+ * Returns the consecutive records, starting at index `from`, that were stored in the same batch as the record just
+ * before that index. Only records with a short payload and a single channel are included.
  */
 const restOfRun = (entries: readonly Entry[], from: number): Run | undefined => {
   let end = from
@@ -365,7 +371,10 @@ const restOfRun = (entries: readonly Entry[], from: number): Run | undefined => 
   return end > from ? (entries.slice(from, end) as unknown as Run) : undefined
 }
 
-/** Puts the messages of a run into `messages` from this index on, and returns the size of their payloads. */
+/**
+ * Writes a batch of consecutive stored messages into the array `messages`, starting at the given index. Returns the
+ * total size of their payloads.
+ */
 const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): number => {
   const ids = formatIds(run)
   const content = run[0].borrow(run).tail.toString()
@@ -381,6 +390,7 @@ const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): numbe
 
 const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance'] => ({
   publisher: entry.publisher,
-  // For a copy of a last value, report the age of the original message.
+  // If this message is a last value that was republished after its node died, report the age of the original message,
+  // not of the copy.
   ageMs: nowMs - entry.acceptedAtMs + (entry.time - orderPositionOf(entry).time) / ticksPerMs,
 })

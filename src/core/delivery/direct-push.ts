@@ -1,9 +1,10 @@
-// The fast path from a commit to the subscribers of a small channel, such as the channel of one user.
+// The fast path for delivering newly committed messages on a channel with few subscribers, such as the channel of one
+// user.
 //
-// `Subscribers.wake` normally groups the subscribers by their changed channels, and gives each group a read position.
-// That is efficient for a broadcast, but not for a thousand users who each receive a different message. This file
-// builds the same delivery directly from the end of the channel's ring, and leaves every unusual case to the general
-// path.
+// The general path, `Subscribers.wake`, groups the subscribers by their changed channels, and searches for each group's
+// unread messages. That is efficient for a broadcast, but not for a thousand users who each receive a different
+// message. The fast path simply takes the newest messages from the channel's buffer, and leaves every unusual case to
+// the general path.
 
 import type { Channel, WaitingSubscription } from '../channels/channel.js'
 import { formatId } from '../log/cursor.js'
@@ -14,12 +15,16 @@ import { findGap } from './gaps.js'
 import type { ReadPosition } from './read-position.js'
 
 /**
- * A channel uses the fast path if it has at most this many `subscribers`, each with at most this many `channels`, and
- * at most this many new `messages`. The work of the fast path is thus bounded by a multiple of the work of the commit.
+ * Size limits for the fast delivery path: the `subscribers` of the channel, the `channels` of each subscriber, and the
+ * channel's new `messages`. These limits keep the work of the fast path within a constant factor of the work of
+ * committing the messages.
  */
 export const directMax = { subscribers: 4, channels: 32, messages: 32 }
 
-/** Builds the deliveries for one batch of commits. All of these commits must have been made in the total order. */
+/**
+ * Builds the deliveries to subscribers for one batch of newly committed messages. The batch must not contain a late
+ * message, that is, one that sorts before a message committed earlier.
+ */
 export class DirectPush {
   readonly #reading: ReadPosition
   /** The cursor after this batch of commits, which all deliveries share. */

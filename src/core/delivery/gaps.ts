@@ -1,7 +1,9 @@
-// Decides whether a subscriber receives a gap, and which evictions its next cursor marks as needing no further gap.
+// Decides whether a subscriber receives a gap event (a notice of missed messages), and keeps that event from being
+// repeated.
 //
-// A subscriber that reads history in pages can stay behind a floor for many pages, because a quiet channel retains
-// older messages than a busy channel. The subscriber's cursor prevents a gap on every page in one of two ways:
+// A gap is due when the subscriber's cursor is below a floor, the highest sequence number that a channel has evicted. A
+// subscriber that reads history can stay below a floor for many responses, because a quiet channel retains older
+// messages than a busy channel. Its cursor prevents a gap in every response in one of two ways:
 // - After a gap, the cursor's `reported` position suppresses further gaps for all losses up to that position. The gap
 //   covers everything that was published before it.
 // - A subscriber that started without a cursor has received no gap, so it must be told of every later loss. Its cursor
@@ -36,7 +38,8 @@ export const findGap = (channels: readonly Channel[], reading: ReadPosition): Ga
 const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
   for (const origin of reading.orderedLog.origins) if (reading.lacks(origin, reading.mergedFloor(origin))) return true
   for (const { losses } of channels) {
-    // Most channels have lost no messages, and checking the size is faster than creating an iterator.
+    // Skip a channel that has no evictions on record, which is the usual case. Checking the map's size is faster than
+    // creating an iterator.
     if (losses.size === 0) continue
     for (const [origin, floor] of losses) if (reading.lacks(origin, floor.seq)) return true
   }
@@ -44,15 +47,17 @@ const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boo
 }
 
 /**
- * If a subscriber's patterns match more channels than this, hashing the channels' floors would take too long, so the
- * subscriber receives a gap instead.
+ * The maximum number of channels that a subscriber's patterns may match for its cursor to carry a hash of those
+ * channels' eviction positions (floors). The hash suppresses needless gap events. With more channels, hashing would
+ * take too long, so the subscriber receives the gap event.
  */
 export const hashedChannelsMax = 40_000
 
 /**
- * Returns a positive hash of the floors that lie ahead of the subscriber's position, or 0 if there are no such floors
- * or their gap cannot be suppressed. The hash is a sum, so that all nodes compute the same value, in whatever order
- * they list a pattern's channels.
+ * Returns a positive hash of the floors (highest evicted sequence numbers) that lie ahead of the subscriber's position.
+ * While the hash stays the same, the subscriber needs no gap event for those evictions. Returns 0 if there are no such
+ * floors, or if the gap must be reported anyway. The hash is a sum, so that it does not depend on the order in which a
+ * node lists the channels.
  */
 export const hashFloors = (channels: readonly Channel[], reading: ReadPosition): number => {
   if (!hasFloorAhead(channels, reading) || countMatches(channels) > hashedChannelsMax) return 0
@@ -60,9 +65,10 @@ export const hashFloors = (channels: readonly Channel[], reading: ReadPosition):
   for (const origin of reading.orderedLog.origins) {
     const floor = reading.mergedFloor(origin)
     if (!reading.lacks(origin, floor)) continue
-    // This floor covers many channels, and does not change when another message below it is evicted, so the hash would
-    // miss that loss. The gap is therefore suppressed only if the subscriber has just one unread message up to the
-    // floor, and the node still retains that message. This is the usual case after `Tombstones.forget`.
+    // This floor (highest evicted sequence number) covers all channels, and some messages below it may still be
+    // retained. Evicting one of those would change neither the floor nor the hash of floors, so the subscriber would
+    // not learn of the loss. Therefore suppress the gap event only if the message at the floor is the subscriber's only
+    // unread one up to there, and is still retained. This is the usual case after `Tombstones.forget`.
     if (reading.lacks(origin, floor - 1) || !origin.at(floor)?.kept) return 0
     sum += scramble(floor)
   }
@@ -72,21 +78,21 @@ export const hashFloors = (channels: readonly Channel[], reading: ReadPosition):
 }
 
 /**
- * Mixes the bits of a sequence number. In the sum of floors, a floor that has risen is then unlikely to cancel out a
- * floor that was removed.
+ * Scrambles the bits of a sequence number before it is added to a hash that is a plain sum. Without scrambling, an
+ * increase in one summand could easily cancel out the removal of another.
  */
 const scramble = (seq: number): number => {
   const product = Math.imul(seq, 0x9e3779b1)
   return (product ^ (product >>> 15)) >>> 0
 }
 
-/** Returns the highest sequence number of this origin that the channels may have evicted. */
+/** Returns the highest sequence number in the given node's log that these channels may have evicted. */
 const highestFloor = (channels: readonly Channel[], reading: ReadPosition, origin: OriginLog): number =>
   channels.reduce((seq, { losses }) => Math.max(seq, losses.get(origin)?.seq ?? 0), reading.mergedFloor(origin))
 
 /**
- * True if these channels have evicted any message after the subscriber's position, even if the cursor suppresses the
- * gap for that eviction.
+ * True if these channels have evicted any message after the subscriber's position. That includes evictions for which
+ * the subscriber is due no further gap event.
  */
 export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
   const { orderedLog, seqs, time } = reading
@@ -96,13 +102,14 @@ export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPositi
 }
 
 /**
- * Returns the value of `Cursor.reported` for a subscriber that starts to read in pages. The position always covers the
- * part of each log that is already evicted completely, except for last values. If the delivery has a gap, the position
- * also covers everything that the subscriber's channels have evicted so far.
+ * Returns `Cursor.reported` for a subscriber that starts to read history over several responses. `reported` is the log
+ * position up to which lost messages cause no further gap event. It always covers the start of each log, where
+ * everything except last values is already evicted. If this delivery reports a gap, it also covers everything that the
+ * subscriber's channels have evicted so far.
  *
- * If the store has last values, the position's time is that of the oldest ordinary message. A subscriber may need many
- * pages for the older last values, and must not receive a gap just because the node forgets their dead origins in the
- * meantime.
+ * If the store has last values, the position's Lamport time is that of the oldest ordinary message. Reading the older
+ * last values may take many responses, and the subscriber must not receive a gap just because the node discards the
+ * dead nodes' logs that those values came from in the meantime.
  */
 export const excusedLosses = (
   channels: readonly Channel[],

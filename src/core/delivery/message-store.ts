@@ -23,8 +23,8 @@ export interface CommitListener {
 }
 
 /**
- * The messages of one total order, with their channels and subscribers. A mesh node has one store, and a JetStream node
- * has one for each tenant.
+ * One totally ordered log of messages, with its channels and subscribers. A node in a mesh cluster has one store, and a
+ * node backed by JetStream has one for each tenant.
  */
 export class MessageStore {
   readonly orderedLog = new OrderedLog()
@@ -51,8 +51,9 @@ export class MessageStore {
   }
 
   /**
-   * Returns the uncommitted records from `first` onwards that can be committed together, as long as `accepts` returns
-   * true. A record that arrived out of order, or may be a duplicate, is committed on its own.
+   * Returns the consecutive uncommitted records, starting at `first`, that can be committed as one batch. The batch
+   * ends before the first record that `accepts` rejects. A record that arrived out of order, or may be a duplicate,
+   * forms a batch of its own.
    */
   runAt(first: Entry, accepts?: (next: Entry) => boolean): Run {
     const mayGrow = first.origin.at(first.seq + 1)?.continues(first) && this.orderedLog.inOrder(first)
@@ -62,8 +63,8 @@ export class MessageStore {
   }
 
   /**
-   * Adds a newly committed run to its channels. If it is a duplicate, it is dropped instead, and its original is
-   * returned.
+   * Adds a newly committed batch of messages to their channels. If the batch is a duplicate of a stored message, drops
+   * the batch and returns that message.
    */
   commit(run: Run): Repeat | undefined {
     const { results, options, ageMs } = this.context
@@ -87,8 +88,8 @@ export class MessageStore {
   }
 
   /**
-   * Drops a run that could not be stored because of a bug, and marks it as lost, so that subscribers get a gap event.
-   * Observers are made to resynchronize, so that they learn of the loss too.
+   * Drops a batch of messages that could not be stored because of a bug, and marks them as lost, so that subscribers
+   * get a gap event. Observers (read-only replicas) are made to resynchronize, so that they learn of the loss too.
    */
   #lose(run: Run): undefined {
     const { origin, seq } = lastOf(run)
@@ -99,8 +100,8 @@ export class MessageStore {
   }
 
   /**
-   * Adds a run of messages that other nodes have already committed. Those nodes have checked for duplicates, so the
-   * check is not repeated.
+   * Adds a batch of messages that other nodes have already committed. Those nodes have checked them for duplicates, so
+   * the check is not repeated.
    */
   adopt(run: Run): void {
     const { results } = this.context
@@ -133,15 +134,19 @@ export class MessageStore {
   }
 
   /**
-   * Declares that subscribers with a cursor older than the Lamport time `horizon` may have missed messages. If the
-   * subscribers that are waiting at position `before` are affected, they are marked to be woken with a gap event.
+   * Records that any subscriber whose cursor is older than the Lamport time `horizon` may have missed messages.
+   * `before` is the log position of the currently waiting subscribers. If it is older than `horizon`, they are marked
+   * to be woken with a gap event.
    */
   raiseHorizon(horizon: number, before: Position, lossHorizon = 0): void {
     this.orderedLog.raiseHorizon(horizon, lossHorizon)
     if (before.time < horizon) this.channels.touchAll()
   }
 
-  /** Evicts old messages and removes idle channels. See `Channels.sweep` for `isNew`. */
+  /**
+   * Evicts old messages and removes idle channels. If `isNew` is false, only the work left over from the previous call
+   * is done (see `Channels.sweep`).
+   */
   sweep(nowMs: number, isNew: boolean): void {
     this.channels.expire(nowMs)
     this.channels.sweep(nowMs, isNew)

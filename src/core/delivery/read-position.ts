@@ -27,8 +27,8 @@ interface UnknownOrigin {
   readonly seq: number
   mark: OriginMark
   /**
-   * True while this node may still learn of the origin, because it could be a member that has only just joined. No gap
-   * is reported until then.
+   * True while an unknown node in a subscriber's cursor could still turn out to be a member that has only just joined.
+   * During that time, the subscriber is not told that it has missed messages.
    */
   inGracePeriod: boolean
 }
@@ -39,37 +39,51 @@ interface UnknownOrigin {
  * delivered twice when the subscriber returns to a node that has them (rule R7).
  */
 export class ReadPosition {
-  /** The origins in the subscriber's cursor that this node does not know. */
+  /** The entries in the subscriber's cursor for nodes that this node does not know. */
   readonly unknownOrigins: UnknownOrigin[] = []
   /**
-   * Set if the cursor shows that messages are lost for good, with the reason. The subscriber receives that gap once.
+   * The reason why the subscriber has permanently missed messages, if its cursor shows that it has. The reason is sent
+   * to the subscriber once, in a gap event.
    */
   missed: GapReason | undefined
   /** True if the subscriber came without a cursor, so that it cannot have missed anything. */
   isFresh = false
   /** True if the subscriber starts from `earliest`, and so receives a gap if its channels have evicted anything. */
   isEarliest = false
-  /** If set, only messages that were accepted within this many milliseconds are read. */
+  /**
+   * The maximum age, in milliseconds, of the messages that the subscriber wants to read. Undefined if there is no age
+   * limit.
+   */
   recentMs: number | undefined
-  /** If set, only this many of the newest messages of each channel are read. */
+  /**
+   * How many of the newest messages of each channel the subscriber wants to read. Undefined if there is no such limit.
+   */
   last: number | undefined
-  /** What the poll asks for, including channels that do not exist at this node. Not set for a waiting subscriber. */
+  /**
+   * The fields of the poll request that is being served. Its channel list includes channels that do not exist at this
+   * node. Undefined if this read position is for a subscriber that was already waiting for messages.
+   */
   poll: Pick<Poll, 'tenant' | 'channels' | 'showsProvenance'> | undefined
   /**
-   * The position up to which losses were already reported to this subscriber, so that a gap is not repeated on every
-   * page.
+   * The log position up to which this subscriber has already been told of lost messages. It prevents the same gap event
+   * from being repeated in every response while the subscriber catches up.
    */
   reported: Position | undefined
-  /** See `Cursor.floorsHash`. It is 0 if the cursor has none. */
+  /**
+   * The cursor's hash of the evictions that happened before the subscriber started reading, and so need no gap event.
+   * It is 0 if the cursor has no such hash. See `Cursor.floorsHash`.
+   */
   floorsHash = 0
   /**
-   * If a scan of the log has used up its work budget, the last record that the scan examined. The next cursor continues
-   * after that record. For a copy of a last value, this is the order position of the original.
+   * The last record that a scan of the log examined before it ran out of work budget, or undefined if no scan stopped
+   * early. The subscriber's next cursor resumes after this record. If the record is a republished copy of a last value,
+   * this field holds the position of the original message.
    */
   scanned: Entry | OrderPosition | undefined
   /**
-   * See `Cursor.lastOrigin`. If undefined, the subscriber has read all last values up to and including the Lamport time
-   * `time`.
+   * The node id that breaks ties among last values with the Lamport time `time`: it marks how far the subscriber has
+   * read them. If undefined, the subscriber has read all last values up to and including `time`. See
+   * `Cursor.lastOrigin`.
    */
   lastOrigin: NodeId | undefined
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
@@ -84,8 +98,9 @@ export class ReadPosition {
 
   static at(orderedLog: OrderedLog, cursor: Position | Cursor, unknownOrigins: UnknownOrigins): ReadPosition {
     const isOurs = cursor.origins === orderedLog.ids
-    // Start each log at its last discarded sequence number, which is nonzero only if the log was discarded and its node
-    // has returned. A cursor without an entry for such a log counts as having read the discarded part.
+    // If the cursor has no entry for a node's log, start reading that log after its discarded part, which counts as
+    // already read. The discarded part is empty, unless the cluster discarded the log of a node that has since
+    // rejoined.
     const seqs = isOurs ? cursor.seqs.slice() : orderedLog.origins.map(({ forgotten }) => forgotten)
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
     const { originsMax } = unknownOrigins.options
@@ -103,18 +118,20 @@ export class ReadPosition {
       const mark = 'marks' in cursor ? (cursor.marks[i] ?? none) : none
       if (origin) {
         reading.seqs[origin.slot] = seq
-        // Do not count a known node whose entry is marked `gapReported`. The mark shows that the subscriber has since
-        // used a different cluster, which did not know that node.
+        // An entry for a known node normally shows that the cursor belongs to this cluster, but not if the entry is
+        // marked `gapReported`. That mark means that the subscriber has since used a different cluster, which did not
+        // know the node.
         isRelated ||= mark !== gapReported
       } else reading.#meet(id, seq, mark, unknownOrigins)
     })
     reading.#addForgotten(cursor.origins, unknownOrigins)
-    // Check whether the cursor has too many entries. If so, the gaps for its unknown nodes are reported now, because an
-    // entry can be dropped from a cursor only after its gap was reported.
+    // Check whether the cursor has too many entries, so that those for unknown nodes must be dropped. An entry may be
+    // dropped only after the subscriber has been told that it may have missed that node's messages, so in this case the
+    // gap is reported without delay.
     const isCrowded = reading.unknownOrigins.length + orderedLog.ids.length > originsMax
-    // The cursor comes from another cluster if it names no known node, or if an earlier request has already marked a
-    // gap as pending. That mark must persist even at a node that knows some of the entries, such as an observer that
-    // still has the old cluster's data.
+    // Treat the cursor as coming from another cluster if it names no node known here, or if an earlier request has
+    // marked it as still owing the subscriber a gap event. The mark counts even if this node knows some of the cursor's
+    // nodes, as a read-only replica (observer) with the old cluster's data would.
     const isApart = !isRelated || ('marks' in cursor && cursor.marks.includes(gapPending))
     for (const origin of reading.unknownOrigins) {
       if (isCrowded) origin.inGracePeriod = false
@@ -124,8 +141,9 @@ export class ReadPosition {
   }
 
   /**
-   * Marks a dead node's log as fully read if the cursor has no entry for it, but is known to lie after its end. The
-   * node that issued the cursor may have discarded that log already.
+   * Marks a dead node's log as fully read if the cursor has no entry for that log, and the cursor's other entries prove
+   * that the subscriber has read past the log's end. The entry can be missing because the node that issued the cursor
+   * had already discarded the log.
    */
   #addForgotten(named: readonly NodeId[], unknownOrigins: UnknownOrigins): void {
     const reached = (id: NodeId): number => this.seqs[this.orderedLog.get(id)?.slot ?? -1] ?? 0
@@ -139,8 +157,8 @@ export class ReadPosition {
       this.missed = 'evicted'
     if (originStatus === 'log_replaced' || originStatus === 'replaced') {
       this.missed = originStatus === 'replaced' ? 'unknown_cursor' : originStatus
-      // Reset the cursor's Lamport time, because it comes from a different log and cannot be compared with the times in
-      // this one.
+      // Reset the cursor's Lamport time, because the cursor was issued for a different log, whose times cannot be
+      // compared with those in this node's log.
       this.time = 0
     }
     if (originStatus === 'beyond')
@@ -153,8 +171,8 @@ export class ReadPosition {
   }
 
   /**
-   * True if the subscriber has already read past this record, or if the record belongs to a forgotten origin and is
-   * only waiting to be removed.
+   * True if this record must not be delivered: either the subscriber has already read past it, or it belongs to a
+   * discarded log and is only waiting to be removed.
    */
   covers({ origin, seq }: Entry): boolean {
     return (this.seqs[origin.slot] ?? seq) >= seq
@@ -177,17 +195,18 @@ export class ReadPosition {
   }
 
   /**
-   * True if the subscriber has not read this origin's log up to `seq`, and has not been told that those messages are
-   * lost either.
+   * True if the subscriber lacks a message with a sequence number up to `seq` in the given node's log: it has neither
+   * read the message nor been told that the message is lost.
    */
   lacks({ id, slot }: OriginLog, seq: number): boolean {
     return (this.seqs[slot] ?? seq) < seq && this.#reportedOf(id) < seq
   }
 
   /**
-   * Caps `reported`, the position up to which the subscriber receives no further gap, at the records that this node has
-   * committed. This page may move the cursor past last values that only another node has. That other node must then
-   * report a gap, or it would silently skip or repeat those values.
+   * Lowers `reported`, the log position up to which the subscriber gets no more gap events, so that it is not ahead of
+   * this node's commits. This node's response may move the cursor past last values (the retained newest messages of
+   * channels) that only another node has. That node must still be able to report a gap, or it would silently skip or
+   * repeat those values.
    */
   limitExcuses(): void {
     if (!this.reported) return
@@ -201,8 +220,9 @@ export class ReadPosition {
   }
 
   /**
-   * Returns the sequence number up to which the subscriber's channels may have evicted unread messages of this origin,
-   * without a per-channel floor that records the eviction.
+   * Returns the sequence number in one node's log up to which the subscriber may have missed evicted messages,
+   * according to the coarse eviction markers that many channels share. Those markers cover the evictions that
+   * individual channels do not remember.
    */
   mergedFloor({ evictedUpTo, prefixFloors, slot }: OriginLog): number {
     if (!this.poll || prefixFloors.highest <= Math.max(evictedUpTo, this.seqs[slot] ?? missing())) return evictedUpTo
@@ -214,7 +234,10 @@ export class ReadPosition {
     return Math.max(evictedUpTo, ...channels.map(floorOf))
   }
 
-  /** True if the subscriber has read something that this node has not committed yet, or does not know. */
+  /**
+   * True if the subscriber's cursor is ahead of this node: it covers messages that this node has not committed yet, or
+   * messages from a node that is unknown here.
+   */
   get isAhead(): boolean {
     const { lastTime, committed } = this.orderedLog
     return (
@@ -225,8 +248,8 @@ export class ReadPosition {
   }
 
   /**
-   * True if the cursor comes from a cluster that this node does not know, and the subscriber has not received that gap
-   * yet.
+   * True if the cursor comes from a cluster that this node does not know, and the subscriber has not yet been sent the
+   * gap event that says so.
    */
   get hasNewGap(): boolean {
     return this.unknownOrigins.some(({ mark, inGracePeriod }) => mark === gapPending && !inGracePeriod)
@@ -268,9 +291,9 @@ export class ReadPosition {
   }
 
   /**
-   * Positions the subscriber just before this message, so that everything earlier in the order counts as read. The
-   * message's own id cannot be used for this: after a network partition, the id covers only the messages of the side
-   * that accepted the message.
+   * Sets the subscriber's position to just before this message, so that all earlier messages count as read. The
+   * position cannot be derived from the message's id: after a network partition, that id covers only the messages of
+   * the side that accepted the message.
    */
   startAt({ time, origin: { id } }: OrderPosition): void {
     for (const origin of this.orderedLog.origins)
@@ -279,15 +302,15 @@ export class ReadPosition {
 
   /** Advances the subscriber past a message, and returns the id that it receives for that message. */
   take(entry: Entry): string {
-    // A last value's original id may name origins that have since been forgotten, which makes it useless as a
-    // cursor.
+    // Usually the message's own id serves as the subscriber's cursor. The id of an old last value may not, because it
+    // can name nodes whose logs have since been discarded.
     const isExact = this.pass(orderPositionOf(entry)) && !(entry.lastValue && this.reported)
     return isExact ? formatId(entry) : this.text()
   }
 
   /**
-   * Advances the subscriber past a record or an order position. Returns true if the subscriber's cursor now equals the
-   * id of that record.
+   * Advances the subscriber's cursor past a record, or past a position in the message order. Returns true if the cursor
+   * now equals the record's message id, so that the id can serve as the cursor.
    */
   pass(orderPosition: OrderPosition & { readonly position?: Position | undefined }): boolean {
     const { time, origin, seq, position } = orderPosition
@@ -317,8 +340,9 @@ export class ReadPosition {
       const seq = this.seqs[slot] ?? missing()
       if (seq > 0) components.push([id, seq, none])
     })
-    // If the cursor would name no node of this cluster, as before the first message, add the oldest node with sequence
-    // number 0. After a restart of the whole cluster, that entry shows that the subscriber may have missed messages.
+    // If the cursor would name no node of this cluster, as happens before the first message is published, add an entry
+    // for the oldest node with sequence number 0. If the whole cluster later restarts, the new nodes do not know that
+    // node id, and so can tell that the subscriber may have missed messages.
     const [oldest] = this.orderedLog.ids
     if (oldest && components.length === unknown.length && unknown.length < this.originsMax)
       components.push([oldest, 0, none])
@@ -362,11 +386,14 @@ interface UnknownOriginsOptions {
    * Returns when the current view (cluster membership) began, measured by whichever node's clock is furthest behind.
    */
   readonly viewSince: () => number
-  /** Returns the latest time that the clock of any known node shows. */
+  /** Returns the current wall-clock time of the known node whose clock is furthest ahead. */
   readonly latestMs: (now: Now) => number
   /** The longest time that this node may need to learn of a new member. */
   readonly graceMs: number
-  /** Returns the latest time, by the monotonic clock, at which this node is sure to have known all members. */
+  /**
+   * Returns the most recent time, by the monotonic clock, at which this node's list of cluster members was certainly
+   * complete.
+   */
   readonly currentMs?: () => number
   /** True while this node may be about to join an older cluster, none of whose members this node knows yet. */
   readonly expectsCluster?: () => boolean
@@ -380,9 +407,9 @@ interface UnknownOriginsOptions {
 
 /**
  * Decides whether an unknown node id in a cursor means that the subscriber has missed messages. Usually it does,
- * because the id comes from an earlier or different cluster. But the id may also belong to a new member that this node
- * has not discovered yet. So a node that started after the current view began gets a grace period before a gap is
- * reported.
+ * because the id comes from an earlier or different cluster. But the id may belong to a new member that this node has
+ * not discovered yet. So if the unknown node started after the last membership change, the gap event is delayed by a
+ * grace period.
  */
 export class UnknownOrigins {
   readonly #seenMs = new Map<NodeId, number>()
@@ -401,8 +428,8 @@ export class UnknownOrigins {
   #mayHaveJustJoined(id: NodeId): boolean {
     const { viewSince, latestMs, graceMs, currentMs } = this.options
     const startedAtMs = startTimeOf(id)
-    // Give no grace period to a node that started before the current view, or whose id has a start time in the future.
-    // It cannot be a member that has just joined.
+    // An unknown node cannot be a member that has just joined if it started before the last membership change, or if
+    // the start time in its id lies in the future. For such a node, report the gap without a grace period.
     if (startedAtMs < viewSince() - skewMs || startedAtMs > latestMs(this.#now) + skewMs) return false
     if (!this.#seenMs.has(id)) this.see(id, this.#now.ms)
     const seenMs = this.#seenMs.get(id) ?? missing()

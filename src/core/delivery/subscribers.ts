@@ -43,8 +43,8 @@ interface Group {
 }
 
 /**
- * The state of one call of `wake`: the log position before the new messages, the work done so far for each user, and
- * the subscribers that are deferred to a later step.
+ * The state of one `wake` call, which delivers new messages to waiting subscribers. It holds the log position before
+ * the new messages, the work done so far for each user, and the subscribers that are deferred to a later engine step.
  */
 interface Waking {
   readonly before: Position
@@ -171,9 +171,9 @@ export class Subscribers {
   }
 
   /**
-   * Returns the gap to report to a Tryton client, or `deferred`. Tryton clients ignore the cursor and the gap in an
-   * empty response. So if the search has used up its work budget without finding a message, the poll is deferred to a
-   * later step, and its gap is saved until then.
+   * Returns the gap (notice of missed messages) to report to a client of the Tryton bus protocol, or `deferred`. Such
+   * clients ignore the cursor and the gap in a response without messages. So if the search has used up its work budget
+   * without finding a message, the poll is deferred to a later engine step, and its gap is saved until then.
    */
   #readLeniently({ subscriber }: Poll, start: ReadPosition, channels: readonly Channel[], found: readonly Entry[]) {
     const gap = this.#owedGaps.get(subscriber) ?? findGap(channels, start)
@@ -278,10 +278,10 @@ export class Subscribers {
   }
 
   /**
-   * Delivers the messages committed since `before` to the subscribers of the changed channels. Thousands of subscribers
-   * may each need a different delivery, so the subscribers that exceed the step's work budget are deferred. Pass
-   * `isInOrder` if the only changes since `before` are commits in the total order, so that small channels can use the
-   * fast path.
+   * Delivers the messages committed since the log position `before` to the subscribers of the changed channels.
+   * Thousands of subscribers may each need a different delivery, so those that do not fit into the step's work budget
+   * are served in a later step. Pass `isInOrder` if the only changes since `before` are messages appended in order.
+   * Channels with few subscribers can then use a fast path.
    */
   wake(before: Position, isInOrder = false): void {
     let changed = this.context.channels.takeDirty()
@@ -341,8 +341,9 @@ export class Subscribers {
     for (const subscription of deferred) {
       const { ahead, gap, subscriber } = subscription
       subscription.isBehind = true
-      // Defer this subscriber separately if its cursor is ahead of this node or it has an unreported gap. It must
-      // resume from its own cursor, not from the shared one.
+      // Defer this subscriber on its own if its cursor is ahead of this node's log, or if it has missed messages and
+      // has not been told yet. Such a subscriber must resume from its own cursor, not from the cursor that the other
+      // deferred subscribers share.
       if (ahead || gap) this.#results.emit({ type: 'deferred', subscribers: [subscriber] })
       else plain.push(subscriber)
     }
@@ -427,8 +428,9 @@ export class Subscribers {
   }
 
   /**
-   * Returns true and ends the poll if this delivery should be sent to it. A Tryton client is never sent a delivery
-   * without messages: the gap is saved for the client's next message instead.
+   * Decides whether to respond to a poll with this delivery, and if so, ends the poll and returns true. A client of the
+   * Tryton bus protocol is never sent a delivery without messages. Any gap event in such a delivery is saved, and sent
+   * with the client's next message.
    */
   #takes(poll: WaitingSubscription, { messages, gap }: Delivery): boolean {
     if (poll.lenient && messages.length === 0) {

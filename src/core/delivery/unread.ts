@@ -1,9 +1,10 @@
-// Finds the next messages that a subscriber has not read, in the total order, within the limits of one page.
+// Finds the next messages that a subscriber has not read, in the cluster-wide message order, up to the size limits of
+// one response.
 //
-// `DeliveryBuilder` calls these functions for every poll. They merge the rings of the subscriber's channels, or scan
-// the log if a pattern matches too many channels for a merge. Each search counts its work and stops when the step's
-// work budget is used up. The search then sets `reading.hasMore`, so that an expensive poll continues later instead of
-// blocking other clients.
+// `DeliveryBuilder` calls these functions for every poll. They merge the message buffers of the subscriber's channels,
+// or scan the log if a pattern matches too many channels for a merge. Each search counts its work and stops when the
+// engine step's work budget is used up. The search then sets `reading.hasMore`, so that an expensive poll continues
+// later and does not block other clients.
 
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
 import type { LastValues } from '../channels/last-values.js'
@@ -14,15 +15,15 @@ import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ReadPosition } from './read-position.js'
 
 /**
- * The limits of one search: the number of messages, their size, and the work. The first message is returned even if it
- * exceeds `bytes`.
+ * The limits of one search for unread messages: how many messages it returns, their total size, and how much work it
+ * may do. The first message is returned even if it exceeds `bytes`.
  */
 export interface PageBudget {
   readonly limit: number
   readonly bytes: number
   /** The time of the current step, and the work that the step has done so far. A search adds its own work to it. */
   readonly step: { readonly nowMs: number; work: number }
-  /** The search ends early when the step has done this much work. */
+  /** The search for unread messages ends early once the current engine step has done this many units of work. */
   readonly workMax: number
   /**
    * If the subscriber's patterns match more channels than this, the search scans the whole log instead of merging those
@@ -39,22 +40,23 @@ export interface PageBudget {
 const smallRing = 4
 
 /**
- * The maximum total number of entries for unknown nodes in all message ids of one response. Every message id repeats
- * all such entries of the subscriber's cursor, so this limit reduces the page size for a cursor that has many.
+ * Limits the size of the message ids in one response. Each id repeats every entry that the subscriber's cursor has for
+ * a node unknown here. This is the maximum total number of those repeated entries, so a cursor with many of them gets
+ * fewer messages per response.
  */
 const namedOriginsMax = 16_000
 
 /**
- * If a subscriber has at least this many channels, a search first tries to read the log directly instead of merging the
- * channels' rings.
+ * For a subscriber with at least this many channels, the search for unread messages first tries to filter the node's
+ * log, which can be cheaper than merging the message lists of all those channels.
  */
 export const denseChannelsMin = 8
 
 const nothing: readonly Entry[] = []
 
 /**
- * Returns the bytes that a message counts towards the size of a page. For a message on several channels, the size
- * includes the channel names, which the delivery may have to list.
+ * Returns how many bytes a message counts towards the size limit of one response. For a message that was published to
+ * several channels, that includes the channel names, which the response may have to list.
  */
 export const bytesOf = ({ contentBytes, channelRef }: Entry): number =>
   contentBytes + (channelRef instanceof SharedChannels ? channelRef.name.length : 0)
@@ -92,8 +94,9 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
         : first(merged(all, startOf, reading, page), reading, page)
     if (found.length > 0 || !reading.hasMore) return found
   }
-  // Fall back to scanning the log, either because the patterns match too many channels, or because the merge above used
-  // up its budget on expired or already read messages. Unlike the merge, a scan always advances the cursor.
+  // Fall back to scanning the whole log for the subscriber's messages. Either the subscriber's patterns match too many
+  // channels to merge their message lists, or the merge spent its work budget on expired or already read messages. A
+  // scan advances the cursor even if it finds nothing, which a merge does not.
   reading.hasMore = false
   return first(scanned(channels, reading, page), reading, page)
 }
@@ -131,8 +134,9 @@ export const recent = (
 }
 
 /**
- * Returns the first page for a subscriber without a cursor. Evictions before the first delivered message are no gap for
- * such a subscriber, but evictions between the delivered messages must be reported.
+ * Returns the first batch of messages for a subscriber that has no cursor. Messages that were evicted before the first
+ * delivered message do not count as missed. Messages evicted between the delivered messages do, and must be reported as
+ * a gap.
  */
 const startFresh = (
   channels: readonly Channel[],
@@ -154,7 +158,10 @@ const pass = (reading: ReadPosition, { step, workMax }: PageBudget): void => {
   if (++step.work > workMax) reading.hasMore = true
 }
 
-/** Returns the first page of unread messages in a single channel, starting at this index of its ring. */
+/**
+ * Returns as many unread messages of a single channel as fit into one response, starting at this index of the channel's
+ * ring buffer.
+ */
 const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page: PageBudget): readonly Entry[] => {
   // Create the array only when the first message is found, as a literal. Usually there is just one message, and pushing
   // to an empty array would make V8 reserve 17 slots.
@@ -174,7 +181,7 @@ const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page:
   return found ?? nothing
 }
 
-/** Returns as many of the given messages as fit into one page. */
+/** Returns as many of the given messages as fit within the count and size limits of one response. */
 const first = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }: PageBudget): readonly Entry[] => {
   const found: Entry[] = []
   let left = bytes
@@ -187,7 +194,7 @@ const first = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }
   return found
 }
 
-/** The next unread message of one channel, and its index in that channel's ring. */
+/** The next unread message of one channel, and its index in that channel's ring buffer. */
 interface Head {
   readonly ring: Ring
   at: number
@@ -247,12 +254,13 @@ function* merged(
 }
 
 /**
- * Reads a page directly from the log, which is cheaper than merging channels if most records in the log are on the
- * subscriber's channels. Returns undefined as soon as too many records turn out to be on other channels.
+ * Finds the subscriber's next messages by filtering the node's log. That is cheaper than merging the message lists of
+ * the subscriber's channels, if most of the log is on those channels. Gives up and returns undefined as soon as too
+ * many records turn out to be on other channels.
  */
 const readDense = (channels: readonly Channel[], reading: ReadPosition, page: PageBudget): Entry[] | undefined => {
-  // Do not read last values directly from the log. A copied last value must be delivered at the order position of its
-  // original, which differs from its position in the log.
+  // Do not read the log sequentially if any of the channels holds a last value. A last value that was copied out of a
+  // dead node's log must be delivered at the position of the original message, not at the copy's position in the log.
   if (recordsAfter(reading) < channels.length || channels.some(({ hasValue }) => hasValue)) return undefined
   const followed = new Set<unknown>(channels)
   const heads = firstUnread(reading)
@@ -275,8 +283,8 @@ const isPattern = (channel: Channel): boolean => channel instanceof Pattern
 
 /** Returns these channels with each pattern replaced by the channels that it matches. */
 export const listed = (channels: readonly Channel[]): readonly Channel[] => {
-  // Use a loop, because `flatMap` is several times slower, and each page of a `from=last` read may list tens of
-  // thousands of channels.
+  // Use a loop, because `flatMap` is several times slower, and a `from=last` request may have to list tens of thousands
+  // of channels for each response.
   const all: Channel[] = []
   for (const channel of channels)
     if (channel instanceof Pattern) for (const match of channel.channels) all.push(match)
@@ -297,12 +305,13 @@ export const selecting = (names: readonly string[]): ((channel: Channel) => bool
 const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number =>
   committed.reduce((sum, seq, slot) => sum + Math.max(0, seq - (seqs[slot] ?? missing())), 0)
 
-/** Returns an origin's first committed record whose sequence number is above `seq`. */
+/** Returns the first committed record in one node's log whose sequence number is above `seq`. */
 const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
 
 /**
- * Yields the records after the subscriber's position, each with the order position at which it is visited. A copy of a
- * last value is visited twice: at the order position of its original, and again at its own position in the log.
+ * Yields the records after the subscriber's position, each with the position in the cluster-wide message order at which
+ * it is yielded. A last value that was copied out of a dead node's log is yielded twice: at the position of the
+ * original message, and at the position of the copy.
  */
 function* walk(reading: ReadPosition, lastValues: LastValues): Generator<readonly [Entry, OrderPosition]> {
   const heads = firstUnread(reading)
@@ -316,7 +325,10 @@ function* walk(reading: ReadPosition, lastValues: LastValues): Generator<readonl
   }
 }
 
-/** Scans the logs of all origins in the total order, and yields the unread messages that belong to these channels. */
+/**
+ * Scans the logs of all nodes, merged in the cluster-wide message order, and yields the unread messages that belong to
+ * these channels.
+ */
 function* scanned(
   channels: readonly Channel[],
   reading: ReadPosition,

@@ -32,8 +32,8 @@ export interface SharedState {
   readonly now: Now
   readonly away: Refusal | undefined
   /**
-   * The refusal that all clients get while this node is starting and still loading the tenants that are in use at other
-   * nodes.
+   * The error that all clients get while this node is starting. Start-up lasts until the node has loaded the tenants
+   * that clients are using at other nodes.
    */
   readonly loading: Refusal | undefined
   /**
@@ -54,15 +54,18 @@ export interface SharedState {
   /** How long a node that has loaded the presence leases waits before it publishes member lists. */
   readonly takeoverMs: number
   /**
-   * True if other nodes have this tenant open, but none of them is up to date on its presence leases. That happens
-   * just after a leader election in NATS.
+   * True if other nodes have this tenant loaded, but none of them is up to date on its presence leases (the records of
+   * who is in which room). This happens just after a leader election in NATS.
    */
   isInterrupted(tenant: string): boolean
   /** Counts the creation of a JetStream stream against this user's limit. Returns a refusal if the limit is reached. */
   chargeStream(tenant: string, principal: string | undefined): Refusal | undefined
 }
 
-/** The parts of a `StreamTenant` that its history and its stream reader use. */
+/**
+ * The members of `StreamTenant` that are used by its two helpers: the one that fetches old messages, and the one that
+ * follows new messages.
+ */
 export interface TenantContext {
   readonly name: string
   readonly context: LogContext
@@ -78,8 +81,8 @@ export const historyLimits = {
    */
   pages: 4,
   /**
-   * A history read that has made progress returns a delivery after at most this long, even if the read is incomplete.
-   * The client continues from the delivery's cursor.
+   * The longest time that a subscriber waits while old messages are fetched from NATS, provided that the fetch has made
+   * progress. The subscriber then gets the messages found so far, and a cursor from which to continue.
    */
   sliceMs: 1000,
   /**
@@ -129,7 +132,10 @@ export class StreamHistory {
     if (read?.polls.delete(subscriber) && read.polls.size === 0) this.#reads.delete(read.key)
   }
 
-  /** Requests the next page for each of these reads, as far as the limits on concurrent pages allow. */
+  /**
+   * Fetches the next page of old messages from NATS for each of these history reads, within the limits on concurrent
+   * fetches.
+   */
   #fetch(reads: Iterable<HistoryRead>): void {
     const { name, context, shared } = this.tenant
     for (const read of reads) {
@@ -206,20 +212,26 @@ export class StreamHistory {
  */
 class HistoryRead {
   readonly polls = new Map<Subscriber, Poll>()
-  /** The log position of the newest committed message. It is refreshed whenever a subscriber joins this read. */
+  /**
+   * The log position of the newest committed message. Subscribers with the same request share one history read, and the
+   * position is refreshed whenever another subscriber joins.
+   */
   tip: number
   /** When this history read received its latest page, or when it began if no page has arrived yet. */
   pageMs: number
   readonly #beganMs: number
   readonly #firstOffset: number
-  /** Set for `from=last:N`: `count` is N, and the messages are counted backwards from the log position `upTo`. */
+  /**
+   * The parameters of a request for the last N messages (`from=last:N`): `count` is N, and the messages are counted
+   * backwards from the log position `upTo`. Undefined for other requests.
+   */
   readonly #last: { readonly count: number; readonly upTo: number } | undefined
   readonly #globs: readonly Glob[]
   readonly #found: Findings
   readonly #dedupKeys = new SeenDedupKeys()
   /**
-   * The window that is being read: the log positions above `#low` and up to `#high`. `#offset` is the position that the
-   * read has reached.
+   * The range of the stream that is being searched: the log positions above `#low` and up to `#high`. `#offset` is the
+   * position that the search has reached.
    */
   #low = 0
   #high = 0
@@ -228,8 +240,8 @@ class HistoryRead {
   #gap: GapReason | undefined
   #isFresh: boolean
   /**
-   * Set if the poll turns out to be servable from this node's memory: either entirely (`all`), or from `#offset`
-   * onwards (`rest`).
+   * Says which part of the poll this node can serve from memory, without fetching from NATS: everything (`all`), or the
+   * messages from `#offset` onwards (`rest`). It is unset until the read finds that memory suffices.
    */
   #inRings: 'all' | 'rest' | undefined
 
@@ -284,8 +296,8 @@ class HistoryRead {
   }
 
   /**
-   * True if a delivery sent now would advance the subscriber's position. A Tryton client advances only if the delivery
-   * has a message, because it ignores the cursor of an empty delivery.
+   * True if responding now would advance the subscriber's cursor. For a client of Tryton (an ERP system) the response
+   * must contain a message, because such a client ignores the cursor of an empty response.
    */
   get hasAdvanced(): boolean {
     if (this.poll.lenientMs !== undefined) return this.#found.size > 0
@@ -293,7 +305,8 @@ class HistoryRead {
   }
 
   /**
-   * Processes one page of the stream. Returns false if the read ends with this page, as do the helper methods below.
+   * Processes one page of old messages fetched from the stream. Returns true if another page is needed, and false if
+   * the read is finished. The helper methods below use the same convention.
    */
   take(page: StreamPage): boolean {
     this.pageMs = this.tenant.context.results.nowMs
@@ -303,7 +316,10 @@ class HistoryRead {
     return isOpen && !(isOverdue && this.hasAdvanced)
   }
 
-  /** Processes a page of a forward read. The read continues until the remaining messages are in this node's memory. */
+  /**
+   * Processes one page of old messages fetched from NATS, for a read that goes from older to newer messages. The read
+   * continues until it reaches the messages that this node has in memory.
+   */
   #readForward(page: StreamPage): boolean {
     if (this.#found.size === 0 && !this.#needsStream(page)) return false
     if (this.#isFresh) this.#skipDeleted(page)
@@ -330,8 +346,8 @@ class HistoryRead {
   }
 
   /**
-   * Checks again whether the stream has older messages than this node's memory, because the stream may have deleted its
-   * oldest messages since the read began.
+   * Checks again whether the JetStream stream still holds messages that are older than those in this node's memory. The
+   * stream may have deleted them since the history read began.
    */
   #needsStream({ stream }: StreamPage): boolean {
     const start = this.tenant.log.before(this.poll, stream.first)
@@ -341,31 +357,31 @@ class HistoryRead {
   }
 
   /**
-   * If the read has found no messages and has reached the range that this node retains in memory, serves the rest of
-   * the poll from memory.
+   * Hands the rest of the poll over to this node's in-memory store, if the fetch of old messages from NATS has found
+   * nothing and has reached the messages that are in memory.
    */
   #leaveRestToRings(): void {
     if (this.#found.size === 0 && this.#offset >= this.tenant.log.keptFrom(this.poll)) this.#inRings = 'rest'
   }
 
   /**
-   * Skips the messages that the stream has deleted before this page, without reporting a gap. This is for subscribers
-   * that do not expect those messages, such as new subscribers.
+   * Skips the messages that JetStream has already deleted before the start of the fetched page, without reporting a
+   * gap. This is for subscribers that never expected the deleted messages, such as new subscribers.
    */
   #skipDeleted({ start }: StreamPage): void {
     if (endOf(start - 1) > this.#offset) this.#offset = Math.min(endOf(start - 1), this.#end)
   }
 
   /**
-   * Reports a gap for the messages that the stream has deleted before this page, unless this node still has them in
-   * memory.
+   * Tells the subscriber that it has missed messages (a gap), if JetStream has deleted messages before the start of the
+   * fetched page and this node does not have them in memory either.
    */
   #reportDeleted({ start }: StreamPage): boolean {
     const { log } = this.tenant
     const offset = endOf(start - 1)
     if (offset <= this.#offset) return true
-    // A gap always precedes the messages of its delivery. So deliver the messages found so far first, and report the
-    // gap in the next delivery.
+    // Deliver the messages found so far, and report the gap in the next response. A gap in a response always means that
+    // messages are missing before that response's messages, not after them.
     if (this.#found.size > 0) return false
     const to = Math.min(offset, Math.max(this.#offset, log.keptFrom(this.poll)))
     if (to > this.#offset && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
@@ -454,8 +470,8 @@ class HistoryRead {
       const provenance = { publisher, ageMs: this.tenant.reader.serverMs - storedMs }
       return onChannels({ channel, head, tail, id: log.idAt(offset), late: false, attributes, provenance }, channels)
     })
-    // With a single channel, the cursor need not remember the `last:N` search: all messages after the first one
-    // returned are among the last N too, so the next pages simply read forwards.
+    // With a single channel, a plain cursor is enough to continue a `last:N` read. Every message after the first one
+    // returned is also among the last N, so the client's later requests can simply read forwards.
     const isSingle = this.poll.channels.length === 1 && this.#globs.length === 0
     const cursor = cursorAt(offset, count, isSingle ? 0 : upTo)
     const delivery = context.results.makeDelivery(messages, cursor, this.#gap, messages[0]?.id)
@@ -463,8 +479,9 @@ class HistoryRead {
   }
 
   /**
-   * Returns the poll with which a subscriber continues from this node's memory. If a gap must be reported, the poll
-   * keeps its original start, so that the in-memory read detects and reports the gap.
+   * Returns the poll request with which a subscriber switches from NATS history to this node's in-memory messages. If
+   * the subscriber has missed messages, the request keeps its original start position, so that the in-memory read
+   * detects and reports the gap.
    */
   continueInRings(poll: Poll): Poll {
     const { log, context } = this.tenant
@@ -486,14 +503,17 @@ interface Found {
 
 /** The messages that a history read has collected. `last` is the N of `from=last:N`. */
 class Findings {
-  /** The channels that still need messages, each with the number of its messages in the windows already read. */
+  /**
+   * For a `last:N` read: the channels that do not have enough messages yet, each with the number of messages found so
+   * far.
+   */
   readonly wanted: Map<string, number>
   readonly bytesMax: number
   bytes = 0
   readonly #all = new Set<Found>()
   /**
-   * For each channel of which only the newest messages are wanted, the newest messages found so far in the current
-   * search window.
+   * The newest messages of each channel in the stream range (window) that is currently being searched. It covers only
+   * channels for which the read returns just the newest messages.
    */
   readonly #newest = new Map<string, Found[]>()
   readonly #retentionOf: ReturnType<typeof createRetentionLookup>
@@ -518,8 +538,8 @@ class Findings {
   }
 
   /**
-   * Adds a message, and removes the older messages that it replaces. Returns false if the delivery is too full for the
-   * message.
+   * Adds a message to the subscriber's response. On a channel of which only the newest messages are wanted, this may
+   * push older messages out. Returns false if the response has no space for the message.
    */
   add(found: Found): boolean {
     const bytes = bytesOf(found.message)
@@ -546,8 +566,8 @@ class Findings {
   }
 
   /**
-   * Adds the messages of the finished search window to each channel's count. Only the channels that need an earlier
-   * window remain in `wanted`.
+   * For a `last:N` read, which searches the stream backwards in windows: adds the messages of the window just read to
+   * each channel's count. Channels that now have enough messages are removed from `wanted`.
    */
   endWindow(isEarliest: boolean): void {
     for (const [name, before] of this.wanted) {
@@ -570,18 +590,21 @@ class Findings {
   }
 }
 
-/** The dedup keys that a history read has seen so far, which it uses to recognize duplicates. */
+/**
+ * The idempotency keys and producer sequence numbers that a read of old messages has seen so far. The read uses them to
+ * recognize duplicates.
+ */
 class SeenDedupKeys {
   /**
-   * Up to this stream sequence number, pages must include the messages of all channels, because the read needs their
-   * dedup keys.
+   * The stream sequence number up to which messages must be fetched for all channels, not only the subscriber's. Their
+   * idempotency keys are needed to recognize duplicates.
    */
   scansUpTo = 0
   /** For each dedup key, the log position of the original message with that key. */
   readonly #offsets = new Map<string, number>()
   /**
-   * The stream sequence numbers from which the read has seen every dedup key: `own` for the poll's own channels, and
-   * `all` for all channels.
+   * How far back this history read can detect duplicates. It has seen every idempotency key and producer sequence
+   * number since stream sequence number `own` on the subscriber's channels, and since `all` on all channels.
    */
   #knownFrom = { own: 0, all: 0 }
 
@@ -591,15 +614,17 @@ class SeenDedupKeys {
   }
 
   /**
-   * Records that the page ending at `seq` has omitted the messages of other channels, so their dedup keys are unknown.
+   * Notes that the messages up to `seq` were fetched only for the subscriber's channels. The idempotency keys used on
+   * other channels in that range are therefore unknown.
    */
   skipOthers(seq: number): void {
     this.#knownFrom.all = seq + 1
   }
 
   /**
-   * True if the read must go back to `unseenFrom(message)`, because it may have missed this message's original. A
-   * producer's retry is on the same channel as its original, but an idempotency key may have been used on any channel.
+   * True if this message may duplicate an earlier message that the history read has not seen. The read must then go
+   * back to `unseenFrom(message)` to look for the original. For a producer's retry, the original is on the same
+   * channel; for an idempotency key, it may be on any channel.
    */
   rewindsFor({ dedupKey }: Owned, message: StreamMessage): boolean {
     const from = unseenFrom(message)
@@ -611,8 +636,8 @@ class SeenDedupKeys {
   }
 
   /**
-   * True if this message is a duplicate: a message with the same dedup key was stored earlier, but too recently for the
-   * publishing node to have seen it.
+   * True if an earlier stream message has the same idempotency key, or the same producer id and sequence number. Such a
+   * duplicate gets stored if the publishing node had not yet read the original.
    */
   repeats({ dedupKey, number }: Owned, offset: number, message: StreamMessage): boolean {
     if (!dedupKey) return false

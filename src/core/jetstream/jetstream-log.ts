@@ -37,22 +37,22 @@ export const tenantLimits = {
    */
   idleMs: 120_000,
   /**
-   * A node asks the other nodes to keep its tenants loaded as standbys once the streams that its clients use total this
-   * many bytes. Smaller amounts are loaded on demand, in about a second.
+   * The total stream size, in bytes, from which a node asks the other nodes to preload its clients' tenants for
+   * failover. Below this size, another node can load the tenants on demand in about a second.
    */
   standbyBytes: 2 ** 22,
   /**
-   * Once a node has this many tenants open, it opens no more as a standby for other nodes. That leaves capacity for the
-   * tenants of its own clients.
+   * The number of loaded tenants at which a node stops preloading tenants for other nodes' failover. The remaining
+   * capacity is kept for the tenants of its own clients.
    */
   standbyOpen: 2000,
   /** How long a starting node waits for the other nodes to respond to its first announcement. */
   greetingMs: 500,
   /**
-   * How long a node waits before it publishes a tenant's first presence member list, after announcing that it has
-   * loaded the tenant's leases. In this time, the other nodes receive the announcement, and their last lists arrive. If
-   * two nodes published lists concurrently, the less complete list could come last, and subscribers would see a member
-   * leave that has only just joined.
+   * How long a node waits before it takes over publishing a tenant's presence member lists, counted from its
+   * announcement that it is able to. The wait lets the previous publisher see the announcement, and lets that node's
+   * last lists arrive. If two nodes published concurrently, the less complete list could come last, and subscribers
+   * would see a new member leave again.
    */
   takeoverMs: 500,
 }
@@ -61,14 +61,14 @@ export const tenantLimits = {
 export class JetStreamLog implements ReplicatedLog, SharedState {
   draining = false
   /**
-   * True until this node has received the other nodes' announcements, and has loaded the tenants for which they want a
-   * standby.
+   * True while this node is starting. Start-up ends when the node has heard from the other nodes, and has loaded the
+   * tenants that they want it to hold ready for failover.
    */
   isStarting = true
   info = noInfo
   /**
-   * A constant on JetStream. In a mesh, this value changes to make the node republish all presence member lists. Here
-   * all nodes read the same stream, so that is never necessary.
+   * A value whose change makes the node republish all presence member lists. The mesh backend needs that, but on
+   * JetStream all nodes read the same stream, so the value is constant.
    */
   readonly announcerTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
@@ -80,9 +80,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
    * step does not get slower as more tenants are open.
    */
   #touched: StreamTenant[] = []
-  /**
-   * The earliest time at which any tenant needs a tick, not counting the tenants that the current step has used.
-   */
+  /** The earliest timer deadline among the tenants that the current engine step has not touched. */
   #nextMs = Number.POSITIVE_INFINITY
   /** The tenant of each subscriber's latest poll, so that a cancellation can be routed to it. */
   readonly #asked = new WeakMap<Subscriber, StreamTenant>()
@@ -150,8 +148,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     if (this.isStarting) return this.loading?.reason ?? 'this node is asking the other nodes for their tenants'
     let reason: string | undefined
     for (const { name, failure, reader, usedMs, standbyMs } of this.#tenants.values()) {
-      // Ignore tenants that are open only as a standby for other nodes. Their state does not affect this node's
-      // clients.
+      // Ignore tenants that this node has loaded only so that other nodes' clients can fail over to it. Their state
+      // does not affect this node's own clients.
       if (isLeaseTenant(name) || standbyMs - usedMs > tenantLimits.idleMs) continue
       // After a NATS outage, a stream accepts no publishes until this node has reopened it.
       if (!failure && !reader.loadsSlowly && reader.checkedMs >= this.#outageMs) return undefined
@@ -349,8 +347,9 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
 
   #continueStart(): void {
     for (const tenant of this.#awaited) {
-      // Stop waiting for an unreadable stream that no other node has asked for recently. Otherwise one stream that no
-      // node can read would keep this node from serving the other tenants.
+      // During start-up, stop waiting for an unreadable stream, unless another node has recently asked this node to
+      // load it as a standby. Otherwise one stream that no node can read would keep this node from serving the other
+      // tenants.
       const isAbandoned = this.now.ms - tenant.standbyMs > this.context.options.suspectTimeoutMs
       if (tenant.reader.isSteady || (isAbandoned && tenant.reader.failure)) this.#awaited.delete(tenant)
     }
@@ -461,7 +460,10 @@ interface Other {
  * and to choose which node publishes each tenant's member lists.
  */
 class KnownNodes {
-  /** For each tenant, the time since which this node has continuously offered to publish the member lists. */
+  /**
+   * For each tenant, the time since which this node has been a candidate for publishing the member lists of the
+   * tenant's presence rooms.
+   */
   candidateSinceMs: ReadonlyMap<string, number> = new Map()
   readonly #others = new Map<NodeId, Other>()
   #announcedMs = Number.NEGATIVE_INFINITY
@@ -525,8 +527,8 @@ class KnownNodes {
     const isNew = !this.#others.has(announcement.id)
     if (isNew && this.#others.size >= othersMax) return
     this.#others.set(announcement.id, { announcement, tenants, heardMs: nowMs })
-    // Respond promptly to a new node's announcement. The oldest node publishes the presence member lists, and the new
-    // node would assume that role until it learns that older nodes exist.
+    // Respond promptly to a new node's announcement. Presence member lists are published by the oldest node, and until
+    // the new node hears from another, it would believe that it is the oldest.
     if (isNew) this.announceSoon()
   }
 
@@ -534,7 +536,10 @@ class KnownNodes {
     return ![...this.#others.values()].some((other) => this.#isAlive(other, nowMs))
   }
 
-  /** True if no older node is alive, ready, and up to date on the presence leases of this tenant. */
+  /**
+   * True if this node is the oldest one that can publish the tenant's presence member lists. To qualify, a node must be
+   * alive, ready, and up to date on the tenant's presence leases.
+   */
   isOldest(tenant: string, nowMs: number): boolean {
     for (const [id, other] of this.#others) {
       const isAble = other.announcement.ready && other.tenants.get(tenant)?.knowsLeases
@@ -550,9 +555,9 @@ class KnownNodes {
   }
 
   /**
-   * True if a proxy seems to route clients by tenant. The sign is that other nodes have subscribers too, but most of
-   * this node's subscribers use tenants that have no clients at those nodes. Disconnecting such a subscriber to
-   * balance load would only bring it straight back.
+   * True if a proxy seems to route clients by tenant. This is assumed if other nodes have subscribers too, but most of
+   * this node's subscribers belong to tenants that have clients only here. A subscriber that was disconnected to
+   * balance load would then be routed straight back.
    */
   isRouted(tenants: readonly StreamTenant[]): boolean {
     const others = [...this.#others.values()].filter(

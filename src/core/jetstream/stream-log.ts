@@ -20,9 +20,9 @@ import type { Entry, OriginLog } from '../log/record-store.js'
 import type { Poll } from '../step.js'
 
 /**
- * The number of log positions (offsets) reserved for each stream message, which holds a batch of messages. A message's
- * offset is `seq * offsetsPerBatch` plus its index in the batch. The last message of a batch always gets the highest
- * index, so its offset shows that the whole batch was read.
+ * The number of log positions (offsets) reserved for each JetStream message, which holds a batch of client messages. A
+ * client message's offset is `seq * offsetsPerBatch` plus its index in the batch. The last message of a batch is always
+ * given the highest possible index, so a cursor at that offset shows that the whole batch was read.
  */
 const offsetsPerBatch = 1024
 
@@ -33,8 +33,8 @@ const offsetsPerBatch = 1024
 const noStream = makeStreamId(0, 0)
 
 /**
- * A cursor that names no existing stream. A subscriber that presents this cursor receives a gap, and then all messages,
- * starting with the oldest.
+ * A cursor that belongs to no existing JetStream stream. A subscriber that resumes from it is told that it has missed
+ * messages (a gap), and then receives all messages, oldest first.
  */
 export const lostCursor = formatPosition({ time: 1, origins: [makeStreamId(0, 1)], seqs: [1] })
 
@@ -60,8 +60,8 @@ export class StreamLog {
    */
   metNewer = false
   /**
-   * A side result of the last call of `before()`: the sequence number of the last stream message that the poll's cursor
-   * has read.
+   * The sequence number of the last stream message that a poll's cursor has passed. `before()` sets it as a second
+   * result, for the poll that it has just examined.
    */
   lastRead = 0
   #defersAll = false
@@ -146,20 +146,21 @@ export class StreamLog {
   }
 
   /**
-   * Returns the poll's start position if it needs messages that this node has evicted and the stream may still have.
-   * Returns undefined if memory suffices. `first` is the stream's oldest sequence number.
+   * Decides whether a poll needs messages that this node has evicted from memory but JetStream may still have. If so,
+   * returns the log position from which to fetch them, and otherwise undefined. `first` is the stream's oldest sequence
+   * number.
    */
   before(poll: Poll, first: number): ReadPosition | undefined {
     this.metNewer = false
     const start = this.store.subscribers.builder.resolveStart(poll)
     this.lastRead = start ? Math.floor(this.reached(start) / offsetsPerBatch) : 0
     if (!start || poll.from === 'now') return undefined
-    // If a Tryton client's cursor comes from another log, give it only the messages within the retention time, as a
-    // mesh cluster would. These clients display every message that they get, so they must not receive the stream's
-    // whole history.
+    // If a client of Tryton (an ERP system) presents a cursor from a different log, send it only the messages within
+    // the retention time, as the mesh backend does. These clients display every message that they get, so they must not
+    // receive the stream's whole history.
     if (start.missed && poll.lenientMs !== undefined) start.recentMs = this.context.options.retentionMs
-    // If the cursor belongs to an unfinished `from=last` search, the poll must be served from the stream, even if
-    // memory has the messages.
+    // A request for the last N messages (`from=last`) may time out and return a cursor that continues its search. Serve
+    // such a cursor from the JetStream stream, even if this node has the messages in memory.
     if (start.reported?.time && !start.missed) return start
     const offset = Math.max(this.reached(start), endOf(first - 1))
     if (offset >= this.keptFrom(poll) || this.#keepsNewest(poll, start, offset)) return undefined
@@ -183,8 +184,8 @@ export class StreamLog {
     const hasLost = ({ losses }: Channel): boolean => (losses.get(this.origin)?.seq ?? 0) > offset
     const mergedFloor = start.mergedFloor(this.origin)
     /**
-     * Returns the index from which a channel's ring buffer has no missing messages. There can be holes before that
-     * index if a heavy publisher's messages were evicted first.
+     * Returns the index in a channel's ring buffer from which the retained messages are contiguous. Earlier messages
+     * may have holes between them, because the messages of the publisher that uses the most memory are evicted first.
      */
     const completeFrom = ({ ring, losses }: Channel): number =>
       ring.search(({ seq }) => seq < (losses.get(this.origin)?.seq ?? 0))
@@ -208,8 +209,9 @@ export class StreamLog {
         if ((ring.at(i)?.expiresMs ?? missing()) > results.nowMs) lacking--
       return lacking > 0
     }
-    // If the stream has older messages than this node, memory suffices only if every channel is named explicitly and
-    // has enough messages here. A pattern could match older channels that this node has never seen.
+    // JetStream may hold older messages than this node has in memory. The poll can then be served from memory only if
+    // it has no wildcard pattern, and each of its channels has enough messages in memory. A pattern could match old
+    // channels that this node has never seen.
     if (mergedFloor > offset) return named.length === poll.channels.length && !named.some(isShort)
     return !listed(named).some((channel) => hasLost(channel) && isShort(channel))
   }

@@ -26,8 +26,9 @@ const checkMs = { messages: 5000, leases: 1000 }
 /** The initial and the maximum back-off before a failed stream is opened again. */
 const pauseMs = { first: 250, most: 1000 }
 /**
- * If the response to a request for the stream's state is more than `afterMs` late, NATS is assumed to have been
- * interrupted. Writes that the interruption has delayed are assumed to be stored within `recoveryMs` after it ends.
+ * The thresholds for detecting an interruption of NATS. An interruption is assumed if a response about the stream's
+ * state is more than `afterMs` late. Writes that it has delayed are expected to be stored within `recoveryMs` after it
+ * ends.
  */
 export const interruption = { afterMs: 1000, recoveryMs: 3000 }
 /**
@@ -36,11 +37,15 @@ export const interruption = { afterMs: 1000, recoveryMs: 3000 }
  */
 export const outageMs = 15_000
 /**
- * When a node loads a stream, it starts reading this many milliseconds earlier than the retention period requires. The
- * node then knows the originals of any duplicates among the retained messages.
+ * How much extra history a node reads when it loads a stream, in milliseconds before the start of the retention period.
+ * A retained message may duplicate a slightly older one, and the node must see that original to recognize the
+ * duplicate.
  */
 const marginMs = 60_000
-/** A tenant whose initial load takes longer than this no longer counts as served when the node reports readiness. */
+/**
+ * The time limit for a tenant's initial load from JetStream. After it, the node's readiness check counts the tenant as
+ * unavailable.
+ */
 export const slowLoadMs = 2000
 
 const missing = 'the stream does not exist'
@@ -96,13 +101,13 @@ export class StreamReader {
   #lagMs = 0
   #steadyFromMs = 0
   /**
-   * The highest sequence number that the stream may have deleted. If the consumer skips a message up to this number,
-   * the message counts as deleted and not as delayed.
+   * The highest sequence number that the stream may have deleted. If the NATS consumer skips a message at or below this
+   * number, the message is assumed to be deleted rather than delayed.
    */
   #deletedUpTo = 0
   /**
-   * If the stream had unread messages at the last check, the sequence number of the first one, and otherwise 0. If that
-   * message is still unread at the next check, the consumer is stuck.
+   * The sequence number of the first unread message at the last periodic check of the stream, or 0 if all were read. If
+   * that message is still unread at the next check, the NATS consumer is stuck.
    */
   #stuckAt = 0
   /** The sequence number of the last message that this node had read when it sent the latest `open` request. */
@@ -130,9 +135,9 @@ export class StreamReader {
     if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
     const { maxObserverLagMs } = this.tenant.context.options
     const behindMs = this.#nowMs - this.#currentMs
-    // Allow extra time for a NATS leader election, during which no messages are stored, but only if this node was
-    // keeping up. If the node was already lagging, the silence is more likely caused by a congested link, and the
-    // stream keeps growing.
+    // No messages are arriving. If this node was keeping up with the stream, assume a NATS leader election, during
+    // which nothing is stored, and allow extra time. If the node was already lagging, allow none: a congested link is
+    // more likely, and the stream keeps growing.
     const waitLimitMs = this.#lagMs < interruption.afterMs ? outageMs : 0
     if (behindMs <= Math.max(waitLimitMs, maxObserverLagMs) && this.#lagMs <= maxObserverLagMs) return undefined
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
@@ -166,9 +171,9 @@ export class StreamReader {
   }
 
   /**
-   * True if NATS must have lost message `seq`, which a subscriber has read at another node. That is so if the stream
-   * ended before `seq` at the last check, and this node has not read it either. The test applies only to a stream with
-   * one replica, because with several, a new leader may merely be lagging.
+   * True if NATS must have lost message `seq`, which a subscriber has received from another node. The message counts as
+   * lost if the stream ended before `seq` when last checked, and this node has not read it either. The result is always
+   * false for a stream with several replicas, where a new leader may merely be lagging.
    */
   endsBefore(seq: number): boolean {
     return this.stream?.replicas === 1 && seq > Math.max(this.stream.last, this.next - 1)
@@ -387,9 +392,9 @@ export class StreamReader {
   }
 
   /**
-   * Returns the age of a message by the clock of the NATS servers, and corrects this node's estimate of that clock,
-   * which may drift or jump. The age has two bounds: it cannot be negative, and a message that was not in the stream at
-   * the last check is younger than that check.
+   * Returns the age of a message by the clock of the NATS servers. Also corrects this node's estimate of that clock if
+   * the age is impossible. An age is impossible if it is negative, or if it dates the message before a check at which
+   * the stream did not yet contain it.
    */
   #measureAge({ seq, storedMs }: Delivery): number {
     const ageMaxMs = seq > (this.stream?.last ?? 0) ? this.#nowMs - this.checkedMs : Number.POSITIVE_INFINITY
@@ -399,8 +404,8 @@ export class StreamReader {
   }
 
   /**
-   * Records that this node has all messages older than `ageMs`. Old messages during the initial load do not count as
-   * lag.
+   * Updates this node's lag behind the stream, given that it has now read every message older than `ageMs`. The old
+   * messages that are read during the initial load do not count as lag.
    */
   #reach(ageMs: number): void {
     this.#currentMs = Math.max(this.#currentMs, this.#nowMs - ageMs)

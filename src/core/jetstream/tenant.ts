@@ -17,8 +17,8 @@ import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
 import { interruption, outageMs, StreamReader } from './stream-reader.js'
 
 /**
- * After a presence lease could not be written to NATS, requests to join a room are refused for this long. The first
- * join after that tries the write again.
+ * How long requests to join a presence room are refused after writing a presence lease to NATS has failed. The first
+ * join after this time tries the write again.
  */
 const joinPauseMs = 5000
 
@@ -47,20 +47,21 @@ export class StreamTenant {
   /** The arrival time of each poll that was postponed. */
   readonly #receivedMs = new WeakMap<Poll, number>()
   /**
-   * True once this node has published to the tenant's existing stream. Only then may the node's own presence messages
-   * recreate the stream if it is deleted. Presence messages must never create a stream for a tenant that has never had
-   * a stream.
+   * True once this node has published to the tenant's stream, which proves that the stream has existed. The node's
+   * internal presence messages may recreate a deleted stream only if this is true, because they must never create a
+   * tenant's first stream.
    */
   #isWritten = false
   /**
-   * Which subscribers the tenant was refusing at the last tick: all, or only members of presence rooms. When a
-   * refusal begins, waiting subscribers are made to poll again, so that they receive it.
+   * Which subscribers this tenant was refusing at the last timer tick: all subscribers, or only members of presence
+   * rooms. It is used to notice when refusals begin, because subscribers that are already waiting must then get the
+   * error too.
    */
   #refused: 'all' | 'members' | undefined
   /**
-   * Polls that may return presence member lists are held back until this time. The stored lists may be wrong, because
-   * no node removed expired members while the tenant was closed everywhere. The value is Infinity until the presence
-   * leases are loaded, and 0 if there is nothing to wait for.
+   * The time until which polls that may return presence member lists are held back. While no node had the tenant
+   * loaded, nobody removed expired members, so the stored lists may be out of date. The value is Infinity until the
+   * presence leases are loaded, and 0 if polls need not wait.
    */
   #correctedMs = 0
   /**
@@ -131,8 +132,8 @@ export class StreamTenant {
   }
 
   /**
-   * The refusal that a publish gets while the stream cannot be read. Presence leases are exempt: a refused client can
-   * retry at another node, but no other node would write this node's leases.
+   * The error that a client's publish gets while this node cannot read the stream. The node's own presence leases are
+   * still written: a client can retry at another node, but no other node would write these leases.
    */
   get #refusal(): Refusal | undefined {
     const { state, reason } = this.reader
@@ -243,8 +244,8 @@ export class StreamTenant {
     this.#stores.heard(event)
     this.history.heard(event)
     if (log === this.log) log.store.subscribers.wake(before, true)
-    // If the stream has just finished loading, resume the queued polls. This must come after `wake`, which would
-    // otherwise deliver to those polls the messages that they have just read.
+    // If the stream has just finished loading, resume the polls that were waiting for it. Do so after `wake` has pushed
+    // the loaded messages to subscribers. In the opposite order, the resumed polls would get those messages twice.
     if (!wasOpen && this.reader.isOpen) this.changed()
   }
 
@@ -293,8 +294,9 @@ export class StreamTenant {
    */
   changed(): void {
     if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.shared.announces(this.name) || this.knowsLeases)) {
-      // After a NATS interruption, wait before publishing presence member lists. Other nodes may still be storing
-      // delayed lease renewals, and they wait equally long.
+      // After a NATS interruption, wait before publishing presence member lists. Other nodes may still be writing
+      // delayed lease renewals for their users, who would otherwise seem to have left. Every node waits for the same
+      // duration.
       const waitMs = this.shared.isInterrupted(this.name) ? interruption.recoveryMs : 0
       this.#recoveredMs = this.context.results.nowMs + waitMs
       this.#correctedMs = this.#recoveredMs + this.shared.takeoverMs + correctionMs
@@ -352,8 +354,9 @@ class StoreRequests implements PublishLog {
   /** The requests whose last attempt has failed, and that will be sent again after a pause. */
   readonly #retries = new Set<StoreRequest>()
   /**
-   * When the first store request since the last successful store was sent, or Infinity if there is none. `triedMs` is
-   * when the latest request was sent, and `reason` is the cause of the latest failure.
+   * When the current wait for a successful write to JetStream began: the send time of the first request since the last
+   * success, or Infinity if there is none. `triedMs` is when the latest request was sent, and `reason` is the cause of
+   * the latest failure.
    */
   stalledMs = Number.POSITIVE_INFINITY
   triedMs = 0
@@ -374,8 +377,8 @@ class StoreRequests implements PublishLog {
 
   append(publish: PendingPublish, blocks: readonly Block[]): void {
     const { name, context, reader, shared } = this.tenant
-    // Split the blocks into single messages before storing them in the stream, because history reads select individual
-    // messages.
+    // Store the messages individually rather than as blocks (merged groups of similar messages), because a read of old
+    // messages must be able to select single messages.
     const fresh = splitAll(blocks).map(detachBlock)
     const number = shared.takeNumber()
     const token = `${context.self}${number}`
@@ -414,8 +417,8 @@ class StoreRequests implements PublishLog {
     else {
       this.#retries.delete(stored)
       stored.maybeStored = true
-      // If NATS reports a sequence number that this node has already read, check whether the stream was replaced. If it
-      // were still the same stream, this node would have seen the batch at that sequence number.
+      // If NATS says that it stored the batch at a sequence number that this node has already read past, check whether
+      // the stream was deleted and recreated. In the original stream, this node would already have seen the batch.
       if (event.seq < this.tenant.reader.next) this.tenant.reader.open()
     }
   }

@@ -59,8 +59,8 @@ export class Int32Ring {
   }
 
   /**
-   * Removes the number at this index by shifting the elements on its shorter side, unless that side wraps around the
-   * end of the buffer.
+   * Removes the number at this index of the ring buffer. The hole is closed by shifting the elements before it or those
+   * after it, whichever are fewer, unless those elements wrap around the end of the buffer.
    */
   remove(index: number): void {
     const ring = this.#ring
@@ -131,7 +131,7 @@ interface TextColumns {
 
 /** A buffer of one mebibyte that holds many payloads, in the order in which they were stored. */
 class Region {
-  /** The index of this region in the arena that currently uses it. */
+  /** The index of this memory region in the list of regions of the payload store (`Arena`) that currently uses it. */
   number = 0
   readonly bytes = Buffer.allocUnsafeSlow(regionBytes)
   /**
@@ -165,7 +165,9 @@ export class Arena {
   readonly #numbers: number[] = []
   /** The region to which new payloads are appended. */
   #open: Region | undefined
-  /** The region that compaction is emptying. `#left` is the index of its next payload to move. */
+  /**
+   * The memory region whose payloads compaction is moving elsewhere. `#left` is the index of the next payload to move.
+   */
   #leaving: Region | undefined
   #left = 0
   /**
@@ -180,7 +182,10 @@ export class Arena {
   #fresh = new Map<number, string>()
   /** The separate buffers of payloads that are too large for a region, keyed by the record's cell number. */
   readonly #own = new Map<number, Buffer>()
-  /** The total size of the payloads that lie in regions, in bytes. */
+  /**
+   * The total size, in bytes, of the payloads in the shared memory regions. Large payloads with a buffer of their own
+   * are not counted.
+   */
   bytes = 0
 
   constructor(readonly slabOf: (cell: number) => TextColumns) {}
@@ -191,8 +196,9 @@ export class Arena {
   }
 
   /**
-   * Stores `head` followed by `tail` as the payloads of these records, whose `lengths` must already be set. The data is
-   * copied in one operation for each region that the payloads occupy.
+   * Stores the concatenation of `head` and `tail`, which holds the payloads of these records one after another. Each
+   * record's length must already be set in `lengths`. The data is copied in one operation for each memory region that
+   * the payloads occupy.
    */
   hold(rows: readonly { readonly slab: TextColumns; readonly index: number }[], tail: string | Piece, head = ''): void {
     let filled: Buffer | undefined
@@ -232,8 +238,8 @@ export class Arena {
   }
 
   /**
-   * Returns a view of a payload without copying it, starting `skip` bytes in. The view is valid only until the next
-   * step begins.
+   * Returns the bytes of a payload from the offset `skip` on, without copying them. They are valid only until the next
+   * engine step begins.
    */
   borrow(slab: TextColumns, index: number, skip = 0): Piece {
     const region = slab.regions[index] ?? noRegion

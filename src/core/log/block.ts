@@ -1,5 +1,5 @@
-// Joins messages into blocks, measures blocks, and splits blocks again when their messages must be checked
-// individually.
+// Functions that group the messages of a publish request into blocks (consecutive messages that are replicated
+// together), compute the size of a block, and split a block into single messages again.
 import { missing } from './missing.js'
 import { type Block, type Mutable, type NewMessage, type Owned, Piece, type StampedBlock } from './record.js'
 
@@ -39,7 +39,7 @@ export const copyContent = (content: string | Piece, target: Buffer, at: number,
   return content.bytes.copy(target, at, content.at + from, content.at + content.length)
 }
 
-/** Concatenates the payloads of these blocks into a new buffer. */
+/** Concatenates the payloads of these groups of messages into a new buffer. */
 export const joinContent = (blocks: readonly Block[]): Buffer => {
   const content = Buffer.allocUnsafe(blocks.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0))
   let at = 0
@@ -72,8 +72,8 @@ const toBlock = (messages: readonly NewMessage[]): Block => {
 }
 
 /**
- * Joins the messages of one request into as few blocks as possible. Only a block with a single message may exceed
- * `bytesMax`.
+ * Groups the messages of one publish request into as few blocks as possible. A block holds consecutive messages that
+ * differ only in channel and payload, and may exceed `bytesMax` only if it has a single message.
  */
 export const joinMessages = (messages: readonly NewMessage[], bytesMax: number): Block[] => {
   const blocks: Block[] = []
@@ -90,7 +90,7 @@ export const joinMessages = (messages: readonly NewMessage[], bytesMax: number):
   return blocks
 }
 
-/** Splits these blocks into single-message blocks. The payloads are not copied. */
+/** Splits groups of messages (blocks) so that each message has a block of its own. The payloads are not copied. */
 export const splitAll = <Kind extends Block>(blocks: readonly Kind[]): readonly Kind[] =>
   blocks.some(({ columns }) => columns) ? blocks.flatMap(splitBlock) : blocks
 
@@ -108,7 +108,10 @@ const splitBlock = <Kind extends Block>(block: Kind): Kind[] => {
   })
 }
 
-/** Returns these blocks without their records up to `seq`, which the receiver already has. */
+/**
+ * Returns these groups of records without the records whose sequence number is `seq` or lower, which the receiving node
+ * already has.
+ */
 export const blocksAfter = (blocks: readonly StampedBlock[], seq: number): readonly StampedBlock[] => {
   if (blocks.every((block) => block.seq > seq)) return blocks
   const wanted = blocks.filter((block) => lastSeqOf(block) > seq)
@@ -131,8 +134,8 @@ const detachBytes = (text: string): string =>
   text.length < pieceLength ? text : Buffer.from(text, 'latin1').toString('latin1')
 
 /**
- * Returns a copy of a block that stays valid after the current step. The original's payloads may still lie in the
- * buffer of a request, or in the store.
+ * Returns a copy of a group of messages that stays valid after the current engine step. The original's payloads may
+ * point into a request buffer or into the message store, which can be overwritten later.
  */
 export const detachBlock = <Kind extends Block>(block: Kind): Owned<Kind> => {
   const { head, tail } = block
@@ -140,8 +143,8 @@ export const detachBlock = <Kind extends Block>(block: Kind): Owned<Kind> => {
 }
 
 /**
- * True if `joinMessages` has given this block a dedicated buffer. Small buffers are not dedicated, because they are
- * allocated from a shared pool.
+ * True if `joinMessages` has copied these messages' payloads into a buffer that nothing else uses. That is never so for
+ * small buffers, which Node.js allocates from a shared pool.
  */
 export const hasOwnBuffer = ({ columns, tail }: Block): boolean =>
   columns !== undefined && tail instanceof Piece && tail.length === tail.bytes.buffer.byteLength

@@ -35,14 +35,14 @@ export class CellIndex {
     this.#count++
   }
 
-  /** Returns the cell of the record with this sequence number, or undefined if it is not held. */
+  /** Returns the storage address of the record with this sequence number, or undefined if the record is not stored. */
   get(seq: number): number | undefined {
     const slot = this.#search(seq)
     const cell = slot < this.#end && this.#seqs[slot] === seq ? (this.#cells[slot] ?? -1) : -1
     return cell < 0 ? undefined : cell
   }
 
-  /** Returns the cell of the first record whose number is above `seq`. */
+  /** Returns the storage address of the first record whose sequence number is above `seq`. */
   after(seq: number): number | undefined {
     const slot = this.#skipRemoved(this.#search(seq + 1))
     return slot < this.#end ? this.#cells[slot] : undefined

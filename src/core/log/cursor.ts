@@ -23,25 +23,26 @@ export interface Cursor extends Position {
    */
   readonly reported?: Position
   /**
-   * A tie-breaker for last values whose Lamport time equals the cursor's: the subscriber has read only the values from
-   * origins up to and including this origin. In the cursor's text, this field follows `reported`, as a third position
-   * that has only this origin.
+   * A node id that breaks ties between last values (messages that a channel keeps for later subscribers) whose Lamport
+   * time equals the cursor's. The subscriber has read only the values that were accepted by nodes with ids up to and
+   * including this id. In the cursor's text, the id follows `reported`, as a third position with a single entry.
    */
   readonly lastOrigin?: NodeId
   /**
-   * A hash of the floors that lay ahead of a subscriber when it started without a cursor. Those floors cause no gap as
-   * long as they stay the same. See `delivery/gaps.ts`. In the cursor's text, the hash is stored in the same part as
-   * `lastOrigin`, in the field for the Lamport time.
+   * For a subscriber that started without a cursor, a hash of the eviction floors (each channel's highest evicted
+   * sequence number) that lay ahead of its start position. While the hash is unchanged, those evictions predate the
+   * subscription and are not reported as missed messages. See `delivery/gaps.ts`. In the cursor's text, the hash takes
+   * the place of the Lamport time in the part that holds `lastOrigin`.
    */
   readonly floorsHash?: number
 }
 
 /**
- * A flag on a cursor's entry for an origin (a publishing node) that the serving node does not know. The cursor's text
- * encodes it as zero, one or two `~`.
- * - `gapReported`: the subscriber has already been told that it may have missed messages of this origin.
- * - `gapPending`: the origin shares no history with the nodes at which the cursor was used. If it stays unknown, the
- *   subscriber must be told.
+ * A flag on one entry of a cursor, used when the entry names a node's log that the serving node does not know. The
+ * cursor's text encodes the flag as zero, one or two `~`.
+ * - `gapReported`: the subscriber has already been told that it may have missed messages of this log.
+ * - `gapPending`: the log shares no history with the nodes at which the cursor was used. If the log stays unknown, the
+ *   subscriber must be told that it may have missed messages.
  */
 export type OriginMark = (typeof originMarks)[keyof typeof originMarks]
 
@@ -62,7 +63,8 @@ const digits = Buffer.from(alphabet)
 
 /** Writes a number in base 64 without leading zeros, and returns the offset after its last digit. */
 const writeNumber = (number: number, from: number): number => {
-  // Bit operations work on 32 bits, so the number is split in two.
+  // Split the number into a high and a low part, because it can have 53 bits and JavaScript's bit operators handle only
+  // 32.
   const high = Math.floor(number / 2 ** 24)
   const low = number - high * 2 ** 24
   if (high === 0) return writeDigits(low, from, countDigits(low))
@@ -157,9 +159,9 @@ export const formatIds = (run: Run): string[] => {
 }
 
 /**
- * Writes the id of the next record into `scratch` at the offset `from`, directly after the previous id. The new id is a
- * copy of the previous one, with the last digit of the Lamport time and of the sequence number incremented. `timeAt`
- * and `seqAt` are the offsets of those two digits within an id.
+ * Derives the next message id from the previous id, and writes it into the buffer `scratch` at the offset `from`, just
+ * after the previous id. It copies the previous id, and increments the last digit of the Lamport time and of the
+ * sequence number. `timeAt` and `seqAt` are the offsets of those two digits within an id.
  */
 const writeNextId = (from: number, length: number, timeAt: number, seqAt: number): void => {
   scratch.copyWithin(from, from - length, from)
@@ -228,8 +230,8 @@ const originAt = (text: string, from: number, expected: NodeId | undefined): Nod
 const reportedMark = '..'
 
 /**
- * Appends the optional parts of a `Cursor` to its text. If `reported` is undefined, `lastOrigin` and `floorsHash` are
- * omitted too.
+ * Appends the optional fields of a `Cursor` (`reported`, `lastOrigin` and `floorsHash`) to the cursor's text. The last
+ * two are written only if `reported` is defined.
  */
 export const withReported = (cursor: string, reported?: Position, lastOrigin?: NodeId, floorsHash = 0): string => {
   if (!reported) return cursor

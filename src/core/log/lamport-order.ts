@@ -33,7 +33,8 @@ export const compareOrderPositions = (a: OrderPosition, b: OrderPosition): numbe
   a.time - b.time || Number(a.origin.id > b.origin.id) - Number(a.origin.id < b.origin.id)
 
 /**
- * Compares records by the order in which subscribers see them. Copies of the same last value are sorted in log order.
+ * Compares two records by the order in which subscribers see them. If both are copies of one message that a channel
+ * keeps as its last value, they are compared by their own positions in the log.
  */
 export const byOrderPosition = (a: Entry, b: Entry): number =>
   compareOrderPositions(orderPositionOf(a), orderPositionOf(b)) || byOrder(a, b)

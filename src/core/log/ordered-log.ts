@@ -22,8 +22,8 @@ export class OrderedLog {
    */
   horizon = 0
   /**
-   * The value of `horizon` after the last loss of a quorum, in which acknowledged messages may have been lost. The gap
-   * for an older cursor has the reason `data_lost`.
+   * The Lamport time of the last loss of a quorum, in which acknowledged messages may have been lost (the value of
+   * `horizon` after that loss). A subscriber with an older cursor gets a gap event with the reason `data_lost`.
    */
   lossHorizon = 0
   /**
@@ -133,8 +133,8 @@ export class OrderedLog {
   }
 
   /**
-   * Commits a run of records as the next records in the total order. Unless `position` is given, their position is
-   * computed from this log.
+   * Commits consecutive records of one node as the next records in the order that subscribers see. Their log position
+   * is `position` if given, and is otherwise computed from what has been committed so far.
    */
   commit(run: Run, position?: PositionSource): void {
     this.advance(lastOf(run))
@@ -164,7 +164,10 @@ export class OrderedLog {
     return { time: this.lastTime, origins: this.ids, seqs: this.committed.slice() }
   }
 
-  /** Returns the position to store with a record that has just been committed. */
+  /**
+   * Returns the current log position in the compact form that is stored with a newly committed record. Consecutive
+   * records from the same node share one such object.
+   */
   positionSourceOf(entry: Entry): PositionSource {
     if (this.lastTime !== entry.time) return this.position()
     if (this.#shared?.origin !== entry.origin)

@@ -1,28 +1,32 @@
-// Preserves, in constant space, the floors for one log of the channels that were removed early to free memory.
+// Remembers, in constant space, up to which sequence number of one log each channel had evicted messages (its "floor"),
+// for channels that were removed early to free memory.
 //
 // The floors of channels with similar names are merged into one floor for their common prefix, as a router aggregates
-// routes. So a flood of channels `job:…` causes false gaps only for old cursors on other channels `job:…`, and not for
-// the rest of the tenant or for other tenants.
+// routes. A merged floor can wrongly tell a subscriber with an old cursor that it missed messages. But a flood of
+// channels named `job:…` affects only other channels named `job:…`, and not the rest of the tenant or other tenants.
 import { missing } from './missing.js'
 
-/** The maximum number of prefixes for one log. Above this limit, the two most similar prefixes are merged. */
+/**
+ * The maximum number of channel name prefixes for which one log remembers evictions. Above this limit, the two most
+ * similar prefixes are merged.
+ */
 export const prefixFloorsMax = 32
 
-/** A prefix begins with the tenant, followed by a null character. */
+/** Returns the string whose prefixes are used to group channels: the tenant, a null character, and the channel name. */
 const keyOf = (tenant: string, name: string): string => `${tenant}\0${name}`
 
 export class PrefixFloors {
   /**
-   * The floors, sorted by prefix. `common` is the number of leading characters that a prefix shares with the previous
-   * prefix.
+   * For each channel name prefix, the highest sequence number that channels with this prefix have evicted, sorted by
+   * prefix. `common` is the number of leading characters that a prefix shares with the previous prefix.
    */
   #floors: { prefix: string; seq: number; common: number }[] = []
-  /** The highest sequence number that any removed channel had evicted. */
+  /** The highest evicted sequence number among all channels that have been removed from memory. */
   highest = 0
 
   /**
-   * Adds the floor `seq` of a channel that is being removed. Floors up to `evictedUpTo`, the log's floor for all
-   * channels, are redundant and are dropped to make space.
+   * Remembers `seq`, the highest evicted sequence number of a channel that is being removed. To make space, remembered
+   * numbers up to `evictedUpTo` are dropped, because all channels already count as evicted up to that number.
    */
   add(tenant: string, name: string, seq: number, evictedUpTo: number): void {
     const prefix = keyOf(tenant, name)

@@ -65,10 +65,16 @@ export class Slab {
   /** The time to live of each record in milliseconds, or -1 if it has none. */
   readonly ttls = new Int32Array(slabCells)
   readonly batchRemainders = new Uint16Array(slabCells)
-  /** For each record, 1 if it arrived in the same block as the previous record. */
+  /**
+   * For each record, 1 if it was published together with the previous record, in one group of messages that differ only
+   * in channel and payload.
+   */
   readonly joined = new Uint8Array(slabCells)
   readonly publishers: (string | undefined)[] = emptyColumn.slice()
-  /** For each retained record, the cells of its neighbours in the list of its publisher's messages. See `Accounts`. */
+  /**
+   * Each publisher's retained messages form a linked list. For each record, this holds the storage addresses of the
+   * previous and the next record in that list. See `Accounts`.
+   */
   readonly older = new Int32Array(slabCells)
   readonly newer = new Int32Array(slabCells)
   readonly recent = new Uint8Array(slabCells)
@@ -85,12 +91,12 @@ export class Slab {
   numbers: Float64Array | undefined
   attributes: (string | undefined)[] | undefined
   lastValue: (LastValue | undefined)[] | undefined
-  /** A stack of the indexes of free cells. The lowest indexes are used first. */
+  /** A stack of the indexes of the free rows in this record table. The lowest indexes are used first. */
   readonly #free = allFree.slice()
   #freeCount = slabCells
 
   constructor(
-    /** The origin to which all records in this slab belong. */
+    /** The log to which all records in this table belong. Each node that accepts messages has its own log. */
     public origin: OriginLog,
     readonly number: number,
   ) {}
@@ -107,7 +113,7 @@ export class Slab {
     return (this.number << cellBits) | index
   }
 
-  /** Reserves a free cell of this slab, and returns its index. */
+  /** Reserves a free row of this record table, and returns the row's index. */
   take(): number {
     return this.#free[--this.#freeCount] ?? missing()
   }
@@ -134,9 +140,12 @@ export class RecordStore {
   readonly arena = new Arena((cell) => this.#of(cell))
   readonly #slabs: (Slab | undefined)[] = []
   readonly #spare: Slab[] = []
-  /** The numbers of discarded slabs (record tables), which are given to new slabs. */
+  /** The ids of discarded record tables, kept so that new tables can reuse them. */
   readonly #numbers: number[] = []
-  /** The cells that were released in the current step, and become free when it ends. */
+  /**
+   * The storage slots of the records that were released in the current engine step. The slots can be reused once the
+   * step ends.
+   */
   #gone: number[] = []
   count = 0
   /** Called with the exception when a bug has caused the loss of a record's payload. */
@@ -156,7 +165,7 @@ export class RecordStore {
     return slab
   }
 
-  /** Reserves a cell for a new record of this origin. */
+  /** Reserves a row of a record table for a new record in the log of the given node. */
   take(origin: OriginLog): Entry {
     const { slabsWithSpace } = origin
     const slab = slabsWithSpace.length > 0 ? (slabsWithSpace[slabsWithSpace.length - 1] as Slab) : this.#open(origin)
@@ -209,13 +218,16 @@ export interface ChannelRef {
 
 const lengthOf = ({ slab, index }: Entry): number => slab.lengths[index] ?? missing()
 
-/** Returns the payload of a record as a string. For a long payload, all callers in the same step get the same copy. */
+/**
+ * Returns the payload of a record as a string. A long payload is converted only once per engine step, and all callers
+ * share the resulting string.
+ */
 const readPayload = (entry: Entry): string =>
   lengthOf(entry) === 0 ? '' : entry.origin.records.arena.read(entry.slab, entry.index)
 
 /**
- * Consecutive stored records that arrived in the same block, and still differ only in their channel and payload. See
- * `Entry.continues`.
+ * A run: consecutive stored records that were published together and differ only in their channel and payload, so that
+ * they can be processed as a unit. See `Entry.continues`.
  */
 export type Run = readonly [Entry, ...Entry[]]
 
@@ -234,7 +246,7 @@ export class Entry {
     readonly index: number,
   ) {}
 
-  /** The number by which `RecordStore.entry` finds this record again in a later step. */
+  /** The record's storage address, with which `RecordStore.entry` can look the record up again later. */
   get cell(): number {
     return this.slab.cellOf(this.index)
   }
@@ -321,7 +333,10 @@ export class Entry {
     return this.channelRef?.name ?? ''
   }
 
-  /** The compact form of the record's position, which is set at its commit. The getter `position` expands it. */
+  /**
+   * The record's position in the log, in a compact form that is stored when the record is committed. The getter
+   * `position` expands it.
+   */
   get positionSource(): PositionSource | undefined {
     return this.slab.positionSources[this.index]
   }
@@ -357,7 +372,10 @@ export class Entry {
     this.slab.lastValue[this.index] = lastValue
   }
 
-  /** True while this retained message has not yet been charged to its publisher. See `Accounts`. */
+  /**
+   * True while the size of this retained message has not yet been added to its publisher's memory usage. See
+   * `Accounts`.
+   */
   get isRecent(): boolean {
     return this.slab.recent[this.index] === 1
   }
@@ -415,8 +433,8 @@ export class Entry {
   }
 
   /**
-   * Setting the producer sequence number also resets `since` and `preceding`, so that as a dedup record, this record
-   * covers only its own sequence number.
+   * Sets the sequence number that the producer gave this message. It also resets the deduplication state (`since` and
+   * `preceding`), so that the record proves only that this one message is stored.
    */
   set number(number: number) {
     if (number > 0) this.slab.numbers ??= new Float64Array(3 * slabCells)
@@ -426,8 +444,8 @@ export class Entry {
   }
 
   /**
-   * The start of the range of producer sequence numbers that this record proves to be stored: the producer's messages
-   * from `since` up to `number` are all in the log.
+   * For deduplication, the start of a range of the producer's sequence numbers: all messages of this record's producer
+   * from `since` up to `number` are known to be in the log.
    */
   get since(): number {
     return this.slab.numbers?.[3 * this.index + 1] ?? 0
@@ -515,8 +533,8 @@ export class Entry {
   }
 
   /**
-   * True if this record directly followed `previous` in the same block, and the two records can still be handled as one
-   * run.
+   * True if this record was published directly after `previous` in the same group of messages, and the two can still be
+   * committed, sent and evicted as a unit.
    */
   continues({ slab: other, index: at }: Entry): boolean {
     const { slab, index } = this
@@ -527,11 +545,11 @@ export class Entry {
       slab.acceptedAtMs[index] === other.acceptedAtMs[at] &&
       slab.positionSources[index] === other.positionSources[at] &&
       slab.dedupKeys[index] === other.dedupKeys[at] &&
-      // A committed record with a dedup key is a dedup record. It cannot be part of a run, because it has its own
-      // `since` and `preceding`.
+      // A committed record that is kept to detect duplicate publishes is never grouped with its neighbours, because it
+      // has deduplication state of its own (`since` and `preceding`).
       !(slab.dedupKeys[index] && slab.positionSources[index]) &&
       slab.lastValue?.[index] === other.lastValue?.[at] &&
-      // The two payloads must still be adjacent in the same memory region.
+      // Two records can be handled as a unit only if their payloads are adjacent in the same memory region.
       (slab.regions[index] as number) >= 0 &&
       slab.regions[index] === other.regions[at] &&
       slab.ats[index] === (other.ats[at] as number) + (other.lengths[at] as number)
@@ -539,8 +557,8 @@ export class Entry {
   }
 
   /**
-   * Returns the run that begins with this record. Records are added while the run's size stays within `bytesMax` and
-   * `accepts` returns true.
+   * Returns this record together with the following records that can be processed with it as a unit (a "run"). Records
+   * are added while their total size stays within `bytesMax` and `accepts` returns true.
    */
   runWhile(bytesMax: number, accepts: (next: Entry) => boolean = () => true): Run {
     const run: [Entry, ...Entry[]] = [this]
@@ -553,7 +571,10 @@ export class Entry {
     }
   }
 
-  /** Returns this record, or the run that it begins, as a block. The payloads are not copied. */
+  /**
+   * Returns this record, or several consecutive records that start with it, as one block (a group of messages that are
+   * sent together). The payloads are not copied.
+   */
   borrow(run?: Run): StampedBlock {
     const { tenant, channel, head, seq, time, dedupKey, attributes, ttlMs, batchRemaining, slab, index } = this
     const tail = this.contentBytes === 0 ? '' : this.origin.records.arena.borrow(slab, index, head.length)
@@ -575,8 +596,8 @@ export class Entry {
   }
 
   /**
-   * Returns this record or its run as a block, like `borrow`, but adds the age and the log position, which a node needs
-   * when it catches up.
+   * Returns this record, or several consecutive records that start with it, in the form that is sent to a node that is
+   * catching up: the result of `borrow`, plus the records' age and log position.
    */
   copy(nowMs: number, run?: Run): StampedBlock {
     const copy: Mutable<StampedBlock> = this.borrow(run)
@@ -602,8 +623,8 @@ interface ChannelFinder {
  */
 export class OriginLog {
   /**
-   * The index of this origin in the vectors of `OrderedLog`. It changes when origins are added or removed, and is -1
-   * once this origin itself has been removed.
+   * The index of this log in the arrays of `OrderedLog`, which have one element per log. It changes when logs are added
+   * or removed, and is -1 once this log has been removed.
    */
   slot = 0
   received = 0
@@ -613,9 +634,12 @@ export class OriginLog {
    * keeping track. A subscriber whose cursor is below the floor is told that it may have missed messages.
    */
   evictedUpTo = 0
-  /** Floors like `evictedUpTo`, but each for a group of channels that were removed early because memory was low. */
+  /**
+   * The highest evicted sequence numbers of the channels that were removed early because memory was low. Channels with
+   * a common name prefix share one number.
+   */
   readonly prefixFloors = new PrefixFloors()
-  /** The highest sequence number that the floor of any channel has reached. */
+  /** The highest sequence number that any channel has evicted from this log. */
   highestFloor = 0
   /** The sequence number of the latest record whose payload this node has lost because of a bug. */
   failedSeq = 0
@@ -624,7 +648,7 @@ export class OriginLog {
    * no entry for this node is treated as having read up to this number.
    */
   forgotten = 0
-  /** The Lamport time of this origin's latest record. */
+  /** The Lamport time of the latest record in this log. */
   time = 0
   /** A cache for `formatId`: the sequence number of the record whose id was formatted last, and that id. */
   cachedIdSeq = 0
@@ -764,15 +788,17 @@ export class OriginLog {
   }
 
   /**
-   * Notes that a channel now retains this record, so that `oldest()` finds it even if that search has already moved
-   * past its number.
+   * Notes that a channel now retains this record. `oldest()` resumes its search where it last stopped, so the search is
+   * moved back if it has already passed this record.
    */
   keep(seq: number): void {
     if (seq < this.#oldest) this.#oldest = seq
     if (seq < this.#oldestRecent) this.#oldestRecent = seq
   }
 
-  /** Returns the oldest retained message of this log that is not yet charged to its publisher. */
+  /**
+   * Returns the oldest retained message of this log whose size has not yet been added to its publisher's memory usage.
+   */
   oldestRecent(): Entry | undefined {
     let entry = this.next(this.#oldestRecent - 1, this.committed)
     while (entry && !entry.isRecent) entry = this.next(entry.seq, this.committed)

@@ -51,7 +51,10 @@ export class Piece {
  * messages). All of a producer's messages in one request share one such object. See `DedupKeys`.
  */
 export interface DedupKey {
-  /** The `sub` of the publisher's token, or the empty string. Each user has its own keys and producers. */
+  /**
+   * The user that published the message: the `sub` claim of its token, or the empty string. Idempotency keys and
+   * producer ids are scoped to this user.
+   */
   readonly user: string
   /** The idempotency key, or the id of the producer. */
   readonly key: string
@@ -66,8 +69,8 @@ export interface DedupKey {
    */
   readonly ackedBelow?: number | undefined
   /**
-   * The node that accepted the message had checked all records up to this Lamport time, and found none with the same
-   * key.
+   * The Lamport time up to which the node that accepted the message has already searched for an earlier message with
+   * the same idempotency key, without finding one.
    */
   readonly keyCheckedUpTo?: number | undefined
   /**
@@ -95,7 +98,10 @@ export interface NewMessage {
    * All messages without a user are attributed to a single publisher.
    */
   readonly publisher?: string
-  /** Lets the cluster recognize the message if it is published again. */
+  /**
+   * The idempotency key or producer id, by which the cluster recognizes the message as a duplicate if it is published
+   * again.
+   */
   readonly dedupKey?: DedupKey
   /** The sequence number that the producer (named by `dedupKey`) has assigned to this message. */
   readonly number?: number
@@ -106,24 +112,30 @@ export interface NewMessage {
   readonly attributes?: string
   /** The time to live in milliseconds. An expired message is skipped, and no gap is reported. */
   readonly ttlMs?: number
-  /** Set if the message is a last value. The cluster member that accepts the message sets this field. */
+  /**
+   * Present if the channel keeps this message as its last value. The cluster member that accepts the message fills in
+   * this field.
+   */
   readonly lastValue?: LastValue
 }
 
-/** The position of a record in the total order, and in the log of its origin. */
+/** Where a record lies in the cluster-wide order of messages, and in the log of the node that accepted it. */
 export interface OrderPosition {
   readonly time: number
   readonly origin: { readonly id: NodeId }
   readonly seq: number
 }
 
-/** The additional fields of a record that is a last value. See `LastValues`. */
+/**
+ * The additional fields of a message that its channel keeps as a last value, for subscribers that arrive later. See
+ * `LastValues`.
+ */
 export interface LastValue {
   /** When the last value expires, in integer milliseconds of the cluster's clock. */
   readonly untilMs: number
   /**
-   * The order position at which the last value was first published. Set only if this record is a copy that moved the
-   * value out of a dead node's log.
+   * The position in the message order at which a channel's last value was first published. Present only if this record
+   * is a copy, made to preserve the value when a dead node's log is discarded.
    */
   readonly original?: OrderPosition
 }
@@ -135,38 +147,49 @@ export interface LastValue {
  */
 export interface Block extends NewMessage {
   /**
-   * The channel and the payload length of each message, if the block has several messages. Such a block has no `head`,
-   * no idempotency key and no last value.
+   * The channel and the payload length of each message, present only if this object holds several messages. It then has
+   * no `head`, no idempotency key and no last value.
    */
   readonly columns?: { readonly channels: readonly string[]; readonly lengths: readonly number[] }
 }
 
-/** A message or block whose payload is a string of its own, so that it stays valid after the current step. */
+/**
+ * A message, or group of messages, whose payload is a string and not a view into a reusable buffer. It therefore stays
+ * valid after the current engine step.
+ */
 export type Owned<Kind extends NewMessage = NewMessage> = Omit<Kind, 'tail'> & { readonly tail: string }
 
-/** A block of records, as one node sends it to another. Its payload may be valid only during the current step. */
+/**
+ * Consecutive records with their sequence numbers and Lamport times, in the form in which one node sends them to
+ * another. The payload may point into a buffer that is reused after the current engine step.
+ */
 export interface StampedBlock extends Block {
   /** The sequence number and the Lamport time of the first record. Both rise by one with each further record. */
   readonly seq: number
   readonly time: number
   /**
-   * Deduplication state, set when a producer's record is copied to another node: all of that producer's messages from
-   * this sequence number up to the record's own are known to be stored.
+   * The start of a range of producer sequence numbers: all of the producer's messages from this number up to the
+   * record's own number are known to be stored. It is sent along when the record is copied to another node, so that the
+   * receiver can detect duplicates.
    */
   readonly since?: number
   /**
-   * Set together with `since`: this many of the producer's messages directly precede the record in the order, so their
-   * ids can be computed from its id.
+   * The number of messages from the same producer that were committed directly before this record. Their ids can be
+   * computed from this record's id. Present only together with `since`.
    */
   readonly preceding?: number
-  /** Set if the first record begins a batch: how many further records belong to that batch. */
+  /**
+   * The number of further records in the atomic publish batch that the first record begins. Absent if that record
+   * begins no batch.
+   */
   readonly batchRemaining?: number
   /**
    * Used in catch-up pages: the integer milliseconds since some node accepted the messages. A missing age counts as 0.
    */
   readonly ageMs?: number
   /**
-   * The log position of the records. Present only in a catch-up page, and only if the sender has committed the records.
+   * Where these records lie in the commit order. Present only when they are sent to a node that is catching up, and
+   * only if the sender has committed them.
    */
   readonly position?: PositionSource
 }
@@ -193,14 +216,15 @@ export interface Position {
 export type SharedPosition = readonly [origins: readonly NodeId[], ...seqs: number[]]
 
 /**
- * The data from which a committed record computes its log position: either the position itself, or a `SharedPosition`
- * that it shares with adjacent records.
+ * The stored form of a committed record's log position: either the full position, or a `SharedPosition`, which several
+ * adjacent records share to save memory.
  */
 export type PositionSource = Position | SharedPosition
 
 /**
- * Packs the ids of all origins and their committed sequence numbers into one flat array, which consecutive records can
- * share. A node may keep a million such arrays, so this uses `concat`: with a spread, V8 would reserve unused slots.
+ * Packs a log position (the ids of all nodes' logs, and the committed sequence number of each) into one flat array,
+ * which consecutive records can share. It uses `concat` because a spread would make V8 reserve unused slots, and a node
+ * may keep a million such arrays.
  */
 export const sharePosition = (origins: readonly NodeId[], seqs: readonly number[]): SharedPosition =>
   ([origins] as unknown[]).concat(seqs) as unknown as SharedPosition
@@ -213,5 +237,5 @@ export const isShared = (source: PositionSource | undefined): source is SharedPo
  */
 export type Mutable<T> = { -readonly [Name in keyof T]: T[Name] }
 
-/** An origin, and the last sequence number of its log that a node holds or has committed. */
+/** The id of a node's log, paired with the last sequence number of that log that is held or committed. */
 export type LogEnd = readonly [origin: NodeId, seq: number]

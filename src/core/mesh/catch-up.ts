@@ -14,12 +14,17 @@ import type { LogEnd } from '../log/record.js'
 import { type MemberState, type Page, type Sync, sameView, type View } from '../peer-messages.js'
 import { isMate } from './proposal.js'
 
-/** What a view change has decided about the log of one origin, from the point of view of this node. */
+/**
+ * What a view change has decided about one node's log, such as up to which record this node must copy it, and from
+ * which member.
+ */
 export interface Decision {
   readonly id: NodeId
   /** The sequence number up to which every member must hold this log before the view begins. */
   readonly to: number
-  /** A member that holds the log up to `to`, and can send its records. */
+  /**
+   * A member from which this log's records can be fetched, because it holds all of them up to the sequence number `to`.
+   */
   readonly holder: NodeId
   /**
    * The highest sequence number of this log that any member has committed. Up to that number, it is already decided
@@ -28,8 +33,9 @@ export interface Decision {
   readonly decided: number
   readonly decider: NodeId
   /**
-   * True if this node and `decider`, the member that has committed the most of this log, were in the same previous
-   * view. This node then computes the same order by itself, and need not fetch the records' positions.
+   * True if this node's previous view was also the previous view of `decider`, the member that has committed the most
+   * of this log. This node can then work out the commit order of the log's records by itself, and need not fetch that
+   * order from `decider`.
    */
   readonly ours: boolean
   /**
@@ -68,7 +74,7 @@ export class CatchUp {
   readonly #mesh: CatchUpContext
   /** The time since which a larger or more up-to-date view than this node's own has been reachable. */
   #lesserSinceMs: number | undefined
-  /** The members of the latest view that has committed everything that this node has copied so far. */
+  /** The members of the latest view known to have committed all records that this node has copied so far. */
   #committedBy: readonly NodeId[] | undefined
   /**
    * True once this node has held all records that a proposed view required. The other members may have counted it as a
@@ -86,7 +92,10 @@ export class CatchUp {
     return detector.reachable(now.ms).filter((peer) => !isMate(peer, viewChange.view, self))
   }
 
-  /** See `MemberState.currentWith`. */
+  /**
+   * The nodes outside this node's view whose records this node has almost finished copying. See
+   * `MemberState.currentWith`.
+   */
   get currentWith(): NodeId[] {
     const { receiver, now } = this.#mesh
     const isCurrent = (peer: PeerState): boolean =>
@@ -125,21 +134,24 @@ export class CatchUp {
   #chooseLeader(outsiders: readonly PeerState[]): PeerState | undefined {
     const { isCaughtUp, serves, viewChange, self, now } = this.#mesh
     const { leader } = this
-    // A node without `--join` is ready as soon as it starts. Until it has a roster of voters, a node that has a roster
-    // must not copy from it. The copying node would mistake it for a separately founded cluster, and report a gap.
+    // A node that has a roster (the list of nodes that may vote) must not copy from a ready node that has no roster
+    // yet. Such a node was just started without `--join`, which makes it ready immediately. Copying from it would be
+    // mistaken for a merge with a separate cluster, and be reported to subscribers as message loss.
     const mayLead = ({ roster }: MemberState): boolean =>
       roster.nodes.length > 0 || viewChange.roster.nodes.length === 0
     const ready = outsiders.filter(({ state }) => state.ready && mayLead(state))
     ready.sort((a, b) => this.#countSide(b) - this.#countSide(a))
     const isRival = ({ state }: PeerState): boolean => !state.members.includes(leader?.id ?? self)
-    // Keep copying from the current leader, unless there is a larger view on another side of a partition.
+    // Keep copying from the same node, unless a separate group of nodes, from another side of a network partition, has
+    // more members than that node's view.
     if (leader && ready.includes(leader))
       return ready.find((peer) => isRival(peer) && this.#countSide(peer) > this.#countSide(leader)) ?? leader
     if (leader || !isCaughtUp) return ready[0] ?? (leader && this.#awaits(leader) ? leader : undefined)
     const greater = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
     this.#lesserSinceMs = greater && (this.#lesserSinceMs ?? now.ms)
-    // Skip the grace period if this node is not serving clients, or if members of its own view have moved on to a view
-    // without it. In the latter case it can commit nothing anyway.
+    // Normally a node that discovers a better view waits for a grace period before it leaves its own view to catch up.
+    // Do not wait if this node is not serving clients, or if it can commit nothing because its fellow members have
+    // formed a view without it.
     const isStuck = !serves || (greater !== undefined && viewChange.view.members.includes(greater.id))
     return isStuck || now.ms - (this.#lesserSinceMs ?? now.ms) >= graceMs ? greater : undefined
   }
@@ -152,8 +164,9 @@ export class CatchUp {
     const { isCaughtUp, viewChange, detector, options, now } = this.#mesh
     if (!leader.state.ready || !detector.isRunning(leader, now.ms, leaderSilences * options.suspectTimeoutMs))
       return false
-    // A node without `--join` cannot discard the records that it has copied for its first view. If it continued alone,
-    // it would have to report a gap, which would reach every subscriber of the cluster when the connection is restored.
+    // A node that was started without `--join` cannot discard the records that it has copied in order to join a
+    // cluster. If it went on alone with that partial copy, it would have to report a gap (possible message loss), and
+    // after reconnecting, every subscriber of the cluster would receive that gap.
     if (isCaughtUp && viewChange.view.id.ballot === 0) return true
     // Wait for a silent leader while its link is open, because its heartbeats may be queued behind a large message.
     return leader.linked && !detector.isAlive(leader, now.ms)
@@ -197,14 +210,17 @@ export class CatchUp {
   #copyFrom(peer: PeerState): void {
     const { receiver, staging } = this.#mesh
     const until = peer.state.ready ? [] : this.#lackOf(peer)
-    // The staging buffer fills up if two views cannot merge. In that case, drop the staged records and start copying
-    // again.
+    // The buffer for copied records can fill up if two groups of nodes keep failing to merge into one view. In that
+    // case, empty the buffer and start copying again.
     if (peer.state.ready && staging.isFull) for (const id of staging.ids) this.#dropIf(id, () => true)
     if (!this.#isRunning(peer.id, 'join', until))
       receiver.open(peer.id, 'join', staging.logEnds(this.leader !== undefined), until)
   }
 
-  /** True if a stream from this peer is open that has this purpose, and goes at least as far as `until`. */
+  /**
+   * True if this node is already receiving a catch-up stream from the peer that has the given purpose and will copy the
+   * logs at least up to the sequence numbers in `until`.
+   */
   #isRunning(peer: NodeId, purpose: 'join' | 'sync', until: readonly LogEnd[]): boolean {
     const request = this.#mesh.receiver.streams.get(peer)?.request
     if (request?.purpose !== purpose || (request.until.length === 0) !== (until.length === 0)) return false
@@ -213,8 +229,8 @@ export class CatchUp {
   }
 
   /**
-   * Drops staged records as `Staging.dropIf` does. If any are dropped, closes all catch-up streams, so that they
-   * restart from the records that remain.
+   * Drops the buffered copies of records that `Staging.dropIf` selects. If any are dropped, closes all catch-up
+   * streams, so that copying restarts after the records that remain.
    */
   #dropIf(id: NodeId, isUseless: (senders: readonly NodeId[], undecided: number) => boolean): void {
     if (this.#mesh.staging.dropIf(id, isUseless)) this.#mesh.receiver.streams.clear()
@@ -250,14 +266,16 @@ export class CatchUp {
       const { id, to, decided, decider, holder } = decision
       const after = this.#usableUpTo(decision, sync.members)
       if (after >= to) continue
-      // Committed records are requested from the node that committed them, since only that node has their positions.
+      // Request committed records from a node that has committed them, because a node that merely holds them does not
+      // know their place in the commit order.
       const peer = after < decided ? decider : holder
       const { have = [], until = [] } = wants.get(peer) ?? {}
       wants.set(peer, { have: [...have, [id, after]], until: [...until, [id, to]] })
     }
     for (const [peer, { have, until }] of wants)
       if (!this.#isRunning(peer, 'sync', until)) receiver.open(peer, 'sync', have, until)
-    // Also wait for the eviction floors, which each stream sends after its records.
+    // Having all records is not enough: also wait until each catch-up stream has reported what each channel has
+    // evicted, which it does after sending the records.
     const isOwed = [...receiver.streams.values()].some(
       ({ request, isComplete }) => request.purpose === 'sync' && !isComplete,
     )
@@ -281,14 +299,17 @@ export class CatchUp {
     let held = tombstones.held(id)
     for (const entry of ours ? [] : (origin?.between(origin.committed, decided) ?? []))
       if (!entry.positionSource) held = Math.min(held, entry.seq - 1)
-    // Records that were sent by nodes outside the new view are unusable, because their positions may refer to messages
-    // that no member has.
+    // Discard copied records whose sender is not in the new view. The log positions that the sender gave them may refer
+    // to messages that no member of the new view has.
     const isForeign = (senders: readonly NodeId[]): boolean => senders.some((sender) => !members.includes(sender))
     if (held < to) this.#dropIf(id, (senders, undecided) => isForeign(senders) || undecided <= decided)
     return staging.reach(id, held)
   }
 
-  /** Called when a change to a view with these members begins. */
+  /**
+   * Called at the start of a view change, with the members of the proposed view. Closes the catch-up streams of any
+   * earlier view change, and drops copied records that the new view cannot use.
+   */
   begin(members: readonly NodeId[]): void {
     const { streams } = this.#mesh.receiver
     for (const [id, { request }] of streams) if (request.purpose === 'sync') streams.delete(id)
@@ -322,8 +343,8 @@ export class CatchUp {
   }
 
   /**
-   * Drops everything that this joining node has copied, unless one of `members` has committed all of it. Without such a
-   * member, the copy cannot be completed, and would hide from subscribers that the rest is lost.
+   * Drops all records that this joining node has copied, unless one of `members` has committed all of them. If no
+   * member has, the rest of the copied log is lost, and keeping the partial copy would hide that loss from subscribers.
    */
   dropOrphans(members: readonly NodeId[]): void {
     if (this.#heldTarget) return

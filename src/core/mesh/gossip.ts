@@ -129,8 +129,9 @@ export class Clocks {
    */
   aheadSeconds: number | undefined
   /**
-   * When the current view (cluster membership) was installed, measured by whichever node's clock is furthest behind.
-   * Node ids contain their start time, so any node that starts afterwards has an id later than this.
+   * When the current view (cluster membership) was installed, according to the clock that is furthest behind among all
+   * nodes. A node's id contains its start time, so the id of any node that starts after the installation contains a
+   * later time than this.
    */
   viewSinceMs: number
   readonly #mesh: MemberContext

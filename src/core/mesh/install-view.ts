@@ -30,9 +30,9 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // On a joining node, first discard the logs of dead nodes that the members have discarded since this node copied
   // them. Message ids list all logs, so this node's ids would otherwise differ from the members' ids.
   if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
-  // Drop the records that a node accepted while it was partitioned from the majority. Their sequence numbers are
-  // skipped only after the merge, by `passEnds`. Nodes disagree on the timestamps of dropped records, so skipping them
-  // during the merge would give different message ids on different nodes.
+  // Drop the records that a node accepted while it was partitioned from the majority. `passEnds` skips their sequence
+  // numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped records, so
+  // skipping them earlier would give other messages different ids on different nodes.
   const open = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
   merge(mesh, open)
   passEnds(orderedLog, decisions)
@@ -64,8 +64,9 @@ const forget = ({ tombstones, store, now }: InstallContext, sync: Sync, except: 
 }
 
 /**
- * Drops the records that an origin accepted after a majority had formed a view without it (rule R10). Their sequence
- * numbers stay unused. Returns the decision without those records.
+ * Drops the records that a partitioned node accepted after the majority had formed a view without it (rule R10). Their
+ * sequence numbers stay unused. Returns the view change's plan for that node's log, adjusted to leave out those
+ * records.
  */
 const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision): Decision => {
   const { id, decided, to } = decision
@@ -114,9 +115,9 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     confirm(entry, store.commit([entry]))
   }
   const decided = entries.filter(({ positionSource }) => positionSource !== undefined)
-  // When committing records of the previous view, skip missing sequence numbers only in the logs of that view's
-  // members. Skipping them in other logs too would give a message a different id here than at the member that committed
-  // it first.
+  // While committing the records left over from the previous view, skip over missing (evicted) records only in the logs
+  // of that view's members. A message id contains the position in every log, so skipping in other logs would give a
+  // message a different id here than at the member that committed it first.
   const ofMembers = decisions.filter(({ wasMember }) => wasMember)
   for (const entry of entries.filter(isOurs)) commit(entry, ofMembers)
   for (const run of toRuns(decided)) {

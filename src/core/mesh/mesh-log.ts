@@ -325,8 +325,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   #takeBatch(from: NodeId, batch: RecordBatch): void {
     const { viewChange, replication } = this
-    // A batch from the view that this node is still waiting to install proves that the view has begun, even if the
-    // `install` message was lost.
+    // If a member sends records that belong to the view which this node is waiting to install, then that view has
+    // already begun. Install it here too, even if the `install` message was lost.
     if (!sameView(batch.view, viewChange.view.id)) viewChange.onInstall(from, batch.view)
     if (!sameView(batch.view, viewChange.view.id) || viewChange.pausedTooLong || viewChange.frozen) return
     replication.receive(from, batch)

@@ -40,8 +40,9 @@ export class TargetView {
   constructor(readonly members: FailureDetector) {}
 
   /**
-   * Returns the ids of the desired members in ascending order, including this node. `currentWith` is as in this node's
-   * `MemberState`. `isServing` is true if clients would have to wait for the view change.
+   * Returns the ids of the nodes that the next view should contain, in ascending order and including this node.
+   * `currentWith` lists the nodes outside the current view with which this node has nearly caught up. `isServing` is
+   * true if clients would have to wait for the view change.
    */
   now(view: View, currentWith: readonly NodeId[], nowMs: number, isServing: boolean): NodeId[] {
     const { self } = this.members
@@ -205,15 +206,16 @@ export class Proposal {
   }
 
   /**
-   * True if a proposed member brings orphans: records that it has copied from a cluster that is not part of this view.
-   * The copy may lack that cluster's last messages, yet it would make that cluster's cursors look valid here. A log is
-   * not orphaned if its origin is a proposed member, or if the log is known to a ready member that has already been in
-   * a view.
+   * True if a proposed member holds orphaned logs: logs that it has copied from a cluster of which no node is in the
+   * proposed view. Such a copy may lack that cluster's last messages, so subscribers from that cluster could miss
+   * messages unnoticed. A log is not orphaned if the node that wrote it is a proposed member, or if a ready member that
+   * has already been in a view knows the log.
    */
   get hasOrphans(): boolean {
     const states = [...this.states.values()]
-    // If all members are still joining, they may yet find their cluster again. If they do not, one of them founds a new
-    // cluster, and reports the gap then.
+    // If no proposed member is ready, report no orphaned logs yet, because the members may still find the cluster from
+    // which they copied those logs. If they do not, one of them founds a new cluster and reports the possible message
+    // loss then.
     if (!states.some(({ ready }) => ready)) return false
     const known = states.flatMap(({ ready, view, have, forgotten }) =>
       ready && view.ballot > 0 ? [...have, ...forgotten] : [],
@@ -286,7 +288,10 @@ export class Proposal {
   }
 }
 
-/** Returns the view in which the order of a member's committed records was decided. See `Sync.views`. */
+/**
+ * Returns the id of the view that ordered a member's committed records. A member that has left its view gets a
+ * placeholder id that is unique to that member. See `Sync.views`.
+ */
 const orderOf = (id: NodeId, state: State | undefined): ViewId =>
   state && !state.hasSteppedOut ? state.view : { ballot: 0, proposer: id }
 
@@ -302,6 +307,6 @@ const groupSides = (peers: readonly PeerState[]): PeerState[][] => {
 
 type Currency = Pick<MemberState, 'id' | 'currentWith'>
 
-/** True if every node in `side` has nearly caught up with at least one node in `other`. */
+/** True if every node in the group `side` has copied nearly all records of at least one node in the group `other`. */
 const isCurrentWith = (side: readonly Currency[], other: readonly Currency[]): boolean =>
   side.every(({ currentWith }) => other.some(({ id }) => currentWith.includes(id)))

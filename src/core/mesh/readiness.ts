@@ -130,8 +130,9 @@ export class Readiness {
   }
 
   /**
-   * True while this node may still be found and admitted by its former cluster. A node without `--join` serves from its
-   * start, and would otherwise report a gap for messages that the other members still have.
+   * True while this newly started node may still be found and admitted by the cluster to which it belonged before its
+   * restart. A node without `--join` serves clients immediately, and during this time must not report messages as lost,
+   * because the other members may still have them.
    */
   get expectsCluster(): boolean {
     const { detector, options, now } = this.#mesh

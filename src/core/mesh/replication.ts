@@ -120,8 +120,8 @@ export class OwnLog implements PublishLog {
   }
 
   /**
-   * Called when a run of records from one of this node's publishes is committed. If the run is a duplicate, `first`
-   * describes the original message.
+   * Called when consecutive records from one of this node's publishes are committed. If they are duplicates of an
+   * earlier publish, `first` describes the original message.
    */
   committed(run: Run, first: Repeat | undefined): void {
     this.passed(run[0].seq - 1)
@@ -248,9 +248,9 @@ export class Replication {
   }
 
   /**
-   * Returns the run of records that is next in the total order, if it may be committed. Only the run's first record is
-   * checked, because a run lies within one batch, and no record of a batch is committed before all members hold the
-   * whole batch.
+   * Returns the next records to commit, provided that all members hold them. The records are consecutive and belong to
+   * one publish batch. Checking the first record is enough, because a batch is committed only when all members hold all
+   * of it.
    */
   #next(): Run | undefined {
     const heads = this.#origins.map((origin) => origin.at(origin.committed + 1))

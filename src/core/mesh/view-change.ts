@@ -139,8 +139,9 @@ export class ViewChange {
    * nodes, this looks as if their messages were lost.
    */
   stepOut(leader: PeerState): void {
-    // Copying from a separately founded cluster requires a gap (rule R11). Record the loss now, because the leader may
-    // crash before the next view change, which could then no longer tell which cluster the copied records came from.
+    // This node is about to copy from a separately founded cluster, so subscribers must be told that they may have
+    // missed messages (rule R11). Record that now: if the node being copied crashes, the next view change cannot tell
+    // which cluster the copied records came from.
     if (isForeignTo(leader.state.roster, { view: this.view.id, roster: this.roster })) this.#noteLoss()
     this.frozen = true
     this.hasSteppedOut = true
@@ -169,7 +170,8 @@ export class ViewChange {
     const { options, catchUp } = this.#mesh
     if (!this.frozen || this.isCopying) return false
     if (leader && compareViews(leader.state.view, this.promised) > 0) return false
-    // A node that can propose the next view itself stays in the view change until `#rescue` makes that proposal.
+    // If this node is able to propose a view itself, it does not abandon the stalled view change: `#rescue` will soon
+    // replace the stalled proposal with one from this node.
     const mayPropose = !leader && !catchUp.leader && this.tooFew === undefined
     return mayPropose || this.#proposal !== undefined || this.#nowMs - this.#promisedMs < 2 * options.proposeMs
   }
@@ -220,8 +222,9 @@ export class ViewChange {
     }
     this.#differsSinceMs ??= this.#nowMs
     const delayMs = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : debounceMs
-    // The rank delays this node's proposal, so that older members propose first. Use no delay if this node was away and
-    // the members are unchanged, because then no other node knows that a new view is needed.
+    // A node normally delays its view proposal, so that older members propose first. Skip the delay if this node was
+    // paused or disconnected and the list of members is unchanged, because then no other node knows that a new view is
+    // needed.
     const rank = wasAway && !differs ? 0 : this.#rankAmong(want)
     const timeoutMs = (differs ? delayMs : dividedMs + this.#changeMs) + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
@@ -326,8 +329,8 @@ export class ViewChange {
   onPropose(from: NodeId, id: ViewId, members: readonly NodeId[]): void {
     if (from !== id.proposer || !members.includes(this.#mesh.self) || !members.includes(from)) return
     if (this.#mesh.detector.get(from)?.superseded) return
-    // Reject the proposal if this node has announced that it is leaving, or if `#rejects` objects to it. A leaving node
-    // must never accept, because other nodes rely on that when they compute a quorum.
+    // Reject the proposed view if this node has announced that it is leaving, or if `#rejects` finds another reason.
+    // When other nodes compute a quorum, they assume that a leaving node never joins another view.
     if (this.isOut || ((!this.frozen || this.isCopying) && this.#rejects(from, members))) {
       this.#mesh.send([from], { type: 'nack', id, ballot: 0 })
       return
@@ -468,9 +471,9 @@ export class ViewChange {
     const isLivingMember = (id: NodeId): boolean =>
       this.view.members.includes(id) && detector.isAlive(detector.get(id), this.#nowMs)
     const { guests } = proposal
-    // If clients are waiting and the copy phase takes too long, continue without the nodes that are joining from
-    // outside the view (`guests`). They are the cause of the delay even if it is an existing member that is still
-    // copying, because the existing members had nearly the same records before.
+    // If clients are waiting and the view change takes too long to copy records, continue without the joining nodes
+    // (`guests`). Even if the node that is still copying is an existing member, it is copying records that the joining
+    // nodes brought, since the existing members already had nearly the same records.
     const isSlow = serves && guests.length > 0 && proposal.isCopySlow(this.#nowMs, options)
     const overdue = isSlow ? guests : proposal.overdue(this.#nowMs, options, isLivingMember)
     if (overdue.length > 0) {
@@ -500,8 +503,8 @@ export class ViewChange {
    * block every publish (rule R9).
    */
   stalled(ids: readonly NodeId[]): void {
-    // Exclude nobody during a view change, or if there are too few members to form a smaller view. In the latter case
-    // an exclusion would not help, and would be renewed indefinitely.
+    // Do not exclude slow members during a view change, or if the remaining members would be too few to form a view.
+    // With too few members, the slow member would stay in the view anyway, and would be excluded again and again.
     if (this.frozen || this.tooFew !== undefined) return
     for (const id of ids) {
       const peer = this.#mesh.detector.get(id)

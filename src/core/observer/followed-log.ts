@@ -63,8 +63,8 @@ export class FollowedLog {
   }
 
   /**
-   * Discards a node's log up to `seq`, as the members have done. `isNamed` means that the followed node still lists
-   * this log because its origin has returned. The records after `seq` are then kept.
+   * Discards a dead node's log up to `seq`, as the members have done. `isNamed` is true if the dead node has come back,
+   * so that the node which this observer follows still lists the log. The records after `seq` are then kept.
    */
   #forget(id: NodeId, seq: number, isNamed: boolean, nowMs: number): void {
     const { orderedLog, tombstones, store } = this.#log
@@ -115,8 +115,8 @@ export class FollowedLog {
   }
 
   /**
-   * Stores a committed block. A block without a payload is a record that the members have found to be a duplicate, and
-   * only advances the log position.
+   * Stores records that the members have committed. A record that arrives without a payload was a duplicate publish,
+   * and only advances the log position.
    */
   #commit(origin: OriginLog, block: StampedBlock, position: PositionSource | undefined, nowMs: number): void {
     const { orderedLog, store } = this.#log

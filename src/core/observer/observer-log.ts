@@ -118,8 +118,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
   }
 
   /**
-   * When the members' current view began, minus a tolerance, because a member that joins later may have a clock that
-   * runs behind.
+   * The time at which the members installed their current view. A tolerance is subtracted, so that a node that joins
+   * later has a start time after this value even if its clock runs behind.
    */
   get viewSinceMs(): number {
     return this.#clocks.viewSinceMs - this.options.clockToleranceMs
@@ -290,11 +290,14 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     }
   }
 
-  /** Stages the records of a catch-up page. An observer that is not serving clients commits them immediately. */
+  /**
+   * Buffers the records in one frame of the catch-up stream. An observer that is not serving clients commits them
+   * immediately.
+   */
   #takePage(from: NodeId, page: Page): void {
     const parts = page.parts.map((part) => ({ ...part, records: part.records.map(withoutDedupKey) }))
-    // Stop serving clients when the staging buffer is full, because an observer may commit a partial copy only while it
-    // serves no clients.
+    // Stop serving clients when the buffer for copied records is full. Freeing the buffer means committing an
+    // incomplete copy of the log, which clients must not see.
     if (this.staging.isFull) this.#completeMs = Number.NEGATIVE_INFINITY
     const isCommitting = !this.serves && !this.draining
     const result = this.receiver.take(from, { ...page, parts }, isCommitting)

@@ -33,9 +33,10 @@ interface LocalSession extends Writer {
   entry: string
   readonly subscribers: Set<Subscriber>
   /**
-   * The latest event that the lease does not reflect yet: a subscriber of the session has polled or connected
-   * (`asked`), or has disconnected (`closed`). `shortened` means that the shorter lease for a disconnect was sent, and
-   * may need to be sent again.
+   * The latest client event for which the presence lease has not been updated yet:
+   * - `asked`: a subscriber of the session has polled or connected.
+   * - `closed`: a subscriber has disconnected.
+   * - `shortened`: after a disconnect, a lease with a shorter lifetime was sent, and may need to be sent again.
    */
   news: 'asked' | 'closed' | 'shortened' | undefined
   /** When the lease is next checked for renewal. */
@@ -92,8 +93,8 @@ export class Leases {
     const { tenant, channel, tail } = message
     const record = splitPresenceName(channel)[3] === 'copy' ? this.find(tenant, channel)?.ring.at(0) : undefined
     const kept = record && readState(record, true)
-    // Let the client's state through if it is at least as new as the stored copy, or if the copy was erased when the
-    // user left. A returning user may restore any earlier state.
+    // Accept the presence state that the client has resent if it is at least as new as the stored state. Also accept it
+    // if the stored state was erased when the user left, because a returning user may restore any earlier state.
     if (!kept?.text || kept.version <= Number.parseInt(tail as string, 10)) return message
     return { ...message, tail: `${kept.version} ${kept.text}` }
   }
@@ -203,8 +204,8 @@ export class Leases {
       if (news === 'asked' && lease?.tail !== localSession.entry) localSession.dueMs = nowMs
       if (localSession.dueMs <= nowMs) write(ttlMs)
     } else if (news === 'closed' && leftMs > presenceGraceMs) {
-      // A disconnect shortens the lease to the grace period instead of ending it. If the session is still connected to
-      // another node, that node renews it.
+      // When a client disconnects, its presence lease is not ended, but shortened to expire after the grace period. If
+      // the client's session is still connected to another node, that node renews the lease.
       write(presenceGraceMs)
       localSession.news = 'shortened'
     } else this.#localSessions.delete(localSession.key)

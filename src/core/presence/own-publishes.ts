@@ -21,7 +21,7 @@ interface OwnBatch {
  */
 export interface Writer {
   isWriting: boolean
-  /** True if this writer's last publish was refused, or has an unknown outcome. */
+  /** True if the last publish for this presence lease or room was refused, or has an unknown outcome. */
   hasFailed?: boolean
 }
 

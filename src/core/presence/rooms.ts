@@ -38,8 +38,8 @@ interface RoomState extends Writer {
   readonly name: string
   list: Channel | undefined
   /**
-   * The room's channels in the internal presence tenant. Each channel maps to the content of its lease, if that lease
-   * was valid at the last check.
+   * Maps the name of each internal channel that stores this room's presence data to the content of the channel's
+   * membership lease, if that lease was valid at the room's last check.
    */
   readonly records: Map<Channel, string | undefined>
   /** The earliest time at which the room's published list may be out of date, so that the room must be checked. */
@@ -84,9 +84,11 @@ export class Rooms {
   /** The rooms that the current pass over all rooms has yet to examine. A pass may take several steps. */
   #round: Iterator<RoomState> | undefined
   #term: string | undefined
-  /** When `announce` was last called. */
+  /** The time of the last call of `announce`, which publishes the member lists of presence rooms. */
   #awakeMs: number | undefined
-  /** When `announce` was last called while this node was the one that publishes member lists. */
+  /**
+   * The time of the last `announce` call during which this node was responsible for publishing the rooms' member lists.
+   */
   #announcedMs = never
   #outages: readonly Outage[] = []
 
@@ -102,8 +104,9 @@ export class Rooms {
   ) {}
 
   /**
-   * Called at startup if the log keeps all earlier presence leases, as JetStream does. A lease that expired before
-   * `nowMs` is then known to be over. In a mesh, a new node must instead assume that it has missed renewals.
+   * Tells presence tracking that this node has missed no lease renewals before `nowMs`, so expired leases need no
+   * extension. Called at startup with JetStream, whose log keeps all earlier presence leases. In a mesh cluster, a new
+   * node must assume that it has missed renewals.
    */
   startComplete(nowMs: number): void {
     this.#awakeMs = nowMs
@@ -138,9 +141,9 @@ export class Rooms {
   }
 
   /**
-   * Publishes the member lists that are due. Called only while this node is ready. `term` is undefined unless this node
-   * is responsible for publishing the lists, and it changes whenever another node may have published lists since the
-   * last call.
+   * Publishes the member lists of the presence rooms that are due. Called only while this node is ready. `term`
+   * identifies this node's current period as the publisher of the lists, and is undefined if it is not the publisher.
+   * `term` changes whenever another node may have published lists since the last call.
    */
   announce(term: string | undefined, nowMs: number, out: OwnPublishes): void {
     const { presenceGraceMs, presenceTimeoutMs } = this.options
@@ -172,8 +175,9 @@ export class Rooms {
         this.results.contain(error)
       }
       left -= room.records.size + 4
-      // Delay the next check of a very large room as if its list had just been published. Updates of members' states
-      // trigger checks without changing its list, so the room would otherwise be read in full on every pass.
+      // Rate-limit the checks of a very large room, even if this check published no new member list. Every update of a
+      // member's presence state triggers a check, so the whole room would otherwise be read on every pass over the
+      // rooms.
       if (room.records.size > checkedMax / 10) room.listedMs = nowMs
     }
   }
@@ -228,8 +232,8 @@ export class Rooms {
    * this node may have missed during an outage. In that case the room is checked again when the extension ends.
    */
   #spares(room: RoomState, knownEndMs: number | undefined, nowMs: number): boolean {
-    // Expired leases are retained for one presence timeout, so a lease that is no longer stored expired at least that
-    // long ago.
+    // If the user's presence lease is no longer stored, estimate when it expired. Expired leases are retained for one
+    // presence timeout, so it expired at least that long ago.
     const endMs = knownEndMs ?? nowMs - this.options.presenceTimeoutMs - recoveryMs
     const outage = this.#outages.find(({ fromMs, untilMs }) => fromMs <= endMs && nowMs < untilMs)
     if (outage) room.dueMs = Math.min(room.dueMs, outage.untilMs)
@@ -265,16 +269,17 @@ export class Rooms {
   }
 
   /**
-   * Republishes the state of a user who is present before that state expires, and erases the state of a user who has
-   * left. The write goes to a separate `copy` channel and carries the state's version, so it cannot overwrite a
-   * concurrent update from the user.
+   * Republishes a room member's presence state before it expires, or erases the state if the user has left. The write
+   * goes to a separate `copy` channel and carries the state's version, so it cannot overwrite a concurrent update from
+   * the user.
    */
   #keepState(room: RoomState, state: PresenceState, member: 'present' | 'left' | 'absent', out: OwnPublishes): void {
     const { version, text, record } = state
     const { tenant, channel, acceptedAtMs, ttlMs = 0 } = record
     if (text === '') return
-    // Decide when the state is next written. The state of a user who is not in the room (`absent`) is erased only after
-    // the grace period, because a state update can arrive before the user's first lease.
+    // Decide when to refresh or erase the user's stored presence state. The state of a user who is not in the room
+    // (`absent`) is erased only after a grace period, because a state update can arrive before the lease that adds the
+    // user to the room.
     const dueMs = acceptedAtMs + { present: this.#refreshMs, absent: this.options.presenceGraceMs, left: never }[member]
     room.dueMs = Math.min(room.dueMs, dueMs)
     if (dueMs > this.#announcedMs) return
@@ -283,13 +288,16 @@ export class Rooms {
   }
 }
 
-/** Returns the number of a room's members, and the ids of the members that the next list may include. */
+/**
+ * Returns the number of a presence room's members, and the user ids that may appear in the room's next published member
+ * list.
+ */
 const chooseMembers = ({ leases, ends }: Census, before: RoomList, isPresent: (id: string) => boolean) => {
   const spared = [...(before.members ?? ends).keys()].filter((id) => !leases.has(id) && isPresent(id))
   const count = leases.size + spared.length
   if (before.members) return { count, ids: [...leases.keys(), ...spared] }
-  // The previous list had only a count, so it is unknown whether it included the users with expired leases. Do not let
-  // those users raise the count.
+  // The room's previously published member list gave only a count, so it is unknown which users with expired leases it
+  // included. Such users may therefore keep the member count at its previous value, but must not raise it.
   return { count: Math.min(count, Math.max(before.count, leases.size)), ids: [...leases.keys()] }
 }
 

@@ -23,8 +23,9 @@ export const computeVersion = (origin: NodeId | undefined, time: number): number
   origin && isStreamId(origin) ? startTimeOf(origin) * ticksPerMs + time : time
 
 /**
- * Reads a member's presence state from a record. The version in a copy may come from a client, so it is capped at the
- * record's own version. Otherwise a huge version could block all later updates.
+ * Reads a room member's presence state from a stored message. A republished state carries a version number that may
+ * come from a client, so that number is capped at the version of the message itself. Otherwise a huge version could
+ * block all later updates.
  */
 export const readState = (record: Entry, isCopy: boolean): PresenceState => {
   const { tail, origin, time } = record

@@ -1,4 +1,5 @@
-// The interface between the HTTP layer and the kinds of access control: tokens, API keys, sessions and trytond.
+// The interface between the HTTP layer and the kinds of access control: tokens, API keys, login sessions and trytond
+// (the server of the Tryton ERP system).
 import type { IncomingHttpHeaders } from 'node:http'
 
 /**
@@ -34,11 +35,11 @@ export interface Identity {
    */
   reads(channels: readonly string[]): readonly string[]
   /**
-   * True if the client may subscribe to channel patterns. `reads` then receives the patterns in the same list as the
-   * channels, encoded by `patternName`.
+   * True if the client may subscribe to wildcard patterns of channel names. The permission check `reads` is then given
+   * one list that holds both channel names and patterns, with each pattern encoded by `patternName`.
    */
   readonly readsPatterns?: boolean
-  /** What other members of a room see about this client, such as a display name. */
+  /** What other members of a presence room see about this client, such as a display name. */
   readonly info?: unknown
   /**
    * Throws BusError if the client may not publish to this channel. If the method is missing, the client may publish to
@@ -50,9 +51,9 @@ export interface Identity {
   /** The `sub` claim of the client's token, which identifies the user. */
   readonly user?: string | undefined
   /**
-   * The name under which all nodes account for this client's messages and idempotency keys: the user id, if the token
-   * has one. Tokens without a user id share a name if they may publish to the same channels. The client's IP address
-   * cannot serve as the name, because a retry may come from a different address.
+   * The name whose quota this client's stored messages and idempotency keys count against on all nodes. It is the user
+   * id, if the token has one. Tokens without a user id share a name if they may publish to the same channels. An IP
+   * address would not work as the name, because a retry may come from a different address.
    */
   readonly publisher?: string
   /** True if the client's `user` is shown to subscribers as the `sender` of the messages that it publishes. */
@@ -68,8 +69,8 @@ export interface Identity {
    */
   readonly waitMaxMs?: number
   /**
-   * A text that changes whenever the client's claims do, so that a change can be detected. Set only if the claims come
-   * from a login session, where they may change at any time.
+   * A fingerprint of the client's claims, which is compared to detect that they have changed. Only clients with a login
+   * session have one, because a session's claims may change at any time.
    */
   readonly sessionText?: string
   /**
@@ -102,8 +103,8 @@ export interface Authenticator {
    */
   admit(caller: AuthRequest): Identity | Promise<Identity>
   /**
-   * True if `admit` would return this same identity again, so that a repeated request need not call `admit`. If this
-   * method is missing, `admit` is called for every request.
+   * True if this identity is still valid, so that a request that repeats the same credentials can skip authentication
+   * (`admit`). If this method is missing, every request is authenticated.
    */
   isUnchanged?(identity: Identity): boolean
   /**

@@ -99,8 +99,8 @@ const freshMs = 1000
 const parseOrigins = (url: string): readonly string[] => {
   if (!URL.canParse(url)) return []
   const { origin, protocol, hostname, port } = new URL(url)
-  // Trust no origin for a URL with a default port. Such a URL points to a proxy, whose site may also serve unrelated
-  // pages. The node's own pages behind that proxy are same-origin, and need no CORS.
+  // If a node's URL has no explicit port, do not allow its origin for CORS. Such a URL points to a proxy, whose site
+  // may also serve unrelated pages. The node's own pages behind that proxy are same-origin, and need no CORS.
   if (port === '') return []
   return hostname.startsWith('127.') ? [origin, `${protocol}//localhost:${port}`] : [origin]
 }

@@ -6,7 +6,10 @@ import type { HttpOptions } from '../limits.js'
 import type { Identity } from './authenticator.js'
 import type { TrustedProxies } from './client-address.js'
 
-/** The token bucket of one client: how many messages it could publish at the time `atMs`. */
+/**
+ * The token bucket that limits one client's publish rate. It holds the number of messages that the client was still
+ * allowed to publish at the time `atMs`.
+ */
 interface TokenBucket {
   available: number
   atMs: number
@@ -39,8 +42,9 @@ export class PublishRate {
   }
 
   /**
-   * Takes `count` messages from the client's bucket, or one for every `publishUnitBytes` of `bytes` if that is more.
-   * Throws BusError `too_many_requests`, and takes nothing, if the client must wait.
+   * Charges a publish to the client's token bucket. The cost is `count` (the number of messages), or `bytes` divided by
+   * `publishUnitBytes` if that is more. If the client must wait, this throws BusError `too_many_requests` and charges
+   * nothing.
    */
   charge(count: number, { identity, principal }: { identity: Identity; principal: string }, bytes = 0): void {
     if (identity.isServer) return

@@ -22,10 +22,10 @@ export class Inbound {
   }
 
   /**
-   * Returns a function with which the caller reports how many bytes it currently buffers for this sender. That function
-   * throws BusError if the bytes exceed the sender's quota. Quotas are per tenant, but per address for a client without
-   * a user id, because such a client could name any tenant. `stop` is called if the sender is evicted to free memory
-   * for another client, and must release the bytes.
+   * Opens a memory account for one sender's incomplete request bodies. Returns a function with which the caller reports
+   * how many bytes it currently buffers, and which throws BusError if they exceed the quota.
+   * Quotas are per tenant. A client without a user id could name any tenant, so its quota is per IP address.
+   * `stop` is called if the sender is evicted to free memory for another client. It must release the buffered bytes.
    */
   openAccount({ tenant, identity, principal }: Sender, stop: (error: BusError) => void): (bytes: number) => void {
     const group = identity.user === undefined ? `\0${principal}` : tenant
@@ -47,7 +47,8 @@ export class Inbound {
   #admits(group: string, bytes: number, principal: string): boolean {
     const quota = this.#quota
     const { maxBatchBytes, maxHeaderBytes } = this.options
-    // One request of the largest allowed size must always fit, even if it exceeds the sender's share.
+    // Always let a sender buffer one request of the largest allowed size, even if that exceeds its fair share of the
+    // memory.
     if (quota.used + bytes <= quota.max && quota.usedBy(group) + bytes <= maxBatchBytes + maxHeaderBytes) return true
     return quota.admits(group, bytes, principal)
   }

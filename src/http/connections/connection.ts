@@ -166,7 +166,10 @@ export class Connection {
     this.proceed()
   }
 
-  /** Like `resume`, but handles the waiting input immediately. The caller must be a task of the work queue. */
+  /**
+   * Undoes a pause of this connection, and handles its buffered input in this call, whereas `resume` schedules that for
+   * later. Only a task that the work queue is running may call it.
+   */
   resumeNow(): void {
     this.#pauses--
     this.#readHeld()
@@ -303,8 +306,8 @@ export class Connection {
 }
 
 /**
- * The fraction of the memory left free by all other clients that one client may use. It applies to the memory for
- * requests and to the memory for unread responses.
+ * The most memory that one client may use, as a fraction of what all other clients leave free. It applies separately to
+ * the memory for incoming requests and to the memory for unread responses.
  */
 const addressShare = 0.8
 

@@ -24,8 +24,9 @@ export interface TlsHandshake {
 type Waiting = Pick<TlsHandshake, 'socket' | 'address'> & { readonly queuedMs: number }
 
 /**
- * Each event-loop iteration starts one TLS handshake for every `everyMs` that the previous iteration took, up to
- * `turnMax`. So handshakes get about half of a busy node's CPU time.
+ * The pace of TLS handshakes. An event-loop iteration starts one handshake for every `everyMs` milliseconds that the
+ * previous iteration took, but at most `turnMax` handshakes. This gives handshakes about half of a busy node's CPU
+ * time.
  */
 export const handshakePace = { everyMs: 2, turnMax: 8 }
 
@@ -69,8 +70,9 @@ export class Handshakes {
     }, options.headerTimeoutMs).unref()
     this.#open.get(name)?.abandoned()
     this.#open.set(name, handshake)
-    // Allow half-open connections only after the handshake. Otherwise a client that disconnects during the handshake
-    // would count against the connection limit until the timeout.
+    // Allow the client to close only its sending side (TCP half-open) once the TLS handshake is complete, and no
+    // earlier. Otherwise a client that disconnects during the handshake would count against the connection limit until
+    // the timeout.
     socket.allowHalfOpen = false
     socket.on('error', ignore).once('close', () => {
       clearTimeout(timer)
@@ -119,8 +121,8 @@ export class Handshakes {
   }
 
   /**
-   * Starts the handshakes of one event-loop iteration. If an address has a backlog, its newest client goes first
-   * (adaptive LIFO), as in `WorkQueue`.
+   * Starts as many waiting TLS handshakes as are allowed in one event-loop iteration. If one IP address has a backlog
+   * of handshakes, its newest connection goes first (adaptive LIFO), as in `WorkQueue`.
    */
   readonly #next = (): void => {
     const nowMs = performance.now()

@@ -30,8 +30,8 @@ export type MemberFields = {
 }
 
 /**
- * Converts a presence request (an item with `state` or `leave`) to a message for the hidden presence tenant. Throws
- * BusError if the request is invalid.
+ * Converts a presence request (a member's state update or leave) to an internal message. Such messages are stored in a
+ * reserved tenant that records who is in each room. Throws BusError if the request is invalid.
  */
 export const toMemberUpdate = (
   item: PublishItem & MemberFields,
@@ -55,12 +55,12 @@ export const toMemberUpdate = (
   if (leave && presenceSession === undefined)
     refuse('leave needs the presence_session with which the member has subscribed')
   checkMember(member, presenceSession, options)
-  // Normalize the JSON of the member's state. Member lists are later parsed and serialized again, and must then come
-  // out unchanged.
+  // Normalize the JSON of the presence member's state by parsing and serializing it. The room's member list, which
+  // contains the state, later goes through the same round trip, and its text must not change then.
   const tail = state === undefined ? 'left' : toByteString(JSON.stringify(JSON.parse(state)))
   if (tail.length > options.infoBytes) refuse(`state must be a JSON object of at most ${options.infoBytes} bytes`)
-  // If the request has a `state_version`, the client is resending an earlier state. Store it as kind `copy`, which
-  // cannot overwrite a newer state.
+  // A presence update with a `state_version` repeats a state that the member has sent before. Mark it as a `copy`
+  // rather than an `update`, so that it cannot overwrite a newer state of the member.
   const [kind, prefix] = version === undefined ? (['update', ''] as const) : (['copy', `${version} `] as const)
   const channel = joinPresenceName(room, member, leave ? (presenceSession ?? '') : '', leave ? 'left' : kind)
   const ttl = (2 * options.presenceTimeoutMs) / 1000
@@ -69,8 +69,9 @@ export const toMemberUpdate = (
 }
 
 /**
- * Wraps a response format for requests with `state` or `leave`, so that it returns version numbers, as shown in member
- * lists, instead of message ids. A message id would be useless, because nobody can subscribe to these updates.
+ * Adapts the publish response for presence requests (a member's state update or leave). The response then has version
+ * numbers, as shown in a room's member list, in place of message ids. A message id would be useless, because nobody can
+ * subscribe to these requests.
  */
 export const withVersions =
   (format: PublishFormat): PublishFormat =>

@@ -50,8 +50,8 @@ export const poll: Route['handle'] = (request, body) => {
   const fields = pollFields.readBody(body, context.options)
   const { cursor, subscriptions, limit = Math.min(pollLimit, pollLimitMax), timeout } = fields
   const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
-  // Shorten the poll's wait if the client is a room member. A member is listed as present for as long as its poll
-  // waits, even if it has lost its network connection.
+  // Shorten the long poll's wait if the client has joined a presence room. The client is listed as present for as long
+  // as its poll is open, so a long wait would hide a lost network connection.
   const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)
   const waitMaxMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
   const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), waitMaxMs), identity)

@@ -73,8 +73,8 @@ const findErrors = (items: readonly BatchItem[], source: DedupKeySource, { ident
   })
 
 /**
- * The range of sequence numbers with which a producer (a client) may number its messages. They must fit into 15 digits,
- * because a retry's idempotency key includes the number.
+ * The valid range of the sequence numbers that a publishing client gives its messages for deduplication. A number may
+ * have at most 15 digits, because it may become part of an idempotency key when the message is retried.
  */
 const numbers = { min: 0, max: 1e14 }
 
@@ -164,8 +164,8 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
       refuse(`at most ${messagesPerRequest} messages at a time, counting a message once for each of its channels`)
     send(parsed, messages, publishedMany)
   } catch (error) {
-    // Count the batch's channels first. A batch with too many channels must be split by the client anyway, and
-    // validating each of its messages could make the node check half a million permissions.
+    // Count the batch's channels before looking for its invalid messages, and skip the search if there are too many
+    // channels. The client must split such a batch anyway, and the search could take half a million permission checks.
     const names = items.reduce((sum, each) => sum + (('channels' in each && each.channels?.length) || 1), 0)
     if (error instanceof BusError && !error.limit && names <= messagesPerRequest)
       error.errors = findErrors(items, source, request)

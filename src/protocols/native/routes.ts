@@ -9,7 +9,10 @@ import { publish } from './publish.js'
 import { eventsRoute } from './sse.js'
 import { socketRoute } from './websocket.js'
 
-/** Exchanges the request's token for a short-lived ticket, which is safe to put into a URL. */
+/**
+ * Exchanges the request's access token for a ticket: a credential that expires within seconds, and so is safe to put
+ * into a URL.
+ */
 const issueTicket = async (request: HttpRequest): Promise<void> => {
   const { authenticator } = request.context
   if (!authenticator?.ticketFor)

@@ -37,8 +37,9 @@ const event = (type: string, id: string | undefined, data: object): string =>
 const retryLine = ({ retryMs }: HttpOptions): string => `retry: ${Math.round(retryMs * (1 + Math.random()))}\n`
 
 /**
- * Formats messages as events, preceded by a `gap` event if the client has missed some. If messages follow, the `gap`
- * event has no id, so that a client that disconnects right after it is told about the gap again.
+ * Formats messages as SSE events. If the client has missed earlier messages, a `gap` event comes first. When messages
+ * follow the `gap` event, it has no id, so a client that disconnects right after it resumes from its old position and
+ * is told about the gap again.
  */
 const encodeEvents = ({ messages, cursor, gap }: Delivery): Output => {
   const builder = new RopeBuilder()
@@ -52,9 +53,9 @@ const encodeEvents = ({ messages, cursor, gap }: Delivery): Output => {
 }
 
 /**
- * Formats a heartbeat. If the cursor has changed, the heartbeat is a full event with the cursor as its id, because some
- * clients ignore an id without data. Otherwise it is a comment line. No blank line follows the comment, because several
- * clients would treat that as an empty message.
+ * Formats an SSE heartbeat. If the client's cursor has changed, the heartbeat is an event with the cursor as its id; it
+ * also has data, because some clients ignore an id without data. Otherwise the heartbeat is an SSE comment line. The
+ * comment has no blank line after it, because several clients would take a blank line for an empty message.
  */
 const encodeHeartbeat = (cursor: string, moved: boolean): Output =>
   moved ? event('heartbeat', cursor, { cursor }) : ':\n'
@@ -105,9 +106,9 @@ const formatWith = (framing: readonly string[], wrap: (events: Output) => Output
 const plainEvents = formatWith(['Connection', 'close'], (body) => body)
 
 /**
- * The SSE format with chunked encoding. The terminating chunk is never sent, so that the response always looks
- * interrupted, because some clients do not reconnect after a response that looks complete. Without chunked encoding, a
- * closed response looks complete to `fetch` in Node.js 20.
+ * The SSE format with chunked encoding. The terminating chunk is deliberately never sent, so a closed response always
+ * looks interrupted. This matters because some clients reconnect only after an interrupted response. Without chunked
+ * encoding, `fetch` in Node.js 20 would treat the closed response as complete.
  */
 const chunkedEvents = formatWith(['Transfer-Encoding', 'chunked'], (body) =>
   framed(`${body.length.toString(16)}\r\n`, body, '\r\n'),
@@ -127,11 +128,10 @@ const isEventSource = ({ head, headers }: HttpRequest): boolean =>
   head.method === 'GET' && /\btext\/event-stream\b/i.test(headers.accept ?? '')
 
 /**
- * Sends a temporary error (429 or 503) to an EventSource as an SSE response with a single event, instead of as an error
- * status. An EventSource gives up after an error status, but reconnects after an interrupted response.
- *
- * A proxy can add `resumes=1` to the query to receive the status 503, so that it can try the next node. A request that
- * is shed under overload never gets that status, because the proxy's retries would add load.
+ * Reports a temporary error (429 or 503) to an EventSource as a successful SSE response with one error event. An
+ * EventSource would give up after an error status, but it reconnects when a response is interrupted.
+ * A proxy that wants the real 503, in order to try the next node, can add `resumes=1` to the query. Even then, requests
+ * refused because of overload get no 503, because the proxy's retries would add load.
  */
 const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   const triesNextNode = promisesToResume(request) && refusal.limit !== 'queue_delay'
@@ -169,8 +169,8 @@ export const eventsRoute = (streams: Streams, directory: Directory): Route => {
       response.stream.watchNodes(directory, format.frames)
       request.dropHead()
       const subscriptions = new Subscriptions(streams, response.stream, format.frames)
-      // Start the subscriptions through the work queue, one at a time, because each may have many retained messages to
-      // read.
+      // Start the subscriptions one at a time, letting other clients' work run in between, because each subscription
+      // may have many retained messages to read.
       for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.principal)
     }
   }

@@ -31,7 +31,10 @@ export const readSubscriptionId = (reader: JsonReader): number =>
 
 export interface Wanted extends Interest {
   readonly subscription: number
-  /** The requested channel names. They are validated later, so that an invalid name refuses only this subscription. */
+  /**
+   * The channel names that one subscription requests, not validated yet. Validation happens after parsing, so that an
+   * invalid name fails only this subscription and not the whole request.
+   */
   readonly channels: readonly string[]
   readonly from: From
   /**
@@ -59,8 +62,9 @@ export interface Framing {
 }
 
 /**
- * The maximum number of subscription numbers for which the encoded frames of a delivery are cached. Frames contain the
- * subscription's number, so each number needs its own cache entry. Most clients use the same few numbers.
+ * Limits the cache of encoded frames to this many variants of one batch of messages. Each frame contains the number
+ * that the client gave its subscription, so every distinct number needs its own variant. Most clients use the same few
+ * numbers.
  */
 const cachedMax = 64
 
@@ -74,7 +78,10 @@ export class Frames {
 
   constructor(private readonly framing: Framing) {}
 
-  /** Returns one frame. `object` is a JSON object, whose properties are written after `type` and `subscription`. */
+  /**
+   * Builds one frame for a subscription. The frame has the fields `type` and `subscription`, followed by the properties
+   * of `object`, which is the text of a JSON object.
+   */
   one(type: string, subscription: number | undefined, object: string): Output {
     const builder = new RopeBuilder()
     addFrame(this.framing, builder, frameStart(type, subscription), object)
@@ -89,8 +96,8 @@ export class Frames {
   }
 
   #encodeDelivery(subscription: number | undefined, delivery: Delivery, at: string): Output {
-    // Create a new Map instead of calling `clear`. V8 links a cleared hash table to its successor, so all cached frames
-    // would survive until a full garbage collection.
+    // Empty the frame cache by creating a new Map rather than by calling `clear`. After `clear`, V8 keeps a link from
+    // the Map's old hash table to the new one, which would keep cached frames alive until a full garbage collection.
     if (this.#delivery !== delivery) this.#cached = new Map()
     this.#delivery = delivery
     const cached = this.#cached.get(subscription)
@@ -104,8 +111,8 @@ export class Frames {
 }
 
 /**
- * The subscriptions of one WebSocket or SSE connection, by the numbers that the client has given them. Each
- * subscription is a `Stream` that writes to the socket of `parent`.
+ * The subscriptions of one WebSocket or SSE connection, indexed by the numbers that the client has given them. Each
+ * subscription is a `Stream` object, and all of them write to the connection's one socket.
  */
 export class Subscriptions {
   readonly #all = new Map<number, Stream>()
@@ -258,8 +265,8 @@ const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: cha
 /** Parses the list `subscriptions` in the body of a long poll or an SSE request. */
 export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
   const all = readList(reader, 'subscriptions', () => readWanted(reader))
-  // Refuse the whole request only if it has more than twice the allowed number of subscriptions. Otherwise only the
-  // excess subscriptions get an error.
+  // A request with too many subscriptions normally gets an error for each excess subscription only. Refuse the whole
+  // request if it has more than twice the allowed number.
   if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
   return all.length > 0 ? all : refuse('subscriptions must not be empty')
 }
@@ -297,8 +304,8 @@ class Allowance {
 }
 
 /**
- * Returns the start of a frame's JSON. `subscription` is undefined for the channels that are named in a WebSocket's
- * URL.
+ * Returns the start of a frame's JSON. `subscription` is the number that the client gave the subscription. It is
+ * undefined if the client subscribed through the WebSocket's URL, which assigns no number.
  */
 const frameStart = (type: string, subscription: number | undefined): string =>
   subscription === undefined ? `{"type":"${type}",` : `{"type":"${type}","subscription":${subscription},`
@@ -310,9 +317,9 @@ const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object:
 const encodeJson = (members: object): string => toByteString(JSON.stringify(members))
 
 /**
- * Appends the frames for a batch of messages, preceded by a `gap` frame if the client has missed some. If messages
- * follow, the `gap` frame carries the old cursor `at`, so that a client that disconnects right after it is told about
- * the gap again.
+ * Appends the frames for a batch of messages. If the client has missed earlier messages, a `gap` frame comes first.
+ * When messages follow the `gap` frame, it carries the client's unchanged cursor (`at`), so a client that disconnects
+ * right after the `gap` frame is told about the gap again.
  */
 const addAnswer = (
   framing: Framing,

@@ -51,16 +51,16 @@ export const frames = new Frames({
  */
 const bufferBytes = 256
 /**
- * The first few buffers of an incomplete message, up to this number, are not charged to the client's memory quota. The
- * memory budgeted for each WebSocket already covers them.
+ * How many buffers a partly received WebSocket message may occupy before further buffers count against the client's
+ * memory quota. The fixed memory budget of each WebSocket covers this many.
  */
 const freeBuffers = 4
 
 /** The callbacks through which a `FrameReader` reports to its `WebSocketProtocol`. */
 export interface FrameListener {
   /**
-   * Receives a complete WebSocket message. `isLate` is true if the message has waited in the work queue for so long
-   * that it should be shed.
+   * Receives a complete WebSocket message. `isLate` is true if the node is so overloaded that the message was queued
+   * for too long and should be refused.
    */
   received(data: Buffer, isBinary: boolean, isLate?: boolean): void
   ponged(): void
@@ -140,7 +140,7 @@ export class FrameReader implements ConnectionHandler {
   /** The number of buffers in which the `ws` library holds the incomplete message. */
   #keptParts = 0
   #hold: ((bytes: number) => void) | undefined
-  /** The size in bytes of the complete message that is waiting in the work queue, or 0 if no message is waiting. */
+  /** The size in bytes of the received WebSocket message that is queued for processing, or 0 if none is queued. */
   #waitingBytes = 0
   #link: WebSocketLink | undefined
 
@@ -160,14 +160,15 @@ export class FrameReader implements ConnectionHandler {
     if (!this.request.connection.ended) this.#openLink().ws?.close(code, reason)
   }
 
-  /** Hands the socket over to `ws`, which reads all further frames. */
+  /** Hands the parsing of this socket's incoming frames over to the `ws` library, for the rest of the connection. */
   #openLink(): WebSocketLink {
     if (this.#link) return this.#link
     const link = new WebSocketLink(this.request)
     this.#link = link
     this.server.handleUpgrade(upgrade, link, Buffer.alloc(0), (ws) => {
       link.ws = ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary))
-      // Stop the stream on an error, because `ws` has then already sent a close frame, and no frame may follow that.
+      // Stop sending messages to the subscriber if the `ws` library reports an error. The library has then already sent
+      // a close frame, which must be the last frame on the socket.
       ws.on('error', () => this.listener.stream.close()).on('pong', () => this.listener.ponged())
     })
     return link
@@ -241,8 +242,8 @@ export class FrameReader implements ConnectionHandler {
     this.#waitingBytes = Math.max(1, data.length)
     connection.pause()
     const pass = (isLate = false): void => {
-      // Deliver the message, unless `#waitingBytes` was reset to 0 because the client exceeded a limit while the
-      // message was queued.
+      // Pass the queued WebSocket message to the listener. Skip it if the client has exceeded a limit in the meantime,
+      // which resets `#waitingBytes` to 0.
       if (this.#waitingBytes > 0) this.listener.received(data, isBinary, isLate)
       this.#waitingBytes = 0
       this.#count()

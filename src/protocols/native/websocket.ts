@@ -52,8 +52,8 @@ const codes: { readonly [code in Code]?: number } = {
 }
 
 /**
- * Returns the WebSocket close code for an error code. Errors that have no close code of their own are permanent, and
- * get `malformed`.
+ * Maps a Carillon error code to a WebSocket close code. An error without a dedicated close code is permanent, so it
+ * maps to the close code `malformed`, which tells the client not to retry.
  */
 const closeCodeOf = (code: string): number => codes[code as Code] ?? closeCodes.malformed
 
@@ -93,7 +93,10 @@ const membersFor = (names: readonly string[]): object => {
     : { channels: names.filter((name) => !isPatternName(name)), patterns }
 }
 
-/** Returns a WebSocket frame with the JSON object `body`, with the fields in `head` inserted at its start. */
+/**
+ * Builds a WebSocket frame that holds one JSON object: first the fields in `head`, then the fields of the JSON object
+ * `body`.
+ */
 const withHead = (head: string, body: string): string => encodeFrame(`{${head},${body.slice(1)}`)
 
 const idText = (id: RequestId | undefined): string =>
@@ -146,7 +149,10 @@ class WebSocketPublish extends BusRequest {
 
 const sessionChanged = createErrorResponse('unauthorized', 'the permissions of the session have changed')
 
-/** The frame format for the channels named in a WebSocket's URL, which have no subscription number. */
+/**
+ * The format of the frames for a client that subscribed through the query string of the WebSocket's URL. Unlike other
+ * frames, these carry no subscription number.
+ */
 const ownFormat = frames.createFormat(undefined)
 
 /** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
@@ -157,12 +163,12 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   #subscriptions: Subscriptions | undefined
   /** The number of publishes on this socket to which the node has not responded yet. */
   #publishing = 0
-  /** False if nothing has arrived since the last ping. */
+  /** True if the client has sent anything since the node last pinged it. */
   #isResponsive = true
   readonly #promisesToResume: boolean
   /**
-   * The socket's `bytesRead` when the client's login session was last checked. Frames that had arrived by then need no
-   * further check.
+   * How many bytes the socket had received when the client's login session was last verified. Frames within those bytes
+   * are handled without verifying the session again.
    */
   #checkedBytes = -1
   /** True once two consecutive checks of the client's login session have returned the same claims. */
@@ -185,8 +191,8 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   }
 
   /**
-   * True if this socket may be closed for load balancing. The client must have promised to reconnect, and no publish
-   * may be pending, because its response would be lost.
+   * True if the node may close this WebSocket to move the client to a less loaded node. That requires a client that has
+   * promised to reconnect, and that has no publish in progress, whose response would be lost.
    */
   get resumes(): boolean {
     return this.#promisesToResume && this.#publishing === 0
@@ -305,10 +311,11 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
       if (request.identity.sessionText === sessionText) this.#hasStableSession = true
       else await this.#subscriptions?.authorize()
     } catch (error) {
-      // `forbidden` usually means that the login session now has another user or `info`. In that case, close with an
-      // error that makes the client reconnect instead of giving up. But some sessions differ on every check, for
-      // example by a random id for guests, and the client would reconnect forever. So if the session has never been
-      // stable, handle the frame with the old claims.
+      // The re-check of the login session has failed. The code `forbidden` usually means that the session's user or
+      // profile (`info`) has changed, so close the socket with an error that makes the client reconnect.
+      // Exception: some sessions differ on every check, for example by a random guest id, and their clients would
+      // reconnect forever. So if no two consecutive checks have ever agreed, handle the frame with the session's old
+      // claims.
       const refusal = request.toRefusal(error)
       if (refusal.code === 'forbidden' && !this.#hasStableSession) this.#handle(fields, data)
       else if (this.reader.isOpen) this.#endWith(refusal.code === 'forbidden' ? sessionChanged : refusal, fields.id)

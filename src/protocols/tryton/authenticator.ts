@@ -33,8 +33,8 @@ const reportedProxiesMax = 16
 const checksMax = 16_384
 
 /**
- * An outage of trytond normally counts as over when a session check succeeds for the database that failed. After this
- * long without any failure, a successful check for any other database also ends the outage.
+ * How long session checks must go without a failure before a success for any database ends a logged outage of trytond
+ * (Tryton's server). Until then, only a success for the database that failed ends the outage.
  */
 const quietMs = 60_000
 
@@ -57,7 +57,7 @@ export class TrytondAuthenticator implements Authenticator {
   constructor(
     url: string,
     private readonly options: TrytondOptions,
-    /** True if the client port uses TLS. */
+    /** True if the port on which the node serves clients uses TLS. */
     private readonly isTls: boolean,
     private readonly report: (report: Report) => void,
   ) {
@@ -142,7 +142,8 @@ export class TrytondAuthenticator implements Authenticator {
   }
 
   #unauthorized({ path, headers }: AuthRequest): BusError {
-    // Send no Basic challenge to scripts, or the browser would show a password dialog that cannot help.
+    // Omit the `WWW-Authenticate: Basic` header if the request comes from a script in a web page. The header would make
+    // the browser show a useless password dialog.
     const scripted = /^xmlhttprequest$/i.test(String(headers['x-requested-with']))
     const own = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']
     return new ErrorWithHeaders('unauthorized', 'a trytond session is required', own, path === busPath)
@@ -173,7 +174,10 @@ const createIdentity = (database: string, user: number): Identity => {
 /** Logs one event when an outage of trytond starts and one when it ends, however many clients are affected. */
 class OutageReporter {
   failures = 0
-  /** During an outage, the database whose check failed first, and the time of the latest failure. */
+  /**
+   * The current outage of trytond (Tryton's server), if any: the database whose session check failed first, and the
+   * time of the latest failed check.
+   */
   #since: { readonly database: string; readonly lastMs: number } | undefined
 
   constructor(private readonly report: (report: Report) => void) {}
@@ -185,8 +189,9 @@ class OutageReporter {
   }
 
   /**
-   * Records that trytond has responded to a session check, which ends a reported outage. If the outage concerned
-   * another database, it ends only once no check has failed for `quietMs`.
+   * Records that trytond (Tryton's server) has responded to a session check for this database. If an outage of trytond
+   * was logged for this database, the outage is now over. An outage logged for another database is over only if no
+   * check has failed for `quietMs`.
    */
   answered(database: string): void {
     if (!this.#since) return

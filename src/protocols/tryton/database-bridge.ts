@@ -18,9 +18,10 @@ export const databaseBridgeDefaults = {
   /** How long PostgreSQL may take to respond to the query that checks the connection. */
   answerMs: 10_000,
   /**
-   * If the last successful connection check is older than this, for example after the process was suspended, the
-   * connection is dropped on purpose. Other nodes have already published the notifications that wait in its socket, and
-   * their idempotency keys may have expired, so publishing them now could create duplicates.
+   * The maximum time since the last successful health check of the PostgreSQL connection. After a longer time, for
+   * example because the process was suspended, the connection is dropped along with its unread notifications. Other
+   * nodes have already published those, and their idempotency keys may have expired, so publishing them now could
+   * create duplicates.
    */
   staleMs: 150_000,
   queue: publishQueueDefaults,
@@ -198,14 +199,17 @@ export class DatabaseBridge {
   }
 }
 
-/** Creates a bridge for each Tryton database. `retentionMs` is how long the cluster retains idempotency keys. */
+/**
+ * Creates one bridge per Tryton database, which publishes that database's PostgreSQL notifications as messages.
+ * `retentionMs` is how long the cluster retains idempotency keys.
+ */
 export const createBridges = (
   urls: readonly string[],
   retentionMs: number,
   dependencies: Omit<DatabaseBridgeDependencies, 'options'>,
 ): readonly DatabaseBridge[] => {
-  // Drop notifications that are older than half the retention time of idempotency keys. Once a key has expired, a
-  // notification that another node has published would be published twice. The other half is a safety margin.
+  // Drop a queued notification once its age exceeds half the retention time of idempotency keys; the other half is a
+  // safety margin. Every listening node publishes each notification, and only the retained key prevents duplicates.
   const staleMs = retentionMs / 2
   const { checkMs, queue } = databaseBridgeDefaults
   const options = { ...databaseBridgeDefaults, staleMs: Math.max(staleMs, 3 * checkMs), queue: { ...queue, staleMs } }

@@ -3,7 +3,8 @@ import { parseJson } from '../../client/core/failure.js'
 import { Trytond } from './trytond-client.js'
 
 /**
- * One result of the doctor. An `error` must be fixed. A `warning` is a risk, or something that could not be checked.
+ * One finding of the diagnostic command `carillon doctor`. An `error` must be fixed. A `warning` is a risk, or
+ * something that could not be checked.
  */
 export interface DoctorFinding {
   readonly state: 'ok' | 'warning' | 'error'
@@ -108,8 +109,9 @@ const checkAccess = async (ask: SendProbe, path: string): Promise<DoctorFinding>
 const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
 
 /**
- * Checks how trytond interprets the proxy's headers. The test requests a path without a trailing slash, because
- * trytond's redirect then shows what it believes its public address to be.
+ * Checks how trytond (Tryton's server) interprets the forwarding headers of its reverse proxy. The test requests a path
+ * without a trailing slash. trytond responds with a redirect, whose URL reveals the public address that trytond has
+ * derived from the headers.
  */
 const checkProxies = async (ask: SendProbe, url: string, path: string): Promise<readonly DoctorFinding[]> => {
   const marked = (await ask(path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
@@ -148,8 +150,8 @@ const checkDatabase = async (
     const canUse = await trytond.canUse(database, AbortSignal.timeout(timeout * 1000))
     return canUse ? ok(`trytond can open the database ${database}.`) : unusable
   } catch {
-    // Treat a timeout as an unusable database too, because Tryton 8 keeps trying to connect to such a database for 30
-    // s.
+    // If the request times out, report that the database cannot be opened: Tryton 8 keeps trying to connect to an
+    // unusable database for 30 s before it responds.
     return unusable
   } finally {
     trytond.close()

@@ -9,8 +9,8 @@ import { BusError } from '../../core/errors.js'
 class Slots {
   #free: number
   /**
-   * Counts the slots that each group holds. This counter enforces no limit itself, because one slot may count for
-   * several groups.
+   * Counts how many task slots each group (a client or a database) holds. The counter has no total limit of its own,
+   * because one task can belong to several groups, and is then counted several times.
    */
   readonly #taken = new SharedLimit(Number.POSITIVE_INFINITY, 1)
 
@@ -19,8 +19,8 @@ class Slots {
   }
 
   /**
-   * Takes one slot for a task that belongs to all of the given groups. Returns false if any of the groups has used up
-   * its share of the slots.
+   * Reserves one concurrency slot for a task, and charges it to each of the task's groups (such as its client and its
+   * database). Returns false if any of these groups already holds its fair share of the slots.
    */
   take(groups: readonly string[]): boolean {
     if (this.#free === 0 || groups.some((group) => this.#taken.usedBy(group) >= this.#free)) return false
@@ -88,7 +88,10 @@ export class FairQueue {
     })
   }
 
-  /** Frees the slot of a finished task, and starts the first waiting task whose groups have not used up their share. */
+  /**
+   * Frees the concurrency slot of a finished task. Then starts the first waiting task whose groups (such as its client
+   * and its database) are all below their fair share of the slots.
+   */
   #release(groups: readonly string[]): void {
     this.#running.release(groups)
     for (const waiting of this.#waiting) {

@@ -84,8 +84,8 @@ export class PublishQueue implements ResultHandler {
   }
 
   /**
-   * Stops publishing and abandons the waiting messages. The other nodes have received the same notifications, and
-   * publish them.
+   * Stops publishing and discards the queued messages. They are not lost if other nodes listen to the database, because
+   * those nodes receive and publish the same PostgreSQL notifications.
    */
   close(): void {
     this.#closed = true

@@ -11,9 +11,9 @@ export type SessionVerdict = 'valid' | 'invalid'
 const refusalPage = /<title>40[03] [^<]*<\/title>\s*<h1>[^<]*<\/h1>\s*<p>/i
 
 /**
- * True if trytond's response shows that the session is valid. The check calls a nonexistent RPC method, and only with a
- * valid session does trytond get as far as refusing that method, with 403 (or 400 from version 8). The body must be
- * trytond's or empty, so that a proxy's own error page does not count.
+ * True if trytond's response shows that the session is valid. The session check calls a nonexistent RPC method. trytond
+ * checks the session first, so an "unknown method" error (403, or 400 from version 8) proves that the session is valid.
+ * The body must be empty or come from trytond, so that a proxy's error page is not mistaken for that error.
  */
 const provesSession = ({ status, body }: TrytondAnswer): boolean =>
   (status === 403 || status === 400) && (body === '' || body === '{}' || refusalPage.test(body))
@@ -62,10 +62,10 @@ const listsOthers = ({ status, body }: TrytondAnswer, database: string): boolean
 const isWrongPath = ({ status }: TrytondAnswer): boolean => status === 404 || status === 405
 
 /**
- * Asks trytond whether a session is valid. trytond has no API for that, so the check calls an RPC method that does not
- * exist.
- * 1. The session is valid if trytond refuses the method, but responds with 401 to the same call with a fake session.
- *    The second call rules out a proxy that refuses everything.
+ * Asks trytond (Tryton's server) whether a session is valid. trytond has no API for this, so the check calls a
+ * nonexistent RPC method with the session.
+ * 1. The session is valid if trytond reports an unknown method, and a second call with a fake session gets 401. The
+ *    second call rules out a proxy that gives every request the same error.
  * 2. The session is invalid if trytond responds with 401, or if the database does not exist. A missing database is
  *    detected from trytond's list of databases or, if that list is disabled, from the error message.
  * 3. Any other response proves nothing, and the promise rejects.
@@ -114,8 +114,8 @@ export class SessionCheck {
   }
 
   /**
-   * True if the database seems not to exist, because trytond fails for it but works for another database. This is a
-   * fallback for PostgreSQL error messages that are not in English.
+   * Guesses whether a database does not exist: true if trytond (Tryton's server) fails for this database while it works
+   * for another. The guess is needed when PostgreSQL's error message is not in English and so cannot be recognized.
    */
   async #isMissing(database: string, signal: AbortSignal): Promise<boolean> {
     const other = [...this.#databases].at(-1)

@@ -162,8 +162,9 @@ export class Trytond {
 }
 
 /**
- * Parses `login:user:key` from the right, because a login may contain colons. Some versions of trytond parse from the
- * left, but they refuse such logins, so trytond and the node never disagree about the user.
+ * Splits Tryton's session string `login:user:key` at its last two colons, because the login may itself contain colons.
+ * Some versions of trytond split at the first two colons, but those versions refuse logins with a colon, so trytond and
+ * the node never disagree about the user.
  */
 const parse = (text: string, carrier: Credentials['carrier']): Credentials | undefined => {
   const parts = /^(.*):([1-9]\d{0,14}):([\w-]{1,256})$/s.exec(text)
@@ -220,8 +221,9 @@ export const readCredentials = ({ authorization, cookie }: IncomingHttpHeaders):
 }
 
 /**
- * Builds the header that passes a session to trytond. It is rebuilt from the parsed values, so that trytond cannot read
- * a different session than we did.
+ * Builds the header that passes a client's session to trytond (Tryton's server). The header is built from the values
+ * that the node parsed, not copied from the client, so that trytond cannot read a different session from it than the
+ * node did.
  */
 export const writeCredentials = ({ login, user, key, carrier }: Credentials): { readonly [name: string]: string } => {
   const text = `${login}:${user}:${key}`

@@ -12,16 +12,19 @@ interface FaultPeriod extends Span {
   readonly outage: Span
 }
 
-/** The fractions of a period, each from 0 to 1, during which the checker tolerates certain anomalies. */
+/**
+ * How much of the test time was affected by faults, as fractions from 0 to 1. During that time, the correctness checks
+ * tolerate certain anomalies, such as duplicates.
+ */
 export interface ExcusedShares {
   /**
-   * The fraction of time in which the cluster may have been partitioned. Late messages, duplicates and false leaves are
-   * then tolerated.
+   * The fraction of time in which the cluster may have been partitioned. During that time, the checks tolerate
+   * out-of-order messages, duplicates, and presence members that are wrongly shown as having left.
    */
   readonly split: number
   /**
-   * The fraction of time in which a fault, a view change or a NATS leader election was in progress. Presence lists may
-   * then take longer to update.
+   * The fraction of time in which a fault, a cluster membership change or a NATS leader election was in progress.
+   * During that time, presence lists are allowed to update more slowly.
    */
   readonly disturbed: number
 }
@@ -72,8 +75,8 @@ const connectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): 
 export class ConnectedPeriods {
   readonly faults: readonly FaultPeriod[]
   /**
-   * The outages in which every node was killed before the cluster had recovered. Each lasts from the first kill until
-   * that recovery. All earlier messages are lost in such an outage.
+   * The periods of total outage, in which every node was killed before the cluster could recover. Each period lasts
+   * from the first kill until the cluster is back. All messages published earlier are lost in such an outage.
    */
   readonly wipes: readonly Span[]
   /**
@@ -105,9 +108,9 @@ export class ConnectedPeriods {
   }
 
   /**
-   * True if this node certainly served its clients throughout the period. That is never certain for an observer, whose
-   * status is not recorded, or in a cluster with a quorum, where a node may have lost the quorum between two status
-   * reports.
+   * True if the test's event log proves that this node served its clients throughout the period. Always false for a
+   * read-only replica, whose status is not recorded. Also always false if the cluster requires a quorum, because the
+   * node may have lost it between two status reports.
    */
   hasWorked(node: string | undefined, { from, to }: Span): boolean {
     const own = this.#views.filter((view) => view.node === node)
@@ -143,7 +146,7 @@ export class ConnectedPeriods {
     return new Set(this.deaths(from, to).map(({ begin }) => begin.node))
   }
 
-  /** Returns the kills and crashes in this period. */
+  /** Returns the events in this period in which a node was killed or crashed. */
   deaths(from: number, to: number): readonly FaultPeriod[] {
     return this.#deaths.filter(({ begin }) => begin.at >= from && begin.at <= to)
   }
@@ -169,9 +172,9 @@ export class ConnectedPeriods {
   }
 
   /**
-   * Returns the periods in which some node had excluded another node from its list of members, although that other node
-   * was still running. Such a period counts only if a fault was injected at a member: a cluster that partitions without
-   * a fault is checked as if it were connected.
+   * Returns the periods in which the cluster was partitioned: some node had dropped a still running node from its list
+   * of members. Only partitions that an injected fault can explain are returned, so that a partition without such a
+   * cause never excuses an anomaly.
    */
   #apart(nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] {
     const isDead = (node: string, at: number): boolean =>

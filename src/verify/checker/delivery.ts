@@ -1,4 +1,5 @@
-// The checker's rules about single deliveries: no message is invented, altered, duplicated or given two ids.
+// The correctness checks of `carillon verify` for individual deliveries: no message is invented, altered, duplicated or
+// given two ids.
 
 import type { Deliver } from './history.js'
 import type { HistoryIndex } from './history-index.js'
@@ -12,7 +13,10 @@ const found = (kind: ViolationKind, { at, message, subscriber }: Deliver, what: 
   subscriber,
 })
 
-/** Applies a rule to each delivery. `wrongIn` describes what is wrong with a delivery, or returns undefined. */
+/**
+ * Runs one correctness check on every recorded delivery. The callback `wrongIn` returns a description of what is wrong
+ * with a delivery, or undefined if the delivery is correct.
+ */
 const check = (
   kind: ViolationKind,
   deliveries: readonly Deliver[],
@@ -107,8 +111,8 @@ export const identities = (index: HistoryIndex): Finding => {
 }
 
 /**
- * Collects the ids under which each message was seen. Deliveries around a network partition are left out, because an id
- * doubles as a cursor and then also depends on what that subscriber had received before.
+ * Collects the message ids under which subscribers received each message. Deliveries around a network partition are
+ * left out: a message id is also a resume cursor, so after a partition it can differ between subscribers.
  */
 const collectIds = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
   const ids = new Map<string, Ids>()

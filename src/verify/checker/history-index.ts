@@ -1,6 +1,6 @@
-// Indexes a recorded history by message and by subscriber, and derives one global order from what the subscribers saw.
-// All rules of the checker work on this index. It uses nothing but the records, so a saved history can be checked again
-// later.
+// Indexes the event log of a test run by message and by subscriber, and merges the subscribers' delivery orders into
+// one global order. All correctness checks work on this index. It needs nothing but the log, so a saved log can be
+// checked again later.
 import { parseCursor } from '../../core/log/cursor.js'
 import { missing } from '../../core/log/missing.js'
 import { ConnectedPeriods } from './connected-periods.js'
@@ -23,7 +23,7 @@ import type {
 
 export interface PublishAttempt {
   readonly sent: PublishEvent
-  /** The attempt's result, or undefined if the history ends before one was recorded. */
+  /** The result of this publish attempt, or undefined if the test's event log ends before a result was recorded. */
   result: ResultEvent | undefined
 }
 
@@ -64,12 +64,17 @@ export class CheckedMessage {
     return this.acknowledged[0]?.result.at ?? Number.POSITIVE_INFINITY
   }
 
-  /** True if every attempt was certainly refused. */
+  /**
+   * True if a node explicitly refused every attempt to publish this message, so that the message cannot have been
+   * stored.
+   */
   get isRefused(): boolean {
     return this.attempts.every(({ result }) => result?.outcome === 'refused')
   }
 
-  /** The attempts that were not certainly refused, and so may have stored the message. */
+  /**
+   * The publish attempts that may have stored the message: all attempts except those that a node explicitly refused.
+   */
   get chances(): readonly PublishAttempt[] {
     return this.attempts.filter(({ result }) => result?.outcome !== 'refused')
   }
@@ -85,20 +90,20 @@ export class SubscriberHistory {
   readonly of = new Map<string, Deliver[]>()
   /** The subscriber must receive messages published from this time on. */
   basedAt: number
-  /** True if the subscriber received the final message of each of its channels. */
+  /** True if the subscriber received the final message that the test publishes to each of its channels. */
   complete = false
   hops = 0
   /** When the subscriber first received a cursor. */
   firstAt = Number.POSITIVE_INFINITY
-  /** The responses in which a node told this subscriber that it had no further messages. */
+  /** The responses in which a node told this subscriber that it was caught up, with no further messages to deliver. */
   readonly ends: PositionEvent[] = []
 
   constructor({ subscriber, channels, pattern, from }: SubscribeEvent, own: boolean) {
     this.name = subscriber
     this.channels = new Set(channels)
     this.hasPattern = pattern !== undefined
-    // Expect every message of the run only if the subscriber reads from `earliest` and nobody else uses the nodes. On
-    // shared nodes, older messages may have been evicted.
+    // A subscriber must receive all messages of the test only if it subscribes from `earliest` and the cluster has no
+    // other users. Other users' traffic could evict the older messages.
     this.basedAt = from === 'earliest' && own ? Number.NEGATIVE_INFINITY : Number.POSITIVE_INFINITY
   }
 
@@ -140,20 +145,22 @@ interface DeliveryVertex {
 }
 
 /**
- * A global order of all messages that agrees with the order seen by every subscriber, if such an order exists.
- * Otherwise, contradictions are resolved by the time of delivery, so that the other messages can still be checked.
+ * One order of all messages that is consistent with the order in which each subscriber received them. If subscribers
+ * contradict each other, the delivery times break the tie, so that the remaining messages can still be checked.
  */
 class OrderGraph {
   readonly #ranks = new Map<string, number>()
   readonly #vertices = new Map<string, string>()
   /**
-   * A delivery that lies on a cycle in the combined order of all subscribers, if their orders contradict each other.
+   * Evidence that subscribers received messages in contradictory orders: one delivery on a cycle such as A before B
+   * before A. Undefined if all orders agree.
    */
   readonly circle: Deliver | undefined
 
   /**
-   * Builds the graph from each subscriber's deliveries. `vertexOf` returns the name of a delivery's vertex, or
-   * undefined to leave the message out. Messages that may arrive in any order share one vertex.
+   * Builds a graph of "received before" edges from each subscriber's deliveries. `vertexOf` returns the name of the
+   * vertex for a delivered message, or undefined to leave the message out. Messages that may arrive in any order share
+   * one vertex.
    */
   constructor(chains: readonly SubscriberHistory[], vertexOf: (delivery: Deliver) => string | undefined) {
     const vertices = new Map<string, DeliveryVertex>()
@@ -170,8 +177,8 @@ class OrderGraph {
   }
 
   /**
-   * Returns a message's rank in the global order. Returns undefined if the message was never delivered, or was
-   * delivered only with the `late` (out of order) mark.
+   * Returns a message's position in the order obtained by merging all subscribers' delivery orders. Returns undefined
+   * if the message was never delivered, or only with the `late` (out of order) flag.
    */
   of(message: string): number | undefined {
     const vertex = this.#vertices.get(message)
@@ -199,7 +206,7 @@ class OrderGraph {
   }
 
   /**
-   * Removes a vertex from the graph, and returns the vertices that have no predecessor any more (a step of Kahn's
+   * Removes a vertex from the graph, and returns the vertices that are left without predecessors (a step of Kahn's
    * topological sort).
    */
   #take(vertices: Map<string, DeliveryVertex>, name: string): readonly string[] {
@@ -216,14 +223,14 @@ class OrderGraph {
 }
 
 /**
- * The maximum number of origins (node processes that accept messages) in a cursor that the checker parses. Each start
- * of a node adds one origin.
+ * The maximum number of entries accepted when parsing a recorded cursor. A cursor has one entry per node process that
+ * has accepted messages, so each start of a node adds one.
  */
 const originsMax = 1000
 
 /**
- * A recorded history, indexed by message and by subscriber. If two publishers use the same message name, the message is
- * attributed to the first.
+ * The event log of a test run, indexed by message and by subscriber. If two publishers use the same message name, the
+ * message is attributed to the first publisher.
  */
 export class HistoryIndex {
   readonly start: Start
@@ -251,9 +258,9 @@ export class HistoryIndex {
   }
 
   /**
-   * Builds the graph of the delivery order. Messages that have equal Lamport timestamps and were published around a
-   * network partition share one vertex, because nodes may legitimately order them differently after the partition has
-   * healed.
+   * Builds a graph with an edge from each message to the next one that a subscriber received. Messages with equal
+   * Lamport timestamps that were published around a network partition share one vertex, because nodes are allowed to
+   * order them differently.
    */
   #buildOrder(subscribers: readonly SubscriberHistory[]): OrderGraph {
     const times = new Map<string, number | undefined>()
@@ -272,8 +279,8 @@ export class HistoryIndex {
   }
 
   /**
-   * True if `id` and `other` can be ids of the same message. An id doubles as a cursor, so `id` may be further ahead
-   * than `other` if its subscriber had already received more messages.
+   * True if the message ids `id` and `other` may denote the same message. A message id is also a resume cursor that
+   * encodes what its subscriber has received so far, so `id` may be ahead of `other` and still name the same message.
    */
   covers(id: string, other: string): boolean {
     const [mine, theirs] = [parseCursor(id, originsMax), parseCursor(other, originsMax)]

@@ -35,15 +35,15 @@ export interface Start extends Timed {
   readonly date: string
   readonly seed: string
   /**
-   * True if only this run uses the nodes, and they retain all messages. A subscriber that reads from `earliest` must
-   * then receive every message.
+   * True if the cluster has no users besides this test, and retains all messages. A subscriber that reads from
+   * `earliest` must then receive every message.
    */
   readonly own: boolean
   /** The names of the cluster's members, without observers. */
   readonly nodes: readonly string[]
   /**
-   * True if the cluster works only with a majority of its members, and only one member fails at a time. The checker
-   * then tolerates none of the anomalies that a network partition could otherwise cause.
+   * True if the cluster requires a majority quorum, and the test makes only one node fail at a time. Split-brain is
+   * then impossible, so duplicates and reordering always count as violations.
    */
   readonly hasMajority?: boolean
   readonly channels: readonly string[]
@@ -63,7 +63,10 @@ export interface PublishEvent extends Timed {
   readonly channel: string
   /** The second channel, if the message is published to two channels. */
   readonly also?: string
-  /** The idempotency key. A message with neither a key nor a producer is attempted only once. */
+  /**
+   * The message's idempotency key, if any. A message that has neither a key nor a producer id is never retried, because
+   * the node could not deduplicate it.
+   */
   readonly key?: string
   readonly producer?: string
   readonly sequence?: number
@@ -178,7 +181,9 @@ export interface MemberChange extends Timed {
   readonly transport: string
   /** True if the client explicitly left the room when it closed this connection, instead of just disconnecting. */
   readonly sendsLeave?: boolean
-  /** The node that the closing connection used. Undefined if its client used more than one node. */
+  /**
+   * The node to which the closed presence connection was connected. Undefined if the client used more than one node.
+   */
   readonly node?: string | undefined
 }
 
@@ -200,7 +205,7 @@ export interface EndEvent extends Timed {
   readonly type: 'end'
   /** False if the run was interrupted. Missing messages then do not count as violations. */
   readonly complete: boolean
-  /** A description of what did not finish within its time limit, if anything. */
+  /** If a phase of the test timed out, a description of what it was waiting for. */
   readonly stuck?: string | undefined
 }
 

@@ -5,12 +5,16 @@ import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenc
 import { type Finding, formatSeconds, type Violation } from './violation.js'
 
 /**
- * The cluster retains the messages of at least this many dead node processes. It may drop the messages of processes
- * that died earlier, because a cursor holds a position for only a limited number of processes.
+ * The number of dead node processes whose messages the cluster is guaranteed to retain. A cursor stores one position
+ * per process that accepted messages, and its size is limited, so the messages of processes that died earlier may be
+ * dropped.
  */
 const deadKept = 63
 
-/** One subscriber's order of delivery: the position of each message by its name, leaving out late messages. */
+/**
+ * The order in which one subscriber received messages, as a map from message name to position. Messages flagged as
+ * `late` (out of order after a network partition) are left out.
+ */
 type Path = ReadonlyMap<string, number>
 
 const buildPaths = ({ subscribers: chains, order: ranks }: HistoryIndex): readonly Path[] =>
@@ -20,20 +24,20 @@ const buildPaths = ({ subscribers: chains, order: ranks }: HistoryIndex): readon
   })
 
 /**
- * How far a subscriber had read at time `at`. `far` has one number for each subscriber of the run: the furthest
- * position reached in the sequence of messages which that subscriber received.
+ * A snapshot of one subscriber's reading progress at time `at`. Progress is measured against every subscriber's list of
+ * received messages: `far` holds, for each list, the highest index that this subscriber had reached.
  */
 interface Reached {
   readonly at: number
   readonly far: readonly number[]
 }
 
-/** Tracks how far one subscriber has read, and at which points it received gaps. */
+/** Tracks how far one subscriber has read, and at which points it received gap events (notices of missed messages). */
 class SubscriberProgress {
   readonly #gaps: Reached[] = []
   /**
-   * How far this subscriber has read, measured against the sequence of messages that each subscriber of the run
-   * received: one position per sequence.
+   * This subscriber's reading progress. Every subscriber in the test has a list of the messages that it received; for
+   * each such list, this array holds the highest index that this subscriber has reached.
    */
   readonly #far: readonly number[]
 
@@ -60,9 +64,10 @@ class SubscriberProgress {
   }
 
   /**
-   * True if one of the subscriber's gap events may explain this missing message: when the gap was reported, the message
-   * had been published and the subscriber had not yet read past it. A gap may also cover messages after the next
-   * delivered one, because that delivery may come from a channel that retains older messages.
+   * True if a gap event (a notice of missed messages) that the subscriber received can account for this missing
+   * message. That requires that, at the time of the gap event, the message was already published and the subscriber had
+   * not read past it. The message may be newer than the first delivery after the gap event, because channels evict
+   * messages independently.
    */
   hasGapFor(message: CheckedMessage): boolean {
     const { periods } = this.index
@@ -73,8 +78,8 @@ class SubscriberProgress {
   }
 
   /**
-   * True if the cluster may have lost the message before this subscriber got its first cursor. The subscriber then
-   * cannot be told of a gap.
+   * True if the cluster may have lost the message before this subscriber received its first cursor. The subscriber then
+   * had no position from which a node could detect and report the loss, so the missing message is not a violation.
    */
   beganTooLate({ sentAt }: CheckedMessage): boolean {
     const { basedAt, firstAt } = this.chain
@@ -84,8 +89,9 @@ class SubscriberProgress {
   }
 
   /**
-   * True if the message lies before the reading position `far`. `far` has one position in each subscriber's sequence of
-   * deliveries, and it is enough that one of these sequences has the message earlier.
+   * True if a subscriber whose reading progress is `far` has already read past this message. `far` holds one index into
+   * each subscriber's list of received messages. The message counts as passed if it comes before that index in at least
+   * one list.
    */
   #isPast({ name }: CheckedMessage, far: readonly number[]): boolean {
     return this.paths.some((path, i) => (path.get(name) ?? Number.POSITIVE_INFINITY) < (far[i] ?? -1))
@@ -135,8 +141,8 @@ const describeLoss = (
 }
 
 /**
- * Checks that every acknowledged or delivered message reaches each of its subscribers, unless that subscriber is told
- * of a gap.
+ * Checks that every message that was acknowledged, or delivered to anyone, reaches each of its subscribers, unless that
+ * subscriber gets a gap event (a notice of missed messages).
  */
 export const losses = (index: HistoryIndex): Finding => {
   const paths = buildPaths(index)
@@ -159,8 +165,9 @@ export const losses = (index: HistoryIndex): Finding => {
     evicted += unreported.length - silent.length
     if (silent.length === 0) continue
     const hasDied = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithItsNodes(index, delivered)
-    // Check whether all cluster members were killed together after the message was sent. That invalidates all cursors,
-    // so every subscriber must be told of a gap, and a silent loss is a violation.
+    // Check whether all cluster members were down at once after the message was sent. Such an outage invalidates all
+    // cursors, so every subscriber must receive a gap event (a notice of missed messages). Losing the message without
+    // that notice is a violation.
     const isWiped = index.periods.wipes.some(({ to }) => message.sentAt < to)
     if (hasDied && !isWiped && !index.start.hasMajority) died++
     else violations.push(...silent.map((progress) => describeLoss(message, progress, delivered)))
@@ -177,8 +184,8 @@ export const losses = (index: HistoryIndex): Finding => {
 }
 
 /**
- * How long a node may lack an acknowledged message before the checker reports it. This is the sum of the default
- * `--max-observer-lag`, the time to detect a fault, and a poll's timeout.
+ * How long after a message was acknowledged a node may still lack it, before this counts as a violation. The value is
+ * the sum of the default `--max-observer-lag`, the failure detection time and a long poll's timeout.
  */
 const deafMs = 10_000 + 4000 + 2500
 

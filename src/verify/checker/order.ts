@@ -1,5 +1,5 @@
-// The checker's rules about order: all subscribers see the same order, and that order preserves the order of each
-// publisher.
+// The correctness checks of `carillon verify` for message order: all subscribers see the same order, and that order
+// preserves the order of each publisher.
 import { missing } from '../../core/log/missing.js'
 import type { Deliver } from './history.js'
 import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenceOf } from './history-index.js'
@@ -56,7 +56,10 @@ export const oneOrder = (index: HistoryIndex): Finding => {
   return { checked, violations }
 }
 
-/** Finds deliveries that are marked as late although the cluster cannot have been partitioned. */
+/**
+ * Finds deliveries that a node flagged as `late` (out of order) although there was no network partition, which is the
+ * only valid reason for that flag.
+ */
 const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly Violation[] =>
   deliveries.flatMap((delivery) => {
     const { subscriber, message, late, at } = delivery

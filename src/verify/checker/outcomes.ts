@@ -1,4 +1,5 @@
-// The checker's rules about the results of publishes, and about the end of the run.
+// The correctness checks of `carillon verify` that concern the results of publishes, and the state of nodes and
+// subscribers at the end of the test.
 import type { CheckedMessage, HistoryIndex, PublishAttempt } from './history-index.js'
 import { diedWithAll } from './loss.js'
 import type { Finding, Violation } from './violation.js'
@@ -27,8 +28,8 @@ const wrongIn = (
   const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
   if (duplicate && others.length === 0) return 'as a duplicate, though its key or sequence number was new'
   if (duplicate || takenAt > sent.at) return undefined
-  // Tolerate a retry that was not reported as a duplicate if the cluster may have been partitioned, or if all nodes
-  // that knew the message were killed.
+  // A retried publish must normally be reported as a duplicate. Tolerate a missing duplicate flag if the cluster may
+  // have been partitioned, or if all nodes that knew the original message were killed.
   const isWiped = index.periods.wipes.some(({ from }) => from >= takenAt && from <= sent.at)
   if (isWiped || !index.periods.isConnected(message.sentAt, result.at) || diedWithAll(index, message)) return undefined
   return 'as new, though its key or sequence number was used before'
@@ -54,7 +55,10 @@ export const outcomes = (index: HistoryIndex): Finding => {
   return { checked, violations }
 }
 
-/** Checks that no node crashed by itself, and that every subscriber received the final messages. */
+/**
+ * Checks that no node crashed unless the test killed it, and that every subscriber received the final message that the
+ * test publishes to each channel.
+ */
 export const ends = ({ subscribers, periods, end }: HistoryIndex): Finding => {
   const crashes = periods.faults.flatMap(({ begin }): readonly Violation[] =>
     begin.fault === 'crash'

@@ -19,8 +19,9 @@ export const presenceTimes = {
   /** The longest time until all member lists are correct after a network partition has healed. */
   heal: 3000,
   /**
-   * The longest time until all member lists are correct after a fault or membership change other than a partition. This
-   * limit is long because a node that takes over publishing the lists waits a while before it removes any member.
+   * The time limit for all presence member lists to become correct after a fault or a cluster membership change, other
+   * than a partition. The limit is long because one node publishes these lists, and a node that takes over this job
+   * waits a while before it removes anyone.
    */
   recover: 13_000,
   /** Extra time that is added to each limit, because one busy machine runs all nodes and clients. */
@@ -37,13 +38,19 @@ class RoomHistory {
   readonly violations: Violation[] = []
   checked = 0
   excused = 0
-  /** When each present member first connected. */
+  /** For each member that is currently in the presence room, the time at which it first connected. */
   readonly #present = new Map<string, number>()
   /** For each member that currently has no connection, the event that closed its last connection. */
   readonly #closed = new Map<string, MemberChange>()
-  /** For each member, the deadline after which its closed connections must no longer keep it in the member lists. */
+  /**
+   * For each member of the presence room, the time by which all of its closed connections must have expired. After that
+   * time, only an open connection justifies listing the member.
+   */
   readonly #goneAt = new Map<string, number>()
-  /** For each member, the last time at which it reconnected so late that the lists were allowed to drop it. */
+  /**
+   * For each member of the presence room, the last time at which it reconnected after its grace period had expired. The
+   * member lists may correctly have dropped the member before that time.
+   */
   readonly #lateAt = new Map<string, number>()
   readonly #lists = new Map<string, MemberList>()
   readonly #reported = new Set<string>()
@@ -89,8 +96,8 @@ class RoomHistory {
   }
 
   /**
-   * Reports a false leave if a watcher's list has dropped a member that was present all along. A list may be delayed,
-   * but that cannot explain the absence of a member that is still present.
+   * Reports a violation (a "false leave") if a client's presence list has dropped a member that never left the room.
+   * Delayed updates are no excuse, because even an outdated list would still contain that member.
    */
   #checkLeave({ watcher, at }: MemberList, member: string): void {
     if (!this.#present.has(member)) return
@@ -118,9 +125,9 @@ class RoomHistory {
   }
 
   /**
-   * Returns the time by which a closed connection must have stopped keeping its member in the lists. An explicit leave
-   * is fastest, but any fault may lose it. A plain close takes longer, and the full expiry timeout applies if the
-   * connection's node may not have noticed the close.
+   * Returns the deadline for removing a member from the presence lists after its connection has closed. The deadline is
+   * shortest after an explicit leave, unless a fault may have lost the leave request. It is longer after a plain
+   * disconnect, and longest (the full expiry timeout) if the node may not have noticed the disconnect.
    */
   #leaseEndOf({ at, transport, sendsLeave, node }: MemberChange): number {
     const disturbances = this.#disturbancesAt(at)
@@ -130,9 +137,9 @@ class RoomHistory {
   }
 
   /**
-   * True if a watcher should have seen, by `at`, a change of the member list that was due at `dueAt`. The deadline is
-   * extended for at most two faults: one that delays the change itself, and one that keeps the watcher from receiving
-   * it.
+   * True if, by time `at`, a client that watches the presence room should have seen a member list change whose normal
+   * deadline is `dueAt`. Up to two faults extend the deadline: one that delays the change itself, and one that delays
+   * its delivery to the client.
    */
   #isOverdue(dueAt: number, at: number): boolean {
     const after = (due: number, ms: number): number =>

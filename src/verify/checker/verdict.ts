@@ -1,4 +1,5 @@
-// Runs all rules of the checker on a history, and summarizes the violations and delays.
+// Runs all correctness checks of `carillon verify` on the event log of a test run, and summarizes the violations and
+// the delivery delays.
 import type { ExcusedShares, Span } from './connected-periods.js'
 import { alterations, doubles, identities, phantoms } from './delivery.js'
 import type { FaultName, HistoryRecord } from './history.js'
@@ -14,13 +15,13 @@ interface Wait {
   /** The kind of fault during which the delays were measured, or `no fault` for the periods without a fault. */
   readonly during: FaultName | 'no fault'
   /**
-   * The number of samples: one per fault of this kind or, for `no fault` (the periods without a fault), one per
-   * message.
+   * The number of delivery delays that these statistics are based on: one for each fault of this kind or, for `no
+   * fault` (the periods without a fault), one for each message.
    */
   readonly count: number
   /**
-   * The median of the samples. For a kind of fault, each sample is the longest delay during one such fault. For `no
-   * fault` (the periods without a fault), each sample is one message's delay.
+   * The median delivery delay for one kind of fault, taken over the worst delay during each fault of that kind. For `no
+   * fault` (the periods without a fault), it is the median over all messages.
    */
   readonly median: number
   readonly most: number
@@ -62,7 +63,7 @@ const stalls = (index: HistoryIndex): readonly Wait[] => {
   return [...samples].map(([during, all]) => ({ during, count: all.length, median: median(all), most: longest(all) }))
 }
 
-/** A violation with the events around it. */
+/** A violated guarantee, together with the recorded events (publishes, deliveries and faults) from around that time. */
 interface Example {
   readonly what: string
   readonly evidence: readonly string[]
@@ -77,16 +78,19 @@ interface Row {
 
 export interface Verdict {
   readonly ok: boolean
-  /** False if the run was interrupted. The result then covers only the events before the interruption. */
+  /** False if the test was interrupted. The test result then covers only the events before the interruption. */
   readonly complete: boolean
   readonly seed: string
   readonly seconds: number
   readonly rows: readonly Row[]
-  /** How many messages, deliveries and other things the rules have checked, by name. */
+  /** Counts of what the correctness checks have examined, by kind of item, such as messages or deliveries. */
   readonly counts: { readonly [name: string]: number }
   /** How often each kind of permitted anomaly occurred, such as a duplicate caused by a network partition. */
   readonly excused: { readonly [name: string]: number }
-  /** The fractions of the time between the first and the last publish during which the checker tolerated anomalies. */
+  /**
+   * How much of the test was affected by faults, so that anomalies such as duplicates were tolerated. The values are
+   * fractions of the time between the first and the last publish.
+   */
   readonly excusedShares: ExcusedShares
   readonly faults: { readonly [name: string]: number }
   readonly waits: readonly Wait[]
@@ -148,7 +152,9 @@ const tally = (names: readonly string[]): { readonly [name: string]: number } =>
   return counts
 }
 
-/** Checks a recorded history against all rules. The result is deterministic. */
+/**
+ * Checks the event log of a test run against all of Carillon's guarantees. The same log always gives the same result.
+ */
 export const judge = (lines: readonly HistoryRecord[]): Verdict => {
   const index = new HistoryIndex(lines)
   const findings = rules.map((rule) => rule(index))

@@ -35,12 +35,15 @@ export interface Violation {
 /** Formats a timestamp of the history as seconds since the start of the run. */
 export const formatSeconds = (at: number): string => (Number.isFinite(at) ? `${(at / 1000).toFixed(3)} s` : 'the end')
 
-/** Result of one rule. */
+/** The result of checking a recorded test run against one correctness rule. */
 export interface Finding {
   readonly violations: readonly Violation[]
-  /** How many anomalies the rule has found that the guarantee permits, by kind of anomaly. */
+  /**
+   * The number of tolerated anomalies that this check has found, by kind. A tolerated anomaly, such as a duplicate
+   * during a network partition, does not violate a guarantee.
+   */
   readonly excused?: { readonly [name: string]: number }
-  /** How many messages, deliveries or other things the rule has checked. */
+  /** How many items, such as messages or deliveries, this correctness check has examined. */
   readonly checked: number
 }
 
@@ -66,7 +69,7 @@ export const collectEvidence = (index: HistoryIndex, violation: Violation): read
   const names = [...new Set(violation.messages)]
   const attempts = names.flatMap((name) => index.messages.get(name)?.attempts ?? [])
   const publishes = attempts.map((attempt) => ({ at: attempt.sent.at, text: attemptText(attempt) }))
-  // List the deliveries to the affected subscriber first.
+  // In the evidence for a violation, list the deliveries to the affected subscriber before those to other subscribers.
   const subscribers = [...index.subscribers.values()].toSorted(
     (a, b) => Number(b.name === violation.subscriber) - Number(a.name === violation.subscriber),
   )
