@@ -47,5 +47,5 @@ export const verifyUnderElections = async (t: Test, seconds: number, flags: read
   t.comment(`${kills} leaders were killed\n${stdout}`)
   t.equal(code, 0, stderr.trim().split('\n').at(-1) ?? '')
   t.match(stdout, /[1-9]\d* with a pattern/)
-  t.match(stdout, /presence: [1-9][\d,]* lists/)
+  t.match(stdout, /Presence: [1-9][\d,]* member lists/)
 }

@@ -90,7 +90,7 @@ test('HEALTHCHECK: 0 while the node is ready; 1 when it is not, or is no more', 
   ])
   t.match(ready, { code: 0, stdout: '', stderr: '' })
   t.match(joining, { code: 1, stderr: /is not ready \(503\)/ })
-  t.match(dead, { code: 1, stderr: /does not answer/ })
+  t.match(dead, { code: 1, stderr: /is unreachable/ })
 })
 
 test('HEALTHCHECK: follows the flags and variables of the node, also to TLS', async (t) => {
