@@ -45,7 +45,7 @@ export const headersFor = (token: string | undefined): { readonly authorization?
 export const askNode = async (server: string, question: NodeQuestion): Promise<NodeAnswer> => {
   const { path, body, token, timeoutMs, isAnswer, method = body === undefined ? 'GET' : 'POST' } = question
   const late = new AbortController()
-  const timer = setTimeout(() => late.abort(new Error(`no answer within ${timeoutMs / 1000} s`)), timeoutMs)
+  const timer = setTimeout(() => late.abort(new Error(`no response within ${timeoutMs / 1000} s`)), timeoutMs)
   const signal = question.signal ? AbortSignal.any([late.signal, question.signal]) : late.signal
   const headers = { ...headersFor(token), ...(body !== undefined && { 'content-type': 'application/json' }) }
   const request = { method, headers, body: body ?? null, signal }

@@ -85,7 +85,7 @@ for (const transport of transports) {
     tick(world, 3)
     world.run(41_000)
     t.strictSame(consumer.numbers, [0, 1, 2])
-    t.match(consumer.statuses, [{ type: 'connected' }, { type: 'waiting', reason: /no answer/ }, { transport }])
+    t.match(consumer.statuses, [{ type: 'connected' }, { type: 'waiting', reason: /no response/ }, { transport }])
     t.end()
   })
 }

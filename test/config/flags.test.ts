@@ -18,7 +18,7 @@ const others = {
   node: '--jitless --permission --max-old-space-size --max-semi-space-size --incremental-marking-soft-trigger',
   npm: '--global --ignore-scripts --omit --no-install',
   pip: '--no-build-isolation',
-  curl: '--max-time --http2',
+  curl: '--max-time --http2 --fail-with-body',
   useradd: '--system --user-group --no-create-home --shell',
   systemctl: '--now',
   gunicorn: '--preload',

@@ -276,7 +276,7 @@ export class Network {
       if (exchange.size > this.uploadRate * (this.options.attemptTimeoutMs / 10))
         this.uploadRate = Math.max(1, Math.min(this.uploadRate, assumedUploadRate) / 2)
       exchange.listener.failed({
-        reason: `no answer within ${exchange.limitMs / 1000} s`,
+        reason: `no response within ${exchange.limitMs / 1000} s`,
         inDoubt: true,
         isTimeout: true,
       })
