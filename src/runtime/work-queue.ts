@@ -51,6 +51,11 @@ export const sheddingLimits = {
   /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
   floodMs: 2000,
   /**
+   * Unless it is flooded, the port may accept this many connections in a row before queued work runs again. A time limit
+   * would not do: traffic between nodes, or a pause under a container's CPU limit, would use it up after one accept.
+   */
+  skippedTurnsMax: 32,
+  /**
    * The number of queued new subscribers at which, during a connection flood, the node stops giving priority to
    * accepting connections. It then accepts subscribers only as fast as it serves them. Publishers are not counted,
    * because they reuse their connections.
@@ -132,12 +137,8 @@ export class WorkQueue {
    */
   #pausedMs = 0
   #hasAccepted = false
-  /**
-   * The process's CPU time at the moment when the queue began to postpone its tasks in favor of accepting new
-   * connections. It is used to limit how long tasks are postponed. With wall-clock time, a pause imposed by a
-   * container's CPU limit would use up that allowance.
-   */
-  #skippingSinceMs: number | undefined
+  /** The number of consecutive event-loop turns in which queued work was skipped in order to accept connections. */
+  #skippedTurns = 0
   /**
    * The time since which every turn of the event loop has accepted a connection. Infinity if the last turn accepted
    * none.
@@ -149,7 +150,6 @@ export class WorkQueue {
   constructor(
     private readonly options: { readonly turnMs: number },
     private readonly now = () => performance.now(),
-    private readonly cpuMs = () => Object.values(process.cpuUsage()).reduce((a, b) => a + b) / 1000,
   ) {}
 
   /** True if work is waiting. */
@@ -351,11 +351,10 @@ export class WorkQueue {
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
-    if (hasAccepted && !isServingFlood) {
-      this.#skippingSinceMs ??= this.cpuMs()
-      if (this.cpuMs() - this.#skippingSinceMs < stretchMax * turnMs) return
-    }
-    this.#skippingSinceMs = undefined
+    // A flood may last, so accepting then gets only half of the time. Otherwise it would starve the queued work.
+    const maySkip = this.isFlooded ? sliceMs < stretchMax * turnMs : this.#skippedTurns < sheddingLimits.skippedTurnsMax
+    this.#skippedTurns = hasAccepted && maySkip ? this.#skippedTurns + 1 : 0
+    if (this.#skippedTurns > 0) return
     const untilMs = nowMs + Math.max(turnMs, sliceMs)
     this.#untilMs = nowMs + turnMs
     try {

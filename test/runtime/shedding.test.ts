@@ -7,12 +7,8 @@ import { compare } from '../support/compare.js'
 const { delayMaxMs, targetMs, overloadMs, windowMs } = sheddingLimits
 
 const setUp = () => {
-  const clock = { ms: 0, pausedMs: 0 }
-  const queue = new WorkQueue(
-    { turnMs: 1 },
-    () => clock.ms,
-    () => clock.ms - clock.pausedMs,
-  )
+  const clock = { ms: 0 }
+  const queue = new WorkQueue({ turnMs: 1 }, () => clock.ms)
   /** The names of the tasks that have run. That of a shed one begins with a minus. */
   const log: string[] = []
   const work = (name: string, ms: number) => (): void => {
@@ -124,24 +120,29 @@ test('pings and deliveries get most of the time beside a thousand users, but not
   compare(t, order.lastIndexOf('ping'), '>', 390)
 })
 
-for (const [pausedMs, title] of [
-  [0, 'for half of the time at most'],
-  [90, 'also if a CPU limit pauses the process'],
-] as const)
-  test(`the queue leaves turns empty while connections are being accepted, ${title}`, async (t) => {
-    const { add, drain, queue, log, clock } = setUp()
-    for (let i = 0; i < 100; i++) add('ann', 'a')
+test('queued work yields to a burst of connections however long turns take, but gets half the time in a flood', async (t) => {
+  const { add, drain, queue, log, clock } = setUp()
+  for (let i = 0; i < 200; i++) add('ann', 'a')
+  const accept = async (turns: number, ms: number): Promise<number[]> => {
     const counts: number[] = []
-    for (const hasAccepted of [true, true, true, true, true, true, false]) {
-      if (hasAccepted) queue.accepted()
-      clock.ms += 5 + pausedMs
-      clock.pausedMs += pausedMs
+    while (counts.length < turns) {
+      queue.accepted()
+      clock.ms += ms
       await nextTurn()
       counts.push(log.splice(0).length)
     }
-    t.strictSame(counts, [0, 0, 0, 0, 20, 0, pausedMs > 0 ? 20 : 10])
-    await drain()
-  })
+    return counts
+  }
+  const { skippedTurnsMax, floodMs } = sheddingLimits
+  t.strictSame(await accept(skippedTurnsMax + 2, 10), [...Array<number>(skippedTurnsMax).fill(0), 20, 0])
+  for (let i = 0; i < 200; i++) queue.defer(() => log.push(`${clock.ms++}`))
+  await accept(1, floodMs)
+  t.strictSame(
+    (await accept(8, 5)).map((count) => count > 0),
+    [false, false, false, true, false, false, false, true],
+  )
+  await drain()
+})
 
 test('in a flood of connections, the queue stops leaving turns empty until the accept queue has been empty', async (t) => {
   const { add, drain, queue, log, clock } = setUp()
@@ -154,6 +155,7 @@ test('in a flood of connections, the queue stops leaving turns empty until the a
   await turn(0)
   await turn(sheddingLimits.floodMs - 1)
   t.notOk(queue.isFlooded)
+  await turn(1)
   for (let i = 0; i < 100; i++) add('ann', 'a')
   for (let i = 1; i < sheddingLimits.floodWaiting; i++) add('new', 'a')
   t.strictSame([await turn(1), queue.isFlooded], [0, true], 'unless few subscribers wait')
