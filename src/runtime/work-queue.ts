@@ -51,8 +51,9 @@ export const sheddingLimits = {
   /** The port counts as flooded if the kernel's accept queue has not been empty for this long. */
   floodMs: 2000,
   /**
-   * Unless it is flooded, the port may accept this many connections in a row before queued work runs again. A time limit
-   * would not do: traffic between nodes, or a pause under a container's CPU limit, would use it up after one accept.
+   * Unless it is flooded, the port may accept this many connections in a row before queued requests run again. A time
+   * limit would not do: traffic between nodes, or a pause under a container's CPU limit, would use it up after one
+   * accept.
    */
   skippedTurnsMax: 32,
   /**
@@ -351,8 +352,9 @@ export class WorkQueue {
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
-    // A flood may last, so accepting then gets only half of the time. Otherwise it would starve the queued work.
-    const maySkip = this.isFlooded ? sliceMs < stretchMax * turnMs : this.#skippedTurns < sheddingLimits.skippedTurnsMax
+    // Accepting gets at most half of the time if pings or deliveries wait, and in a flood, which would starve all work.
+    const sharesTime = this.isFlooded || this.#own.tasks.length > 0
+    const maySkip = sharesTime ? sliceMs < stretchMax * turnMs : this.#skippedTurns < sheddingLimits.skippedTurnsMax
     this.#skippedTurns = hasAccepted && maySkip ? this.#skippedTurns + 1 : 0
     if (this.#skippedTurns > 0) return
     const untilMs = nowMs + Math.max(turnMs, sliceMs)

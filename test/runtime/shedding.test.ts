@@ -135,8 +135,10 @@ test('queued work yields to a burst of connections however long turns take, but 
   }
   const { skippedTurnsMax, floodMs } = sheddingLimits
   t.strictSame(await accept(skippedTurnsMax + 2, 10), [...Array<number>(skippedTurnsMax).fill(0), 20, 0])
-  for (let i = 0; i < 200; i++) queue.defer(() => log.push(`${clock.ms++}`))
+  queue.defer(() => log.push('ping'))
+  t.strictSame(await accept(1, 10), [21], 'a ping waits for no burst')
   await accept(1, floodMs)
+  for (let i = 0; i < 100; i++) add('ann', 'b')
   t.strictSame(
     (await accept(8, 5)).map((count) => count > 0),
     [false, false, false, true, false, false, false, true],
