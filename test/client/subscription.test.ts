@@ -200,7 +200,7 @@ test('arguments of the wrong type are explained', async (t) => {
   await t.rejects(bus.subscribe('a', { store: { load: () => 7 as never, save: t.fail } }).done, /a cursor is a string/)
   await t.rejects(bus.liftBan('ann', { ban: 'forever' } as never), /has no option ban/)
   await t.resolves(bus.liftBan('ann'))
-  await t.rejects(openOffline(t, { servers: ['/push'] }).bus.revoke('ann'), /only a page/)
+  await t.rejects(openOffline(t, { servers: ['/push'] }).bus.revoke('ann'), /only in a browser/)
 })
 
 test('in a page, a path names its host, and the client follows the life of the page until it is closed', async (t) => {

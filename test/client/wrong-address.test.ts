@@ -29,7 +29,7 @@ test('a wrong scheme or certificate is explained, and nothing counts as perhaps 
   const authority = new Authority(t.testdir({}), 'unknown')
   const { cert, key } = authority.issue('node')
   const secure = await listen(t, createSecureServer({ cert: readFileSync(cert), key: readFileSync(key) }))
-  await publishTo(t, `https://127.0.0.1:${secure}`, 'Error', /set NODE_EXTRA_CA_CERTS to the file/)
+  await publishTo(t, `https://127.0.0.1:${secure}`, 'Error', /set NODE_EXTRA_CA_CERTS to the certificate file/)
   // The same happens if a node dies while it publishes.
   await publishTo(t, `http://127.0.0.1:${secure}`, 'UnknownOutcomeError', /perhaps this port speaks https/)
 })

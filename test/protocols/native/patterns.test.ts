@@ -26,8 +26,12 @@ test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
     ['publish', { channels: [], message: {} }, /at least one/],
     ['publish', { channel: 'a', channels: ['b'], message: {} }, /either channel or channels/],
     ['publish', { channel: 'a', message: {}, ttl: 0 }, /above 0/],
-    ['publish', { messages: [{ channel: 'a', message: {} }], ttl: 5 }, /each of messages/],
-    ['publish', { messages: [1, 2].map(() => ({ channels: numbered(501, 'a'), message: {} })) }, /each channel/],
+    ['publish', { messages: [{ channel: 'a', message: {} }], ttl: 5 }, /each item of messages/],
+    [
+      'publish',
+      { messages: [1, 2].map(() => ({ channels: numbered(501, 'a'), message: {} })) },
+      /each of its channels/,
+    ],
   ]
   for (const [action, body, rule] of cases) {
     const response = await server.post(action, JSON.stringify({ ...body, timeout: 0 }))
