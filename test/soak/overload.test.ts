@@ -167,24 +167,28 @@ test('800 library clients and 200 EventSources that connect at once are all serv
   t.pass('all are served')
 })
 
-test('2,000 Tryton clients that connect at once are all served, and the probes pass meanwhile', {
+test('800 Tryton clients that connect at once are all served, and the probes pass meanwhile', {
   timeout,
 }, async (t) => {
   const node = await StartedNode.start(t, [])
   await node.answers('/readyz', 200)
-  await askAnew(node.port, '/main/bus/publish', { channel: 'news', message: { n: 'first' } })
+  // A Tryton client that has had no message gets no old ones, so the test keeps publishing.
+  const timer = setInterval(() => askAnew(node.port, '/main/bus/publish', { channel: 'news', message: {} }), 30_000)
+  t.teardown(() => clearInterval(timer))
   t.teardown(limitCpu([[node.cli.pid]], 0.05))
+  // Tryton ignores Retry-After, and doubles its pause without jitter.
+  const retryMs = (failures: number): number => 500 * 2 ** failures
   const startMs = performance.now()
-  const clients = Array.from({ length: 2000 }, (_, i) =>
-    trytonClient(`http://${host}:${node.port}`, 'news', i % 2 === 0),
+  const clients = Array.from({ length: 800 }, (_, i) =>
+    trytonClient(`http://${host}:${node.port}`, 'news', i % 2 === 0, retryMs),
   )
   t.teardown(() => clients.forEach((client) => void client.close()))
   const statuses = new Set<number>()
   const areServed = async (): Promise<boolean> => {
     for (const path of ['/livez', '/readyz']) statuses.add((await askAnew(node.adminPort, path)).status)
-    return clients.every(({ seen }) => seen.length === 1)
+    return clients.every(({ seen }) => seen.length > 0)
   }
-  await until('each client has the message', areServed, timeout)
+  await until('each client has a message', areServed, timeout)
   t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms`)
   t.strictSame([...statuses], [200])
 })

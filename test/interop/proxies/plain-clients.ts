@@ -32,6 +32,8 @@ interface Message {
 interface PollStyle {
   readonly path: string
   readonly keepAlive: boolean
+  /** The pause after this many errors in a row. The default is 500 ms. */
+  readonly retryMs?: ((failures: number) => number) | undefined
   /** The next request, after the last answer. */
   body(answer: unknown): unknown
   messages(answer: unknown): readonly Message[]
@@ -56,19 +58,21 @@ const post = (url: string, agent: Agent, body: string): Promise<unknown> =>
   })
 
 /** Polls again after each answer. Everything but a 200 is an error. */
-const poller = (url: string, { path, keepAlive, body, messages }: PollStyle): PlainClient => {
+const poller = (url: string, { path, keepAlive, retryMs, body, messages }: PollStyle): PlainClient => {
   const agent = new Agent({ keepAlive, maxSockets: 1 })
   const seen: string[] = []
   const errors: string[] = []
   let isOver = false
+  let failures = 0
   const poll = async (last: unknown): Promise<unknown> => {
     try {
       const answer = await post(url + path, agent, JSON.stringify(body(last)))
       seen.push(...messages(answer).map(({ n }) => n))
+      failures = 0
       return answer
     } catch (error) {
       if (!isOver) errors.push(String(error))
-      await new Promise((resolve) => setTimeout(resolve, 500))
+      await new Promise((resolve) => setTimeout(resolve, isOver ? 0 : (retryMs?.(++failures) ?? 500)))
       return last
     }
   }
@@ -88,11 +92,17 @@ interface TrytonAnswer {
 }
 
 /** The desktop client opens a connection for each poll, the web client keeps one. */
-export const trytonClient = (url: string, channel: string, keepAlive: boolean): PlainClient => {
+export const trytonClient = (
+  url: string,
+  channel: string,
+  keepAlive: boolean,
+  retryMs?: PollStyle['retryMs'],
+): PlainClient => {
   let lastMessage: string | null = null
   return poller(url, {
     path: '/main/bus',
     keepAlive,
+    retryMs,
     body: (answer) => {
       lastMessage = (answer as TrytonAnswer | undefined)?.message?.message_id ?? lastMessage
       return { channels: [channel], last_message: lastMessage }
