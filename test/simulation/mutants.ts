@@ -637,7 +637,7 @@ export const mutants = {
   },
   /** A message whose time to live is over leaves no gap. */
   signalsLeaveNoFloor: {
-    edits: [['entry.expiresMs > this.#nowMs && !isReplaced', '!isReplaced']],
+    edits: [['entry.expiresMs > this.nowMs && !isReplaced', '!isReplaced']],
     caughtBy: 'signalExpires',
   },
   /** An origin is not forgotten before its last values are carried over. */

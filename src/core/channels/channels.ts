@@ -3,23 +3,18 @@
 // messages. Every eviction that a subscriber could notice raises a floor. A subscriber whose cursor is below a floor
 // receives a gap event, and so never misses a message silently.
 
-import { overUserQuota, type Refusal } from '../errors.js'
 import { byOrderPosition, compareOrderPositions, orderPositionOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { Block } from '../log/record.js'
 import type { ChannelRef, Entry, OriginLog, Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
-import type { Poll } from '../step.js'
-import { Accounts } from './accounts.js'
-import { Channel, channelsOf, Pattern, SharedChannels } from './channel.js'
-import { ChannelMap } from './channel-map.js'
+import { Channel, channelsOf, SharedChannels } from './channel.js'
+import { ChannelRegistry, removalWork } from './channel-registry.js'
 import { DedupKeys, type Repeat } from './dedup-keys.js'
-import { Glob } from './glob.js'
 import { LastValues } from './last-values.js'
-import { isJoined, isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
+import { isJoined, namesIn } from './names.js'
 import { revocationTenant } from './revocations.js'
-import { costs, Usage } from './usage.js'
+import { Usage } from './usage.js'
 
 /**
  * A channel remembers its own floors (highest evicted sequence numbers) for this many retention periods. After that,
@@ -28,34 +23,6 @@ import { costs, Usage } from './usage.js'
 const floorRetentions = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
 const sweepCount = 4000
-/**
- * The work charged for removing a channel, and for passing an eviction on to one matching pattern subscription. One
- * unit of work is the removal of one message from one channel (see `Eviction.work`).
- */
-const removalWork = { channel: 8, pattern: 1 / 8 }
-
-/**
- * A pattern is kept for this long without subscribers. Otherwise each long poll would have to search for the matching
- * channels again.
- */
-const patternIdleMs = 60_000
-
-/**
- * Limits on the long-lived objects that one user may have at a node.
- * - `count`: room memberships (leases) plus pattern subscriptions. Both cause ongoing work, because the node renews
- *   each lease and tests new channels against each pattern.
- * - `withStates`: a higher limit on the same total, for presence states and records of leaving. It lets a user who has
- *   reached `count` still leave rooms.
- * - `overlappingPatterns`: patterns whose prefixes can all match the same channel.
- */
-export const maintenanceLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
-
-/**
- * Any part of a request that needs a channel to exist: a group of messages to be published, or a membership in a
- * presence room.
- */
-type ChannelUser = Pick<Block, 'channel' | 'columns'>
-
 /**
  * Called whenever an internal presence channel changes, which holds either a user's lease on a room or a room's member
  * list. `isKept` is false if the channel no longer has a message.
@@ -67,7 +34,7 @@ export type PresenceListener = (channel: Channel, isKept: boolean) => void
  * size are limited across all channels, and `Eviction` chooses whose messages are evicted to free memory. Only
  * committed messages are retained.
  */
-export class Channels extends ChannelMap {
+export class Channels extends ChannelRegistry {
   #dirty: Channel[] = []
   /** The number of the current wake-up round, which each call of `takeDirty` increments. See `Channel.changedIn`. */
   #round = 1
@@ -89,19 +56,15 @@ export class Channels extends ChannelMap {
    * The discarded logs that still have records, each with the sequence number up to which its records must be removed.
    */
   readonly forgetting = new Map<OriginLog, number>()
-  /** Channels that have neither messages nor subscribers any more, and are waiting to be removed. */
-  readonly #released: Channel[] = []
   #sweep: IterableIterator<Channel> | undefined
   /** A placeholder channel for records whose message has been evicted, but whose idempotency key is still kept. */
   #nowhere: ChannelRef = { tenant: '', name: '\0' }
-  #nowMs = 0
   /**
    * The number of channels that the current cleanup pass (sweep) has yet to check. `#interrupted`, below, is the
    * channel at which the pass ran out of work budget.
    */
   #sweepLeft = 0
   #interrupted: Channel | undefined
-  readonly #accounts: Accounts
   /**
    * A listener that is called whenever a channel's floor (its highest evicted sequence number) rises. It forwards the
    * new floor to the nodes that replicate from this node.
@@ -110,196 +73,22 @@ export class Channels extends ChannelMap {
   /** Callbacks that are invoked for each new message while an operator is measuring message rates. */
   readonly taps: ((entry: Entry) => void)[] = []
   count = 0
-  /**
-   * The number of channels that retain messages or still remember evictions. Only these count towards the node's limit
-   * on channels.
-   */
-  size = 0
 
   constructor(
-    readonly orderedLog: OrderedLog,
-    readonly options: CoreOptions,
-    readonly usage = new Usage(options),
+    orderedLog: OrderedLog,
+    options: CoreOptions,
+    usage = new Usage(options),
     readonly counters = { evicted: 0 },
     private readonly onPresence?: PresenceListener,
   ) {
-    super(orderedLog.records, options)
+    super(orderedLog, options, usage)
     this.lastValues = new LastValues(this, options, usage)
     this.dedupKeys = new DedupKeys({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
-    this.#accounts = new Accounts(usage, orderedLog, { evict: this.#evict.bind(this), drop: this.#drop.bind(this) })
   }
 
   /** The total size of the retained messages, in bytes. */
   get bytes(): number {
-    return this.#accounts.bytes
-  }
-
-  /**
-   * Creates the channels that a request needs for its messages, rooms or patterns, and charges `principal` for as long
-   * as they exist. If a limit would be exceeded, returns a refusal and creates nothing. The channels are created before
-   * the request is committed, because thousands of uncommitted requests could otherwise overshoot the limits together.
-   */
-  reserve(
-    tenant: string,
-    items: readonly ChannelUser[],
-    principal: string | undefined,
-    nowMs: number,
-  ): Refusal | undefined {
-    this.#nowMs = nowMs
-    const names = new Set<string>()
-    for (const item of items)
-      for (const channel of item.columns?.channels ?? [item.channel])
-        if (!this.#isAdmitted(tenant, channel))
-          for (const name of namesIn(channel)) if (!this.#isAdmitted(tenant, name)) names.add(name)
-    if (names.size === 0) return undefined
-    const { usage, options } = this
-    const needsMaintenance = isLeaseTenant(tenant) || [...names].some(isPatternName)
-    const refusal =
-      (needsMaintenance && principal !== undefined ? this.#checkMaintenance(principal, [...names]) : undefined) ??
-      usage.check('memory', tenant, names.size * costs.channel, principal) ??
-      usage.check('channels', tenant, names.size, principal)
-    if (refusal) return refusal
-    for (const name of names) {
-      const channel = this.open(tenant, name)
-      channel.reservedUntilMs = Math.ceil(nowMs + (isPatternName(name) ? patternIdleMs : options.publishTimeoutMs))
-      if (channel.principal !== undefined) continue
-      channel.principal = principal
-      usage.memory.add(channel.tenant, 0, principal, channel.heapBytes)
-      usage.channels.add(channel.tenant, 0, principal, 1)
-      if (needsMaintenance) usage.maintenance.hold(principal, channel)
-      if (channel instanceof Pattern) usage.holdings.hold(principal, channel)
-    }
-    return undefined
-  }
-
-  #isAdmitted(tenant: string, name: string): boolean {
-    const channel = this.find(tenant, name)
-    if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.#nowMs + patternIdleMs)
-    return channel !== undefined && (channel.isCounted || this.#nowMs < channel.reservedUntilMs)
-  }
-
-  #checkMaintenance(principal: string, names: readonly string[]): Refusal | undefined {
-    const { overlappingPatterns } = maintenanceLimits
-    const isJoin = names.some((name) => isPatternName(name) || splitPresenceName(name)[3] === 'lease')
-    const count = isJoin ? maintenanceLimits.count : maintenanceLimits.withStates
-    const own = this.usage.maintenance.get(principal) ?? new Set()
-    if (own.size + names.length > count)
-      return overUserQuota(`a user has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
-    const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
-    if (added.length === 0) return undefined
-    const all = [...added, ...[...own].flatMap((each) => (each instanceof Pattern ? each.glob : []))]
-    if (countOverlap(all.map(({ prefix }) => prefix)) <= overlappingPatterns) return undefined
-    return overUserQuota(
-      `at most ${overlappingPatterns} patterns of a user may overlap: use a longer prefix before the *`,
-    )
-  }
-
-  protected addHeap(channel: Channel, bytes: number): void {
-    channel.heapBytes += bytes
-    this.usage.memory.add(channel.tenant, bytes, channel.principal)
-  }
-
-  open(tenant: string, name: string): Channel {
-    const known = this.find(tenant, name)
-    if (known) return known
-    const channel = this.add(tenant, name)
-    this.addHeap(channel, costs.channel + name.length)
-    return channel
-  }
-
-  /**
-   * Finds or creates the channels of a subscriber. Idle channels are cleaned up first, because a cleanup afterwards
-   * could remove the new channels, which have no subscribers yet.
-   */
-  openAll({ tenant, channels }: Pick<Poll, 'tenant' | 'channels'>): Channel[] {
-    this.#removeReleased(2 * channels.length)
-    return channels.map((name) => this.open(tenant, name))
-  }
-
-  /**
-   * Starts counting a channel towards the node's limit on channels. A channel counts from its first message until it
-   * has no messages and its record of evictions has expired. A channel that has only ever had subscribers does not
-   * count.
-   */
-  #count(channel: Channel): void {
-    if (channel.isCounted) return
-    channel.isCounted = true
-    channel.reservedUntilMs = 0
-    this.index(channel)
-    this.size++
-    this.usage.eviction.channelAdded(channel.tenant)
-    this.usage.channels.add(channel.tenant, 1)
-  }
-
-  /**
-   * Marks a channel for removal after its last subscriber has left. Removal is spread over time, because one poll may
-   * have a thousand channels.
-   */
-  release(channel: Channel): void {
-    if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.#nowMs + patternIdleMs)
-    if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isReleased) return
-    channel.isReleased = true
-    this.#released.push(channel)
-  }
-
-  /** Immediately removes a channel or pattern, unless it is in use, to reclaim its memory for another user. */
-  takeBack(channel: Channel): void {
-    if (channel instanceof Pattern && channel.subscribers.length === 0) channel.reservedUntilMs = 0
-    this.#dropIfUnused(channel)
-  }
-
-  /**
-   * Removes up to `count` idle channels. `openAll` removes two for each channel that it opens, so that removal outpaces
-   * creation.
-   */
-  #removeReleased(count: number): void {
-    for (let i = 0; i < count; i++) {
-      const channel = this.#released.pop()
-      if (!channel) return
-      channel.isReleased = false
-      this.#dropIfUnused(channel)
-    }
-  }
-
-  /**
-   * Cleans up a channel that has no messages and no longer remembers any evictions. The channel stops counting towards
-   * the limit on channels, and is deleted unless it has subscribers.
-   */
-  #dropIfUnused(channel: Channel): void {
-    const hasContent = !(channel.isEmpty || channel instanceof Pattern)
-    if (hasContent || this.#nowMs < channel.reservedUntilMs || channel.gone) return
-    if (channel.isCounted) {
-      channel.isCounted = false
-      this.usage.eviction.work += removalWork.channel + channel.patterns.length
-      this.#accounts.assign(channel, undefined)
-      this.unindex(channel)
-      this.size--
-      this.usage.channels.add(channel.tenant, -1)
-    }
-    if (channel.subscribers.length > 0) return
-    channel.gone = true
-    this.delete(channel)
-    this.#giveBack(channel)
-  }
-
-  /**
-   * Removes a channel that has no messages, even if it still remembers evictions. Its eviction markers (floors) are
-   * merged into coarser ones that cover several channels, so subscribers still learn of missed messages.
-   */
-  #drop(channel: Channel): void {
-    for (const [origin, { seq }] of channel.floors) {
-      origin.prefixFloors.add(channel.tenant, channel.name, seq, origin.evictedUpTo)
-      channel.forget(origin)
-    }
-    channel.reservedUntilMs = 0
-    this.#dropIfUnused(channel)
-  }
-
-  #giveBack(channel: Channel): void {
-    this.usage.maintenance.release(channel.principal, channel)
-    this.usage.holdings.release(channel.principal, channel)
-    this.usage.channels.add(channel.tenant, 0, channel.principal, -1)
-    this.addHeap(channel, -channel.heapBytes)
+    return this.accounts.bytes
   }
 
   /**
@@ -311,10 +100,10 @@ export class Channels extends ChannelMap {
     for (const channel of this.all()) {
       if (channel.isCounted) this.usage.channels.add(channel.tenant, -1)
       if (channel.retention.pinnedMs !== undefined) this.onPresence?.(channel, false)
-      this.#accounts.assign(channel, undefined)
-      this.#giveBack(channel)
+      this.accounts.assign(channel, undefined)
+      this.giveBack(channel)
     }
-    this.#accounts.close()
+    this.accounts.close()
   }
 
   /** Returns the channels that have changed since the last call. */
@@ -349,7 +138,7 @@ export class Channels extends ChannelMap {
     const { last } = channel.ring
     if (!last) channel.hasValue = false
     const isPinned = last && (channel.retention.pinnedMs !== undefined || last.lastValue)
-    this.#accounts.assign(channel, isPinned ? undefined : (last?.publisher ?? channel.publisher ?? ''))
+    this.accounts.assign(channel, isPinned ? undefined : (last?.publisher ?? channel.publisher ?? ''))
     // Notify presence tracking that this presence channel has changed. Skip the notification while the channel briefly
     // holds two messages: the older one is about to be evicted, and that eviction calls this method again.
     if (channel.retention.pinnedMs !== undefined && channel.ring.length < 2)
@@ -363,7 +152,7 @@ export class Channels extends ChannelMap {
    * `MessageStore.runAt`).
    */
   keep(run: Run, nowMs: number): Repeat | undefined {
-    this.#nowMs = nowMs
+    this.nowMs = nowMs
     const first = this.dedupKeys.admit(run[0], nowMs)
     if (first) this.#discard(run[0])
     else this.#insert(run)
@@ -375,7 +164,7 @@ export class Channels extends ChannelMap {
    * check is not repeated.
    */
   adopt(run: Run, nowMs: number): void {
-    this.#nowMs = nowMs
+    this.nowMs = nowMs
     this.dedupKeys.hold(run[0])
     if (run[0].contentBytes > 0) this.#insert(run)
     else this.#discard(run[0])
@@ -390,7 +179,7 @@ export class Channels extends ChannelMap {
     for (const name of namesIn(entry.channel)) {
       const channel = this.find(entry.tenant, name)
       channel?.ring.remove(entry)
-      if (channel) this.#accounts.assign(channel, undefined)
+      if (channel) this.accounts.assign(channel, undefined)
     }
     this.dedupKeys.release(entry)
     entry.origin.drop(entry.seq)
@@ -421,8 +210,8 @@ export class Channels extends ChannelMap {
     }
     // Immediately evict messages that are already older than the retention time. They come from a node that was cut
     // off for long, and other nodes may have evicted them already.
-    if (this.#nowMs - acceptedAtMs > this.options.retentionMs && !lastValue)
-      for (const entry of run) if (entry.kept) this.#evict(entry)
+    if (this.nowMs - acceptedAtMs > this.options.retentionMs && !lastValue)
+      for (const entry of run) if (entry.kept) this.evict(entry)
     this.usage.eviction.fitMessages()
   }
 
@@ -452,7 +241,7 @@ export class Channels extends ChannelMap {
     // still exists.
     if (!(channelRef instanceof Channel) || channelRef.gone) entry.channelRef = this.#openFor(entry)
     for (const channel of channelsOf(entry)) {
-      this.#count(channel)
+      this.countChannel(channel)
       // Append the remaining messages of the batch to the channel's buffer without searching for their position, unless
       // the batch arrived late and the buffer already has newer messages.
       if (channel.ring.insert(entry)) channel.metIn = pass
@@ -500,7 +289,7 @@ export class Channels extends ChannelMap {
       if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
       else this.count += count
     }
-    this.#accounts.countMessages(entries, count)
+    this.accounts.countMessages(entries, count)
   }
 
   /**
@@ -508,7 +297,7 @@ export class Channels extends ChannelMap {
    * step's work budget allow. Exceptions are caught and logged: all nodes evict the same message at about the same
    * time, so an uncaught exception would crash the whole cluster.
    */
-  #evict(first: Entry, bytesMax = 0): void {
+  protected evict(first: Entry, bytesMax = 0): void {
     const { eviction } = this.usage
     const taken: Entry[] = []
     const take = (entry: Entry): true => {
@@ -549,8 +338,8 @@ export class Channels extends ChannelMap {
     // anyway.
     const { origin, seq, lastValue } = entry
     const isMarked = origin.slot < 0 || (lastValue && (lastValue.original || seq <= origin.evictedUpTo))
-    if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.#nowMs && !isReplaced)))
-      this.#raise(channel, entry.origin, entry.seq, this.#nowMs)
+    if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.nowMs && !isReplaced)))
+      this.#raise(channel, entry.origin, entry.seq, this.nowMs)
     if (channel.metIn !== this.#pass) this.#losers.push(channel)
     channel.metIn = this.#pass
     const { channelRef } = entry
@@ -594,14 +383,14 @@ export class Channels extends ChannelMap {
 
   /** Evicts the messages that are older than the retention time, and forgets expired idempotency keys. */
   expire(nowMs: number): void {
-    this.#nowMs = nowMs
+    this.nowMs = nowMs
     const { eviction } = this.usage
     const acceptedAtMs = nowMs - this.options.retentionMs
     this.removeForgotten()
     for (const origin of this.orderedLog.origins)
       for (let entry = origin.oldest(); entry && entry.acceptedAtMs <= acceptedAtMs; entry = origin.oldest()) {
         if (!eviction.mayContinue()) return
-        this.#evict(entry, Number.POSITIVE_INFINITY)
+        this.evict(entry, Number.POSITIVE_INFINITY)
       }
     this.dedupKeys.expire(nowMs, eviction)
   }
@@ -613,7 +402,7 @@ export class Channels extends ChannelMap {
   raise(origin: OriginLog, floor: Floor, nowMs: number): void {
     const channel = this.open(floor.tenant, floor.channel)
     this.#raise(channel, origin, floor.seq, nowMs)
-    this.#count(channel)
+    this.countChannel(channel)
     this.#wake(channel)
     this.#changed(channel, true)
   }
@@ -635,10 +424,10 @@ export class Channels extends ChannelMap {
    * only finishes the work left over from the previous sweep.
    */
   sweep(nowMs: number, isNew = true): void {
-    this.#nowMs = nowMs
+    this.nowMs = nowMs
     const atMs = nowMs - floorRetentions * this.options.retentionMs
     if (isNew) {
-      this.#removeReleased(sweepCount)
+      this.removeReleased(sweepCount)
       this.#sweepLeft = sweepCount
     }
     this.#sweep ??= this.all()
@@ -657,7 +446,7 @@ export class Channels extends ChannelMap {
       if (!this.#dropExpired(channel, nowMs)) this.#interrupted = channel
       channel.mergeFloors(atMs)
       channel.markOldValue(atMs - this.options.retentionMs)
-      this.#dropIfUnused(channel)
+      this.dropIfUnused(channel)
     }
   }
 
@@ -674,7 +463,7 @@ export class Channels extends ChannelMap {
       const endMs = pinnedMs === undefined ? entry.expiresMs : entry.acceptedAtMs + pinnedMs
       if (entry.lastValue ? entry.lastValue.untilMs > this.orderedLog.clockMs() : endMs > nowMs) break
       if (!this.usage.eviction.mayContinue()) return false
-      this.#evict(entry)
+      this.evict(entry)
     }
     return true
   }
@@ -701,24 +490,10 @@ export class Channels extends ChannelMap {
       for (const entry of origin.between(0, seq)) {
         if (isBounded && !eviction.mayContinue()) return
         eviction.work++
-        if (entry.kept) this.#evict(entry)
+        if (entry.kept) this.evict(entry)
         this.dedupKeys.release(entry)
       }
       this.forgetting.delete(origin)
     }
   }
-}
-
-/**
- * Returns the largest number of these pattern prefixes that a single channel name can start with. For example, the
- * result for `a`, `ab` and `c` is 2.
- */
-const countOverlap = (prefixes: readonly string[]): number => {
-  const chain: string[] = []
-  let most = 0
-  for (const prefix of prefixes.toSorted()) {
-    while (!prefix.startsWith(chain.at(-1) ?? '')) chain.pop()
-    most = Math.max(most, chain.push(prefix))
-  }
-  return most
 }

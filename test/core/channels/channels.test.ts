@@ -1,5 +1,6 @@
 import t from 'tap'
-import { Channels, maintenanceLimits } from '../../../src/core/channels/channels.js'
+import { maintenanceLimits } from '../../../src/core/channels/channel-registry.js'
+import { Channels } from '../../../src/core/channels/channels.js'
 import {
   joinNames,
   joinPresenceName,

@@ -1,6 +1,6 @@
 // What the memory gauge counts, that all of it comes back, and what is taken back from the largest holder.
 import { test } from 'tap'
-import { maintenanceLimits } from '../../../src/core/channels/channels.js'
+import { maintenanceLimits } from '../../../src/core/channels/channel-registry.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { SharedLimit } from '../../../src/core/channels/quota.js'
 import { costs } from '../../../src/core/channels/usage.js'

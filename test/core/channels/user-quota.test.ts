@@ -1,6 +1,6 @@
 // What one principal can cost: the work of a single step, and the memory that its requests leave behind.
 import { test } from 'tap'
-import { maintenanceLimits } from '../../../src/core/channels/channels.js'
+import { maintenanceLimits } from '../../../src/core/channels/channel-registry.js'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { subscriptionsPerPrincipal } from '../../../src/core/channels/usage.js'
 import { coreDefaults } from '../../../src/core/options.js'

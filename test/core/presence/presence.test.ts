@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { maintenanceLimits } from '../../../src/core/channels/channels.js'
+import { maintenanceLimits } from '../../../src/core/channels/channel-registry.js'
 import { listBytesMax } from '../../../src/core/presence/rooms.js'
 import { play } from '../../support/play.js'
 import { SingleNode } from '../../support/single-node.js'

@@ -1,0 +1,249 @@
+// The lifecycle of channels: when a channel is created and removed, and which user is charged for it meanwhile.
+// `Channels` extends this class with the messages that the channels retain.
+import { overUserQuota, type Refusal } from '../errors.js'
+import type { OrderedLog } from '../log/ordered-log.js'
+import type { Block } from '../log/record.js'
+import type { Entry } from '../log/record-store.js'
+import type { CoreOptions } from '../options.js'
+import type { Poll } from '../step.js'
+import { Accounts } from './accounts.js'
+import { type Channel, Pattern } from './channel.js'
+import { ChannelMap } from './channel-map.js'
+import { Glob } from './glob.js'
+import { isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
+import { costs, type Usage } from './usage.js'
+
+/**
+ * The work charged for removing a channel, and for passing an eviction on to one matching pattern subscription. One
+ * unit of work is the removal of one message from one channel (see `Eviction.work`).
+ */
+export const removalWork = { channel: 8, pattern: 1 / 8 }
+
+/**
+ * A pattern is kept for this long without subscribers. Otherwise each long poll would have to search for the matching
+ * channels again.
+ */
+const patternIdleMs = 60_000
+
+/**
+ * Limits on the long-lived objects that one user may have at a node.
+ * - `count`: room memberships (leases) plus pattern subscriptions. Both cause ongoing work, because the node renews
+ *   each lease and tests new channels against each pattern.
+ * - `withStates`: a higher limit on the same total, for presence states and records of leaving. It lets a user who has
+ *   reached `count` still leave rooms.
+ * - `overlappingPatterns`: patterns whose prefixes can all match the same channel.
+ */
+export const maintenanceLimits = { count: 1000, withStates: 4000, overlappingPatterns: 64 }
+
+/**
+ * Any part of a request that needs a channel to exist: a group of messages to be published, or a membership in a
+ * presence room.
+ */
+type ChannelUser = Pick<Block, 'channel' | 'columns'>
+
+/** Creates and removes the channels of one store, within the quotas of their tenants and users. */
+export abstract class ChannelRegistry extends ChannelMap {
+  /**
+   * The number of channels that retain messages or still remember evictions. Only these count towards the node's limit
+   * on channels.
+   */
+  size = 0
+  protected readonly accounts: Accounts
+  protected nowMs = 0
+  /** Channels that have neither messages nor subscribers any more, and are waiting to be removed. */
+  readonly #released: Channel[] = []
+
+  constructor(
+    readonly orderedLog: OrderedLog,
+    readonly options: CoreOptions,
+    readonly usage: Usage,
+  ) {
+    super(orderedLog.records, options)
+    this.accounts = new Accounts(usage, orderedLog, { evict: this.evict.bind(this), drop: this.#drop.bind(this) })
+  }
+
+  /** Evicts a message, together with up to `bytesMax` bytes of the following messages in its batch. */
+  protected abstract evict(first: Entry, bytesMax?: number): void
+
+  /**
+   * Creates the channels that a request needs for its messages, rooms or patterns, and charges `principal` for as long
+   * as they exist. If a limit would be exceeded, returns a refusal and creates nothing. The channels are created before
+   * the request is committed, because thousands of uncommitted requests could otherwise overshoot the limits together.
+   */
+  reserve(
+    tenant: string,
+    items: readonly ChannelUser[],
+    principal: string | undefined,
+    nowMs: number,
+  ): Refusal | undefined {
+    this.nowMs = nowMs
+    const names = new Set<string>()
+    for (const item of items)
+      for (const channel of item.columns?.channels ?? [item.channel])
+        if (!this.#isAdmitted(tenant, channel))
+          for (const name of namesIn(channel)) if (!this.#isAdmitted(tenant, name)) names.add(name)
+    if (names.size === 0) return undefined
+    const { usage, options } = this
+    const needsMaintenance = isLeaseTenant(tenant) || [...names].some(isPatternName)
+    const refusal =
+      (needsMaintenance && principal !== undefined ? this.#checkMaintenance(principal, [...names]) : undefined) ??
+      usage.check('memory', tenant, names.size * costs.channel, principal) ??
+      usage.check('channels', tenant, names.size, principal)
+    if (refusal) return refusal
+    for (const name of names) {
+      const channel = this.open(tenant, name)
+      channel.reservedUntilMs = Math.ceil(nowMs + (isPatternName(name) ? patternIdleMs : options.publishTimeoutMs))
+      if (channel.principal !== undefined) continue
+      channel.principal = principal
+      usage.memory.add(channel.tenant, 0, principal, channel.heapBytes)
+      usage.channels.add(channel.tenant, 0, principal, 1)
+      if (needsMaintenance) usage.maintenance.hold(principal, channel)
+      if (channel instanceof Pattern) usage.holdings.hold(principal, channel)
+    }
+    return undefined
+  }
+
+  #isAdmitted(tenant: string, name: string): boolean {
+    const channel = this.find(tenant, name)
+    if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.nowMs + patternIdleMs)
+    return channel !== undefined && (channel.isCounted || this.nowMs < channel.reservedUntilMs)
+  }
+
+  #checkMaintenance(principal: string, names: readonly string[]): Refusal | undefined {
+    const { overlappingPatterns } = maintenanceLimits
+    const isJoin = names.some((name) => isPatternName(name) || splitPresenceName(name)[3] === 'lease')
+    const count = isJoin ? maintenanceLimits.count : maintenanceLimits.withStates
+    const own = this.usage.maintenance.get(principal) ?? new Set()
+    if (own.size + names.length > count)
+      return overUserQuota(`a user has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
+    const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
+    if (added.length === 0) return undefined
+    const all = [...added, ...[...own].flatMap((each) => (each instanceof Pattern ? each.glob : []))]
+    if (countOverlap(all.map(({ prefix }) => prefix)) <= overlappingPatterns) return undefined
+    return overUserQuota(
+      `at most ${overlappingPatterns} patterns of a user may overlap: use a longer prefix before the *`,
+    )
+  }
+
+  protected addHeap(channel: Channel, bytes: number): void {
+    channel.heapBytes += bytes
+    this.usage.memory.add(channel.tenant, bytes, channel.principal)
+  }
+
+  open(tenant: string, name: string): Channel {
+    const known = this.find(tenant, name)
+    if (known) return known
+    const channel = this.add(tenant, name)
+    this.addHeap(channel, costs.channel + name.length)
+    return channel
+  }
+
+  /**
+   * Finds or creates the channels of a subscriber. Idle channels are cleaned up first, because a cleanup afterwards
+   * could remove the new channels, which have no subscribers yet.
+   */
+  openAll({ tenant, channels }: Pick<Poll, 'tenant' | 'channels'>): Channel[] {
+    this.removeReleased(2 * channels.length)
+    return channels.map((name) => this.open(tenant, name))
+  }
+
+  /**
+   * Starts counting a channel towards the node's limit on channels. A channel counts from its first message until it
+   * has no messages and its record of evictions has expired. A channel that has only ever had subscribers does not
+   * count.
+   */
+  protected countChannel(channel: Channel): void {
+    if (channel.isCounted) return
+    channel.isCounted = true
+    channel.reservedUntilMs = 0
+    this.index(channel)
+    this.size++
+    this.usage.eviction.channelAdded(channel.tenant)
+    this.usage.channels.add(channel.tenant, 1)
+  }
+
+  /**
+   * Marks a channel for removal after its last subscriber has left. Removal is spread over time, because one poll may
+   * have a thousand channels.
+   */
+  release(channel: Channel): void {
+    if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.nowMs + patternIdleMs)
+    if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isReleased) return
+    channel.isReleased = true
+    this.#released.push(channel)
+  }
+
+  /** Immediately removes a channel or pattern, unless it is in use, to reclaim its memory for another user. */
+  takeBack(channel: Channel): void {
+    if (channel instanceof Pattern && channel.subscribers.length === 0) channel.reservedUntilMs = 0
+    this.dropIfUnused(channel)
+  }
+
+  /**
+   * Removes up to `count` idle channels. `openAll` removes two for each channel that it opens, so that removal outpaces
+   * creation.
+   */
+  protected removeReleased(count: number): void {
+    for (let i = 0; i < count; i++) {
+      const channel = this.#released.pop()
+      if (!channel) return
+      channel.isReleased = false
+      this.dropIfUnused(channel)
+    }
+  }
+
+  /**
+   * Cleans up a channel that has no messages and no longer remembers any evictions. The channel stops counting towards
+   * the limit on channels, and is deleted unless it has subscribers.
+   */
+  protected dropIfUnused(channel: Channel): void {
+    const hasContent = !(channel.isEmpty || channel instanceof Pattern)
+    if (hasContent || this.nowMs < channel.reservedUntilMs || channel.gone) return
+    if (channel.isCounted) {
+      channel.isCounted = false
+      this.usage.eviction.work += removalWork.channel + channel.patterns.length
+      this.accounts.assign(channel, undefined)
+      this.unindex(channel)
+      this.size--
+      this.usage.channels.add(channel.tenant, -1)
+    }
+    if (channel.subscribers.length > 0) return
+    channel.gone = true
+    this.delete(channel)
+    this.giveBack(channel)
+  }
+
+  /**
+   * Removes a channel that has no messages, even if it still remembers evictions. Its eviction markers (floors) are
+   * merged into coarser ones that cover several channels, so subscribers still learn of missed messages.
+   */
+  #drop(channel: Channel): void {
+    for (const [origin, { seq }] of channel.floors) {
+      origin.prefixFloors.add(channel.tenant, channel.name, seq, origin.evictedUpTo)
+      channel.forget(origin)
+    }
+    channel.reservedUntilMs = 0
+    this.dropIfUnused(channel)
+  }
+
+  protected giveBack(channel: Channel): void {
+    this.usage.maintenance.release(channel.principal, channel)
+    this.usage.holdings.release(channel.principal, channel)
+    this.usage.channels.add(channel.tenant, 0, channel.principal, -1)
+    this.addHeap(channel, -channel.heapBytes)
+  }
+}
+
+/**
+ * Returns the largest number of these pattern prefixes that a single channel name can start with. For example, the
+ * result for `a`, `ab` and `c` is 2.
+ */
+const countOverlap = (prefixes: readonly string[]): number => {
+  const chain: string[] = []
+  let most = 0
+  for (const prefix of prefixes.toSorted()) {
+    while (!prefix.startsWith(chain.at(-1) ?? '')) chain.pop()
+    most = Math.max(most, chain.push(prefix))
+  }
+  return most
+}
