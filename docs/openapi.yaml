@@ -126,7 +126,8 @@ paths:
 
   /{tenant}/bus/revoke:
     post:
-      summary: Revoke a user's access to this tenant, or to all tenants if the tenant is * (admin only)
+      summary: Revoke a user's access to this tenant, or to all tenants if the tenant is *
+      description: Requires the revoke permission for this tenant, or the admin permission.
       parameters:
         - $ref: '#/components/parameters/tenant'
       requestBody:
@@ -373,7 +374,7 @@ components:
         - 417: expectation_failed
         - 421: wrong_host
         - 426: upgrade_required
-        - 429: too_many_requests
+        - 429: too_many_requests, quota_exceeded
         - 431: headers_too_large
       content: { application/json: { schema: { $ref: '#/components/schemas/Error' } } }
     Unavailable:
@@ -868,7 +869,7 @@ components:
       type: object
       required: [user]
       properties:
-        user: { $ref: '#/components/schemas/Name' }
+        user: { anyOf: [{ $ref: '#/components/schemas/Name' }, { type: integer }] }
         ban: { type: string, description: 'When the ban ends: an ISO 8601 timestamp with a time zone, or `forever`. The value `lift` ends a ban, and revokes no tokens.' }
     Revoked:
       type: object

@@ -1,6 +1,7 @@
 // The routes that revoke a user's tokens or ban the user, and that list these revocations. `auth/api-keys.ts` enforces
 // the revocations.
 import { setTimeout as sleep } from 'node:timers/promises'
+import { userBytes } from '../auth/permissions.js'
 import { parseTime } from '../auth/revoked-tokens.js'
 import {
   allTenants,
@@ -9,7 +10,7 @@ import {
   revocationLimits,
   toMessage,
 } from '../core/channels/revocations.js'
-import { BusError, type Outcome } from '../core/errors.js'
+import type { Outcome } from '../core/errors.js'
 import type { Coverage, RevocationList } from '../core/inspection.js'
 import type { Effect } from '../core/step.js'
 import type { NodeHandle } from '../http/bus.js'
@@ -18,7 +19,7 @@ import { fits } from '../http/names.js'
 import type { HttpRequest, Route } from '../http/request.js'
 import { json } from '../http/response.js'
 import type { HttpServer } from '../http/server.js'
-import { Fields, readString, refuse } from '../json/fields.js'
+import { Fields, readInteger, readString, refuse } from '../json/fields.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import type { Filter } from './inspect/clients.js'
@@ -34,14 +35,26 @@ const arrival = { looks: 100, intervalMs: 20 }
  */
 const confirmingMax = surveyLimits.open / 2
 
+/**
+ * The longest time that a response waits for this node's clock to catch up with that of the token issuer. It covers the
+ * default `--jwt-leeway`, and is shorter than the client libraries' timeout.
+ */
+const skewWaitMaxMs = 12_000
+
 const unconfirmed = createErrorResponse(
   'outcome_unknown',
   'this node could not confirm which nodes have the revocation: retry it',
   { unknown: true },
 )
 
+const integers = { min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }
+
+/** Reads a user id. Like the claim `sub`, it may be a string or an integer. */
+const readUser = (reader: JsonReader): string =>
+  reader.kind === 'number' ? String(readInteger(reader, 'user', integers)) : readString(reader, 'user')
+
 const fields = new Fields<{ user: string; ban: string }, undefined>(
-  { user: (reader) => readString(reader, 'user'), ban: (reader) => readString(reader, 'ban') },
+  { user: readUser, ban: (reader) => readString(reader, 'ban') },
   { subject: 'subject was renamed to user' },
 )
 
@@ -55,19 +68,25 @@ const parseBan = (ban: string, atMs: number): number => {
   return refuse('ban must be "forever", "lift", or a time in the future with its zone, such as 2030-01-31T12:00:00Z')
 }
 
-const readRevocations = ({ tenant, context }: HttpRequest, body: JsonReader, known: Revocations | undefined) => {
+/**
+ * Creates the revocation of a user's tokens that were issued up to `issuedMs`. The `iat` claim has whole seconds, so
+ * `atMs` is the end of that second. It is also at least the `atMs` of every earlier revocation, so that a node with a
+ * slow clock cannot make revoked tokens valid again.
+ */
+const revokeUpTo = (issuedMs: number, tenant: string, user: string, known: Revocations | undefined): Revocation => {
+  const earlier = known?.byUser.get(user) ?? []
+  const atMs = Math.max(1000 * Math.floor(issuedMs / 1000) + 999, ...earlier.map((each) => each.atMs))
+  return { kind: 'tokens', tenant, user, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
+}
+
+const readRevocations = ({ tenant }: HttpRequest, body: JsonReader, known: Revocations | undefined) => {
   const { user = '', ban } = fields.readBody(body, undefined)
-  const { channelBytes } = context.options
-  if (!fits(user, channelBytes)) refuse(`user must be the sub of a token, of 1 to ${channelBytes} bytes`)
+  if (!fits(user, userBytes)) refuse(`user must be the sub of a token, of 1 to ${userBytes} bytes`)
   if (/^api-key(:|$)/.test(user)) refuse('this user is an API key: remove the key from --api-key-file instead')
   const earlier = known?.byUser.get(user) ?? []
-  // A revocation covers tokens issued up to the time `atMs`. The `iat` claim has whole seconds, so `atMs` is the end of
-  // the current second. It is also at least the `atMs` of every earlier revocation, so that a node with a slow clock
-  // cannot make revoked tokens valid again.
-  const atMs = Math.max(1000 * Math.floor(Date.now() / 1000) + 999, ...earlier.map((each) => each.atMs))
-  const tokens: Revocation = { kind: 'tokens', tenant, user, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
+  const tokens = revokeUpTo(Date.now(), tenant, user, known)
   if (ban === undefined) return [tokens]
-  const banned: Revocation = { ...tokens, kind: 'ban', untilMs: parseBan(ban, atMs) }
+  const banned: Revocation = { ...tokens, kind: 'ban', untilMs: parseBan(ban, tokens.atMs) }
   if (ban !== 'lift') return [tokens, banned]
   // Refuse to lift a ban if the user is unknown (probably a typo) or would remain banned, so that the request does not
   // appear to have succeeded.
@@ -86,49 +105,58 @@ const publish = (bus: NodeHandle, revocations: readonly Revocation[]): Promise<O
     bus.step({ type: 'publish', publisher, messages: revocations.map(toMessage), ack: 'all', minReplicas: 1 })
   })
 
-export const revokeRoute = ({ context: { bus, authenticator } }: HttpServer, surveys: Surveys): Route => {
+export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
+  const { bus, authenticator } = server.context
+  const latestIssuedMs = (reported: readonly number[] = []): number => authenticator?.latestIssuedMs?.(reported) ?? 0
+  // A process confirms revocations once it has them and has closed the connections that they affect. Its reply is the
+  // latest issue time of the tokens that it has accepted.
   const askWhoHas = surveys.define('revoked', async (wanted: readonly Revocation[]) => {
     const hasAll = (): boolean => wanted.every((each) => bus.revocations?.has(each))
     for (let i = 0; i < arrival.looks && !hasAll(); i++) await sleep(arrival.intervalMs)
-    return hasAll() || undefined
+    if (!hasAll()) return undefined
+    await server.whenConfirmed()
+    return latestIssuedMs()
   })
   const turns = Array.from({ length: confirmingMax }, (): unknown => undefined)
-  const askInTurn = (revocations: readonly Revocation[]): Promise<Coverage | undefined> => {
-    const asked = Promise.resolve(turns.shift()).then(() => askWhoHas(revocations).catch(() => undefined))
+  const askInTurn = (revocations: readonly Revocation[], earlier?: Coverage) => {
+    const asked = Promise.resolve(turns.shift()).then(() => askWhoHas(revocations, earlier).catch(() => undefined))
     turns.push(asked)
     return asked
   }
-  const revoke = async (request: HttpRequest, revocations: readonly Revocation[]): Promise<void> => {
-    // Delay the response until the current second has ended. Token issue times are in whole seconds, so the revocation
-    // covers all of this second, and a replacement token issued within it would be revoked too.
-    const nextSecond = sleep(1001 - (Date.now() % 1000))
+  /** `earlier` is the result of the first round, if this is the second. */
+  const revoke = async (
+    request: HttpRequest,
+    revocations: readonly Revocation[],
+    earlier?: Coverage,
+  ): Promise<void> => {
     const outcome = await publish(bus, revocations)
-    if (!outcome.ok) return request.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
-    for (const { kind, user, tenant, untilMs } of revocations)
+    if (!outcome.ok)
+      return request.refuse(earlier ? unconfirmed : createErrorResponse(outcome.code, outcome.reason, outcome))
+    for (const { kind, user, tenant, untilMs } of earlier ? [] : revocations)
       bus.report({
         event: untilMs > 0 ? 'user_revoked' : 'ban_lifted',
         detail: { kind, user, tenant, by: request.identity.user },
       })
-    const coverage = await askInTurn(revocations)
+    const coverage = await askInTurn(revocations, earlier)
     if (!coverage) return request.refuse(unconfirmed)
-    const { answered, missing } = coverage
-    await nextSecond
+    const { answered, missing, values } = coverage
+    const [{ kind, tenant, user, atMs }] = revocations as [Revocation]
+    // If some process has accepted a later token, the issuer's clock may be ahead of this node's, and the user may hold
+    // such a token too. A second round revokes the tokens up to that time.
+    const issuedMs = latestIssuedMs(values as readonly number[])
+    if (kind === 'tokens' && !earlier && issuedMs > atMs)
+      return revoke(request, [revokeUpTo(issuedMs, tenant, user, bus.revocations)], coverage)
+    // Respond only when the revoked period has ended, because a replacement token issued within it would be revoked too.
+    await sleep(Math.max(0, Math.min(atMs + 2 - Date.now(), skewWaitMaxMs)))
     request.respond(200, json, toByteString(JSON.stringify({ answered, missing } satisfies Coverage)))
   }
   const handle = (request: HttpRequest, body: JsonReader): void => {
     if (!authenticator) refuse('this node runs without --auth, so it has no users')
-    // The permission check is skipped if there is no authenticator. Such a request comes from the application that
-    // embeds this node, which may always revoke tokens.
-    if (request.context.authenticator && !request.identity.isAdmin)
-      request.deny(
-        'admin',
-        new BusError('forbidden', 'only an API key or a token with the admin permission may revoke'),
-      )
     if (bus.status().log.kind === 'jetstream')
       refuse('nodes on JetStream do not store revocations: use --revoked-tokens')
     revoke(request, readRevocations(request, body, bus.revocations)).catch((error) => request.fail(error))
   }
-  return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'admin', bodyLimit: 'maxMessageBytes', handle }
+  return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'revoke', bodyLimit: 'maxMessageBytes', handle }
 }
 
 /**

@@ -27,12 +27,13 @@ export class ApiKey extends Permissions {
 }
 
 const lists = ['tenants', 'publish', 'subscribe'] as const
+const switches = ['patterns', 'revoke', 'admin']
 
 /**
  * Detects a missing space between two settings in the API key file, as in `name=shop,publish=news`. Such a line must be
  * refused: the second setting would be ignored, and the key could end up with unrestricted access.
  */
-const hiddenSetting = /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#]admin\b/
+const hiddenSetting = /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke)\b/
 
 const refuse = (rule: string): never => {
   throw new BusError('bad_option', rule)
@@ -43,11 +44,10 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
   for (const setting of settings) {
     const [name = '', value] = setting.split(/=(.*)/s)
     const isList = (lists as readonly string[]).includes(name)
-    const isKnown =
-      value === undefined ? name === 'admin' || name === 'patterns' : value !== '' && (isList || name === 'name')
+    const isKnown = value === undefined ? switches.includes(name) : value !== '' && (isList || name === 'name')
     if (name === 'databases') refuse('has the setting databases, which was renamed to tenants')
     if (!isKnown)
-      refuse('may have only tenants=LIST, publish=LIST, subscribe=LIST, patterns, admin and name=TEXT after the key')
+      refuse(`may have only ${lists.join('=LIST, ')}=LIST, ${switches.join(', ')} and name=TEXT after the key`)
     if (hiddenSetting.test(setting)) refuse(`has another setting inside ${name}: separate settings by spaces`)
     if (claims[name] !== undefined) refuse(`names ${name} twice`)
     claims[name] = isList ? value?.split(',') : (value ?? true)
@@ -64,7 +64,7 @@ export const readApiKey = (line: string): ApiKey => {
   const { name, ...claims } = parseClaims(settings)
   const sub = name === undefined ? 'api-key' : `api-key:${name}`
   const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
-  const namesPermission = claims.publish !== undefined || claims.subscribe !== undefined || claims.admin !== undefined
+  const namesPermission = ['publish', 'subscribe', 'revoke', 'admin'].some((permission) => permission in claims)
   const everything = { publish: '*', subscribe: '*', patterns: true, ...(isLimited ? {} : { admin: true }) }
   return new ApiKey(line, key, { ...(namesPermission ? {} : everything), ...claims, sub })
 }
@@ -134,11 +134,12 @@ export class ApiKeyAuthenticator implements Authenticator {
   ): Identity {
     if (!this.#isSuspect(identity)) return identity
     // For an admin request, look for a revocation of the user in every tenant that the token covers, because the
-    // `admin` permission is not limited to one tenant.
+    // `admin` permission is not limited to one tenant. Likewise for `revoke`, so that no user can lift their own ban.
+    const isPrivileged = permission === 'revoke' || (permission === 'admin' && identity.isAdmin === true)
     const isAdminIn = (name: string): boolean =>
-      permission === 'admin' && identity instanceof Permissions && identity.isAdmin && identity.tenants.allow(name)
+      isPrivileged && identity instanceof Permissions && identity.tenants.allow(name)
     const issuedMs =
-      identity instanceof TokenPermissions ? identity.source.iat && 1000 * identity.source.iat : sessionMs
+      identity instanceof TokenPermissions ? identity.source.iat && 1000 * Math.floor(identity.source.iat) : sessionMs
     const found = this.#revocations?.find(
       identity.publisher ?? '',
       (name) => name === tenant || isAdminIn(name),
@@ -187,6 +188,10 @@ export class ApiKeyAuthenticator implements Authenticator {
     this.#keys = secrets.apiKeys.map((line) => before.find((key) => key.line === line) ?? readApiKey(line))
     this.next.applyConfig?.(secrets)
     this.#changed()
+  }
+
+  latestIssuedMs(reported: readonly number[]): number {
+    return this.next.latestIssuedMs?.(reported) ?? 0
   }
 
   get validMs(): number {

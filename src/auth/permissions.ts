@@ -60,23 +60,23 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
   throw invalidToken(`the claim ${name} must be a string or an integer`)
 }
 
+/** The longest `sub`, in bytes. OpenID Connect allows 255. */
+export const userBytes = 256
+
 /**
- * Throws BusError if a token's `sub` looks like one of the user names that the node generates for API keys and for
- * tokens without `sub`. Such a user would share quotas and idempotency keys with those clients, and be logged under
- * their name.
+ * Throws BusError if a revocation could not name a token's `sub`, or if `sub` looks like one of the user names that the
+ * node generates for API keys and for tokens without `sub`. Such a user would share quotas and idempotency keys with
+ * those clients, and be logged under their name.
  */
 export const checkUserSub = (claims: RawClaims): void => {
-  if (/^(api-key(:|$)|no-sub:)/.test(readIdClaim(claims, 'sub') ?? ''))
+  const user = readIdClaim(claims, 'sub')
+  if (user !== undefined && !fits(user, userBytes))
+    throw invalidToken(`the claim sub must have 1 to ${userBytes} bytes without control characters`)
+  if (/^(api-key(:|$)|no-sub:)/.test(user ?? ''))
     throw invalidToken('this sub is reserved for API keys and for tokens without sub')
 }
 
 const quoted = (channel: string): string => JSON.stringify(channel)
-
-/**
- * The longest `sub`, in bytes, for a token with the claim `sender`. It is limited because `sub` is then attached to
- * every message that the token publishes.
- */
-export const senderBytes = 256
 
 /** What one token or API key permits. */
 export class Permissions implements Identity {
@@ -86,6 +86,7 @@ export class Permissions implements Identity {
   readonly readsPatterns: boolean
   readonly info: unknown
   readonly isAdmin: boolean
+  readonly mayRevoke: boolean
   readonly user: string | undefined
   readonly publisher: string
   readonly isSender: boolean
@@ -103,11 +104,11 @@ export class Permissions implements Identity {
     this.readsPatterns = claims.patterns === true
     this.info = claims.info
     this.isAdmin = claims.admin === true
+    this.mayRevoke = this.isAdmin || claims.revoke === true
     this.user = readIdClaim(claims, 'sub')
     this.publisher = this.user ?? `no-sub:${hash('sha256', this.publish.all.toSorted().join('\0')).slice(0, 16)}`
     this.isSender = claims.sender === true
-    if (this.isSender && !fits(this.user ?? '', senderBytes))
-      throw invalidToken(`the claim sender needs a claim sub of 1 to ${senderBytes} bytes without control characters`)
+    if (this.isSender && this.user === undefined) throw invalidToken('the claim sender needs a claim sub')
     // Build the principal (the name that quotas are charged to) from the user and the token's whole list of tenants. If
     // it were built from the tenant of each request, a token for many tenants would get a separate quota in each.
     this.principal = this.user === undefined ? undefined : `${this.tenants.all}\0${this.user}`
@@ -119,10 +120,12 @@ export class Permissions implements Identity {
    */
   admit({ permission, tenant }: AuthRequest): this {
     if (!this.#has(permission)) {
-      const action = permission === 'publish' ? 'publish' : 'subscribe'
+      const action = permission === 'connect' ? 'subscribe' : permission
       throw refusing(this, insufficient(`the token has no permission to ${action}`))
     }
-    if (permission !== 'admin' && !this.tenants.allow(tenant))
+    // An admin may revoke in every tenant. For others, only the pattern `*` matches the name `*` of all tenants.
+    const isForAllTenants = permission === 'admin' || (permission === 'revoke' && this.isAdmin)
+    if (!isForAllTenants && !this.tenants.allow(tenant))
       throw refusing(
         this,
         insufficient(`the token is not for this tenant: add ${quoted(tenant)} to its claim "tenants"`),
@@ -137,6 +140,7 @@ export class Permissions implements Identity {
    */
   #has(permission: Permission): boolean {
     if (permission === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
+    if (permission === 'revoke') return this.mayRevoke
     return permission === 'ticket' || permission === 'admin' || !this[permission].isEmpty
   }
 

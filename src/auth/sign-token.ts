@@ -7,7 +7,7 @@ import { sign } from './jwt.js'
  * copied into the token unchanged.
  */
 export interface TokenClaims {
-  /** The user's id. Rate limits, idempotency keys, presence and revocation all identify the user by it. */
+  /** The user's id, of 1 to 256 bytes. Rate limits, idempotency keys, presence and revocation all depend on it. */
   readonly sub?: string
   /** Patterns of the channels that the user may subscribe to. */
   readonly subscribe?: string | readonly string[]
@@ -26,6 +26,8 @@ export interface TokenClaims {
   readonly sender?: boolean
   /** Patterns of the tenants that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
   readonly tenants?: string | readonly string[]
+  /** Allows `revoke` and `liftBan` within the token's `tenants`. */
+  readonly revoke?: boolean
   /** Allows the admin routes, which show the state of the nodes. */
   readonly admin?: boolean
   readonly [claim: string]: unknown

@@ -51,7 +51,7 @@ export class Tickets {
   }
 
   /**
-   * Issues a ticket: a short-lived credential for URLs, which has all permissions of the client's token except `admin`.
+   * Issues a ticket: a short-lived credential for URLs, which has the token's permissions except `admin` and `revoke`.
    */
   issue(permissions: TokenPermissions, nowMs: number): Ticket {
     const { publish, subscribe, tenants, readsPatterns, isSender, info, expires, user, source } = permissions

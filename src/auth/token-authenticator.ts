@@ -41,6 +41,10 @@ export const cachedTokenBytes = 2 ** 24
  */
 export const refusedTokens = { max: 1000, ttl: 1000 }
 
+/** A revocation covers the tokens that were issued before it, so it could not cover a token from the far future. */
+const issuedInFuture =
+  "the claim iat is in the future: it must be in seconds, and the issuer's clock may be ahead by at most --jwt-leeway"
+
 /** Accepts requests with a token signed by a known key, and enforces the permissions in the token. */
 export class TokenAuthenticator implements Authenticator {
   /** A token carries its own expiry time, so an open stream does not have to be authenticated again at intervals. */
@@ -59,6 +63,8 @@ export class TokenAuthenticator implements Authenticator {
   #changed = (): void => {}
   readonly #permissions = new LRUCache<string, TokenPermissions>({ maxSize: cachedTokenBytes })
   readonly #refusals = new LRUCache<string, Error>(refusedTokens)
+  /** The latest `iat` of all accepted tokens, in milliseconds. It shows how far the issuer's clock has advanced. */
+  #issuedMs = 0
   #checks = 0
   #failures = 0
   #isDown = false
@@ -131,6 +137,14 @@ export class TokenAuthenticator implements Authenticator {
     if (!isTicketValid || !(await this.#isSigned(identity)))
       throw invalidToken('the token is signed with a key that is no longer accepted')
     identity.generation = generation
+  }
+
+  latestIssuedMs(reported: readonly number[]): number {
+    return Math.max(0, ...[this.#issuedMs, ...reported].filter((ms) => !this.#isInFuture(ms)))
+  }
+
+  #isInFuture(ms: number): boolean {
+    return Math.floor(ms / 1000) > Math.ceil(Date.now() / 1000 + this.options.jwtLeeway)
   }
 
   counters(): { readonly [name: string]: number } {
@@ -255,6 +269,10 @@ export class TokenAuthenticator implements Authenticator {
       jti: readIdClaim(claims, 'jti'),
       iat: readTimeClaim(claims, 'iat'),
     }
+    const issuedMs = 1000 * (source.iat ?? 0)
+    if (this.#isInFuture(issuedMs))
+      throw Object.assign(invalidToken(issuedInFuture), { user: readIdClaim(claims, 'sub') })
+    this.#issuedMs = this.latestIssuedMs([issuedMs])
     const expires = readTimeClaim(claims, 'exp') ?? 0
     const untilMs = clockMs(expires + this.options.jwtLeeway)
     const permissions = new TokenPermissions(claims, { expires, untilMs, source })

@@ -26,7 +26,7 @@ const list = async (user: string | undefined, flags: RevokeFlags): Promise<void>
   const answer = await inspect<RevocationList>('/revocations', flags, { user })
   const { node, total, revocations } = answer
   const rows = revocations.map(({ user, tenant, kind, time, until = 'never' }) =>
-    [user, tenant, kind === 'ban' ? 'all tokens' : `tokens issued before ${time}`, until].map(visible),
+    [user, tenant, kind === 'ban' ? 'all tokens (banned)' : `tokens issued before ${time}`, until].map(visible),
   )
   const shown = total > rows.length ? `, ${rows.length} shown` : ''
   const table = formatTable(['user', 'tenant', 'revoked', 'expires'], rows)
@@ -60,7 +60,7 @@ export const command = (): Command =>
     createCommand('revoke', ['carillon revoke 42', 'carillon revoke 42 --ban 24h', 'carillon revoke --list']),
     surveySeconds,
   )
-    .description("Disconnect a user and revoke the user's tokens. Requires the admin permission.")
+    .description("Disconnect a user and revoke the user's tokens. Requires the revoke or admin permission.")
     .argument('[user]', 'user ID (the sub claim)')
     .option('--ban <until>', 'also refuse new tokens: forever, for a duration, or until a time', parseBan)
     .addOption(new Option('--lift', 'lift the ban; revoked tokens stay revoked').conflicts('ban'))

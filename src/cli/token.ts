@@ -14,6 +14,7 @@ interface TokenFlags {
   readonly subscribe: readonly string[]
   readonly tenants?: readonly string[]
   readonly admin?: true
+  readonly revoke?: true
   readonly patterns?: true
   readonly sender?: true
   readonly info?: object
@@ -44,6 +45,7 @@ const token = async (flags: TokenFlags): Promise<void> => {
     subscribe,
     ...(tenants && { tenants: tenants.flatMap((list) => list.split(',')) }),
     ...(admin && { admin }),
+    ...(flags.revoke && { revoke: true }),
     ...(patterns && { patterns }),
     ...(info && { info }),
     ...(flags.sender && { sender: true }),
@@ -52,8 +54,8 @@ const token = async (flags: TokenFlags): Promise<void> => {
     iss: issuer,
     aud: audience,
   }
-  if (publish.length + subscribe.length === 0 && !admin)
-    say('carillon: this token has no permissions: add --publish, --subscribe or --admin')
+  if (publish.length + subscribe.length === 0 && !admin && !flags.revoke)
+    say('carillon: this token has no permissions: add --publish, --subscribe, --revoke or --admin')
   await print(await signToken(claims, key, { expiresIn: expires, keyId }))
 }
 
@@ -71,6 +73,7 @@ export const command = (): Command =>
     .option('--subscribe <pattern...>', 'channels that the token may subscribe to', [])
     .option('--patterns', 'allow pattern subscriptions within --subscribe')
     .option('--tenants <pattern...>', 'tenants that the token may access (default: main)')
+    .option('--revoke', 'allow revoking and banning users within --tenants')
     .option('--admin', 'grant the admin permission')
     .option('--user <text>', 'user ID (sub)')
     .option('--sender', 'show the user ID to subscribers as the sender')

@@ -307,15 +307,15 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   /**
    * Revokes all tokens issued to a user so far, and closes the user's connections. The revocation applies to the
-   * client's tenant on all nodes. `user` is the `sub` claim of the user's tokens. Requires the `admin` permission.
+   * client's tenant on all nodes. `user` is the `sub` claim of the user's tokens. Requires the `revoke` permission.
    * Rejects with the same errors as `publish`, and is safe to retry after any error.
    */
-  revoke(user: string, options: RevokeOptions = {}): Promise<Revoked> {
+  revoke(user: string | number, options: RevokeOptions = {}): Promise<Revoked> {
     return this.#revoke({ user, ban: options.ban }, options, ['ban', 'timeoutMs'])
   }
 
   /** Lifts a user's ban in the client's tenant. Tokens that were revoked stay revoked. */
-  liftBan(user: string, options: Pick<RevokeOptions, 'timeoutMs'> = {}): Promise<Revoked> {
+  liftBan(user: string | number, options: Pick<RevokeOptions, 'timeoutMs'> = {}): Promise<Revoked> {
     return this.#revoke({ user, ban: 'lift' }, options, ['timeoutMs'])
   }
 

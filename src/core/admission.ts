@@ -318,7 +318,7 @@ export class Publishing {
     // revocation by filling the node's memory.
     if (tenant === revocationTenant)
       return channels.usage.revocations.checkCapacity(
-        splitAll(messages).filter((each) => !channels.open(tenant, each.channel).hasValue).length,
+        splitAll(messages).filter((each) => !channels.open(tenant, each.channel).hasValue),
       )
     return channels.lastValues.check(messages) ?? channels.reserve(tenant, messages, undefined, results.nowMs)
   }

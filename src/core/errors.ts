@@ -21,6 +21,7 @@ export type Code =
   | 'expectation_failed'
   | 'upgrade_required'
   | 'too_many_requests'
+  | 'quota_exceeded'
   | 'not_ready'
   | 'draining'
   | 'auth_unavailable'
@@ -48,6 +49,7 @@ export type Limit =
   | 'tenants'
   | 'history'
   | 'last_values'
+  | 'revocations'
   | 'publish_rate'
   | 'auth_connections'
   | 'publish_queue'
@@ -87,6 +89,7 @@ export const refusalCodes = [
   'bad_request',
   'bad_cursor',
   'too_large',
+  'quota_exceeded',
 ] as const satisfies readonly Code[]
 
 export const refusalLimits = [
@@ -101,6 +104,7 @@ export const refusalLimits = [
   'tenants',
   'history',
   'last_values',
+  'revocations',
 ] as const satisfies readonly (Limit | undefined)[]
 
 /** The core's reason for refusing a request, with a text for the client. */

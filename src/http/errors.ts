@@ -24,6 +24,7 @@ export const statuses = {
   wrong_host: 421,
   upgrade_required: 426,
   too_many_requests: 429,
+  quota_exceeded: 429,
   headers_too_large: 431,
   not_ready: 503,
   draining: 503,
@@ -115,7 +116,8 @@ export const createErrorResponse = (code: Code, message: string, more: More = {}
     status,
     message,
     limit,
-    headers: moreHeaders(status, retryAfterSeconds),
+    // Waiting does not free a storage quota, so that error has no `Retry-After`.
+    headers: code === 'quota_exceeded' ? [] : moreHeaders(status, retryAfterSeconds),
     body: toByteString(JSON.stringify(body)),
   }
 }

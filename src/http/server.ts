@@ -223,6 +223,15 @@ export class HttpServer {
   }
 
   /**
+   * Resolves when the checks that `confirmUsers` has scheduled so far have closed their connections. The node's own
+   * work runs in order, and the check passes through that queue twice: to find the connections, and to close each.
+   */
+  whenConfirmed(): Promise<void> {
+    const { workQueue } = this.context
+    return new Promise((resolve) => workQueue.defer(() => workQueue.defer(resolve)))
+  }
+
+  /**
    * Checks the connected clients after secrets, keys or revocations have changed, and ends the connections and requests
    * of clients that have lost their permissions.
    */

@@ -1,7 +1,7 @@
 // The errors that the client library reports to applications.
 
 type InvalidCode = 'bad_request' | 'bad_channel' | 'bad_cursor' | 'bad_key' | 'bad_message' | 'bad_option' | 'too_large'
-type DeniedCode = 'unauthorized' | 'forbidden' | 'not_found' | 'key_conflict'
+type DeniedCode = 'unauthorized' | 'forbidden' | 'not_found' | 'key_conflict' | 'quota_exceeded'
 type UnfinishedCode = 'unreachable' | 'too_few_replicas' | 'outcome_unknown' | 'queue_full' | 'closed' | 'node_failed'
 type CallbackCode = 'token_failed' | 'handler_failed' | 'store_failed'
 
@@ -27,8 +27,8 @@ export class CarillonError extends Error {
 }
 
 /**
- * The request is invalid or forbidden, so retrying it cannot help. The request had no effect. `code` identifies the
- * reason.
+ * The request is invalid or forbidden, or a storage quota is full, so retrying it cannot help. The request had no
+ * effect. `code` identifies the reason.
  */
 export class RefusedError extends CarillonError {
   override readonly name = 'RefusedError'

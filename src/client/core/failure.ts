@@ -121,7 +121,7 @@ export const parseErrorReply = (
   if (moved && isNodeCode(code) && (status === 401 || status === 405))
     return { reason: moved, code: 'redirected', status, isRefusal: true }
   if (isNodeCode(code) && status >= 400) {
-    const isRefusal = status < 500 && !passingStatuses.has(status)
+    const isRefusal = code === 'quota_exceeded' || (status < 500 && !passingStatuses.has(status))
     const inDoubt = body.outcome === 'unknown' || (status >= 500 && status !== 503)
     const reason = body.error?.message ?? `status ${status}`
     const errors = Array.isArray(body.error?.errors) ? body.error.errors.filter((each) => isNodeCode(each?.code)) : []

@@ -4,6 +4,7 @@
 import type { Refusal } from '../errors.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
+import { SharedLimit } from './quota.js'
 
 /**
  * The name of the internal tenant that stores revocations. Clients cannot use this tenant, because its name is a
@@ -55,27 +56,30 @@ export const keptMsOf = (channel: string): number =>
   revocationLimits.keptMs[channel.startsWith('ban') ? 'ban' : 'tokens']
 
 const full: Refusal = {
-  code: 'bad_request',
-  reason: 'the limit on revocations is reached: use --revoked-tokens, or raise the heap size of the nodes',
+  code: 'quota_exceeded',
+  limit: 'revocations',
+  reason: 'the quota of this tenant for revocations is full: use --revoked-tokens, or raise the heap size of the nodes',
 }
 
 export class Revocations {
   readonly byUser = new Map<string, readonly (Revocation & { readonly cell: number })[]>()
   /** The users that have a new revocation. The shell checks their connections, and empties this set. */
   readonly changed = new Set<string>()
-  #count = 0
-  readonly #max: number
+  /** Counts the revocations of each tenant, so that one tenant's backend cannot prevent those of the others. */
+  readonly quota: SharedLimit
 
-  constructor(maxMemory: number) {
-    this.#max = Math.min(revocationLimits.count, maxMemory * revocationLimits.perByte)
+  constructor(maxMemory: number, maxTenantShare: number) {
+    const max = Math.min(revocationLimits.count, Math.floor(maxMemory * revocationLimits.perByte))
+    this.quota = new SharedLimit(max, maxTenantShare / 100)
   }
 
   /**
-   * Returns a refusal unless there is capacity for `count` more revocations. Revocations have their own limit, which
-   * other traffic cannot use up.
+   * Returns a refusal unless there is capacity for these new revocations, which belong to one tenant. Revocations have
+   * their own limit, which other traffic cannot use up.
    */
-  checkCapacity(count: number): Refusal | undefined {
-    return count > 0 && this.#count + count > this.#max ? full : undefined
+  checkCapacity(added: readonly NewMessage[]): Refusal | undefined {
+    const tenant = added[0]?.channel.split('\0')[1]
+    return tenant !== undefined && added.length > this.quota.capacityFor(tenant) ? full : undefined
   }
 
   /** Adds the revocation that `entry` holds to `byUser` if `count` is 1, or removes it if `count` is -1. */
@@ -83,7 +87,7 @@ export class Revocations {
     const revocation = { ...parse(entry), cell: entry.cell }
     const { user } = revocation
     const own = (this.byUser.get(user) ?? []).filter(({ cell }) => cell !== entry.cell)
-    this.#count += count
+    this.quota.add(revocation.tenant, count)
     if (count > 0 && !this.has(revocation)) this.changed.add(user)
     if (count > 0) own.push(revocation)
     if (own.length > 0) this.byUser.set(user, own)

@@ -94,7 +94,7 @@ export class Usage {
     this.memory = new Quota(maxMemory * (1 - messageShare), options, this.holdings, shareLimits.wideReserve)
     this.channels = new Quota(options.maxChannels, options)
     this.unconfirmed = new Headroom(options.unacknowledgedBytes)
-    this.revocations = new Revocations(maxMemory)
+    this.revocations = new Revocations(maxMemory, options.maxTenantShare)
     this.eviction = new Eviction(options, maxMemory * messageShare, [
       { limit: this.memory, unitBytes: 1, free: keptFree.memory },
       { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },

@@ -6,7 +6,7 @@ import type { IncomingHttpHeaders } from 'node:http'
  * The permission that a request needs. A client has `connect` if it may either subscribe or publish. `admin` applies to
  * the node as a whole, not to a tenant.
  */
-export type Permission = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'admin'
+export type Permission = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'revoke' | 'admin'
 
 /** A request to be authenticated. Its body may not have arrived yet. */
 export interface AuthRequest {
@@ -122,6 +122,11 @@ export interface Authenticator {
    * it cannot.
    */
   ticketFor?(identity: Identity): Promise<Ticket>
+  /**
+   * Returns the latest issue time (`iat`) among the tokens that this process has accepted and the times that other
+   * processes have `reported`, in milliseconds since 1970. Times that this process would refuse in a token are ignored.
+   */
+  latestIssuedMs?(reported: readonly number[]): number
   /** How often connected clients are checked again, in milliseconds. */
   readonly validMs: number
   close?(): void

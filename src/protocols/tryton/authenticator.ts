@@ -71,7 +71,7 @@ export class TrytondAuthenticator implements Authenticator {
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     const { tenant: database, permission } = caller
     const headers = withOwnCookies(caller, this.isTls)
-    if (permission === 'admin') throw tokenNeeded()
+    if (permission === 'admin' || permission === 'revoke') throw tokenNeeded()
     const credentials = readCredentials(headers)
     // Refuse a database name with a slash, because it would change the path of our request to trytond.
     if (!credentials || database.includes('/')) throw this.#unauthorized(caller)

@@ -101,7 +101,7 @@ class BaseClient:
         return self._prepare_publish([(room['channels'][0], value)], timeout, 1, None, None, field,
                                      member=room['member'], presence_session=room['presence_session'], state_version=version)
 
-    def _prepare_revoke(self, user: str, ban: Ban, timeout: float) -> Call:
+    def _prepare_revoke(self, user: str | int, ban: Ban, timeout: float) -> Call:
         body = encode(omit_none(user=user, ban=ban.astimezone().isoformat() if isinstance(ban, datetime) else ban))
         return self._call('/revoke', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
 

@@ -78,18 +78,18 @@ class Client(BaseClient):
         return Presence(self._describe_room(room, member, info))._open(self, timeout)
 
     @refuse_renamed
-    def revoke(self, user: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
+    def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
         """Revoke all tokens issued to a user so far, and close the user's connections to this tenant on all nodes.
 
         `user` is the `sub` claim of the user's tokens. If `ban` is a datetime or 'forever', nodes also refuse newly issued
-        tokens until then. Requires the `admin` permission. Raises RefusedError or UnreachableError. After UnreachableError,
+        tokens until then. Requires the `revoke` permission. Raises RefusedError or UnreachableError. After UnreachableError,
         the revocation may or may not have been stored, and it is safe to retry.
         """
         response = self._run(self._prepare_revoke(user, ban, timeout))
         return Revoked(response['answered'], response['missing'])
 
     @refuse_renamed
-    def lift_ban(self, user: str, timeout: float = 30) -> Revoked:
+    def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:
         """Lift a user's ban in the client's tenant. Tokens that were revoked stay revoked."""
         return self.revoke(user, timeout, ban='lift')
 

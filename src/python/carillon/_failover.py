@@ -24,7 +24,7 @@ logger = logging.getLogger('carillon')
 
 # Error codes that are final, because every other node would refuse the request in the same way.
 _REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'not_found', 'key_conflict', 'too_large',
-             'headers_too_large')
+             'headers_too_large', 'quota_exceeded')
 # Error codes that depend on a node's auth configuration, which can differ between nodes during a rolling update. Each code
 # maps to the number of denials after which a call fails. Behind a proxy, the client can reach another node only by
 # retrying.

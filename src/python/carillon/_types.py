@@ -96,7 +96,7 @@ class CarillonError(Exception):
 
 
 class RefusedError(CarillonError):
-    """The request is invalid or forbidden, and nothing was stored. The code and the text come from the node."""
+    """The request is invalid, forbidden or over a storage quota, and nothing was stored. The code comes from the node."""
 
 
 class PartialBatchError(CarillonError):

@@ -74,13 +74,13 @@ class AsyncClient(BaseClient):
         return AsyncPresence(self._describe_room(room, member, info))._bind(self, timeout)
 
     @refuse_renamed
-    async def revoke(self, user: str, timeout: float = 30, *, ban: Ban = None) -> Revoked:
+    async def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
         loop_state = await self._get_loop_state()
         response = await loop_state.run(self._prepare_revoke(user, ban, timeout))
         return Revoked(response['answered'], response['missing'])
 
     @refuse_renamed
-    async def lift_ban(self, user: str, timeout: float = 30) -> Revoked:
+    async def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:
         return await self.revoke(user, timeout, ban='lift')
 
     async def close(self) -> None:

@@ -7,7 +7,11 @@ const revoke = (node: SingleNode, user: string, kind: 'tokens' | 'ban' = 'tokens
 
 test('no traffic prevents or evicts a revocation, and revocations have a limit of their own', (t) => {
   const max = 10
-  const node = new SingleNode({ maxMemory: max / revocationLimits.perByte, channelRetention: ['v*=newest:1d'] })
+  const node = new SingleNode({
+    maxMemory: max / revocationLimits.perByte,
+    maxTenantShare: 100,
+    channelRetention: ['v*=newest:1d'],
+  })
   const flood = (): void => {
     for (let i = 0; i < 1000; i++) node.publish(message(`${'vc'[i % 2]}${i}`, i, { tenant: `d${i % 7}` }))
   }
@@ -18,6 +22,16 @@ test('no traffic prevents or evicts a revocation, and revocations have a limit o
   flood()
   node.pass(400_000)
   t.equal(node.engine.revocations.byUser.size, max)
+  t.end()
+})
+
+test("a tenant that has filled its quota of revocations does not prevent another tenant's", (t) => {
+  const node = new SingleNode({ maxMemory: 20 / revocationLimits.perByte })
+  const revokeIn = (tenant: string, user: string) =>
+    node.publish(toMessage({ kind: 'tokens', user, tenant, atMs: node.ms, untilMs: 9e12 }))
+  for (let i = 0; i < 20; i++) revokeIn('greedy', `${i}`)
+  t.match(revokeIn('greedy', 'one more'), { code: 'quota_exceeded', limit: 'revocations' })
+  t.match(revokeIn('other', 'eve'), { ok: true })
   t.end()
 })
 

@@ -114,7 +114,7 @@ test('a ban refuses new tokens until it is lifted, or ends', slow, async (t) => 
   await bus.revoke('eve', { ban: 'forever' })
   await bus.revoke('eve')
   t.equal(await statusOf(node, await tokenOf('eve'), 'other'), 401)
-  t.match((await revoke(node, '--list')).stdout, /\neve +main +all tokens +never\n.*has 4 revocations/s)
+  t.match((await revoke(node, '--list')).stdout, /\neve +main +all tokens \(banned\) +never\n.*has 4 revocations/s)
   await t.rejects(bus.liftBan('eve'), { message: /banned from all tenants/ })
   t.equal((await revoke(node, 'eve', '--lift')).code, 0)
   t.equal(await statusOf(node, await tokenOf('eve')), 200)
@@ -131,7 +131,7 @@ test('a ban refuses new tokens until it is lifted, or ends', slow, async (t) => 
   )
 })
 
-test('only an admin may revoke, and a bad request changes nothing', slow, async (t) => {
+test('revoking needs a permission, and a bad request changes nothing', slow, async (t) => {
   const node = await startNode(t, access)
   const ask = async (body: object, token = admin, at: Server = node) =>
     (await askAnew(portOf(at), '/main/bus/revoke', body, token)).status

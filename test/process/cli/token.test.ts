@@ -24,7 +24,7 @@ test('carillon token', async (t) => {
     run(['token', '--secret-file', at('secret'), '--id', 'j', '--patterns', '--info', '{"a":1}', ...all]),
     run(['token', '--key-file', at('rsa'), '--issuer', 'i', '--audience', 'a']),
     run(['token', '--key-file', at('ec'), '--key-id', 'k']),
-    run(['token', '--secret-file', at('secret'), '--admin']),
+    run(['token', '--secret-file', at('secret'), '--admin', '--revoke']),
     run(['token']),
     run(['token', '--secret-file', at('empty')]),
     run(['token', '--key-file', at('nowhere')]),
@@ -33,7 +33,7 @@ test('carillon token', async (t) => {
   t.match(payload, { publish: ['a', 'b.*'], subscribe: ['*'], tenants: ['main'], sub: 'me', jti: 'j' })
   t.match(payload, { patterns: true, info: { a: 1 } })
   t.equal((payload.exp ?? 0) - (payload.iat ?? 0), 60)
-  t.equal((await jwtVerify(admin.stdout.trim(), Buffer.from(secret))).payload.admin, true)
+  t.match((await jwtVerify(admin.stdout.trim(), Buffer.from(secret))).payload, { admin: true, revoke: true })
   t.match(neither, { code: 2, stderr: /--key-file/ })
   t.match(empty, { code: 1, stderr: /secret/ })
   t.match(missing, { code: 1, stderr: /ENOENT/ })

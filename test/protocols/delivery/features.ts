@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { test } from 'tap'
-import { senderBytes } from '../../../src/auth/permissions.js'
+import { userBytes } from '../../../src/auth/permissions.js'
 import { signToken, type TokenClaims } from '../../../src/auth/sign-token.js'
 import { connect, type Presence, type TransportName } from '../../../src/client/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
@@ -237,10 +237,10 @@ export const hasFeatures = (ground: Ground): void => {
       )
     }
     t.notMatch((await post('', {}, { channels: ['a'], last_message: null })).text, /sender|Zo/, 'not for Tryton')
-    for (const claims of [{}, { sub: 'x'.repeat(senderBytes + 1) }])
+    for (const claims of [{}, { sub: 'x'.repeat(userBytes + 1) }])
       t.match(await post('/publish', { ...claims, sender: true }, {}), {
         status: 401,
-        text: /sender needs a claim sub/,
+        text: /sender needs a claim sub|claim sub must have 1 to/,
       })
   })
 }
