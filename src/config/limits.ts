@@ -140,22 +140,10 @@ const httpLimitsFor = (options: Options): HttpOptions => ({
   standardSockets: options.standardSockets,
 })
 
-/** The bytes that a frame between nodes may need in addition to its message data. */
-const frameSlack = 2 ** 20
-
-/**
- * Returns the limits of peer links. A frame must hold the largest allowed message, or that message could not be
- * replicated.
- */
-const peerLimitsFor = ({ maxMessageBytes }: Options): PeerOptions => ({
-  ...peerDefaults,
-  frameBytes: Math.max(peerDefaults.frameBytes, maxMessageBytes + frameSlack),
-})
-
 export const limitsFor = (options: Options, overrides: LimitOverrides = {}): Limits => ({
   core: { ...coreLimitsFor(options), ...overrides.core },
   http: { ...httpLimitsFor(options), ...overrides.http },
-  peer: { ...peerLimitsFor(options), ...overrides.peer },
+  peer: { ...peerDefaults, ...overrides.peer },
   auth: { ...authDefaults, ...overrides.auth },
   jetStream: { ...jetStreamDefaults, ...overrides.jetStream },
   monitor: { ...monitorDefaults, ...overrides.monitor },

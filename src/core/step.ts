@@ -202,7 +202,7 @@ export interface DeliveredMessage extends MessageBody {
  * - The messages were evicted.
  * - The subscriber's cursor refers to a node that this cluster does not know.
  * - The cursor was issued by another kind of backend (mesh or JetStream).
- * - The cluster has lost its quorum, and may have lost acknowledged messages.
+ * - The cluster may have lost acknowledged messages together with the nodes that held them.
  */
 export type GapReason = 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost'
 

@@ -113,6 +113,41 @@ export const mutants = {
     edits: [['if (this.#heldTarget) return', 'return']],
     caughtBy: 'orphansAreDropped',
   },
+  /** Promise 2: a node that knows of records that nobody can supply reports a gap. */
+  knownLoss: {
+    edits: [['if (this.catchUp.detectLoss())', 'if (false)']],
+    caughtBy: 'laggingMemberSurvives',
+  },
+  /** Promise 2: a page that announces more records is evidence of them, like a heartbeat. */
+  unfinishedCopy: {
+    edits: [['id === this.#unfinished || ', '']],
+    caughtBy: 'laggingMemberSurvives',
+  },
+  /** A serving node reports no loss for records that may still arrive after a network partition. */
+  silenceIsNoLoss: {
+    edits: [['viewChange.hasSteppedOut ? detector.reachable', 'true ? detector.reachable']],
+    caughtBy: 'otherSideDiesUncopied',
+  },
+  /** A view has lost nothing as long as one of its members survives. */
+  survivorHoldsAll: {
+    edits: [['!state.members.some(survives) && ', '']],
+    caughtBy: 'unsentRecordIsNoLoss',
+  },
+  /** A node that catches up waits for a closed link to be restored. */
+  awaitClosedLink: {
+    edits: [['now.ms - leader.heardMs < options.suspectTimeoutMs', 'false']],
+    caughtBy: 'laggingMemberGoesOn',
+  },
+  /** A member that is left alone has lost nothing. The checker must not take the node's own report as an excuse. */
+  loneSurvivor: {
+    edits: [
+      [
+        'roster.hasLoss || proposal.hasOrphans',
+        'roster.hasLoss || proposal.hasOrphans || (proposal.members.length === 1 && this.view.members.length > 1)',
+      ],
+    ],
+    caughtBy: ['crashes', 5, 'gap'],
+  },
   /** R2: a joining node keeps its copies once it has confirmed all messages of a view. */
   keepTarget: {
     edits: [['if (this.#heldTarget) return', '']],

@@ -40,6 +40,10 @@ export class Views {
   readonly #ready = new Set<Incarnation>()
   /** Living nodes that have been ready. They hold the messages of the cluster. */
   readonly #holders = new Set<Incarnation>()
+  /** The nodes that have installed a view with another node that had been ready, and so hold a complete copy. */
+  readonly #admitted = new Set<Incarnation>()
+  /** For each node that has been ready, the nodes that went on without it, and have shared no view with it since. */
+  readonly #apart = new Map<Incarnation, Set<Incarnation>>()
   /** Every view that a node has installed, oldest first. */
   readonly #history: {
     readonly atMs: number
@@ -129,12 +133,12 @@ export class Views {
   stepped(incarnation: Incarnation, effects: readonly Effect[]): void {
     if (incarnation.host.isObserver) return
     for (const effect of effects) if (effect.type === 'send') this.#hear(effect.message)
-    if (effects.some((effect) => effect.type === 'report' && effect.report.event === 'memory_lost'))
-      this.#outlived(incarnation)
     if (incarnation.leaving && !this.#isApart) this.#checkMajority(incarnation)
     const ready = incarnation.engine.ready
     const installed = effects.some((effect) => effect.type === 'report' && effect.report.event === 'view_installed')
     if (!installed && ready === this.#ready.has(incarnation)) return
+    if (effects.some((effect) => effect.type === 'report' && effect.report.event === 'memory_lost'))
+      this.#outlived(incarnation)
     if (installed) this.#installed(incarnation)
     if (ready) this.#begins(incarnation)
     else this.#ready.delete(incarnation)
@@ -162,15 +166,34 @@ export class Views {
   }
 
   /**
-   * A view of one node sends no `sync` that would show its gap. That gap is justified only if no other ready node that
-   * knows the survivor's logs is alive, because nobody can then tell what the survivor's copy lacks.
+   * A view of one node sends no `sync` that would show its gap. The node's own report excuses nothing: the simulator
+   * must have seen one of two causes. Either the node was never admitted to a view, and no ready node that knows its
+   * logs is alive, so that nobody can tell what its copy lacks. Or a node that went on without it holds more records.
    */
   #outlived(incarnation: Incarnation): void {
     const logOf = ({ engine }: Incarnation): OrderedLog => engine.channels[0]?.orderedLog ?? missing()
     const knowsLogs = (other: Incarnation): boolean =>
       logOf(incarnation).ids.some((id) => logOf(other).received(id) > 0)
-    if ([...this.#holders].some((other) => other !== incarnation && knowsLogs(other))) return
-    this.lossTime = Math.max(this.lossTime, logOf(incarnation).horizon)
+    const holdsMore = (other: Incarnation): boolean =>
+      logOf(other).origins.some(({ id, received }) => received > logOf(incarnation).received(id))
+    const isOrphan =
+      !this.#admitted.has(incarnation) && ![...this.#holders].some((other) => other !== incarnation && knowsLogs(other))
+    if (isOrphan || [...(this.#apart.get(incarnation) ?? [])].some(holdsMore))
+      this.lossTime = Math.max(this.lossTime, logOf(incarnation).horizon)
+  }
+
+  /** Records that this node has just begun to work in a view, with or without each node that has been ready. */
+  #noteCompany(incarnation: Incarnation): void {
+    const { members } = this.of(incarnation)
+    const apart = this.#apart.get(incarnation) ?? new Set()
+    this.#apart.set(incarnation, apart)
+    for (const other of apart) if (members.includes(other.id)) apart.delete(other)
+    for (const other of this.#holders) {
+      if (other === incarnation) continue
+      if (members.includes(other.id)) this.#admitted.add(incarnation)
+      else this.#apart.get(other)?.add(incarnation)
+      if (!this.of(other).members.includes(incarnation.id) && !members.includes(other.id)) apart.add(other)
+    }
   }
 
   #installed(incarnation: Incarnation): void {
@@ -182,6 +205,7 @@ export class Views {
     this.reach.installs(incarnation, ids)
     this.#views.set(incarnation, { text: view.id, members: ids })
     this.#history.push({ atMs: this.#world.nowMs, incarnation, members: ids })
+    this.#noteCompany(incarnation)
     for (const other of this.#world.members) {
       if (ids.includes(other.id) || other.leaving || this.#isApart) continue
       const joined = this.#ready.has(other) || this.of(other).members.length > 1
@@ -200,6 +224,7 @@ export class Views {
       )
     this.#ready.add(incarnation)
     this.#holders.add(incarnation)
+    this.#noteCompany(incarnation)
     if (this.#isApart || this.#holders.size === 1) return
     const { members } = this.of(incarnation)
     // A restarted founder does not look for an existing cluster.

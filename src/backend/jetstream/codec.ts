@@ -4,7 +4,7 @@ import type { Block } from '../../core/log/record.js'
 import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
 import { badFrame, PeerError } from '../wire/peer-error.js'
-import { messageList, name } from '../wire/records.js'
+import { messageList, tenantName } from '../wire/records.js'
 
 /**
  * The format version of everything that nodes store or announce in NATS. Each message is a MessagePack array that
@@ -22,7 +22,7 @@ const announcement = struct<Announcement>({
   leaving: flag,
   info: nodeInfo,
   needsStandby: flag,
-  tenants: list(struct<OpenTenant>({ name, hasStream: flag, knowsLeases: flag, isUsed: flag }), 4096),
+  tenants: list(struct<OpenTenant>({ name: tenantName, hasStream: flag, knowsLeases: flag, isUsed: flag }), 4096),
 })
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])

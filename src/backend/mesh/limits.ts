@@ -17,8 +17,12 @@ export const peerDefaults = {
    * such connections, and closes that address's oldest connection with status 503 or close code 1013.
    */
   unauthenticatedMax: 64,
-  /** The maximum size of one frame, in bytes. A larger frame closes the link with code 1009. */
-  frameBytes: 4 * 2 ** 20,
+  /**
+   * The maximum size of one frame, in bytes. A larger frame closes the link with code 1009. A frame must hold the
+   * largest message that any node may accept (16 MiB), after 512 KiB of other messages. The core does not count their
+   * tenant, publisher, sender and position, which can make a short message more than ten times as large.
+   */
+  frameBytes: 24 * 2 ** 20,
   /**
    * The maximum number of WebSocket fragments in one frame. A frame with more fragments closes the link with code 1008.
    */

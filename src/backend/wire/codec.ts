@@ -51,7 +51,15 @@ import {
   wholeMs,
 } from './fields.js'
 import { badFrame, PeerError } from './peer-error.js'
-import { messageList, name, packRecords, parseBlock, parseConsecutive, parseRecords } from './records.js'
+import {
+  channelName,
+  messageList,
+  packRecords,
+  parseBlock,
+  parseConsecutive,
+  parseRecords,
+  tenantName,
+} from './records.js'
 import { scan } from './scan.js'
 
 /** The maximum lengths of the lists in a message, which bound the memory that a peer can make this node allocate. */
@@ -142,7 +150,7 @@ const ids = list(nodeId, nodesMax)
 const ascending = where(ids, 'members in order', ascends)
 const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
 const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), originsMax)
-const floors = list(struct<Floor>({ tenant: name, channel: name, seq: count }), floorsMax)
+const floors = list(struct<Floor>({ tenant: tenantName, channel: channelName, seq: count }), floorsMax)
 
 const clockTimes = struct<ClockTimes>({ wallMs: clock, clusterMs: clock })
 

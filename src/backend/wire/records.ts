@@ -34,7 +34,12 @@ const recordsMax = 65_536
  * internal tenants for room presence add a prefix to the name.
  */
 const nameBytes = 257
-const channelsMax = 1000
+/**
+ * The maximum length of a channel's internal name, in bytes. Such a name can join up to 1,000 names: those of a
+ * message's channels, or the parts of a revocation or of a presence lease. Every frame that names a channel must use
+ * this limit.
+ */
+const channelBytes = 1000 * nameBytes
 const originsMax = 4096
 const attributesBytes = 4096
 /**
@@ -43,7 +48,8 @@ const attributesBytes = 4096
  */
 const rowBytes = 32
 
-export const name = text(nameBytes, 1)
+export const tenantName = text(nameBytes, 1)
+export const channelName = text(channelBytes, 1)
 const block = bytes(0, Number.POSITIVE_INFINITY)
 
 /**
@@ -263,7 +269,7 @@ class RowReader extends BinaryReader {
   #channel(): string {
     const known = this.#channels[this.integer(this.#channels.length)]
     if (known !== undefined) return known
-    const channel = this.text(channelsMax * nameBytes, 1)
+    const channel = this.text(channelBytes, 1)
     this.#channels.push(channel)
     return channel
   }

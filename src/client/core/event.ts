@@ -44,7 +44,8 @@ export interface Gap {
    * - `evicted`: the messages are no longer retained.
    * - `unknown_cursor`: the subscription's cursor refers to nodes that this cluster does not know.
    * - `log_replaced`: the cursor comes from another cluster or another JetStream stream.
-   * - `data_lost`: the cluster lost its quorum or all complete replicas, so acknowledged messages may be gone.
+   * - `data_lost`: acknowledged messages may be gone. The nodes that held them died before the others had copied them,
+   *   a majority restarted together under `--quorum`, or a node merged with a separately founded cluster.
    */
   readonly reason: 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost' | (string & {})
   /** The id of the oldest message that is still retained. */

@@ -22,7 +22,7 @@ export class OrderedLog {
    */
   horizon = 0
   /**
-   * The Lamport time of the last loss of a quorum, in which acknowledged messages may have been lost (the value of
+   * The Lamport time of the last failure in which acknowledged messages may have been lost (the value of
    * `horizon` after that loss). A subscriber with an older cursor gets a gap event with the reason `data_lost`.
    */
   lossHorizon = 0

@@ -81,6 +81,10 @@ export class CatchUp {
    * replica since then, so it must never drop the records that it has copied.
    */
   #heldTarget = false
+  /** The nodes that have served clients without this node, and whose view has not merged with this node's view since. */
+  readonly #apart = new Set<PeerState>()
+  /** The sender of the latest page, if that page said that more records would follow. */
+  #unfinished: NodeId | undefined
 
   constructor(mesh: CatchUpContext) {
     this.#mesh = mesh
@@ -111,7 +115,9 @@ export class CatchUp {
 
   /** Decides whether this node lags behind another view, and opens and closes catch-up streams accordingly. */
   check(): void {
-    const { viewChange, receiver, staging, detector } = this.#mesh
+    const { viewChange, receiver, staging, detector, isCaughtUp, self } = this.#mesh
+    for (const peer of isCaughtUp ? detector.all() : [])
+      if (peer.linked && peer.state.ready && !isMate(peer, viewChange.view, self)) this.#apart.add(peer)
     const outsiders = this.#outsiders
     const leader = this.#chooseLeader(outsiders)
     if (viewChange.isBusyWithout(leader)) return
@@ -128,6 +134,31 @@ export class CatchUp {
     for (const id of staging.ids) this.#dropIf(id, (senders) => senders.some(isGone))
     for (const id of receiver.streams.keys()) if (!isWanted(id)) receiver.streams.delete(id)
     for (const peer of sources) this.#copyFrom(peer)
+  }
+
+  /**
+   * Returns true, once, if another view has reported records that this node lacks, and no node that could supply them
+   * is left. Subscribers must then get a gap. With `--quorum`, rule R11 decides that instead.
+   *
+   * A silent node may be behind a network partition, and deliver its records later. So it counts as running until it is
+   * restarted, removed or forgotten, except for a node that has stopped serving clients because it lacks those records.
+   */
+  detectLoss(): boolean {
+    const { detector, tombstones, viewChange, options, now, self } = this.#mesh
+    if (this.#apart.size === 0 || this.leader || options.quorum > 1) return false
+    const mayRun = ({ id, superseded, refused }: PeerState): boolean =>
+      !superseded && !refused && !detector.isGone(id, now.ms)
+    const running = viewChange.hasSteppedOut ? detector.reachable(now.ms) : [...detector.all()].filter(mayRun)
+    const isHeld = ([origin, seq]: LogEnd): boolean =>
+      seq <= tombstones.held(origin) ||
+      running.some(({ state }) => state.have.some(([id, end]) => id === origin && end >= seq))
+    // Every member of a view holds what that view has acknowledged, so one surviving member is enough.
+    const survives = (member: NodeId): boolean => member === self || running.some(({ id }) => id === member)
+    const lost = [...this.#apart].filter(
+      ({ id, state }) => !state.members.some(survives) && (id === this.#unfinished || !state.have.every(isHeld)),
+    )
+    for (const peer of lost) this.#apart.delete(peer)
+    return lost.length > 0
   }
 
   /** Returns the ready node whose view this node must join before it may serve clients, if there is one. */
@@ -169,7 +200,8 @@ export class CatchUp {
     // after reconnecting, every subscriber of the cluster would receive that gap.
     if (isCaughtUp && viewChange.view.id.ballot === 0) return true
     // Wait for a silent leader while its link is open, because its heartbeats may be queued behind a large message.
-    return leader.linked && !detector.isAlive(leader, now.ms)
+    // Also wait a moment for a closed link to be restored, because going on alone would cause a gap.
+    return leader.linked ? !detector.isAlive(leader, now.ms) : now.ms - leader.heardMs < options.suspectTimeoutMs
   }
 
   /** Returns how many live nodes are ready in the same view as this peer. */
@@ -246,6 +278,7 @@ export class CatchUp {
     const isCommitting = from === leader?.id && viewChange.isCopying
     const result = receiver.take(from, page, isCommitting)
     if (result === 'broken') this.check()
+    if (result === 'taken') this.#unfinished = page.remaining > 0 ? from : undefined
     if (result !== 'taken' || !isCommitting || !staging.hasWholeBatches) return
     staging.commit()
     for (const { time } of orderedLog.origins) lamport.witness(time)
@@ -326,6 +359,7 @@ export class CatchUp {
     const { receiver } = this.#mesh
     this.leader = undefined
     for (const id of members) receiver.streams.delete(id)
+    for (const peer of this.#apart) if (peer.state.members.some((id) => members.includes(id))) this.#apart.delete(peer)
     receiver.done()
   }
 

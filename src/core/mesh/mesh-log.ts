@@ -390,6 +390,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectTimeoutMs))
     this.catchUp.check()
     this.gossip.checkProgress()
+    if (this.catchUp.detectLoss()) viewChange.announceLoss()
     viewChange.tick()
     if (!viewChange.hasSteppedOut) replication.resend()
     if (this.readiness.check()) this.#found()

@@ -41,7 +41,8 @@ class Gap:
 
     `reason` is `evicted` (the messages are no longer retained), `unknown_cursor` (the cursor refers to nodes that this
     cluster does not know), `log_replaced` (the cursor comes from another cluster or another JetStream stream) or
-    `data_lost` (the cluster lost its quorum or all complete replicas, so acknowledged messages may be gone).
+    `data_lost` (acknowledged messages may be gone: the nodes that held them died before the others had copied them, a
+    majority restarted together under `--quorum`, or a node merged with a separately founded cluster).
     """
     reason: str
 

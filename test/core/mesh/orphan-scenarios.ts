@@ -1,6 +1,7 @@
 // A cluster dies, and leaves an incomplete copy of its log at another node. The cursors of the dead cluster look valid
 // wherever that copy goes, so only a gap can tell their subscribers that acknowledged messages are missing.
 import type { CoreOptions } from '../../../src/core/options.js'
+import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message } from '../../support/single-node.js'
 import { read, type Scenario, tipOf } from './scenarios.js'
@@ -229,4 +230,114 @@ export const observersHoldOrphans: Scenario = () => {
     if (fault) return fault
   }
   return undefined
+}
+
+type Three = [...Two, SimulatedNode]
+
+/**
+ * c is cut off while a and b acknowledge 100 messages. It then returns, and gets only the first page of them. Without
+ * `hearsEnds`, only that page tells it that there are more.
+ */
+const fallBehind = (hearsEnds = true) => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+  const cursor = tipOf(a)
+  const publishAll = (): void => {
+    for (let n = 0; n < 100; n++) a.publish(message('a', `${n}`.padEnd(1000)))
+    net.pass(20)
+  }
+  for (const other of [a, b]) net.cut(c, other)
+  net.pass(5000)
+  if (hearsEnds) publishAll()
+  // The members never learn that c is current, so they propose no view with it.
+  const isCurrent = (sent: PeerMessage): boolean =>
+    sent.type === 'heartbeat' && sent.states[0]?.currentWith.length !== 0
+  const isRest = (sent: PeerMessage): boolean => sent.type === 'page' && sent.parts.some(({ to }) => to > 30)
+  net.lose = (from, to, sent) => (from === c ? isCurrent(sent) : to === c && isRest(sent))
+  for (const other of [a, b]) net.mend(c, other)
+  net.until(() => !c.engine.ready)
+  net.pass(20)
+  if (!hearsEnds) {
+    net.lose = (from, to, sent) => from === c || (to === c && (sent.type !== 'page' || isRest(sent)))
+    publishAll()
+  }
+  return { net, a, b, c, cursor }
+}
+
+const expectDataLost = (node: SimulatedNode, cursor: string): string | undefined => {
+  node.net.until(() => node.engine.ready && node.state === 'ready')
+  const { texts, gap } = read(node, cursor)
+  if (gap !== 'data_lost') return `${texts.length} messages are served with the gap ${gap}`
+  return expectOneGap([node], [cursor])
+}
+
+/** The members die while a former member catches up: their ports refuse it, or their links close, or they are silent. */
+export const laggingMemberSurvives: Scenario = () => {
+  for (const hearsEnds of [true, false])
+    for (const how of ['refused', 'closed', 'silent']) {
+      const { net, a, b, c, cursor } = fallBehind(hearsEnds)
+      for (const member of [a, b]) {
+        if (how !== 'refused') net.cut(member, c)
+        if (how === 'closed') net.step(c, { type: 'unlinked', peer: member.id })
+        net.kill(member)
+      }
+      const fault = expectDataLost(c, cursor)
+      if (fault) return `${how}: ${fault}`
+    }
+  return undefined
+}
+
+/** The links of a member that catches up close for a moment, or only the node from which it copies dies. */
+export const laggingMemberGoesOn: Scenario = () => {
+  for (const killed of ['', 'a', 'b']) {
+    const { net, a, b, c, cursor } = fallBehind()
+    const others = [a, b].filter(({ name }) => name !== killed)
+    for (const member of [a, b]) {
+      if (member.name === killed) net.kill(member)
+      if (killed) continue
+      net.cut(member, c)
+      net.step(c, { type: 'unlinked', peer: member.id })
+    }
+    net.pass(500)
+    net.lose = () => false
+    join(c, others)
+    if (hasReportedLoss(net) || read(c, cursor).texts.length !== 100)
+      return 'a loss is reported, or messages are missing'
+  }
+  return undefined
+}
+
+/** The majority hears of a message of the other side, which then falls silent again. It may still return, until it dies. */
+export const otherSideDiesUncopied: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+  const cursor = tipOf(a)
+  for (const other of [a, b]) net.cut(c, other)
+  net.pass(5000)
+  c.publish(message('a', 'only here'))
+  net.lose = (from, to, { type }) => [from, to].includes(c) && type !== 'heartbeat'
+  net.mend(c, a)
+  net.pass(300)
+  net.lose = (from, to) => [from, to].includes(c)
+  net.pass(20_000)
+  if (hasReportedLoss(net)) return 'a network partition is reported as a loss'
+  net.kill(c)
+  net.pass(1000)
+  return expectDataLost(b, cursor)
+}
+
+/** A member dies with a record that it has announced in a heartbeat, but never sent. Nobody has acknowledged it. */
+export const unsentRecordIsNoLoss: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+  net.lose = (from, _to, { type }) => from === c && type === 'batch'
+  a.publish(message('a', 'stalled'))
+  net.pass(2000)
+  c.publish(message('a', 'unsent'))
+  net.until(() => a.view === 'ab')
+  net.lose = (_from, to) => to === c
+  net.pass(300)
+  for (const node of [c, b]) net.kill(node)
+  net.pass(5000)
+  return hasReportedLoss(net) ? 'a loss is reported, although nothing was acknowledged' : undefined
 }
