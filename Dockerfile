@@ -25,6 +25,8 @@ COPY docs/openapi.yaml docs/
 COPY --from=build /build/node_modules node_modules
 COPY --from=build /build/dist dist
 RUN ln -s /opt/carillon/dist/bin/carillon.js /usr/local/bin/carillon
+# The folder for --state-file. A new volume that is mounted here inherits its owner.
+RUN install -d -o 1000 -g 1000 -m 700 /var/lib/carillon
 
 # The numeric id of the user `node`, because Kubernetes can verify runAsNonRoot only with a numeric id.
 USER 1000:1000

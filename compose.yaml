@@ -39,6 +39,8 @@ x-environment: &environment
   CARILLON_JOIN: a:7500,b:7500,c:7500
   CARILLON_QUORUM: '2'
   CARILLON_SECRET_FILE: /run/secrets/peer-secret
+  # Keeps bans and last values while all nodes are stopped. Each node has its own volume.
+  CARILLON_STATE_FILE: /var/lib/carillon/state
   CARILLON_AUTH: jwt
   CARILLON_JWT_SECRET_FILE: /run/secrets/jwt-secret
   CARILLON_API_KEY_FILE: /run/secrets/api-keys
@@ -52,16 +54,24 @@ services:
     command: [start, --name, a, --advertise, "a:7500", --url, "http://127.0.0.1:7400"]
     environment: *environment
     ports: ["127.0.0.1:7400:7400"]
+    volumes: ["state-a:/var/lib/carillon"]
   b:
     <<: *node
     command: [start, --name, b, --advertise, "b:7500", --url, "http://127.0.0.1:7401"]
     environment: *environment
     ports: ["127.0.0.1:7401:7400"]
+    volumes: ["state-b:/var/lib/carillon"]
   c:
     <<: *node
     command: [start, --name, c, --advertise, "c:7500", --url, "http://127.0.0.1:7402"]
     environment: *environment
     ports: ["127.0.0.1:7402:7400"]
+    volumes: ["state-c:/var/lib/carillon"]
+
+volumes:
+  state-a:
+  state-b:
+  state-c:
 
 secrets:
   peer-secret:

@@ -124,6 +124,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} receives far more requests than usual"
           description: Clients are probably retrying without backoff. Find them in the log of the proxy, and limit them with --publish-rate or in the proxy.
+      - alert: CarillonStateNotSaved
+        expr: carillon_state_file_failing{job="carillon"} == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its state file"
+          description: The node keeps serving, but recent bans and last values may be lost if all nodes stop. Free some disk space; the log of the node has the error.
       - alert: CarillonTrytonLost
         expr: carillon_tryton_listening{job="carillon"} == 0
         for: 1m

@@ -108,14 +108,14 @@ const publish = (bus: NodeHandle, revocations: readonly Revocation[]): Promise<O
 export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const { bus, authenticator } = server.context
   const latestIssuedMs = (reported: readonly number[] = []): number => authenticator?.latestIssuedMs?.(reported) ?? 0
-  // A process confirms revocations once it has them and has closed the connections that they affect. Its reply is the
-  // latest issue time of the tokens that it has accepted.
+  // A process confirms revocations once it has them and has closed the connections that they affect. It replies with
+  // the latest issue time of the tokens that it has accepted and, if it has a state file, whether it has saved them.
   const askWhoHas = surveys.define('revoked', async (wanted: readonly Revocation[]) => {
     const hasAll = (): boolean => wanted.every((each) => bus.revocations?.has(each))
     for (let i = 0; i < arrival.looks && !hasAll(); i++) await sleep(arrival.intervalMs)
     if (!hasAll()) return undefined
-    await server.whenConfirmed()
-    return latestIssuedMs()
+    const [isSaved] = await Promise.all([bus.stateFile?.flush(), server.whenConfirmed()])
+    return { issuedMs: latestIssuedMs(), isSaved }
   })
   const turns = Array.from({ length: confirmingMax }, (): unknown => undefined)
   const askInTurn = (revocations: readonly Revocation[], earlier?: Coverage) => {
@@ -143,12 +143,14 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     const [{ kind, tenant, user, atMs }] = revocations as [Revocation]
     // If some process has accepted a later token, the issuer's clock may be ahead of this node's, and the user may hold
     // such a token too. A second round revokes the tokens up to that time.
-    const issuedMs = latestIssuedMs(values as readonly number[])
+    const issuedMs = latestIssuedMs(values.map((each) => each?.issuedMs ?? 0))
     if (kind === 'tokens' && !earlier && issuedMs > atMs)
       return revoke(request, [revokeUpTo(issuedMs, tenant, user, bus.revocations)], coverage)
     // Respond only when the revoked period has ended, because a replacement token issued within it would be revoked too.
     await sleep(Math.max(0, Math.min(atMs + 2 - Date.now(), skewWaitMaxMs)))
-    request.respond(200, json, toByteString(JSON.stringify({ answered, missing } satisfies Coverage)))
+    const [saved, unsaved] = [true, false].map((isSaved) => answered.filter((_, i) => values[i]?.isSaved === isSaved))
+    const files = values.some((each) => each?.isSaved !== undefined) && { saved, unsaved }
+    request.respond(200, json, toByteString(JSON.stringify({ answered, missing, ...files })))
   }
   const handle = (request: HttpRequest, body: JsonReader): void => {
     if (!authenticator) refuse('this node runs without --auth, so it has no users')

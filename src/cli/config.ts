@@ -91,6 +91,7 @@ const common: readonly OptionName[] = [
   'trustProxy',
   'retentionCount',
   'retentionSeconds',
+  'stateFile',
 ]
 
 const formatOptionTable = (title: string, names: readonly OptionName[]): string =>
@@ -135,6 +136,8 @@ function* findProblems(options: Options): Generator<string> {
     yield 'peer traffic is not encrypted: set --tls-cert, --tls-key and --peer-ca, or use a private network'
   if (jetstream === '' && join.length + observe.length === 0)
     yield 'a single node loses its messages when it stops: run at least two nodes, and list their peer addresses in --join'
+  if (jetstream === '' && observe.length === 0 && options.stateFile === '')
+    yield 'bans, revocations and last values are lost when all nodes stop: set --state-file'
   if (options.name === '') yield 'the node has no name: set --name to a value that is stable across restarts'
   if (isPlainRemote(jwksUrl))
     yield 'token verification keys are fetched without TLS, so an attacker could replace them: use https:// in --jwks-url'

@@ -110,7 +110,16 @@ export const plansFor = (
   return placements.map((placement) => {
     const { name, observes } = placement
     const listen = `${host}:${placement.port}`
-    const options = { drainTimeout: 3, logFormat: 'text', ...given, name, listen, ...peersOf(placement) } as const
+    const file = given.stateFile && { stateFile: observes ? '' : `${given.stateFile}.${name}` }
+    const options = {
+      drainTimeout: 3,
+      logFormat: 'text',
+      ...given,
+      name,
+      listen,
+      ...file,
+      ...peersOf(placement),
+    } as const
     const args = [...program, '--tethered', ...asArguments(options)]
     return { name, command: process.execPath, args, env, url: `http://${listen}`, observes }
   })

@@ -7,7 +7,7 @@ import type { RevocationList } from '../core/inspection.js'
 import { awaitOutcome, clientFor } from './client.js'
 import { addServerFlags, createCommand } from './flags.js'
 import { type InspectFlags, inspect, surveySeconds } from './inspect.js'
-import { CommandError, formatTable, joinBlocks, print } from './terminal.js'
+import { CommandError, formatTable, joinBlocks, print, say } from './terminal.js'
 
 interface RevokeFlags extends InspectFlags {
   readonly ban?: Date | 'forever'
@@ -51,8 +51,12 @@ const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<voi
   const where = tenant === allTenants ? 'all tenants' : `tenant ${tenant}`
   const [answered, missing] = [result.answered.join(', '), result.missing.join(', ')]
   await print(json ? JSON.stringify(result) : `${describe(user, flags)}, in ${where}.\nConfirmed by ${answered}.`)
-  if (result.missing.length > 0)
-    throw new CommandError(1, `not confirmed by ${missing}. Those nodes apply the change when they rejoin.`)
+  if (ban && !result.saved) say('carillon: the ban is lost if all nodes stop: start them with --state-file to keep it')
+  const problems = [
+    missing && `not confirmed by ${missing}. Those nodes apply the change when they rejoin.`,
+    result.unsaved?.length && `not saved to disk by ${result.unsaved.join(', ')}. Read the logs of those nodes.`,
+  ].filter(Boolean)
+  if (problems.length > 0) throw new CommandError(1, problems.join('\ncarillon: '))
 }
 
 export const command = (): Command =>

@@ -159,6 +159,8 @@ const retention = {
     help: 'How long messages and idempotency keys are retained.' },
   retentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 64 * gib,
     help: 'Maximum total size of the messages that the node retains.' },
+  stateFile: { kind: 'text', default: '', blank: true,
+    help: 'File in which this node saves bans, revocations and last values, so that they survive a stop of all nodes. Each member needs its own.' },
   maxMemory: { kind: 'bytes', default: 0, min: 0, max: 1024 * gib,
     help: 'Heap memory budget. A quarter is for message metadata, and the rest for channels and client connections, which are refused once it is full. 0 uses 60% of the Node.js heap limit.' },
   maxChannels: { kind: 'count', default: core.maxChannels, min: 1, max: 100 * million,

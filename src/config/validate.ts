@@ -297,6 +297,8 @@ const refuseContradictions = (options: Options): void => {
     refuse('quorum', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start more nodes on other ports instead')
+  if (options.stateFile !== '' && (jetstream !== '' || observe.length > 0))
+    refuse('stateFile', 'has no effect with --jetstream or --observe: only members save bans and last values')
   if (hasLastValueRule(options.channelRetention) && jetstream !== '')
     refuse(
       'channelRetention',

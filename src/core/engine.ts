@@ -9,6 +9,7 @@ import { auditDedupRecords, auditPrincipals } from './channels/invariants.js'
 import { isLeaseTenant, leaseName, leaseTenantOf, siblingName, splitPresenceName } from './channels/names.js'
 import type { Quota } from './channels/quota.js'
 import type { Revocations } from './channels/revocations.js'
+import type { SavedState } from './channels/saved-state.js'
 import { type Holding, Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
 import { displaced, overloaded, type Refusal } from './errors.js'
@@ -63,6 +64,8 @@ export interface ReplicatedLog {
    * timeouts of all subscribers in `nextMs`.
    */
   readonly touchedStores?: readonly MessageStore[]
+  /** What a state file holds. Only a member of the mesh has this. */
+  readonly durable?: SavedState
   /** True while the node stops. The engine then refuses all requests. */
   draining: boolean
   /** The information about this node that the log sends to the other nodes. */
@@ -438,6 +441,10 @@ export class Engine {
 
   countJoins(tenant: string, memberships: readonly Membership[], now: Now): number {
     return this.#leases.countJoins(tenant, memberships, now.ms)
+  }
+
+  get durable(): SavedState | undefined {
+    return this.#log.durable
   }
 
   get revocations(): Revocations {

@@ -120,6 +120,8 @@ export interface MemberState extends KnownMember {
    * is copying the messages of the group that it wants to join.
    */
   readonly isLagging: boolean
+  /** True until the cluster has all values of this node's state file. Members that start meanwhile wait for them. */
+  readonly isRestoring: boolean
   /**
    * The nodes that are not yet in one cluster membership (view) with this node, but whose records this node has almost
    * all copied. The few remaining records can be copied during a membership change.

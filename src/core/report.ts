@@ -17,6 +17,7 @@ export const reportLevels = {
   linked: 'info',
   log_connected: 'info',
   peer_trust_removed: 'info',
+  state_saved: 'info',
   tryton_listening: 'info',
   trytond_available: 'info',
   unlinked: 'info',
@@ -44,6 +45,7 @@ export const reportLevels = {
   producers_evicted: 'warn',
   proxy_not_trusted: 'warn',
   config_mismatch: 'warn',
+  state_discarded: 'warn',
   stream_lost: 'warn',
   stream_replaced: 'warn',
   survey_failed: 'warn',
@@ -59,6 +61,7 @@ export const reportLevels = {
   peer_frame_too_large: 'error',
   reload_failed: 'error',
   request_failed: 'error',
+  state_not_saved: 'error',
   worker_exited: 'error',
   worker_unresponsive: 'error',
 } as const

@@ -37,6 +37,8 @@ export interface NodeHandle {
   readonly health?: Health
   /** The revoked and banned users. Undefined while the node is starting. */
   readonly revocations?: Revocations | undefined
+  /** Present with `--state-file`. `flush` resolves with whether all revocations of this node are on disk. */
+  readonly stateFile?: { flush(): Promise<boolean> } | undefined
   status(): Status
   /**
    * Returns how many of these requests to join a presence room add a new member, rather than renew an existing

@@ -1,6 +1,7 @@
 // The delays of a graceful shutdown, which give proxies, clients and other nodes time to react. See
 // `NodeRuntime.close`.
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Engine } from '../core/engine.js'
 import type { Input } from '../core/step.js'
 import type { NodeHandle } from '../http/bus.js'
 
@@ -39,6 +40,15 @@ export const isOnlySource = (node: NodeHandle): boolean => {
   const others = node.ready ? node.status().members.filter(({ self }) => !self) : []
   const hasSuccessor = others.some(({ state, ready }) => state === 'partitioned' && !ready)
   return hasSuccessor && !others.some(({ state, ready }) => state === 'alive' && ready)
+}
+
+/** Logs the bans and last values that are lost if this member stops, because it is the last and has no state file. */
+export const reportDiscarded = (node: NodeHandle, { channels, revocations, durable }: Engine): void => {
+  const count = durable ? (channels[0]?.lastValues.count ?? 0) : 0
+  if (count === 0 || node.status().members.some(({ self, state, ready }) => !self && state === 'alive' && ready)) return
+  const revoked = [...revocations.byUser.values()].flat().length
+  const remedy = 'set --state-file to keep them when all nodes stop'
+  node.report({ event: 'state_discarded', detail: { last_values: count - revoked, revocations: revoked, remedy } })
 }
 
 /**

@@ -30,11 +30,12 @@ import { type Address, formatAddress, parseAddress } from '../runtime/address.js
 import { clock, random } from '../runtime/clock.js'
 import { reservePort, resolveAddresses } from '../runtime/listening.js'
 import { ClientPort } from './client-port.js'
-import { endSubscribers, handOver, isOnlySource, noticeMs, releaseMs, waitUntil } from './drain.js'
+import { endSubscribers, handOver, isOnlySource, noticeMs, releaseMs, reportDiscarded, waitUntil } from './drain.js'
 import { LiveConfig } from './live-config.js'
 import { createLogger, logReport, type ProgramLogger } from './logger.js'
 import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.js'
 import { Monitor } from './monitor.js'
+import { StateFile } from './state-file.js'
 import { StepLoop } from './step-loop.js'
 
 /**
@@ -88,6 +89,7 @@ export class NodeRuntime implements NodeHandle {
   url = ''
   readonly http: ClientPort
   readonly monitor: Monitor
+  readonly stateFile: StateFile | undefined
   readonly #parts: Pick<NodeParts, 'role' | 'siblings' | 'onChange' | 'authenticate'>
   #reloading: Promise<unknown> = Promise.resolve()
   #wasReady = false
@@ -102,6 +104,7 @@ export class NodeRuntime implements NodeHandle {
     this.config = new LiveConfig(options, secrets, onChange)
     this.#log = createLogger(options, logger)
     const report = (report: Report): void => this.report(report)
+    this.stateFile = options.stateFile === '' ? undefined : new StateFile(options.stateFile, report)
     this.#authenticator = authenticate
       ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, { ...options, ...limits.auth }, report))
       : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
@@ -201,7 +204,8 @@ export class NodeRuntime implements NodeHandle {
     if (!this.#engine) throw new BusError('not_ready', 'the node is starting')
     const engine = this.#engine.status(clock.now())
     const { skew, shortfall, lastingSkew, warnings: ofMonitor } = this.monitor
-    const warnings = [...this.#backend.warnings, ...this.config.warnings, ...ofMonitor]
+    const failure = this.stateFile?.failure
+    const warnings = [...this.#backend.warnings, ...this.config.warnings, ...ofMonitor, ...(failure ? [failure] : [])]
     const feeds = this.#bridges.map((bridge) => bridge.status)
     const { secretFingerprint } = this.config
     return {
@@ -213,6 +217,7 @@ export class NodeRuntime implements NodeHandle {
         ...processGauges(),
         skew,
         failover_shortfall: shortfall,
+        ...(failure && { state_file_failing: 1 }),
       },
       ...(lastingSkew && { skew: lastingSkew }),
       quorum: this.config.options.quorum,
@@ -238,6 +243,7 @@ export class NodeRuntime implements NodeHandle {
    */
   async start(): Promise<void> {
     try {
+      await this.stateFile?.open()
       const client = parseAddress(this.config.options.listen)
       const addresses = client ? await resolveAddresses(client.host) : []
       const given = client?.port ?? 0
@@ -246,7 +252,7 @@ export class NodeRuntime implements NodeHandle {
       this.#setIdentity(client && { ...client, port }, await this.#backend.listen())
       this.#startEngine()
     } catch (error) {
-      await Promise.all([this.http.close(0), this.#backend.close()])
+      await Promise.all([this.http.close(0), this.#backend.close(), this.stateFile?.close(false)])
       throw error
     }
   }
@@ -323,8 +329,10 @@ export class NodeRuntime implements NodeHandle {
     this.step({ type: 'leave' })
     const isReleased = waitUntil(() => this.#engine?.hasLeft ?? true, Math.min(leftMs(), releaseMs))
     await Promise.all([this.http.close(leftMs()), isReleased])
+    if (!this.stateFile && this.#engine) reportDiscarded(this, this.#engine)
     await this.#backend.close()
     this.#loop.close()
+    await this.stateFile?.close(!this.hasFailed)
     this.#log.info('stopped')
   }
 
@@ -348,6 +356,7 @@ export class NodeRuntime implements NodeHandle {
     const isWorker = this.#parts.role?.part === 'worker'
     const { limits, report } = this.#budget
     const engine = this.#backend.engine({ ...limits.core, name, address, url, founder: this.#backend.founds, isWorker })
+    if (engine.durable) this.stateFile?.start(engine.durable, this.config.options.cluster)
     this.#engine = engine
     this.#self.id = engine.id
     this.#authenticator?.enforce(engine.revocations)

@@ -156,7 +156,7 @@ export class Workers implements Siblings {
     const listen = formatAddress({ ...checkAddress(options.listen), port: node.http.port })
     // Only the main process, and no worker, opens the admin port and connects to the databases of Tryton (an ERP
     // system).
-    const own = { ...options, name, listen, adminListen: '', trytonListen: [] }
+    const own = { ...options, name, listen, adminListen: '', stateFile: '', trytonListen: [] }
     const role = { part: 'worker', member, processes: this.#processes.length + 1 } as const
     worker.send({ role, options: own, files: secrets.files, ticketSecret: this.#ticketSecret } satisfies PrimaryMessage)
   }

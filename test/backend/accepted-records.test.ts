@@ -17,8 +17,10 @@ import { httpDefaults } from '../../src/http/limits.js'
 import { signToken } from '../../src/index.js'
 import { Prng } from '../../src/verify/prng.js'
 import { LastValueCluster } from '../core/channels/last-value-cluster.js'
+import { awaitReady, fileOf, startFrom } from '../core/mesh/state-file-scenarios.js'
 import { copy } from '../simulation/copy.js'
 import { fuzz, must } from '../support/fuzz.js'
+import type { SimulatedNode } from '../support/simulated-network.js'
 import { nodeId } from '../support/single-node.js'
 import { startNode } from '../support/test-nodes.js'
 
@@ -167,12 +169,29 @@ const overJetStream = (messages: readonly Owned<Block>[]): void => {
   if (tenant !== revocationTenant) deepStrictEqual(plain(decodeBatch(encodeBatch(batch), tenant)), plain(batch))
 }
 
+/** Restores the file of one member on a new cluster. */
+const overStateFile = ({ cluster }: Carried): void => {
+  const valuesOf = ({ engine }: SimulatedNode) =>
+    [...(engine.durable?.snapshot() ?? [])]
+      .flat()
+      .map(({ seq: _seq, time: _time, ttlMs, ...value }) => JSON.stringify({ ...value, expires: ttlMs !== undefined }))
+      .sort()
+  const saver = cluster.node('a')
+  const restored = new LastValueCluster('x', { channelRetention })
+  restored.net.kill(restored.node('x'))
+  const node = startFrom(restored, 'a', fileOf(saver))
+  awaitReady(restored)
+  must(valuesOf(saver).length > 0, 'there are no last values')
+  deepStrictEqual(valuesOf(node), valuesOf(saver))
+}
+
 /** Each path throws unless it returns what it was given. */
 const paths: Record<string, (carried: Carried) => void> = {
   replication: ({ frames }) => overLinks(frames, 'batch'),
   'catch-up': ({ frames }) => overLinks(frames, 'page'),
   'observers and workers': ({ frames }) => overLinks(frames, 'forward', 'forwarded', 'committed'),
   JetStream: ({ batches }) => batches.forEach(overJetStream),
+  'the state file': overStateFile,
 }
 
 test('every path carries what a node accepts', async (t) => {

@@ -6,7 +6,7 @@ type ScenarioName = { [Name in keyof Scenarios]: Scenarios[Name] extends Scenari
 
 /** A core without one of its rules. It shows that the rule is needed, and that a test would notice its loss. */
 export interface Mutant {
-  /** Each replaces a text that occurs exactly once in `src/core`. */
+  /** Each replaces a text that occurs exactly once in `src/core` and `src/node/state-journal.ts`. */
   readonly edits: readonly (readonly [from: string, to: string])[]
   /** What fails with the mutant and passes without it: a scenario, or this check of the simulator at this seed. */
   readonly caughtBy: ScenarioName | readonly [profile: string, seed: number, rule: string]
@@ -744,6 +744,88 @@ export const mutants = {
   lastValueInherits: {
     edits: [['channel.value?.lastValue?.untilMs ?? 0', '0']],
     caughtBy: 'nodeWithoutRule',
+  },
+  /** A node is not ready before it has restored its file. */
+  stateFileReady: {
+    edits: [['super.refusal ?? this.durable.refusal', 'super.refusal']],
+    caughtBy: ['statefiles', 2, 'stateFile'],
+  },
+  /** A starting node also waits for the files of the other members. */
+  stateFileOfOthers: {
+    edits: [['this.#restorer === undefined', '!this.isRestoring']],
+    caughtBy: ['statefiles', 5, 'stateFile'],
+  },
+  /** A node without `--join` and without a file has not served while it lacks a quorum. */
+  stateFileQuorum: {
+    edits: [['this.#hasQuorum && ', '']],
+    caughtBy: ['statefilesmajority', 12, 'stateFile'],
+  },
+  /** A starting node waits until it has committed what another member has restored. */
+  stateFileInFlight: {
+    edits: [[' && !this.#hasUncommittedCopies', '']],
+    caughtBy: 'readyAfterLastCopy',
+  },
+  /** Nothing is saved before the file is restored. */
+  stateFilePartial: {
+    edits: [['this.#mesh.isCaughtUp && !this.isRestoring', 'this.#mesh.isCaughtUp']],
+    caughtBy: ['statefiles', 2, 'stateFile'],
+  },
+  /** New values are ordered after restored ones, even if the clock has gone back. */
+  stateFileClock: {
+    edits: [['lamport.witness(lastValue.original.time)', '']],
+    caughtBy: ['statefiles', 11, 'stateFile'],
+  },
+  /** The values are on disk before the header that includes them. */
+  stateFileSyncsFirst: {
+    edits: [
+      ['yield this.disk.sync(file)\n    yield this.disk.write(file, header', 'yield this.disk.write(file, header'],
+    ],
+    caughtBy: ['statefiles', 2, 'stateFile'],
+  },
+  /** A save ends only when its header is on disk. */
+  stateFileSyncsHeader: {
+    edits: [['header, 0)\n    yield this.disk.sync(file)', 'header, 0)']],
+    caughtBy: ['statefiles', 3, 'stateFile'],
+  },
+  /** A value that changes during a rewrite goes to the new file, too. */
+  stateFileRewrite: {
+    edits: [["if (next) yield this.#append('next', next.written, bytes)", '']],
+    caughtBy: ['statefiles', 7, 'stateFile'],
+  },
+  /** After a failed write, the file is rewritten. */
+  stateFileReset: {
+    edits: [['    this.#current = undefined\n', '']],
+    caughtBy: ['statefiles', 4, 'stateFile'],
+  },
+  /** A restored value that subscribers have passed gives them a gap. */
+  stateFileGap: {
+    edits: [['this.channels.lastValues.revealCopy(run[0])', ';']],
+    caughtBy: 'lateFileGivesGap',
+  },
+  /** Members restore one after the other. */
+  stateFileTurns: {
+    edits: [
+      [
+        'this.#restorer !== self || this.#hasUncommittedCopies',
+        'this.#mesh.origin.committed < this.#mesh.origin.received',
+      ],
+    ],
+    caughtBy: 'membersRestoreInTurn',
+  },
+  /** A node without `--join` waits for its cluster before it restores. */
+  stateFileFounder: {
+    edits: [[' && !this.expectsCluster', '']],
+    caughtBy: 'restartAppendsNothing',
+  },
+  /** A restored value stays pending until it is committed. */
+  stateFilePending: {
+    edits: [['this.#pending.push(...wanted)', '']],
+    caughtBy: 'droppedCopiesAreRepeated',
+  },
+  /** A time to live also runs while all nodes are stopped. */
+  stateFileTtl: {
+    edits: [['copy.ttlMs - stoppedMs', 'copy.ttlMs']],
+    caughtBy: 'ttlRunsWhileStopped',
   },
   /** A replaced state is no gap. */
   replacedState: {

@@ -18,6 +18,7 @@ import { Publisher } from './publisher.js'
 import { watchReadiness } from './readiness.js'
 import { Request } from './request.js'
 import type { Scenario } from './scenario.js'
+import { StateFiles } from './state-files.js'
 import { Subscriber } from './subscriber.js'
 import { Subscription } from './subscription.js'
 import type { Trace } from './trace.js'
@@ -58,6 +59,7 @@ export class Run {
   readonly features: Features | undefined
   readonly presence: Presence | undefined
   readonly lastValue: LastValue | undefined
+  readonly stateFiles: StateFiles | undefined
   readonly inject: Inject
   readonly facts: RunFacts
   /** Cursors that subscribers have received. */
@@ -105,17 +107,22 @@ export class Run {
       evicts: () => evicts(scenario) || this.truth.payloads.length >= 1000,
     }
     this.world.witness = {
-      started: (incarnation) => this.views.started(incarnation),
+      started: (incarnation) => {
+        this.stateFiles?.started(incarnation)
+        this.views.started(incarnation)
+      },
       died: (incarnation) => {
         this.views.died(incarnation)
         for (const follower of this.followers) follower.died(incarnation)
         this.features?.died(incarnation)
+        this.stateFiles?.died(incarnation)
         this.presence?.died(incarnation)
       },
       stepped: (incarnation, effects, input) => {
         if (input.type === 'received') this.#forwarded(incarnation, input.message)
         this.truth.learn(incarnation.id, effects)
         this.views.stepped(incarnation, effects)
+        this.stateFiles?.stepped(incarnation)
         this.#weakHostRules?.stepped(incarnation, effects, input)
         if (scenario.observers > 0 && !incarnation.host.isObserver) this.#state(incarnation, effects)
       },
@@ -135,6 +142,7 @@ export class Run {
     const { hasFeatures, hasPresence } = scenario.load
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))
     this.lastValue = scenario.load.hasLastValues && new LastValue(this, this.prng.fork('lasting'))
+    this.stateFiles = scenario.load.hasStateFiles && new StateFiles(this, this.prng.fork('state files'))
     this.presence =
       hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), scenario.healMs + 5000)
     this.inject = new Inject(this.world, scenario.faults)

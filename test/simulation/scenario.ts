@@ -49,6 +49,8 @@ export interface Load {
   readonly hasPresence?: true
   /** Further clients write and read last values. See `LastValue`. */
   readonly hasLastValues?: true
+  /** Members save their last values, and restore them. See `StateFiles`. */
+  readonly hasStateFiles?: true
 }
 
 /** Everything that a run is made of; all of it follows from the seed and the profile. */
@@ -191,6 +193,23 @@ const withLastValues: Tuning = {
     stepWorkMax: prng.pick([15, 10_000]),
   }),
   load: () => ({ publishers: 1, subscribers: 1, publishEveryMs: 400, hasLastValues: true }),
+}
+
+/** All nodes stop again and again, and their clocks may go back meanwhile. */
+const withStateFiles: Tuning = {
+  ...withLastValues,
+  kinds: (prng) => [
+    'blackout',
+    'crash',
+    'leave',
+    ...(['partition', 'pause', 'jump'] as const).filter(() => prng.chance(0.5)),
+  ],
+  hosts: (prng) => prng.pick([1, 2, 3, 3]),
+  observers: () => 0,
+  clockBack: true,
+  faultyMs: (prng) => prng.between(15_000, 30_000),
+  longestMs: () => 4000,
+  load: () => ({ publishers: 0, subscribers: 0, hasLastValues: true, hasStateFiles: true }),
 }
 
 const withPresence: Tuning = {
@@ -377,6 +396,8 @@ export const profiles: { readonly [name: string]: Tuning } = {
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 400, hasLastValues: true }),
   },
   lastingmajority: { ...withLastValues, hosts: () => 3, hasMajority: true },
+  statefiles: withStateFiles,
+  statefilesmajority: { ...withStateFiles, hosts: () => 3, hasMajority: true },
   crowded: {
     ...withObservers,
     observers: (prng) => prng.pick([0, 1]),

@@ -70,6 +70,7 @@ const unfold = (run: Run): void => {
   const kept = keptByAll(run)
   run.features?.finish()
   run.lastValue?.finish()
+  run.stateFiles?.finish()
   const alive = new Set(run.world.incarnations.map(({ id }) => id))
   for (const subscriber of [...run.subscribers, ...run.followers]) {
     subscriber.chain.finish(kept, subscriber.start === 'earliest')

@@ -35,6 +35,8 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['lasting', 10],
   ['lastingsplits', 8],
   ['lastingmajority', 4],
+  ['statefiles', 8],
+  ['statefilesmajority', 4],
   ['presence', 8],
   ['presencesplits', 8],
   ['ghosts', 20],

@@ -7,6 +7,7 @@ import * as membership from '../core/mesh/membership-scenarios.js'
 import * as orphans from '../core/mesh/orphan-scenarios.js'
 import * as quorum from '../core/mesh/quorum-scenarios.js'
 import * as viewScenarios from '../core/mesh/scenarios.js'
+import * as stateFile from '../core/mesh/state-file-scenarios.js'
 import * as observerScenarios from '../core/observer/scenarios.js'
 import * as presence from '../core/presence/scenarios.js'
 
@@ -24,6 +25,7 @@ export const scenarios = {
   ...quorum,
   ...orphans,
   ...membership,
+  ...stateFile,
   killInBatch,
   useKeyAgain,
   retrySkippedNumber,

@@ -94,6 +94,7 @@ export class TestProcesses {
     flags: readonly string[] = [],
     programs: readonly string[] = [],
     variables: NodeJS.ProcessEnv = {},
+    flagsOf = (_name: string): readonly string[] => [],
   ): Promise<TestProcesses> {
     const ports = await Promise.all(Array.from({ length: 3 * count }, freePort))
     const peers = ports.slice(count, 2 * count).map((port) => `${host}:${port}`)
@@ -102,7 +103,17 @@ export class TestProcesses {
       const name = `node-${i + 1}`
       const join = peers.filter((other) => other !== peer).join(',')
       const [port = 0, peerPort = 0, adminPort = 0] = [ports[i], ports[count + i], ports[2 * count + i]]
-      const own = ['--listen', `${host}:${port}`, '--peer-listen', peer, '--join', join, '--name', name]
+      const own = [
+        '--listen',
+        `${host}:${port}`,
+        '--peer-listen',
+        peer,
+        '--join',
+        join,
+        '--name',
+        name,
+        ...flagsOf(name),
+      ]
       // With access control, the client port shows the status only to administrators.
       if (!flags.includes('--auth')) return new TestProcess(name, port, peerPort, [...own, ...flags], env, programs[i])
       const all = [...own, ...flags, '--admin-listen', `${host}:${adminPort}`]

@@ -164,6 +164,7 @@ const memberState = struct<MemberState>({
   hears: ids,
   have: logEnds,
   isLagging: flag,
+  isRestoring: flag,
   currentWith: ids,
   roster,
   info: nodeInfo,

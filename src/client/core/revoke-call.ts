@@ -13,6 +13,10 @@ import type { Tokens } from './tokens.js'
 export interface Revoked {
   readonly answered: readonly string[]
   readonly missing: readonly string[]
+  /** The nodes that have synced the change to their `--state-file`. Absent if no node that answered has such a file. */
+  readonly saved?: readonly string[]
+  /** The nodes that could not write their `--state-file` in time. They keep trying. Present together with `saved`. */
+  readonly unsaved?: readonly string[]
 }
 
 export interface RevokeRequest {

@@ -6,8 +6,8 @@
 // read them. The README has the rules.
 import type { Refusal } from '../errors.js'
 import { splitAll } from '../log/block.js'
-import { ticksPerMs } from '../log/lamport-order.js'
-import type { Block, NewMessage } from '../log/record.js'
+import { compareOrderPositions, orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
+import type { Block, LastValue, NewMessage, OrderPosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Channel } from './channel.js'
@@ -16,6 +16,7 @@ import { NameIndex } from './name-index.js'
 import { isJoined, namesIn } from './names.js'
 import { Quota, shareLimits } from './quota.js'
 import { hasLastValueRule } from './retention.js'
+import { revocationTenant } from './revocations.js'
 import { costs, type Usage } from './usage.js'
 
 /**
@@ -44,6 +45,8 @@ type Reservation = Pick<Entry, 'origin' | 'seq' | 'tenant' | 'publisher'> & { re
 export class LastValues {
   /** The number of last values, including values that mark a deletion. */
   count = 0
+  /** The channels with a value that is not in the state file yet. Undefined until that file is first saved. */
+  changed: Set<Channel> | undefined
   readonly #channels: ChannelMap
   readonly #hasRules: boolean
   readonly #quota: Quota<never>
@@ -110,11 +113,28 @@ export class LastValues {
   charge(entry: Entry, count: 1 | -1): void {
     const channel = entry.channelRef as Channel
     this.count += count
+    if (count > 0) this.changed?.add(channel)
     this.#quota.add(entry.tenant, count * costOf(entry), principalOf(entry))
     entry.origin.lastValueSeqs[count > 0 ? 'add' : 'delete'](entry.seq)
     const original = entry.lastValue?.original
     if (original)
       this.#copies[count > 0 ? 'add' : 'delete']({ name: keyOf(original.time, original.origin.id), channel })
+  }
+
+  /** True if this channel has neither the value with this order position, nor a later message. */
+  lacks({ tenant, channel }: Pick<NewMessage, 'tenant' | 'channel'>, position: OrderPosition): boolean {
+    const last = this.#channels.find(tenant, channel)?.ring.last
+    return !last || compareOrderPositions(orderPositionOf(last), position) < 0
+  }
+
+  /**
+   * Called when a copy is committed. If it brings a value that this node lacks, as one from a state file can, then
+   * subscribers who are past its order position will never receive it. They get a gap instead.
+   */
+  revealCopy(copy: Entry): void {
+    const { origin, seq, tenant } = copy
+    if (tenant !== revocationTenant && this.lacks(copy, orderPositionOf(copy)))
+      origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
   }
 
   /**
@@ -132,14 +152,18 @@ export class LastValues {
  * the values survive when those logs are discarded.
  */
 export function* copyValues(origins: readonly OriginLog[], nowMs: number): Generator<NewMessage> {
-  for (const origin of origins)
-    for (const seq of origin.lastValueSeqs) {
-      const { tenant, channel, head, tail, publisher, attributes, time, expiresMs, lastValue } = origin.at(seq) as Entry
-      const { untilMs = 0, original = { seq, time, origin: { id: origin.id } } } = lastValue ?? {}
-      const ttl = Number.isFinite(expiresMs) && { ttlMs: Math.max(0, Math.floor(expiresMs - nowMs)) }
-      const content = { head, tail, ...(attributes && { attributes }) }
-      yield { tenant, channel, publisher, ...content, ...ttl, lastValue: { untilMs, original } }
-    }
+  for (const origin of origins) for (const seq of origin.lastValueSeqs) yield copyOf(origin.at(seq) as Entry, nowMs)
+}
+
+/** A copy of a last value. It names the order position of its original, and its `ttlMs` is the time that remains. */
+export type ValueCopy = NewMessage & { readonly lastValue: Required<LastValue> }
+
+export const copyOf = (entry: Entry, nowMs: number): ValueCopy => {
+  const { tenant, channel, head, tail, publisher, attributes, origin, seq, time, expiresMs, lastValue } = entry
+  const { untilMs = 0, original = { seq, time, origin: { id: origin.id } } } = lastValue ?? {}
+  const ttl = Number.isFinite(expiresMs) && { ttlMs: Math.max(0, Math.floor(expiresMs - nowMs)) }
+  const content = { head, tail, ...(attributes && { attributes }) }
+  return { tenant, channel, publisher, ...content, ...ttl, lastValue: { untilMs, original } }
 }
 
 /** Returns a string sort key for a record. Comparing two keys gives the cluster-wide order of their messages. */
@@ -153,7 +177,7 @@ type Sized = Pick<Entry, 'channel' | 'contentBytes' | 'attributes'>
  * Returns the bytes that a last value counts towards the memory limit for last values. The payload size is rounded up
  * to a power of two, so that a value of about the same size can replace it even when the limit is reached.
  */
-const costOf = ({ channel, contentBytes, attributes = '' }: Sized): number => {
+export const costOf = ({ channel, contentBytes, attributes = '' }: Sized): number => {
   const bytes = Math.max(lastValueLimits.leastBytes, contentBytes + attributes.length)
   return costs.channel + costs.message + channel.length + 2 ** Math.ceil(Math.log2(bytes))
 }

@@ -260,6 +260,7 @@ export interface MemberContext extends ClusterLog {
   readonly origin: OriginLog
   readonly lamport: Lamport
   readonly detector: FailureDetector
+  readonly durable: { readonly isRestoring: boolean }
   readonly viewChange: {
     readonly view: View
     readonly promised: ViewId

@@ -77,6 +77,7 @@ export class MessageStore {
     try {
       if (run[0].contentBytes === 0) return this.#lose(run)
       this.listener?.commit(run, results.nowMs)
+      if (run[0].lastValue?.original) this.channels.lastValues.revealCopy(run[0])
       const first = this.channels.keep(run, results.nowMs)
       if (first) this.listener?.repeats()
       this.#enforceBudgets()

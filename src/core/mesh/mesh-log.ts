@@ -37,6 +37,7 @@ import { ForwardedPublisher } from '../results.js'
 import { byName, flattenInfo, type MemberStatus, ownStatus } from '../status.js'
 import type { Publish } from '../step.js'
 import { CatchUp, type Decision } from './catch-up.js'
+import { DurableState } from './durable-state.js'
 import { Clocks, Gossip } from './gossip.js'
 import { install } from './install-view.js'
 import { Readiness, tooFewMembers } from './readiness.js'
@@ -49,6 +50,8 @@ import { ViewChange } from './view-change.js'
  */
 const checkMs = 100
 const busyCheckMs = 20
+/** The interval between two slices of a state file that is being restored. */
+const restoreMs = 1
 /**
  * If this much time passes between two engine steps, this process is assumed to have been paused, and must not suspect
  * its peers for being silent during the pause.
@@ -78,6 +81,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   readonly replication: Replication
   readonly catchUp: CatchUp
   readonly gossip: Gossip
+  readonly durable: DurableState = new DurableState(this)
   readonly #startedMs: number
   #checkedMs = Number.NEGATIVE_INFINITY
   #heartbeatCounters = 0
@@ -118,6 +122,18 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
 
   protected override get expectsCluster(): boolean {
     return this.readiness.expectsCluster
+  }
+
+  override get refusal(): Refusal | undefined {
+    return super.refusal ?? this.durable.refusal
+  }
+
+  /**
+   * True if this node may append the values of its state file. A node without `--join` first waits for its cluster,
+   * which probably has them already.
+   */
+  get #mayRestore(): boolean {
+    return this.durable.isRestoring && !super.refusal && !this.viewChange.busy && !this.expectsCluster
   }
 
   get latestMs(): number {
@@ -191,7 +207,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     const { gossip, publishing, followers } = this
     const { replicator } = this.replication
     return Math.min(
-      this.#nextCheckMs,
+      this.#mayRestore ? this.now.ms + restoreMs : this.#nextCheckMs,
       gossip.nextMs,
       replicator.nextMs,
       publishing.nextMs,
@@ -372,9 +388,15 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     // Commit if `expire` has appended a publish that was waiting for its producer's previous request. In a single-node
     // cluster, no acknowledgement from a peer would arrive to trigger that commit.
     if (this.publishing.expire(ms)) this.replication.commit()
+    if (this.#mayRestore) this.#restore()
     this.replication.flush()
     this.receiver.tick()
     this.sender.flush()
+  }
+
+  #restore(): void {
+    this.durable.restore()
+    this.replication.commit()
   }
 
   #check(nowMs: number): void {

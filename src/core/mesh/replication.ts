@@ -99,10 +99,15 @@ export class OwnLog implements PublishLog {
     if (carrier !== origin.id || origin.committed < this.#carriedSeq || store.channels.lastValues.count === 0) return
     let bytes = 0
     for (const copy of copyValues(tombstones.due(detector, members, members, now.ms), now.ms)) {
-      bytes += sizeOfRun(this.#stamp(copy))
+      bytes += this.appendCopy(copy)
       this.#carriedSeq = origin.received
       if (bytes >= options.frameBytes) return
     }
+  }
+
+  /** Appends a copy of a last value, and returns its size in bytes. */
+  appendCopy(copy: Block): number {
+    return sizeOfRun(this.#stamp(copy))
   }
 
   /**

@@ -86,7 +86,7 @@ class Client(BaseClient):
         the revocation may or may not have been stored, and it is safe to retry.
         """
         response = self._run(self._prepare_revoke(user, ban, timeout))
-        return Revoked(response['answered'], response['missing'])
+        return Revoked(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
 
     @refuse_renamed
     def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:

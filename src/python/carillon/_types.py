@@ -52,10 +52,13 @@ class Revoked:
     """The result of revoke() or lift_ban().
 
     `answered` names the nodes and workers that have confirmed the change. `missing` names the nodes and workers that have
-    not, which receive the change when they are reachable again.
+    not, which receive the change when they are reachable again. `saved` names the nodes that have synced the change to
+    their `--state-file`, and `unsaved` those that could not.
     """
     answered: list[str]
     missing: list[str]
+    saved: list[str] = field(default_factory=list)
+    unsaved: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True)

@@ -77,7 +77,7 @@ class AsyncClient(BaseClient):
     async def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
         loop_state = await self._get_loop_state()
         response = await loop_state.run(self._prepare_revoke(user, ban, timeout))
-        return Revoked(response['answered'], response['missing'])
+        return Revoked(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
 
     @refuse_renamed
     async def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:

@@ -59,6 +59,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
         hears: [b],
         have,
         isLagging: false,
+        isRestoring: true,
         currentWith: [b],
         roster,
         info,

@@ -69,6 +69,7 @@ const state: Arbitrary<MemberState> = fc.record({
   hears: ids,
   have: reaches,
   isLagging: fc.boolean(),
+  isRestoring: fc.boolean(),
   currentWith: ids,
   roster,
   info,

@@ -65,7 +65,10 @@ test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) 
   )
   const [folder = ''] = one('WORKDIR')
   const link = all(final, 'RUN').map(({ words }) => words.join(' '))
-  t.strictSame(link, [`ln -s ${join(folder, manifest.bin.carillon)} /usr/local/bin/carillon`])
+  t.strictSame(link, [
+    `ln -s ${join(folder, manifest.bin.carillon)} /usr/local/bin/carillon`,
+    'install -d -o 1000 -g 1000 -m 700 /var/lib/carillon',
+  ])
   for (const word of ['HEALTHCHECK', 'ENTRYPOINT', 'CMD']) t.ok(all(final, word)[0]?.isExec, `${word} is a list`)
   t.strictSame(one('ENTRYPOINT'), ['carillon'])
   t.equal(optionsOf(one('CMD')).listen, defaults.listen)
@@ -142,6 +145,7 @@ interface Service {
   readonly environment: { readonly [name: string]: string }
   readonly ports: readonly string[]
   readonly secrets: readonly string[]
+  readonly volumes: readonly string[]
   readonly stop_grace_period: string
   readonly ulimits: { readonly nofile: number }
 }
@@ -160,12 +164,13 @@ const withSecrets = (folder: string, options: Options): Options => {
     secretFile: own(options.secretFile),
     jwtSecretFile: own(options.jwtSecretFile),
     apiKeyFile: own(options.apiKeyFile),
+    stateFile: join(folder, `state-${options.name}`),
   }
 }
 
 test('compose.yaml: three nodes with valid options that find each other and need a secret', (t) => {
   t.equal(services.length, 3)
-  for (const [name, { command, environment, ports, secrets, stop_grace_period, ulimits }] of services) {
+  for (const [name, { command, environment, ports, secrets, volumes, stop_grace_period, ulimits }] of services) {
     const options = optionsOf(command, environment)
     t.match(options, { name, advertise: `${name}:7500`, auth: 'jwt', insecure: false })
     t.strictSame(
@@ -178,6 +183,7 @@ test('compose.yaml: three nodes with valid options that find each other and need
       [`127.0.0.1:${url.port}:${options.listen.split(':')[1]}`],
       'reached at loopback only, where it says',
     )
+    t.strictSame([volumes, options.stateFile], [[`state-${name}:/var/lib/carillon`], '/var/lib/carillon/state'])
     t.strictSame(secrets, Object.keys(compose.secrets))
     t.strictSame(
       [options.secretFile, options.jwtSecretFile, options.apiKeyFile],

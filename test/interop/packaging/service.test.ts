@@ -26,7 +26,7 @@ test('the systemd unit runs a valid command with the documented configuration', 
   const [program, ...args] = setting('ExecStart').replace('/etc/carillon', folder).split(' ')
   t.equal(program, 'carillon')
   t.match(args.join(' '), folder)
-  t.strictSame(optionsOf(args), defaults)
+  t.strictSame(optionsOf(args), { ...defaults, stateFile: `/var/lib/${setting('StateDirectory')}/state` })
   t.end()
 })
 

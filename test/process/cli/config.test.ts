@@ -143,7 +143,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
   chmodSync(join(folder, 'open'), 0o644)
   chmodSync(join(folder, 'key'), 0o600)
   const remediesFor = (given: Partial<Options>): string => missingForProduction({ ...defaults, ...given }).join('\n')
-  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate']
+  const wanted = ['--auth jwt', '--join', '--name', '--publish-rate', '--state-file']
   for (const option of wanted) t.match(remediesFor({}), option)
   const cases: readonly (readonly [Partial<Options>, string])[] = [
     [{ listen: '10.0.0.1:7400' }, '--tls-cert'],
@@ -161,7 +161,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
     t.match(remediesFor(options), remedy)
     t.notMatch(remediesFor({}), remedy)
   }
-  const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100 }
+  const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100, stateFile: 'state' }
   t.equal(remediesFor({ ...good, jwtSecretFile: join(folder, 'key') }), '')
   // It is valid for two days.
   const { cert: tlsCert } = new Authority(folder, 'ca').issue('a')
@@ -204,6 +204,6 @@ test('carillon config', async (t) => {
 
 test('for production, workers with tokens need no secret, and an observer needs no --join', (t) => {
   const given = { auth: 'jwt', jwtSecret: 'x'.repeat(32), workers: 2, observe: ['127.0.0.1:7501'] } as const
-  t.notMatch(missingForProduction(resolveOptions(given)).join(), /--secret-file|--join/)
+  t.notMatch(missingForProduction(resolveOptions(given)).join(), /--secret-file|--join|--state-file/)
   t.end()
 })

@@ -1,0 +1,27 @@
+// The interface through which the state file (`--state-file`) reads and restores the last values of a member.
+import type { ValueCopy } from './last-values.js'
+
+/** A value as the file holds it. `time` is the Lamport time at which it was saved, from which its `ttlMs` counts. */
+export type SavedValue = ValueCopy & { readonly seq: number; readonly time: number }
+
+export type Slices = Generator<SavedValue[], undefined>
+
+/** Its methods are called between two steps of the engine. */
+export interface SavedState {
+  /** True once this node holds everything that its file held. Until then, nothing may be written to the file. */
+  readonly isComplete: boolean
+  /** The cluster's time in milliseconds, rounded up. No value that this node holds was published later. */
+  readonly clockMs: number
+  /**
+   * Takes the content of the file, before the engine's first step. A later value of a channel replaces an earlier one.
+   * `savedMs` is the `clockMs` of the last save. Throws BusError if the node must not start with this file.
+   */
+  load(values: Iterable<SavedValue>, savedMs: number): void
+  /**
+   * Returns all values in slices, which may be read after later steps. A value that changes meanwhile may be left out,
+   * and is then among the next `changes`.
+   */
+  snapshot(): Slices
+  /** Returns the values that have changed since the last call, in slices. */
+  changes(): Slices
+}

@@ -1,0 +1,157 @@
+// Decides what a member writes to its state file (`--state-file`), and how it restores that file after a restart.
+//
+// The durable state consists of the last values, which include bans and revocations. Each is saved as a copy that names
+// its order position, like the copy of a value whose origin has died. A member restores a value by appending that copy
+// to its own log, so the latest value of a channel wins, whichever node restores it and when. The README of
+// `core/channels/` has the rules.
+
+import type { Channel } from '../channels/channel.js'
+import { copyOf, costOf } from '../channels/last-values.js'
+import type { SavedState, SavedValue, Slices } from '../channels/saved-state.js'
+import type { MemberContext } from '../cluster/cluster-log.js'
+import { BusError, type Refusal } from '../errors.js'
+import { ticksPerMs } from '../log/lamport-order.js'
+import type { OriginLog } from '../log/record-store.js'
+import type { OwnLog } from './replication.js'
+
+/** The most values that are saved or restored at a time, so that other work does not wait for long. */
+export const sliceValues = 500
+
+const restoring: Refusal = { code: 'not_ready', reason: 'this node or another member is restoring its state file' }
+
+const tooLarge = 'does not fit into memory: raise --max-memory and the heap size to what they were when it was saved'
+
+const tooOld = (channel: string): string =>
+  `is older than the age that --channel-retention now gives to ${channel}, so it could bring back deleted values: ` +
+  'delete the file if another node has a newer one, or else start once with the former age'
+
+type DurableContext = MemberContext & { readonly own: OwnLog; readonly gossip: { touch(): void } }
+
+export class DurableState implements SavedState {
+  readonly #mesh: DurableContext
+  /** The values from the file that this node has not yet seen committed. */
+  #pending: SavedValue[] = []
+  #hasServed = false
+
+  constructor(mesh: DurableContext) {
+    this.#mesh = mesh
+  }
+
+  get isRestoring(): boolean {
+    return this.#pending.length > 0
+  }
+
+  get isComplete(): boolean {
+    return this.#mesh.isCaughtUp && !this.isRestoring
+  }
+
+  get clockMs(): number {
+    return Math.ceil(this.#mesh.lamport.at(this.#mesh.now.ms) / ticksPerMs)
+  }
+
+  /**
+   * Why a node that has caught up cannot serve yet. It waits for the files of all members, because its own may be stale
+   * or missing. A node that has begun to serve does not stop for a member that starts later.
+   */
+  get refusal(): Refusal | undefined {
+    this.#hasServed ||= this.#hasQuorum && this.#restorer === undefined && !this.#hasUncommittedCopies
+    return this.#hasServed ? undefined : restoring
+  }
+
+  get #hasQuorum(): boolean {
+    return this.#mesh.viewChange.view.members.length >= this.#mesh.options.quorum
+  }
+
+  /** The oldest member that is restoring. Members take turns, so that no value is appended twice. */
+  get #restorer(): string | undefined {
+    const { viewChange, detector, self } = this.#mesh
+    return viewChange.view.members.find((id) => (id === self ? this : detector.get(id)?.state)?.isRestoring)
+  }
+
+  get #hasUncommittedCopies(): boolean {
+    return this.#mesh.orderedLog.origins.some((origin) => origin.at(origin.committed + 1)?.lastValue?.original)
+  }
+
+  load(values: Iterable<SavedValue>, savedMs: number): void {
+    const { store, options, lamport, now } = this.#mesh
+    const latest = new Map<string, SavedValue>()
+    let bytes = 0
+    for (const value of values) {
+      const key = `${value.tenant}\0${value.channel}`
+      const earlier = latest.get(key)
+      bytes += sizeOf(value) - (earlier ? sizeOf(earlier) : 0)
+      if (bytes > (options.maxMemory || bytes)) throw new BusError('bad_option', tooLarge)
+      latest.set(key, value)
+    }
+    for (const { tenant, channel, lastValue } of latest.values()) {
+      // A deletion is retained for the age of its channel, so it outlives every value in the file unless that age has
+      // been reduced.
+      const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.retentionOf(tenant, channel)
+      if (savedMs + lastsMs < now.wall && now.wall < lastValue.untilMs)
+        throw new BusError('bad_option', tooOld(channel))
+      // New values must be ordered after the restored ones, even if the wall clock has gone back.
+      lamport.witness(lastValue.original.time)
+    }
+    lamport.advanceClock(Math.floor(lamport.time / ticksPerMs), now.ms)
+    this.#pending = [...latest.values()]
+    this.#hasServed = false
+  }
+
+  /**
+   * If it is this member's turn, appends the next slice of those values that the cluster lacks. They stay pending until
+   * they are committed, because a view change may drop uncommitted records.
+   */
+  restore(): void {
+    const { store, own, orderedLog, options, gossip, self } = this.#mesh
+    if (this.#restorer !== self || this.#hasUncommittedCopies) return
+    const clockMs = orderedLog.clockMs()
+    const isWanted = (value: SavedValue): boolean =>
+      value.lastValue.untilMs > clockMs && store.channels.lastValues.lacks(value, value.lastValue.original)
+    const wanted = this.#pending.splice(-sliceValues).filter(isWanted)
+    this.#pending.push(...wanted)
+    let bytes = 0
+    for (const { seq: _seq, time, ...copy } of wanted.reverse()) {
+      const stoppedMs = Math.max(0, Math.floor(clockMs - time / ticksPerMs))
+      bytes += own.appendCopy(copy.ttlMs ? { ...copy, ttlMs: Math.max(0, copy.ttlMs - stoppedMs) } : copy)
+      if (bytes >= options.frameBytes) break
+    }
+    if (!this.isRestoring) gossip.touch()
+  }
+
+  snapshot(): Slices {
+    return this.#slice(channelsWithValues([...this.#mesh.orderedLog.origins]))
+  }
+
+  changes(): Slices {
+    const { lastValues } = this.#mesh.store.channels
+    const { changed = [] } = lastValues
+    lastValues.changed = new Set()
+    return this.#slice(changed)
+  }
+
+  *#slice(channels: Iterable<Channel>): Slices {
+    const mesh = this.#mesh
+    let slice: SavedValue[] = []
+    let bytes = 0
+    for (const { value } of channels) {
+      if (!value) continue
+      const seq = slice.length + 1
+      slice.push({ ...copyOf(value, mesh.now.ms), seq, time: mesh.lamport.at(mesh.now.ms) + seq })
+      bytes += value.size
+      if (seq < sliceValues && bytes < mesh.options.frameBytes) continue
+      yield slice
+      slice = []
+      bytes = 0
+    }
+    if (slice.length > 0) yield slice
+  }
+}
+
+function* channelsWithValues(origins: readonly OriginLog[]): Generator<Channel> {
+  for (const origin of origins)
+    for (const seq of [...origin.lastValueSeqs])
+      if (origin.lastValueSeqs.has(seq)) yield origin.at(seq)?.channelRef as Channel
+}
+
+const sizeOf = ({ channel, attributes, head, tail }: SavedValue): number =>
+  costOf({ channel, attributes, contentBytes: head.length + tail.length })

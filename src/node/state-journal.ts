@@ -1,0 +1,172 @@
+// The format of the state file, and the order of the writes that keeps it valid through a crash at any moment.
+//
+//   header: magic and version | time of the last save | length of the file | SHA-256 of the body and the fields before
+//   body:   name of the cluster | slices of values, encoded like records between nodes
+//
+// A save appends the values that have changed, syncs them, and then syncs a header that includes them. Bytes beyond the
+// header's length are thus the rest of an interrupted save, and any other difference is damage. The header lies within
+// one sector, which disks write atomically. Once the file has doubled, it is rewritten under another name and renamed.
+//
+// This file does no I/O itself, so the simulator runs it on a simulated disk.
+import { createHash } from 'node:crypto'
+import { BinaryReader, BinaryWriter } from '../backend/wire/binary.js'
+import { packRecords, parseRecords } from '../backend/wire/records.js'
+import type { SavedState, SavedValue, Slices } from '../core/channels/saved-state.js'
+import { BusError } from '../core/errors.js'
+
+const magic = 'carillon state 1\n'
+const offsets = { savedMs: 18, length: 24, digest: 32, body: 64 }
+const integerBytes = 6
+
+/**
+ * - `slackBytes`: the file is rewritten when it has grown to twice the size of its last rewrite, plus this much.
+ * - `slices`: how many slices of a rewrite are written before the latest changes get their turn.
+ * - `idleMs`: how often the time in the header is updated while no value changes.
+ */
+export const journalLimits = { slackBytes: 2 ** 20, slices: 16, idleMs: 60_000 }
+
+/** The state file (`current`), and the temporary file that will replace it (`next`). */
+export type FileName = 'current' | 'next'
+
+/** The operations on the two files. The caller of `StateJournal.save` waits for the result of each. */
+export interface Disk<Result> {
+  /** Creates an empty `next`. */
+  create(): Result
+  write(file: FileName, bytes: Uint8Array, at: number): Result
+  sync(file: FileName): Result
+  /** Durably renames `next` to `current`. */
+  rename(): Result
+}
+
+/** The part of a file that has been written so far. */
+class Written {
+  length = offsets.body
+  readonly hash = createHash('sha256')
+}
+
+export class StateJournal<Result> {
+  #current: Written | undefined
+  #next: { readonly written: Written; readonly slices: Slices } | undefined
+  #rewriteAt = 0
+  #savedMs = 0
+
+  constructor(
+    private readonly state: SavedState,
+    private readonly cluster: string,
+    private readonly disk: Disk<Result>,
+    private readonly limits = journalLimits,
+  ) {}
+
+  /** True if a rewrite is in progress, so that `save` should be called again without delay. */
+  get isRewriting(): boolean {
+    return this.#next !== undefined
+  }
+
+  /**
+   * Passes the content of the file to the engine. Throws BusError, whose message continues "the state file ...", if
+   * the node must not start with it.
+   */
+  load(file: Buffer): void {
+    const body = new BinaryReader(verify(file))
+    const cluster = body.text(file.length)
+    if (cluster !== this.cluster)
+      refuse(`belongs to the cluster "${cluster}", not "${this.cluster}": correct --cluster or --state-file`)
+    this.state.load(readValues(body), file.readUIntBE(offsets.savedMs, integerBytes))
+  }
+
+  /**
+   * Makes all values durable that the node holds when the first operation is requested. Returns false, and writes
+   * nothing, if the node has not restored the file yet. After a failed operation, call `reset`.
+   */
+  *save(): Generator<Result, boolean> {
+    const { state, disk, limits } = this
+    if (!state.isComplete) return false
+    const current = this.#current
+    const lengthBefore = current?.length ?? 0
+    if (!this.#next && (!current || lengthBefore > this.#rewriteAt)) yield* this.#beginRewrite()
+    const next = this.#next
+    const isRewritten = yield* this.#continueRewrite(current ? limits.slices : Number.POSITIVE_INFINITY)
+    for (const slice of state.changes()) {
+      const bytes = encode(slice)
+      if (current) yield this.#append('current', current, bytes)
+      if (next) yield this.#append('next', next.written, bytes)
+    }
+    if (next && isRewritten) {
+      yield* this.#commit('next', next.written)
+      yield disk.rename()
+      this.#current = next.written
+      this.#next = undefined
+      this.#rewriteAt = 2 * next.written.length + limits.slackBytes
+    } else if (current && (current.length > lengthBefore || state.clockMs - this.#savedMs > limits.idleMs))
+      yield* this.#commit('current', current)
+    return true
+  }
+
+  /** Makes the next save rewrite the file. After a failed write or sync, nobody knows what has reached the disk. */
+  reset(): void {
+    this.#current = undefined
+    this.#next = undefined
+  }
+
+  *#beginRewrite(): Generator<Result> {
+    yield this.disk.create()
+    // Start to track changes. Those so far have no file to be appended to, and are part of the snapshot.
+    if (!this.#current) this.state.changes()
+    this.#next = { written: new Written(), slices: this.state.snapshot() }
+    const name = new BinaryWriter(0)
+    name.text(this.cluster)
+    yield this.#append('next', this.#next.written, name.bytes)
+  }
+
+  /** Writes up to `count` slices of the snapshot. Returns true if none is left. */
+  *#continueRewrite(count: number): Generator<Result, boolean> {
+    for (let i = 0; this.#next && i < count; i++) {
+      const { value: slice } = this.#next.slices.next()
+      if (!slice) return true
+      yield this.#append('next', this.#next.written, encode(slice))
+    }
+    return false
+  }
+
+  #append(file: FileName, written: Written, bytes: Uint8Array): Result {
+    written.hash.update(bytes)
+    written.length += bytes.length
+    return this.disk.write(file, bytes, written.length - bytes.length)
+  }
+
+  *#commit(file: FileName, { length, hash }: Written): Generator<Result> {
+    this.#savedMs = this.state.clockMs
+    const header = Buffer.alloc(offsets.body)
+    header.write(magic)
+    header.writeUIntBE(this.#savedMs, offsets.savedMs, integerBytes)
+    header.writeUIntBE(length, offsets.length, integerBytes)
+    header.set(hash.copy().update(header.subarray(0, offsets.digest)).digest(), offsets.digest)
+    yield this.disk.sync(file)
+    yield this.disk.write(file, header, 0)
+    yield this.disk.sync(file)
+  }
+}
+
+const refuse = (reason: string): never => {
+  throw new BusError('bad_option', reason)
+}
+
+/** Returns the body of an intact file. */
+const verify = (file: Buffer): Buffer => {
+  const remedy = 'restore it from a backup, or move it away so that the node copies the state from its cluster'
+  if (file.length < offsets.body || file.toString('latin1', 0, magic.length) !== magic)
+    refuse(`is damaged, or is not a state file of this version of Carillon: ${remedy}`)
+  const body = file.subarray(offsets.body, file.readUIntBE(offsets.length, integerBytes))
+  const digest = createHash('sha256').update(body).update(file.subarray(0, offsets.digest)).digest()
+  return digest.equals(file.subarray(offsets.digest, offsets.body)) ? body : refuse(`is damaged: ${remedy}`)
+}
+
+const encode = (slice: readonly SavedValue[]): Buffer => {
+  const writer = new BinaryWriter(0)
+  for (const part of packRecords(slice, 0)) writer.block(part)
+  return writer.bytes
+}
+
+function* readValues(body: BinaryReader): Generator<SavedValue> {
+  while (!body.isAtEnd) yield* parseRecords([body.block(), body.block()], 0) as SavedValue[]
+}
