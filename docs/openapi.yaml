@@ -871,6 +871,7 @@ components:
       properties:
         user: { anyOf: [{ $ref: '#/components/schemas/Name' }, { type: integer }] }
         ban: { type: string, description: 'When the ban ends: an ISO 8601 timestamp with a time zone, or `forever`. The value `lift` ends a ban, and revokes no tokens.' }
+        key: { type: string, description: 'An idempotency key of 1 to 256 bytes. Within the retention time, a retry with the same key changes nothing, and so cannot undo a later call.' }
     Revoked:
       type: object
       additionalProperties: false

@@ -1,5 +1,6 @@
 // The routes that revoke a user's tokens or ban the user, and that list these revocations. `auth/api-keys.ts` enforces
 // the revocations.
+import { hash } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { userBytes } from '../auth/permissions.js'
 import { parseTime } from '../auth/revoked-tokens.js'
@@ -15,7 +16,7 @@ import type { Coverage, RevocationList } from '../core/inspection.js'
 import type { Effect } from '../core/step.js'
 import type { NodeHandle } from '../http/bus.js'
 import { createErrorResponse } from '../http/errors.js'
-import { fits } from '../http/names.js'
+import { checkKey, fits } from '../http/names.js'
 import type { HttpRequest, Route } from '../http/request.js'
 import { json } from '../http/response.js'
 import type { HttpServer } from '../http/server.js'
@@ -53,8 +54,8 @@ const integers = { min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }
 const readUser = (reader: JsonReader): string =>
   reader.kind === 'number' ? String(readInteger(reader, 'user', integers)) : readString(reader, 'user')
 
-const fields = new Fields<{ user: string; ban: string }, undefined>(
-  { user: readUser, ban: (reader) => readString(reader, 'ban') },
+const fields = new Fields<{ user: string; ban: string; key: string }, undefined>(
+  { user: readUser, ban: (reader) => readString(reader, 'ban'), key: (reader) => readString(reader, 'key') },
   { subject: 'subject was renamed to user' },
 )
 
@@ -79,8 +80,7 @@ const revokeUpTo = (issuedMs: number, tenant: string, user: string, known: Revoc
   return { kind: 'tokens', tenant, user, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
 }
 
-const readRevocations = ({ tenant }: HttpRequest, body: JsonReader, known: Revocations | undefined) => {
-  const { user = '', ban } = fields.readBody(body, undefined)
+const createRevocations = (tenant: string, user: string, ban: string | undefined, known: Revocations | undefined) => {
   if (!fits(user, userBytes)) refuse(`user must be the sub of a token, of 1 to ${userBytes} bytes`)
   if (/^api-key(:|$)/.test(user)) refuse('this user is an API key: remove the key from --api-key-file instead')
   const earlier = known?.byUser.get(user) ?? []
@@ -99,10 +99,18 @@ const readRevocations = ({ tenant }: HttpRequest, body: JsonReader, known: Revoc
   return [banned, ...others.map((each) => ({ ...banned, tenant: each.tenant }))]
 }
 
-const publish = (bus: NodeHandle, revocations: readonly Revocation[]): Promise<Outcome> =>
+/**
+ * Publishes revocations. `call` identifies a call with an idempotency key, whose retries must not be stored again,
+ * because they would undo any later call. The messages of a retry have other times, so their content has no digest.
+ */
+const publish = (bus: NodeHandle, revocations: readonly Revocation[], call: string | undefined): Promise<Outcome> =>
   new Promise((resolve) => {
+    const messages = revocations.map(toMessage).map((message) => {
+      const key = call && hash('sha256', call + message.channel, 'base64url')
+      return key ? { ...message, dedupKey: { user: '', key, digest: 0 } } : message
+    })
     const publisher = { settle: (effect: Effect) => effect.type === 'published' && resolve(effect.outcome) }
-    bus.step({ type: 'publish', publisher, messages: revocations.map(toMessage), ack: 'all', minReplicas: 1 })
+    bus.step({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 })
   })
 
 export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
@@ -126,13 +134,16 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   /** `earlier` is the result of the first round, if this is the second. */
   const revoke = async (
     request: HttpRequest,
-    revocations: readonly Revocation[],
+    wanted: readonly Revocation[],
+    call: string | undefined,
     earlier?: Coverage,
   ): Promise<void> => {
-    const outcome = await publish(bus, revocations)
+    const outcome = await publish(bus, wanted, call)
     if (!outcome.ok)
       return request.refuse(earlier ? unconfirmed : createErrorResponse(outcome.code, outcome.reason, outcome))
-    for (const { kind, user, tenant, untilMs } of earlier ? [] : revocations)
+    // After a retry, confirm what the first attempt or a later call has stored.
+    const revocations = wanted.map((each, i) => (outcome.duplicates[i] && bus.revocations?.current(each)) || each)
+    for (const { kind, user, tenant, untilMs } of earlier || outcome.duplicates[0] ? [] : revocations)
       bus.report({
         event: untilMs > 0 ? 'user_revoked' : 'ban_lifted',
         detail: { kind, user, tenant, by: request.identity.user },
@@ -140,12 +151,12 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     const coverage = await askInTurn(revocations, earlier)
     if (!coverage) return request.refuse(unconfirmed)
     const { answered, missing, values } = coverage
-    const [{ kind, tenant, user, atMs }] = revocations as [Revocation]
+    const [{ kind, tenant, user, atMs }] = wanted as [Revocation]
     // If some process has accepted a later token, the issuer's clock may be ahead of this node's, and the user may hold
     // such a token too. A second round revokes the tokens up to that time.
     const issuedMs = latestIssuedMs(values.map((each) => each?.issuedMs ?? 0))
     if (kind === 'tokens' && !earlier && issuedMs > atMs)
-      return revoke(request, [revokeUpTo(issuedMs, tenant, user, bus.revocations)], coverage)
+      return revoke(request, [revokeUpTo(issuedMs, tenant, user, bus.revocations)], call && `${call} again`, coverage)
     // Respond only when the revoked period has ended, because a replacement token issued within it would be revoked too.
     await sleep(Math.max(0, Math.min(atMs + 2 - Date.now(), skewWaitMaxMs)))
     const [saved, unsaved] = [true, false].map((isSaved) => answered.filter((_, i) => values[i]?.isSaved === isSaved))
@@ -156,7 +167,14 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     if (!authenticator) refuse('this node runs without --auth, so it has no users')
     if (bus.status().log.kind === 'jetstream')
       refuse('nodes on JetStream do not store revocations: use --revoked-tokens')
-    revoke(request, readRevocations(request, body, bus.revocations)).catch((error) => request.fail(error))
+    const { user = '', ban, key } = fields.readBody(body, undefined)
+    const call =
+      key === undefined
+        ? key
+        : JSON.stringify([request.identity.publisher, checkKey(key, request.context.options), ban])
+    revoke(request, createRevocations(request.tenant, user, ban, bus.revocations), call).catch((error) =>
+      request.fail(error),
+    )
   }
   return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'revoke', bodyLimit: 'maxMessageBytes', handle }
 }

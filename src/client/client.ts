@@ -11,7 +11,7 @@ import { type ClientInput, ClientMachine } from './core/machine.js'
 import type { ClientEffect } from './core/network.js'
 import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'
 import { checkJson, encodeMessage, type PublishCall, type Published, type PublishOptions } from './core/outbox.js'
-import type { Revoked } from './core/revoke-call.js'
+import type { Revoked, RevokeRequest } from './core/revoke-call.js'
 import type { Io, Open } from './io.js'
 import { Presence, type PresenceOptions, type PresenceSession } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
@@ -319,13 +319,13 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     return this.#revoke({ user, ban: 'lift' }, options, ['timeoutMs'])
   }
 
-  #revoke(fields: object, options: RevokeOptions, known: readonly string[]): Promise<Revoked> {
+  #revoke(fields: RevokeRequest['fields'], options: RevokeOptions, known: readonly string[]): Promise<Revoked> {
     return new Promise((resolve, reject) => {
       checkOptions('revoke', options, known)
       if (this.#state === 'closed') throw new ClosedError()
       this.#checkPage()
       const { timeoutMs = revokeMs } = options
-      this.#step({ type: 'revoke', request: { body: JSON.stringify(fields), timeoutMs, resolve, reject } })
+      this.#step({ type: 'revoke', request: { fields, timeoutMs, resolve, reject } })
     })
   }
 

@@ -193,6 +193,7 @@ interface PublishingContext {
 }
 
 export const stopping: Refusal = { code: 'draining', reason: 'this node is stopping' }
+export const outdated = overloaded('publish_queue', 'this node was paused, so the request may be stale: retry it')
 const late: Refusal = {
   code: 'not_ready',
   reason: 'this node could not accept the request in time; nothing was published',
@@ -258,7 +259,8 @@ export class Publishing {
         : splitAll(publish.messages)
       if (messages) repeats = messages.map((message) => dedupKeys.find(message, results.nowMs))
       const conflict = messages && joinConflicts(findConflicts(messages, repeats))
-      refusal = this.#context.refusal() ?? conflict ?? this.#findRefusal(publish)
+      const stale = results.isStale(publish.publisher, sinceMs) ? outdated : undefined
+      refusal = this.#context.refusal() ?? stale ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
       results.contain(error)
     }

@@ -2,7 +2,7 @@
 // the effects that it returns. The engine routes each input to the replicated log (the mesh, an observer's log or
 // JetStream) and to presence. Given the same inputs, times and random numbers, it always returns the same effects.
 
-import { stopping } from './admission.js'
+import { outdated, stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
 import type { Channels, PresenceListener } from './channels/channels.js'
 import { auditDedupRecords, auditPrincipals } from './channels/invariants.js'
@@ -12,7 +12,7 @@ import type { Revocations } from './channels/revocations.js'
 import type { SavedState } from './channels/saved-state.js'
 import { type Holding, Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
-import { displaced, overloaded, type Refusal } from './errors.js'
+import { displaced, type Refusal } from './errors.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/lamport-order.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
@@ -21,7 +21,7 @@ import type { NodeInfo } from './peer-messages.js'
 import { Leases } from './presence/leases.js'
 import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
-import { ForwardedPublisher, Results } from './results.js'
+import { Results } from './results.js'
 import type { Status } from './status.js'
 import type { Effect, Input, Membership, Poll, Publish, Subscriber } from './step.js'
 
@@ -137,8 +137,6 @@ const nothing: Effect[] = []
  */
 const sweepMs = 250
 
-const outdated = overloaded('publish_queue', 'this node was paused, so the request may be stale: retry it')
-
 export interface EngineOptions extends Pick<LogContext, 'options' | 'random' | 'now'> {
   readonly Log: new (options: LogContext) => ReplicatedLog
 }
@@ -220,8 +218,7 @@ export class Engine {
    */
   step(input: Input, now: Now): readonly Effect[] {
     this.#effects = nothing
-    this.#results.nowMs = now.ms
-    this.#results.work = 0
+    this.#results.begin(now.ms)
     this.#usage.eviction.work = 0
     this.#log.begin(now)
     this.#take(input, now.ms)
@@ -273,7 +270,7 @@ export class Engine {
         log.leave()
         break
       default:
-        if (!this.#refusesForward(input)) log.receive(input)
+        log.receive(input)
     }
   }
 
@@ -302,23 +299,6 @@ export class Engine {
     const updates = messages.filter(({ channel }) => splitPresenceName(channel)[3] === 'update')
     const replicas = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
     return this.#reserve(tenant, [...messages, ...replicas], principal)
-  }
-
-  /**
-   * Refuses presence messages that another node has forwarded to this node, if this process has just resumed from a
-   * long pause. Returns true in that case. The messages may have waited in the socket throughout the pause, and could
-   * put a user who has since left back into a room.
-   */
-  #refusesForward(input: LogInput): boolean {
-    if (input.type !== 'received' || input.message.type !== 'forward') return false
-    const { observer, number, messages, more } = input.message
-    // If a forwarded publish is split over several frames, send the refusal only after its last frame. With an earlier
-    // refusal, the remaining frames could still be stored although the publisher was told that the publish had failed.
-    if (more) return false
-    if (!isLeaseTenant(messages[0]?.tenant ?? '') || !this.#leases.mayBeOutdated(this.#results.nowMs)) return false
-    const publisher = new ForwardedPublisher(input.from, { observer, number })
-    this.#results.published(publisher, { ok: false, ...outdated, unknown: false })
-    return true
   }
 
   #subscribe(poll: Poll): void {

@@ -577,6 +577,8 @@ export interface Pong {
    * if the sender's cluster has more members, and higher for a member than for another observer.
    */
   readonly rank: number
+  /** How far the sender holds each log. At a member, that covers every acknowledged message. See `ReadBarrier`. */
+  readonly have: readonly LogEnd[]
 }
 
 /**

@@ -51,8 +51,16 @@ export class ForwardedPublisher {
 
 /** Represents the publisher when the core itself publishes presence leases and member lists. */
 export class OwnPublisher {
+  readonly isInProcess = true
+
   constructor(readonly settle: (isStored: boolean) => void) {}
 }
+
+/**
+ * A running node takes several steps a second. If more than `stepMs` passes between two, its process was paused. It then
+ * allows `backlogMs` for reading the requests that have waited in its sockets, which it cannot tell from new ones.
+ */
+export const pauseLimits = { stepMs: 1000, backlogMs: 1000 }
 
 /**
  * Turns the results of polls and publishes into effects (actions for the engine's caller to perform), and counts the
@@ -86,7 +94,27 @@ export class Results {
    */
   readonly deliveryTimes = new Histogram()
 
+  #hasStepped = false
+  #staleBeforeMs = Number.NEGATIVE_INFINITY
+
   constructor(readonly emit: (effect: Effect) => void) {}
+
+  /** Starts a step at this time of the monotonic clock. */
+  begin(nowMs: number): void {
+    if (nowMs - this.nowMs > pauseLimits.stepMs && this.#hasStepped) this.#staleBeforeMs = nowMs + pauseLimits.backlogMs
+    this.#hasStepped = true
+    this.nowMs = nowMs
+    this.work = 0
+  }
+
+  /**
+   * True if a publish that was received at `sinceMs` may have waited during a pause of this node. Its client may have
+   * given up and written a newer value elsewhere, which this publish would overwrite. A publisher in the same process
+   * was paused too, and so has done nothing else meanwhile.
+   */
+  isStale(publisher: Publisher, sinceMs: number): boolean {
+    return sinceMs < this.#staleBeforeMs && !('isInProcess' in publisher)
+  }
 
   report(event: Report['event'], detail: NonNullable<Report['detail']>): void {
     this.emit({ type: 'report', report: { event, detail } })

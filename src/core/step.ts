@@ -9,7 +9,7 @@ import type { Report } from './report.js'
 
 /**
  * An opaque handle for the request that waits for a publish's result. The core only hands it back in the effect
- * `published`.
+ * `published`. It has the property `isInProcess` if the publisher runs in the node's own process (`Results.isStale`).
  */
 export type Publisher = object
 
@@ -30,6 +30,11 @@ export interface Publish {
 /** A request or stream that waits for messages. The core stores its subscription in `subscription`. */
 export interface Subscriber {
   subscription?: object | undefined
+  /**
+   * True if the subscriber reads stored messages, which must include every message that has been acknowledged so far.
+   * The core may then defer its first poll, and resets this flag. See `ReadBarrier`.
+   */
+  needsBarrier?: boolean
   /**
    * The size of the subscriber's request line and headers, which stay in memory while it waits and count towards its
    * budget.

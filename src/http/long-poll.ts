@@ -50,7 +50,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     all: readonly Wanted[],
     protected readonly terms: PollTerms,
   ) {
-    this.#parts = all.map((wanted, i) => new PollPart(this, wanted, i === 0 ? request.headBytes : 0))
+    this.#parts = all.map((wanted, i) => new PollPart(this, wanted, i === 0 ? request.headBytes : 0, terms))
     this.#due = this.#parts.toReversed()
     this.#unsettled = all.length
     this.#untilMs = Math.ceil(performance.now() + terms.waitMs)
@@ -226,6 +226,7 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
   hasWaited = false
   isSettled = false
   from: From
+  needsBarrier: boolean
   /** The channels that the client may read in this subscription. Undefined until its permissions have been checked. */
   authorized: Authorized | undefined
   readonly principal: string | undefined
@@ -234,8 +235,13 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
     private readonly poll: LongPoll<Wanted>,
     readonly wanted: Wanted,
     readonly headBytes: number,
+    { waitMs, lenientMs }: PollTerms,
   ) {
-    this.from = wanted.from
+    const { from } = wanted
+    this.from = from
+    // A poll that waits at a cursor gets each message as soon as it is committed.
+    const isTailing = lenientMs !== undefined || (waitMs > 0 && typeof from === 'object' && 'cursor' in from)
+    this.needsBarrier = from !== 'now' && !isTailing
     this.principal = poll.request.memoryPrincipal
   }
 

@@ -133,6 +133,7 @@ export class Stream implements ResultHandler {
   #children: Set<Stream> | undefined
   /** Where a stream without a cursor begins, such as `earliest`. */
   #from: From = 'earliest'
+  needsBarrier = false
   /**
    * Which one-time notification the stream's transport (SSE or WebSocket) gets next: first `started`, when the starting
    * cursor is known, and then `caughtUp`, when all stored messages have been sent.
@@ -226,6 +227,7 @@ export class Stream implements ResultHandler {
     if (memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
     if (typeof from === 'object' && 'cursor' in from) this.#cursor = from.cursor
     else this.#from = from
+    this.needsBarrier = from !== 'now'
     this.#poll()
   }
 

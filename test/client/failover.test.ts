@@ -131,6 +131,26 @@ test('a revocation is repeated until a node confirms it', (t) => {
   t.end()
 })
 
+test('the retries of a revocation share a key, and a different call for the same user waits for them', (t) => {
+  const script = new Script()
+  for (const ban of ['lift', 'lift', 'forever', 'lift']) script.revoke(60_000, 'ann', ban)
+  script.revoke(60_000, 'bob', 'forever')
+  const open = () => script.openCalls.map(({ body }) => `${body.user} ${body.ban}`)
+  const [first, ...others] = script.openCalls
+  const confirmed = { answered: ['a'], missing: [] }
+  t.strictSame(open(), ['ann lift', 'ann lift', 'bob forever'])
+  for (const call of others) call.answer(confirmed)
+  first?.fail()
+  script.runUntil(() => script.openCalls.length > 0)
+  t.strictSame(script.last.body, first?.body)
+  for (const next of ['ann forever', 'ann lift']) {
+    script.last.answer(confirmed)
+    t.strictSame(open(), [next])
+  }
+  t.equal(new Set(script.calls.map(({ body }) => body.key)).size, 5)
+  t.end()
+})
+
 test('a revocation that fails says whether it may have been carried out', (t) => {
   const cases: readonly (readonly [(script: Script) => unknown, string])[] = [
     [() => {}, 'outcome_unknown'],

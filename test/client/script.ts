@@ -242,8 +242,8 @@ export class Script {
     return publish
   }
 
-  revoke(timeoutMs = 30_000): Result {
-    const request = Object.assign(new Result(), { body: '{}', timeoutMs })
+  revoke(timeoutMs = 30_000, user = 'ann', ban?: string): Result {
+    const request = Object.assign(new Result(), { fields: { user, ban }, timeoutMs })
     this.step({ type: 'revoke', request })
     return request
   }

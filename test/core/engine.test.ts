@@ -87,7 +87,7 @@ test('a bug in a poll fails only that poll, is reported, and leaves no subscript
   t.end()
 })
 
-test('after a long pause, a node refuses presence messages, but no others', (t) => {
+test('after a long pause, a node refuses the messages of its clients and of observers', (t) => {
   const outcomesAfterPause = (tenant: string): unknown[] => {
     const node = new SingleNode()
     node.pass(300)
@@ -99,7 +99,7 @@ test('after a long pause, a node refuses presence messages, but no others', (t) 
       .flatMap((each) => (each.type === 'send' && each.message.type === 'forwarded' ? each.message.outcome.ok : []))
     return [...forwarded, node.publish(messages)?.ok]
   }
-  t.strictSame(outcomesAfterPause('main'), [true, true])
+  t.strictSame(outcomesAfterPause('main'), [false, false])
   t.strictSame(outcomesAfterPause(leaseTenantOf('main')), [false, false])
   t.end()
 })

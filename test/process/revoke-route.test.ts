@@ -130,3 +130,19 @@ test('more revocations than a node has places for questions all succeed', async 
   await revokeAll()
   t.strictSame(new Set(await revokeAll()), new Set([200]))
 })
+
+test('a retry with the same key does not undo a later call', async (t) => {
+  const [first, second] = (await startNodes(t, 2, access)) as [NodeRuntime, NodeRuntime]
+  const revoke = (node: NodeRuntime, ban: string, key: string) =>
+    post(node, '/main/bus/revoke', admin, { user: 'eve', ban, key })
+  const isAdmitted = async () =>
+    (await publish(first, await sign({ sub: 'eve', publish: '*', iat: nowSeconds() }))).status
+  await revoke(first, 'forever', 'one')
+  await revoke(first, 'lift', 'two')
+  t.match(await revoke(second, 'forever', 'one'), { status: 200, text: /"missing":\[\]/ })
+  t.equal(await isAdmitted(), 200, 'the ban stays lifted')
+  await revoke(first, 'forever', 'three')
+  t.match(await revoke(second, 'lift', 'two'), { status: 200, text: /"missing":\[\]/ })
+  t.not(await isAdmitted(), 200, 'the new ban stays')
+  t.match(await revoke(first, 'lift', ''), { status: 400, text: /bad_key/ })
+})

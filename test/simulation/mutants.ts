@@ -82,6 +82,44 @@ export const mutants = {
     caughtBy: 'messageBeforeClock',
   },
 
+  // The latest write
+
+  /** A member refuses the writes that have waited during its pause. */
+  staleAtMember: {
+    edits: [['results.isStale(publish.publisher, sinceMs)', 'false']],
+    caughtBy: 'pausedNodeRefuses',
+  },
+  /** An observer does not forward the writes that have waited during its pause. */
+  staleAtObserver: {
+    edits: [['results.isStale(pending.publisher, pending.sinceMs)', 'false']],
+    caughtBy: 'pausedNodeRefuses',
+  },
+  /** A write that was queued before a pause has waited during it, however late the queue is released. */
+  staleInQueue: {
+    edits: [['sinceMs < this.#staleBeforeMs', 'sinceMs >= 0 && this.nowMs < this.#staleBeforeMs']],
+    caughtBy: 'queuedWriteIsStale',
+  },
+  /** A jump of the cluster's clock shortens the life of no last value. */
+  clockJump: {
+    edits: [['jumpMs > options.clockToleranceMs ? jumpMs : 0', '0']],
+    caughtBy: 'wrongClockDeletesNothing',
+  },
+  /** The time for which a machine was suspended is no jump of the cluster's clock. */
+  suspensionIsNoJump: {
+    edits: [['this.now.ms + suspendedMs', 'this.now.ms']],
+    caughtBy: 'valueExpiresDuringSuspension',
+  },
+  /** A read waits for the messages that were acknowledged before it. */
+  readBarrier: {
+    edits: [['ends?.every(isCommitted) ? sinceMs', 'ends ? sinceMs']],
+    caughtBy: 'readsIncludeAcknowledged',
+  },
+  /** Only the answer to a later ping tells an observer what was acknowledged before a read. */
+  barrierAfterPing: {
+    edits: [['if (read.sinceMs < pingedMs) read.ends', 'read.ends']],
+    caughtBy: 'earlierPongDoesNotCount',
+  },
+
   // Views
 
   /** R4: a node accepts nothing between its STATE message and the new view. */
@@ -736,7 +774,7 @@ export const mutants = {
   /** A deletion stays after its time to live. */
   lastValueTombstone: {
     edits: [
-      ['entry.lastValue ? entry.lastValue.untilMs', 'entry.lastValue && endMs > nowMs ? entry.lastValue.untilMs'],
+      ['entry.lastValue ? this.orderedLog.expiryOf', 'entry.lastValue && endMs > nowMs ? this.orderedLog.expiryOf'],
     ],
     caughtBy: 'deletionMeetsOlderValue',
   },

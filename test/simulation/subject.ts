@@ -3,6 +3,7 @@ import * as lastValue from '../core/channels/last-value-scenarios.js'
 import * as channels from '../core/channels/scenarios.js'
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
 import { retrySkippedNumber, useKeyAgain, wakeOldAttempt } from '../core/mesh/key-scenarios.js'
+import * as latest from '../core/mesh/latest-write-scenarios.js'
 import * as membership from '../core/mesh/membership-scenarios.js'
 import * as orphans from '../core/mesh/orphan-scenarios.js'
 import * as quorum from '../core/mesh/quorum-scenarios.js'
@@ -24,6 +25,7 @@ export const scenarios = {
   ...presence,
   ...quorum,
   ...orphans,
+  ...latest,
   ...membership,
   ...stateFile,
   killInBatch,

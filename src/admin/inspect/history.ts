@@ -13,6 +13,7 @@ const read = ({ bus, workQueue }: BusContext, wanted: HistoryQuery): Promise<Del
     const poll = (from: Poll['from']): void =>
       bus.step({ type: 'poll', subscriber, ...wanted, from, waitMs: 0, showsProvenance: true })
     const subscriber: ResultHandler = {
+      needsBarrier: true,
       settle: (effect) => {
         if (effect.type === 'answer') resolve(effect.delivery)
         if (effect.type === 'refuse') reject(new BusError(effect.code, effect.reason, effect))

@@ -363,7 +363,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
   forwarded: [19, shape<'forwarded'>({ observer: nodeId, number: count, outcome })],
   observers: [20, shape<'observers'>({ observers })],
   ping: [21, shape<'ping'>({ sentMs: count })],
-  pong: [22, shape<'pong'>({ sentMs: count, behindMs: wholeMs, isFollowed: flag, rank: count })],
+  pong: [22, shape<'pong'>({ sentMs: count, behindMs: wholeMs, isFollowed: flag, rank: count, have: logEnds })],
   directory: [23, shape<'directory'>({ observers })],
   survey: [24, shape<'survey'>({ asker: nodeId, number: count, isReply: flag, text: text(2 ** 20) })],
 }

@@ -63,7 +63,7 @@ export class ClientMachine {
   constructor(
     options: ClientOptions,
     random: () => number,
-    createId: () => string,
+    private readonly createId: () => string,
     onPublishRetry: (reason: string) => void = () => {},
   ) {
     const network = new Network(options, random)
@@ -105,7 +105,8 @@ export class ClientMachine {
     else if (input.type === 'page') this.#feed.setPage(input.state)
     else if (input.type === 'publish') (input.publish.presence ? this.#presenceOutbox : this.#outbox).add(input.publish)
     else if (input.type === 'cancel') this.#outbox.cancel(input.reason, input.publish)
-    else if (input.type === 'revoke') this.#revokes.push(new RevokeCall(network, this.#tokens, input.request))
+    else if (input.type === 'revoke')
+      this.#revokes.push(new RevokeCall(network, this.#tokens, input.request, this.createId()))
     else {
       for (const call of this.#revokes) call.cancel()
       for (const outbox of [this.#outbox, this.#presenceOutbox]) outbox.cancel(new ClosedError())
@@ -122,7 +123,8 @@ export class ClientMachine {
     this.#feed.evaluate()
     this.#outbox.evaluate()
     this.#presenceOutbox.evaluate()
-    for (const call of this.#revokes) call.evaluate()
+    const open = new Map<string, unknown>()
+    for (const call of this.#revokes) call.evaluate(open)
     this.#revokes = this.#revokes.filter(({ isOver }) => !isOver)
     this.#discovery.evaluate(!this.#outbox.isEmpty)
     // Cancel the state machine's wake-up timer if there are no subscriptions and no pending publishes. A subscription

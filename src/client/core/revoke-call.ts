@@ -1,5 +1,5 @@
-// One call of `revoke` or `liftBan`. The request is retried at other nodes until a node responds, which is safe because
-// both operations can be repeated.
+// One call of `revoke` or `liftBan`. The request is retried at other nodes until a node responds, with an idempotency
+// key, so that a retry does not undo a later call.
 import { type CarillonError, ClosedError } from './errors.js'
 import { Failover } from './failover.js'
 import { type Failure, parseErrorReply, parseJson } from './failure.js'
@@ -20,7 +20,7 @@ export interface Revoked {
 }
 
 export interface RevokeRequest {
-  readonly body: string
+  readonly fields: { readonly user: string | number; readonly ban: unknown }
   readonly timeoutMs: number
   resolve(result: Revoked): void
   reject(error: CarillonError): void
@@ -33,6 +33,7 @@ export class RevokeCall {
   isOver = false
   readonly #failover: Failover
   readonly #endMs: number
+  readonly #body: string
   #exchange: Exchange | undefined
   #inDoubt = false
 
@@ -40,15 +41,27 @@ export class RevokeCall {
     private readonly network: Network,
     tokens: Tokens,
     private readonly request: RevokeRequest,
+    key: string,
   ) {
+    // The time keeps processes that were restored from one snapshot from sharing a key.
+    this.#body = JSON.stringify({ ...request.fields, key: `${key}-${network.now.wall}` })
     this.#failover = new Failover(network, tokens)
     this.#endMs = network.now.ms + request.timeoutMs
   }
 
-  evaluate(): void {
+  /**
+   * Sends the request when it is due. A call waits for the earlier calls for the same user, because their retries could
+   * undo it, unless they all have the same `ban` as this call. `open` collects the `ban` of the unfinished calls by
+   * user, or another value if they differ.
+   */
+  evaluate(open: Map<string, unknown>): void {
     const { network } = this
+    const { user, ban } = this.request.fields
     if (!this.isOver && network.isDue(this.#endMs)) this.cancel(this.#failover.timedOut(false))
-    const attempt = this.isOver || this.#exchange ? undefined : this.#failover.next()
+    if (this.isOver) return
+    const isNext = !open.has(`${user}`) || open.get(`${user}`) === ban
+    open.set(`${user}`, isNext ? ban : this)
+    const attempt = isNext && !this.#exchange ? this.#failover.next() : undefined
     if (!attempt) return
     const path = `${network.path}/revoke`
     const failed = (failure: Failure): void => {
@@ -58,7 +71,7 @@ export class RevokeCall {
       if (refusal) this.cancel(refusal)
     }
     const limitMs = network.options.attemptTimeoutMs + confirmationMs
-    this.#exchange = network.fetch(attempt, { path, body: this.request.body }, limitMs, {
+    this.#exchange = network.fetch(attempt, { path, body: this.#body }, limitMs, {
       failed,
       answered: (reply) => {
         const result = parseJson(reply.text) as Revoked | undefined

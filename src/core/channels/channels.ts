@@ -461,7 +461,7 @@ export class Channels extends ChannelRegistry {
   #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
       const endMs = pinnedMs === undefined ? entry.expiresMs : entry.acceptedAtMs + pinnedMs
-      if (entry.lastValue ? entry.lastValue.untilMs > this.orderedLog.clockMs() : endMs > nowMs) break
+      if (entry.lastValue ? this.orderedLog.expiryOf(entry) > this.orderedLog.clockMs() : endMs > nowMs) break
       if (!this.usage.eviction.mayContinue()) return false
       this.evict(entry)
     }

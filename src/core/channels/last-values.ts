@@ -7,6 +7,7 @@
 import type { Refusal } from '../errors.js'
 import { splitAll } from '../log/block.js'
 import { compareOrderPositions, orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
+import type { OrderedLog } from '../log/ordered-log.js'
 import type { Block, LastValue, NewMessage, OrderPosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
@@ -151,19 +152,20 @@ export class LastValues {
  * Yields a copy of each last value in these dead nodes' logs. A live member appends the copies to its own log, so that
  * the values survive when those logs are discarded.
  */
-export function* copyValues(origins: readonly OriginLog[], nowMs: number): Generator<NewMessage> {
-  for (const origin of origins) for (const seq of origin.lastValueSeqs) yield copyOf(origin.at(seq) as Entry, nowMs)
+export function* copyValues(origins: readonly OriginLog[], log: OrderedLog, nowMs: number): Generator<NewMessage> {
+  for (const origin of origins)
+    for (const seq of origin.lastValueSeqs) yield copyOf(origin.at(seq) as Entry, log, nowMs)
 }
 
 /** A copy of a last value. It names the order position of its original, and its `ttlMs` is the time that remains. */
 export type ValueCopy = NewMessage & { readonly lastValue: Required<LastValue> }
 
-export const copyOf = (entry: Entry, nowMs: number): ValueCopy => {
+export const copyOf = (entry: Entry, log: OrderedLog, nowMs: number): ValueCopy => {
   const { tenant, channel, head, tail, publisher, attributes, origin, seq, time, expiresMs, lastValue } = entry
-  const { untilMs = 0, original = { seq, time, origin: { id: origin.id } } } = lastValue ?? {}
+  const { original = { seq, time, origin: { id: origin.id } } } = lastValue ?? {}
   const ttl = Number.isFinite(expiresMs) && { ttlMs: Math.max(0, Math.floor(expiresMs - nowMs)) }
   const content = { head, tail, ...(attributes && { attributes }) }
-  return { tenant, channel, publisher, ...content, ...ttl, lastValue: { untilMs, original } }
+  return { tenant, channel, publisher, ...content, ...ttl, lastValue: { untilMs: log.expiryOf(entry), original } }
 }
 
 /** Returns a string sort key for a record. Comparing two keys gives the cluster-wide order of their messages. */

@@ -94,9 +94,15 @@ export class Revocations {
     else this.byUser.delete(user)
   }
 
+  /** Returns the stored revocation that has the same user, kind and tenant as the given one. */
+  current({ user, kind, tenant }: Revocation): Revocation | undefined {
+    return this.byUser.get(user)?.find((each) => each.kind === kind && each.tenant === tenant)
+  }
+
   /** True if this node has exactly this revocation, or a newer revocation that has replaced it. */
-  has({ user, kind, tenant, atMs, untilMs }: Revocation): boolean {
-    const own = this.byUser.get(user)?.find((each) => each.kind === kind && each.tenant === tenant)
+  has(revocation: Revocation): boolean {
+    const { atMs, untilMs } = revocation
+    const own = this.current(revocation)
     return own !== undefined && (own.atMs > atMs || (own.atMs === atMs && own.untilMs === untilMs))
   }
 

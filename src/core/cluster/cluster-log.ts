@@ -13,6 +13,7 @@ import type { Refusal } from '../errors.js'
 import { type Lamport, type Now, ticksPerMs } from '../log/lamport-order.js'
 import { isStreamId, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
+import type { LogEnd } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type {
@@ -35,6 +36,7 @@ import { Followers } from './followers.js'
 import { PageReceiver } from './page-receiver.js'
 import { PageSender } from './page-sender.js'
 import type { Quorum } from './quorum.js'
+import { ReadBarrier } from './read-barrier.js'
 import { Staging } from './staging.js'
 import { Tombstones } from './tombstones.js'
 
@@ -69,6 +71,7 @@ export abstract class ClusterLog {
   readonly sender: PageSender
   readonly receiver: PageReceiver
   readonly staging: Staging
+  readonly barrier: ReadBarrier = new ReadBarrier(this)
   readonly #unknownOrigins: UnknownOrigins
 
   /**
@@ -98,6 +101,13 @@ export abstract class ClusterLog {
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
     this.orderedLog.clockMs = () => (this.isCaughtUp ? this.clockMs : 0)
+    // The cluster's clock jumps forward when it meets a node whose clock is ahead. A last value then seems older than it
+    // is by the time that has really passed since it was accepted, and its expiry moves by the difference.
+    this.orderedLog.expiryOf = (entry) => {
+      const suspendedMs = Math.max(0, this.now.wall - now.wall - (this.now.ms - now.ms))
+      const jumpMs = Math.ceil(ageMs(entry) - (this.now.ms + suspendedMs - entry.acceptedAtMs))
+      return (entry.lastValue?.untilMs ?? 0) + (jumpMs > options.clockToleranceMs ? jumpMs : 0)
+    }
     this.tombstones = new Tombstones(this.orderedLog, options)
     this.followers = new Followers(this)
     this.sender = new PageSender(this)
@@ -129,6 +139,8 @@ export abstract class ClusterLog {
   abstract memberHeartbeat(): MemberHeartbeat
   /** The current time of the cluster's clock, in milliseconds since 1970. */
   abstract readonly clockMs: number
+  /** Log ends that cover every acknowledged message, or undefined if this node must ask its source for them. */
+  protected abstract readonly acknowledgedEnds: readonly LogEnd[] | undefined
   /** Handles a publish that an observer has forwarded on behalf of its client. */
   abstract forwarded(from: NodeId, forward: Forward): void
 
@@ -222,10 +234,12 @@ export abstract class ClusterLog {
   poll(poll: Poll): void {
     const { refusal } = this
     if (refusal) this.results.refuse(poll, refusal)
-    else this.store.subscribers.poll(poll)
+    else if (!poll.subscriber.needsBarrier || !this.barrier.holds(poll.subscriber, this.acknowledgedEnds))
+      this.store.subscribers.poll(poll)
   }
 
   cancel(subscriber: Subscriber): void {
+    this.barrier.reads.delete(subscriber)
     this.store.subscribers.cancel(subscriber)
   }
 

@@ -103,9 +103,10 @@ export class Followers implements CommitListener {
   }
 
   #pong(from: NodeId, sentMs: number): void {
-    const { results, refusal, behindMs, rank } = this.#log
+    const { results, refusal, behindMs, rank, orderedLog } = this.#log
+    const have = orderedLog.logEnds()
     const fitness = refusal ? { behindMs: 0, isFollowed: false, rank: 0 } : { behindMs, rank }
-    const message = { type: 'pong', sentMs, isFollowed: this.#followers.has(from), ...fitness } as const
+    const message = { type: 'pong', sentMs, isFollowed: this.#followers.has(from), have, ...fitness } as const
     results.emit({ type: 'send', to: [from], message })
   }
 

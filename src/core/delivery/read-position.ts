@@ -189,7 +189,7 @@ export class ReadPosition {
   wants(entry: Entry, nowMs: number): boolean {
     if (this.covers(entry) || entry.expiresMs <= nowMs) return false
     const { lastValue } = entry
-    if (lastValue && lastValue.untilMs <= this.orderedLog.clockMs()) return false
+    if (lastValue && this.orderedLog.expiryOf(entry) <= this.orderedLog.clockMs()) return false
     if (lastValue?.original) return this.#isBefore(lastValue.original)
     return entry.time >= this.time || !isPresenceName(entry.channel)
   }

@@ -30,6 +30,8 @@ export class OrderedLog {
    * Returns the time of the cluster's clock in milliseconds, or 0 while this node's copy of that clock is not reliable.
    */
   clockMs = (): number => 0
+  /** Returns when a last value expires, in whole milliseconds of the cluster's clock. */
+  expiryOf = (entry: Entry): number => entry.lastValue?.untilMs ?? 0
   readonly records = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
   /**

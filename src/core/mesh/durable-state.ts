@@ -136,7 +136,7 @@ export class DurableState implements SavedState {
     for (const { value } of channels) {
       if (!value) continue
       const seq = slice.length + 1
-      slice.push({ ...copyOf(value, mesh.now.ms), seq, time: mesh.lamport.at(mesh.now.ms) + seq })
+      slice.push({ ...copyOf(value, mesh.orderedLog, mesh.now.ms), seq, time: mesh.lamport.at(mesh.now.ms) + seq })
       bytes += value.size
       if (seq < sliceValues && bytes < mesh.options.frameBytes) continue
       yield slice

@@ -12,6 +12,7 @@ import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js
 import type { Refusal } from '../errors.js'
 import { Lamport, type Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
+import type { LogEnd } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import {
   compareViews,
@@ -170,6 +171,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return viewChange.busy ? Number.NEGATIVE_INFINITY : Math.min(now.ms, ...others) - 2 * options.heartbeatMs
   }
 
+  protected get acknowledgedEnds(): readonly LogEnd[] {
+    return this.orderedLog.logEnds()
+  }
+
   get rank(): number {
     return 2 * this.viewChange.view.members.length + 1
   }
@@ -213,6 +218,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
       publishing.nextMs,
       followers.nextMs,
       this.sender.nextMs,
+      this.barrier.nextMs,
     )
   }
 
@@ -392,6 +398,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     this.replication.flush()
     this.receiver.tick()
     this.sender.flush()
+    this.barrier.release()
   }
 
   #restore(): void {

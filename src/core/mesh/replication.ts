@@ -98,7 +98,7 @@ export class OwnLog implements PublishLog {
     const carrier = members[Math.floor(lamport.clockMs(now.ms) / carryTurnMs) % members.length]
     if (carrier !== origin.id || origin.committed < this.#carriedSeq || store.channels.lastValues.count === 0) return
     let bytes = 0
-    for (const copy of copyValues(tombstones.due(detector, members, members, now.ms), now.ms)) {
+    for (const copy of copyValues(tombstones.due(detector, members, members, now.ms), store.orderedLog, now.ms)) {
       bytes += this.appendCopy(copy)
       this.#carriedSeq = origin.received
       if (bytes >= options.frameBytes) return

@@ -1,5 +1,6 @@
 // Forwards the publishes of an observer's clients to the node that the observer follows, and passes the outcomes back.
 
+import { outdated } from '../admission.js'
 import type { ClusterLog } from '../cluster/cluster-log.js'
 import { overloaded } from '../errors.js'
 import { detachBlock, sizeOf, sizeOfAll } from '../log/block.js'
@@ -124,6 +125,10 @@ export class Forwards {
 
   #send(pending: Pending): void {
     const { options, results, source } = this.#observer
+    if (results.isStale(pending.publisher, pending.sinceMs)) {
+      this.#end(nameOf(pending.forward), pending, { ok: false, ...outdated, unknown: false })
+      return
+    }
     const forward = { ...pending.forward, ageMs: Math.max(0, results.nowMs - pending.sinceMs) }
     pending.sentTo = source.id
     for (const part of splitForward(forward, options.frameBytes)) this.#observer.sendToSource(part)

@@ -78,6 +78,7 @@ const behind: Refusal = {
  */
 export class ObserverLog extends ClusterLog implements ReplicatedLog {
   readonly announcerTerm = undefined
+  protected readonly acknowledgedEnds = undefined
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this observer has not caught up with the members' }
   viewMembers: readonly KnownMember[] = []
   /** The addresses at which a node is running but rejects this node's connections, each with the reason. */
@@ -150,15 +151,18 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
       this.forwards.nextMs,
       this.receiver.nextMs,
       this.sender.nextMs,
+      this.barrier.nextMs,
       this.#nextPingMs,
     )
   }
 
   /**
    * When to ping the followed node next. The interval is at most a tenth of `--max-observer-lag`, because each observer
-   * in a chain adds up to one interval to the measured lag.
+   * in a chain adds up to one interval to the measured lag. A read needs a ping in a later millisecond than its own.
    */
   get #nextPingMs(): number {
+    const askMs = Math.floor(this.barrier.latestMs) + 1
+    if (askMs > this.#pingedMs) return askMs
     return this.#pingedMs + Math.min(this.options.heartbeatMs, this.options.maxObserverLagMs / 10)
   }
 
@@ -213,8 +217,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.#checkLag()
   }
 
-  #ponged(from: NodeId, { sentMs, behindMs, isFollowed, rank }: Pong): void {
+  #ponged(from: NodeId, { sentMs, behindMs, isFollowed, rank, have }: Pong): void {
     const { source } = this
+    if (from === source.id) this.barrier.learn(sentMs, have)
     if (from === source.id && source.isComplete && isFollowed) this.#reached(sentMs, behindMs)
     if (source.rank(from, rank, this.now.ms)) this.#leaveSource()
   }
@@ -318,6 +323,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     this.forwards.expire(ms)
     this.receiver.tick()
     this.sender.flush()
+    this.barrier.release()
     if (ms >= this.#presentMs + pingOthersMs) this.#present()
     else if (ms >= this.#nextPingMs) this.#ping(this.source.id ? [this.source.id] : [])
   }

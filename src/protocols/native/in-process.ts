@@ -61,6 +61,7 @@ const connectionTo = ({ connections }: HttpServer, received: (bytes: Buffer) => 
  * as HTTP.
  */
 class InProcessRequest extends HttpRequest {
+  readonly isInProcess = true
   readonly #body: Buffer
 
   constructor(

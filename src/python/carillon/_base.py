@@ -102,7 +102,9 @@ class BaseClient:
                                      member=room['member'], presence_session=room['presence_session'], state_version=version)
 
     def _prepare_revoke(self, user: str | int, ban: Ban, timeout: float) -> Call:
-        body = encode(omit_none(user=user, ban=ban.astimezone().isoformat() if isinstance(ban, datetime) else ban))
+        until = ban.astimezone().isoformat() if isinstance(ban, datetime) else ban
+        # With an idempotency key, a retry cannot undo a later call.
+        body = encode(omit_none(user=user, ban=until, key=uuid.uuid4().hex))
         return self._call('/revoke', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
 
     def _to_plain(self, value: object) -> object:

@@ -148,7 +148,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     behindMs: 7,
   },
   ping: { sentMs: 9 },
-  pong: { sentMs: 9, behindMs: 7, isFollowed: true, rank: 5 },
+  pong: { sentMs: 9, behindMs: 7, isFollowed: true, rank: 5, have: [] },
   committed: { memberHeartbeat, before: have, runs: [{ origin: a, first: 4, records }] },
   unfollowed: { ready: true },
   forward: { ...forwardId, ageMs: 3, ack: 'local', minReplicas: 2, messages: [keyed], more: false },

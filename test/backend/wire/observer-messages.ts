@@ -49,6 +49,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
       behindMs: count,
       isFollowed: fc.boolean(),
       rank: count,
+      have: ends,
     }),
     fc.record({ type: fc.constant('observers' as const), observers }),
     fc.record({ type: fc.constant('directory' as const), observers }),

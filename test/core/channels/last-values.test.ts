@@ -136,7 +136,7 @@ test('the copy of a value has its attributes, and what is left of its time to li
   const attributes = ',"traceparent":"1"'
   for (const [i, more] of [{ attributes }, { ttlMs: 500 }, { ttlMs: 100 }].entries())
     store.add(message(`v:${i}`, i, { lastValue, ...more }))
-  const replicas = [...copyValues([store.origin], 200)]
+  const replicas = [...copyValues([store.origin], store.orderedLog, 200)]
   t.strictSame(
     replicas.map((copy) => [copy.attributes, copy.ttlMs]),
     [

@@ -7,6 +7,7 @@ import type { Announcement } from '../../../src/core/jetstream-messages.js'
 import { sizeOf } from '../../../src/core/log/block.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import { coreDefaults } from '../../../src/core/options.js'
+import { pauseLimits } from '../../../src/core/results.js'
 import { noInfo } from '../../../src/core/status.js'
 import type { Delivery, Poll, Subscriber } from '../../../src/core/step.js'
 import { message, messageText, textsOf } from '../../support/single-node.js'
@@ -103,6 +104,7 @@ test('a user creates and opens a limited number of tenants, and only it is refus
   t.match(read('further', 'bob'), { code: 'too_many_requests', reason: /may open at most/ })
   t.equal(read('further', 'ann'), undefined)
   site.pass(creationMs + 1, creationMs / 4)
+  site.pass(pauseLimits.backlogMs)
   t.match(publish(node, 'tomorrow', 'eve'), { ok: true })
   t.end()
 })
@@ -352,7 +354,7 @@ test("messages that arrive late have their age by the servers' clock", (t) => {
   const [one, slow] = [site.start('one'), site.start('slow', { maxObserverLagMs: 2000 }, 3_600_000)]
   const stream = slow.poll('now', ['a'], forever)
   const arriveAfter = (ms: number): void => {
-    one.publish([message('a', 'signal', { ttlMs: 300 }), message('a', ms)])
+    one.publish([message('a', 'signal', { ttlMs: 300 }), message('a', ms)], { publisher: { isInProcess: true } })
     site.ms += ms
     slow.listen(1)
     slow.hear({ type: 'tick' })

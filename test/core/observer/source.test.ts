@@ -86,7 +86,7 @@ test('an observer counts as current only while its source says that it still sen
   net.until(() => observer.engine.ready)
   net.lose = (_, __, { type }) => type === 'pong'
   net.pass(maxObserverLagMs + 100)
-  const pong = { type: 'pong', sentMs: net.ms, behindMs: 0, isFollowed: true, rank: 3 } as const
+  const pong = { type: 'pong', sentMs: net.ms, behindMs: 0, isFollowed: true, rank: 3, have: [] } as const
   say({ ...pong, isFollowed: false })
   say(pong, nodeId(9))
   t.equal(observer.engine.ready, false)

@@ -3,6 +3,7 @@ import { test } from 'tap'
 import { isLeaseTenant, joinPresenceName, splitPresenceName } from '../../../src/core/channels/names.js'
 import { Leases } from '../../../src/core/presence/leases.js'
 import { OwnPublishes } from '../../../src/core/presence/own-publishes.js'
+import { pauseLimits } from '../../../src/core/results.js'
 import type { Subscriber } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
 import { message, SingleNode } from '../../support/single-node.js'
@@ -138,13 +139,17 @@ test('a disconnect never makes a lease longer', (t) => {
   t.end()
 })
 
+/** Lets the time pass in which a node refuses every write after a pause. */
+const passBacklog = (node: SingleNode): void => node.pass(pauseLimits.backlogMs + 10)
+
 test('a state is refused after a pause beyond the grace period, or beyond half of the timeout', (t) => {
   const isTaken = (pauseMs: number, presenceTimeoutMs: number): boolean | undefined => {
     const [node] = withAnn({ presenceTimeoutMs })
     node.ms += pauseMs
+    passBacklog(node)
     return node.publish(stateOf('ann', {}))?.ok
   }
-  t.equal(isTaken(9000, 60_000), true)
+  t.equal(isTaken(8500, 60_000), true)
   t.equal(isTaken(11_000, 60_000), false)
   t.equal(isTaken(6000, 10_000), false)
   t.end()
@@ -172,6 +177,7 @@ test('after a pause, a member keeps its state for the grace period, and then lea
 test('a pause does not delay a member who leaves explicitly', (t) => {
   const [node] = withAnn()
   node.ms += 8000
+  passBacklog(node)
   node.publish(leaveOf('ann', ''))
   node.pass(2000)
   t.equal(listOf(node)?.count, 0)

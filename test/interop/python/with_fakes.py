@@ -130,6 +130,15 @@ class Failover(unittest.TestCase):
         client.history('a')
         self.assertEqual(attempts(*servers), [2, 2, 3])
 
+    def test_the_retries_of_a_revocation_share_a_key(self):
+        server = Server(cut, (200, '{"answered":["a"],"missing":[]}'))
+        client = connect(server)
+        client.lift_ban('ann')
+        client.lift_ban('ann')
+        first, retry, second = (request['key'] for request in server.requests)
+        self.assertEqual(first, retry)
+        self.assertNotEqual(first, second)
+
     def test_new_clients_begin_at_different_servers(self):
         servers = Server(STORED), Server(STORED)
         for _ in range(40):

@@ -1,0 +1,65 @@
+// Delays the first read of a subscriber until this node has committed every message that was acknowledged before it.
+//
+// A publish is acknowledged once all members hold it, but each member commits it only when it has learned that. So a
+// read waits for the records that a member held when the read arrived, like `ReadIndex` in etcd's Raft. A member knows
+// those records itself, and an observer asks its source with a ping.
+import type { Now } from '../log/lamport-order.js'
+import type { OrderedLog } from '../log/ordered-log.js'
+import type { LogEnd } from '../log/record.js'
+import type { Results } from '../results.js'
+import type { Subscriber } from '../step.js'
+import type { Tombstones } from './tombstones.js'
+
+/** The longest delay of a read. While a member is stalled, nothing is committed, and reads must go on without it. */
+export const barrierMs = 1000
+
+interface HeldRead {
+  readonly sinceMs: number
+  /** The records to wait for. Undefined until an observer's source has named them. */
+  ends: readonly LogEnd[] | undefined
+}
+
+export class ReadBarrier {
+  /** The waiting reads, in order of arrival. */
+  readonly reads = new Map<Subscriber, HeldRead>()
+  /** When the latest read arrived. */
+  latestMs = Number.NEGATIVE_INFINITY
+
+  constructor(private readonly log: { now: Now; orderedLog: OrderedLog; tombstones: Tombstones; results: Results }) {}
+
+  /** When `release` is next due. */
+  get nextMs(): number {
+    const [first] = this.reads.size > 0 ? this.reads.values() : []
+    return first ? this.#dueMs(first) : Number.POSITIVE_INFINITY
+  }
+
+  #dueMs({ sinceMs, ends }: HeldRead): number {
+    const { orderedLog, tombstones } = this.log
+    const isCommitted = ([id, seq]: LogEnd) => (orderedLog.get(id)?.committed ?? tombstones.forgottenOf(id)) >= seq
+    return ends?.every(isCommitted) ? sinceMs : sinceMs + barrierMs
+  }
+
+  /** Returns true if this subscriber must wait. It then gets the effect `deferred` when it may poll again. */
+  holds(subscriber: Subscriber, ends: readonly LogEnd[] | undefined): boolean {
+    if (this.reads.has(subscriber)) return true
+    const read = { sinceMs: this.log.now.ms, ends }
+    subscriber.needsBarrier = this.#dueMs(read) > read.sinceMs
+    if (subscriber.needsBarrier) this.reads.set(subscriber, read)
+    this.latestMs = read.sinceMs
+    return subscriber.needsBarrier
+  }
+
+  /** Takes the records that the source held when it answered a ping. They cover the reads from before that ping. */
+  learn(pingedMs: number, ends: readonly LogEnd[]): void {
+    for (const read of this.reads.values()) if (read.sinceMs < pingedMs) read.ends ??= ends
+  }
+
+  release(): void {
+    for (const [subscriber, read] of this.reads) {
+      if (this.#dueMs(read) > this.log.now.ms) return
+      this.reads.delete(subscriber)
+      subscriber.needsBarrier = false
+      this.log.results.emit({ type: 'deferred', subscribers: [subscriber] })
+    }
+  }
+}
