@@ -5,7 +5,7 @@
 // protocol tolerates the loss of any message, because each message is retransmitted until it has had its effect.
 import type { Outcome } from './errors.js'
 import type { NodeId } from './log/node-id.js'
-import type { Block, LogEnd, Owned, StampedBlock } from './log/record.js'
+import type { Block, LogEnd, Owned, Retirement, StampedBlock } from './log/record.js'
 
 /**
  * Identifies a view, which is an agreed list of the cluster's members. Views are ordered by `ballot`, and then by
@@ -213,6 +213,8 @@ export interface State {
    * not with a sequence number.
    */
   readonly expired: readonly LogEnd[]
+  /** The retirements that the sender knows of, and those that it proposes. */
+  readonly retired: readonly Retirement[]
   /** The Lamport time of the newest record in any dead node's log that the sender has discarded. */
   readonly horizon: number
   /**
@@ -297,6 +299,8 @@ export interface Sync {
    * changes, which a joining node has not seen, so it must be told the numbers.
    */
   readonly ends: readonly DeadEnd[]
+  /** The dead nodes that cursors no longer list. Those that this view retires have its `time`. */
+  readonly retired: readonly Retirement[]
   /**
    * Used only with `--quorum`: for each absent node, the sequence number at which a quorum has declared that node's log
    * to end. Records after that number are dropped, unless some member has already committed them.
@@ -537,6 +541,7 @@ export interface Following {
    */
   readonly lossHorizon: number
   readonly deadEnds: readonly DeadEnd[]
+  readonly retired: readonly Retirement[]
   readonly clocks: SourceClocks
   readonly members: readonly KnownMember[]
   /**

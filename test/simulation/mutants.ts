@@ -638,7 +638,7 @@ export const mutants = {
   },
   /** An origin is not forgotten while an observer may serve that has not heard of its end. */
   forgetAfterLag: {
-    edits: [['!isNews(origin) &&', '']],
+    edits: [['!this.#isNews(origin, nowMs) &&', '']],
     caughtBy: 'observerMissesRestart',
   },
   /** An observer drops all that it has when its source belongs to another cluster. */
@@ -747,7 +747,7 @@ export const mutants = {
   lastValueExcuse: {
     edits: [
       ['const time = hasValues ?', 'const time = false ?'],
-      ['Math.max(seq - 1, hasGap ?', 'Math.max(0, true ?'],
+      ['Math.max(firstOf(origin).seq - 1, hasGap ?', 'Math.max(0, true ?'],
     ],
     caughtBy: 'pagesAcrossCopies',
   },
@@ -768,7 +768,7 @@ export const mutants = {
   },
   /** A cursor that lacks an old value gets a gap. */
   lastValueOld: {
-    edits: [['channel.markOldValue(atMs - this.options.retentionMs)', '']],
+    edits: [['channel.markOldValue(atMs - options.retentionMs, into)', '']],
     caughtBy: 'deletionIsMissed',
   },
   /** A deletion stays after its time to live. */
@@ -884,6 +884,56 @@ export const mutants = {
   gapOnce: {
     edits: [["if ('reported' in cursor) reading.reported = cursor.reported", '']],
     caughtBy: 'busyBesideQuiet',
+  },
+
+  // Ages
+
+  /** A dead origin stays for the longest age. */
+  ageKeepsOrigin: {
+    edits: [['!isNeeded(origin) &&', '']],
+    caughtBy: 'quietCursorOutlivesRestart',
+  },
+  /** Cursors leave out retired origins. */
+  ageRetires: {
+    edits: [['origin.isRetired = origin.received === seq &&', 'origin.isRetired = false &&']],
+    caughtBy: 'dayOfRestarts',
+  },
+  /** Subscribers of long-lived channels ignore the expired messages of other channels. */
+  ageSoftFloor: {
+    edits: [["rules.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'", "'evictedUpTo'"]],
+    caughtBy: 'quietCursorOutlivesRestart',
+  },
+  /** A long-lived channel keeps its floors for the longest age. */
+  ageLongFloor: {
+    edits: [['if (rules.isLongLived(channel.retention))', 'if (false)']],
+    caughtBy: 'overrunIsRemembered',
+  },
+  /** Expiry under other rules counts for all channels. */
+  ageFingerprint: {
+    edits: [['floor.channel === this.channels.rules.fingerprint', 'true']],
+    caughtBy: 'ruleIsNew',
+  },
+  /** A retired origin that has returned is listed in cursors again. */
+  ageReturn: {
+    edits: [
+      ['origin.isRetired = origin.received === seq && this.#ends.get(id)?.seq === seq', 'origin.isRetired = true'],
+    ],
+    caughtBy: 'retiredNodeReturns',
+  },
+  /** No origin is retired while a node may live outside the view. */
+  agePartition: {
+    edits: [['!this.rules.hasLongLived || members.mayLiveOutside(proposed, nowMs)', '!this.rules.hasLongLived']],
+    caughtBy: 'noRetirementInPartition',
+  },
+  /** Eviction begins with the heaviest retention rule. */
+  ageShares: {
+    edits: [
+      [
+        'let rule = tenant?.rules.get(retention)',
+        'retention = tenant?.rules.keys().next().value ?? retention\n    let rule = tenant?.rules.get(retention)',
+      ],
+    ],
+    caughtBy: 'floodSparesQuietPattern',
   },
 
   // Presence

@@ -12,6 +12,7 @@ import { Follower } from './follower.js'
 import type { Incarnation } from './incarnation.js'
 import { Inject } from './inject.js'
 import { LastValue } from './last-values.js'
+import { LongLived } from './long-lived.js'
 import { type Attempt, isChecked, Key, Truth, vectorOf } from './model.js'
 import { Presence } from './presence.js'
 import { Publisher } from './publisher.js'
@@ -60,6 +61,7 @@ export class Run {
   readonly presence: Presence | undefined
   readonly lastValue: LastValue | undefined
   readonly stateFiles: StateFiles | undefined
+  readonly longLived: LongLived | undefined
   readonly inject: Inject
   readonly facts: RunFacts
   /** Cursors that subscribers have received. */
@@ -143,6 +145,8 @@ export class Run {
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))
     this.lastValue = scenario.load.hasLastValues && new LastValue(this, this.prng.fork('lasting'))
     this.stateFiles = scenario.load.hasStateFiles && new StateFiles(this, this.prng.fork('state files'))
+    const { ageSeconds } = scenario.load
+    this.longLived = ageSeconds ? new LongLived(this, this.prng.fork('aged'), 1000 * ageSeconds) : undefined
     this.presence =
       hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), scenario.healMs + 5000)
     this.inject = new Inject(this.world, scenario.faults)

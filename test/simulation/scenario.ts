@@ -9,6 +9,7 @@ import {
   planFaults,
   weakIncarnation,
 } from './faults.js'
+import { longLivedRules } from './long-lived.js'
 
 /** Delays and faults of the network. */
 export interface Conditions {
@@ -51,6 +52,8 @@ export interface Load {
   readonly hasLastValues?: true
   /** Members save their last values, and restore them. See `StateFiles`. */
   readonly hasStateFiles?: true
+  /** Further clients use channels with this age. See `LongLived`. */
+  readonly ageSeconds?: number
 }
 
 /** Everything that a run is made of; all of it follows from the seed and the profile. */
@@ -211,6 +214,16 @@ const withStateFiles: Tuning = {
   longestMs: () => 4000,
   load: () => ({ publishers: 0, subscribers: 0, hasLastValues: true, hasStateFiles: true }),
 }
+
+/** Dead origins are retired within seconds. With a short age they are also forgotten while further faults happen. */
+const withAge = (ageSeconds: number): Tuning => ({
+  ...withLastValues,
+  core: (prng) => ({
+    ...withLastValues.core?.(prng),
+    channelRetention: ['v.*=newest:30d', ...longLivedRules(ageSeconds)],
+  }),
+  load: () => ({ publishers: 1, subscribers: 2, publishEveryMs: 400, hasLastValues: true, ageSeconds }),
+})
 
 const withPresence: Tuning = {
   kinds: () => ['crash', 'leave', 'pause'],
@@ -398,6 +411,10 @@ export const profiles: { readonly [name: string]: Tuning } = {
   lastingmajority: { ...withLastValues, hosts: () => 3, hasMajority: true },
   statefiles: withStateFiles,
   statefilesmajority: { ...withStateFiles, hosts: () => 3, hasMajority: true },
+  ages: withAge(3600),
+  agesshort: withAge(15),
+  agesrestarts: { ...withAge(3600), kinds: () => ['leave'], hosts: () => 3 },
+  agesmajority: { ...withAge(3600), hosts: () => 3, hasMajority: true },
   crowded: {
     ...withObservers,
     observers: (prng) => prng.pick([0, 1]),

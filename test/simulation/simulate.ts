@@ -71,6 +71,7 @@ const unfold = (run: Run): void => {
   run.features?.finish()
   run.lastValue?.finish()
   run.stateFiles?.finish()
+  run.longLived?.finish()
   const alive = new Set(run.world.incarnations.map(({ id }) => id))
   for (const subscriber of [...run.subscribers, ...run.followers]) {
     subscriber.chain.finish(kept, subscriber.start === 'earliest')

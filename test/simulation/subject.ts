@@ -1,4 +1,5 @@
 // Everything that tests use of a mutant. A mutant is a bundle of this file.
+import * as ages from '../core/channels/age-scenarios.js'
 import * as lastValue from '../core/channels/last-value-scenarios.js'
 import * as channels from '../core/channels/scenarios.js'
 import { killInBatch } from '../core/mesh/batch-scenarios.js'
@@ -22,6 +23,7 @@ export const scenarios = {
   ...observerScenarios,
   ...channels,
   ...lastValue,
+  ...ages,
   ...presence,
   ...quorum,
   ...orphans,

@@ -7,6 +7,7 @@
 import { Packr, Unpackr } from 'msgpackr'
 import { type Code, type MessageError, refusalCodes, refusalLimits } from '../../core/errors.js'
 import { lastSeqOf, lastTimeOf } from '../../core/log/block.js'
+import type { Retirement } from '../../core/log/record.js'
 import {
   type ClockTimes,
   type ClosedLog,
@@ -75,7 +76,9 @@ type PackedMessage = Exclude<LinkMessage, RecordBatch>
 
 const memberHeartbeat = struct<MemberHeartbeat>({ member: nodeId, counter: count })
 const clocks = struct<SourceClocks>({ clusterMs: clock, viewSinceMs: clock, latestMs: clock })
-const deadEnds = list(struct<DeadEnd>({ id: nodeId, seq: count, after: logEnds }), originsMax)
+const deadEnd = { id: nodeId, seq: count, after: logEnds }
+const deadEnds = list(struct<DeadEnd>(deadEnd), originsMax)
+const retired = list(struct<Retirement>({ ...deadEnd, lastTime: count, time: count }), originsMax)
 const knownMember = { id: nodeId, name: text(512), address: text(512), url: text(2048) }
 const member = struct<KnownMember>(knownMember)
 
@@ -271,6 +274,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         time: count,
         ready: flag,
         expired: logEnds,
+        retired,
         horizon: count,
         lossHorizon: count,
         forgotten: logEnds,
@@ -300,6 +304,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         lossHorizon: count,
         returned: logEnds,
         ends: deadEnds,
+        retired,
         closed,
         roster,
       }),
@@ -338,6 +343,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
         horizon: count,
         lossHorizon: count,
         deadEnds,
+        retired,
         clocks,
         members: list(member, nodesMax),
         behindMs: wholeMs,
@@ -382,7 +388,7 @@ const pack = (message: PackedMessage): unknown[] => [
 ]
 
 const parse = (raw: unknown): LinkMessage => {
-  const [tag, ...fields] = array(raw, 1, 17)
+  const [tag, ...fields] = array(raw, 1, 18)
   const type = types.get(Number(count.parse(tag)))
   if (type === undefined) throw badFrame('an unknown message')
   return { type, ...findBodyCodec(type).parse(fields) } as LinkMessage

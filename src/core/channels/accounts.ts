@@ -1,13 +1,14 @@
-// Tracks which publisher each retained message and channel of a store belongs to, so that the heaviest publisher's
-// messages can be evicted first when memory is low. `Channels` reports every change to this module, and performs the
-// evictions itself.
+// Tracks which retention rule and publisher each retained message and channel of a store belongs to, so that the
+// heaviest publisher of the heaviest rule is evicted first when memory is low. `Channels` reports every change to this
+// module, and performs the evictions itself.
 
 import { recordOverhead } from '../log/block.js'
 import { earliestOf } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Entry } from '../log/record-store.js'
-import { type Channel, SharedChannels } from './channel.js'
+import { type Channel, retentionOf, SharedChannels } from './channel.js'
 import type { Evictable, Retained } from './eviction.js'
+import type { Retention } from './retention.js'
 import { Share } from './share.js'
 import { costs, type Usage } from './usage.js'
 
@@ -57,9 +58,15 @@ class MessageList {
   }
 }
 
-/** One tenant's memory usage for retained messages, and the accounts of the tenant's publishers. */
+/** One tenant's memory usage for retained messages, in total and for each retention rule. */
 interface TenantAccounts extends Retained {
   readonly name: string
+  readonly rules: Map<Retention, RuleAccounts>
+}
+
+/** The memory usage of one tenant's channels that follow the same retention rule, and their publishers' accounts. */
+interface RuleAccounts extends Retained {
+  readonly retention: Retention
   readonly publishers: Map<string, Account>
 }
 
@@ -70,8 +77,8 @@ const createShares = (whole: Retained, owner?: Evictable): Retained => ({
 })
 
 /**
- * The retained messages and channels of one publisher in one tenant. A channel belongs to the publisher of its latest
- * message.
+ * The retained messages and channels of one publisher, within one tenant and retention rule. A channel belongs to the
+ * publisher of its latest message.
  */
 class Account implements Evictable {
   readonly shares: Retained
@@ -82,9 +89,10 @@ class Account implements Evictable {
   constructor(
     readonly accounts: Accounts,
     readonly tenant: TenantAccounts,
+    readonly rule: RuleAccounts,
     readonly publisher: string,
   ) {
-    this.shares = createShares(tenant, this)
+    this.shares = createShares(rule, this)
   }
 
   evictOldest(bytesMax = 0): boolean {
@@ -194,11 +202,14 @@ export class Accounts {
   #charge(entries: readonly Entry[], count: 1 | -1): void {
     for (let i = 0; i < entries.length; ) {
       const { tenant, publisher } = entries[i] as Entry
-      const account = this.#open(tenant, publisher)
+      const retention = retentionOf(entries[i] as Entry)
+      const isAlike = (entry: Entry): boolean =>
+        entry.publisher === publisher && entry.tenant === tenant && retentionOf(entry) === retention
+      const account = this.#open({ tenant, retention }, publisher)
       const { messages, shares } = account
       const wasEmpty = messages.isEmpty
       let [bytes, heap] = [0, 0]
-      for (let entry = entries[i]; entry?.publisher === publisher && entry.tenant === tenant; entry = entries[++i]) {
+      for (let entry = entries[i]; entry && isAlike(entry); entry = entries[++i]) {
         if (count > 0) messages.push(entry)
         else messages.remove(entry)
         bytes += entry.size
@@ -217,8 +228,8 @@ export class Accounts {
    */
   assign(channel: Channel, publisher: string | undefined): void {
     if (channel.publisher === publisher && channel.ring.length > 1) return
-    const previous = channel.publisher === undefined ? undefined : this.#open(channel.tenant, channel.publisher)
-    const next = publisher === undefined ? undefined : this.#open(channel.tenant, publisher)
+    const previous = channel.publisher === undefined ? undefined : this.#open(channel, channel.publisher)
+    const next = publisher === undefined ? undefined : this.#open(channel, publisher)
     channel.publisher = next?.publisher
     if (previous?.dead?.channels.delete(channel)) previous.dead.share.add(-costs.channel)
     if (next && channel.ring.length === 0) {
@@ -243,21 +254,25 @@ export class Accounts {
     this.#closeIfEmpty(account)
   }
 
-  #open(name: string, publisher: string): Account {
+  #open({ tenant: name, retention }: Pick<Channel, 'tenant' | 'retention'>, publisher: string): Account {
     let tenant = this.#tenants.get(name)
-    const known = tenant?.publishers.get(publisher)
+    let rule = tenant?.rules.get(retention)
+    const known = rule?.publishers.get(publisher)
     if (known) return known
-    tenant ??= { name, publishers: new Map(), ...createShares(this.usage.eviction) }
-    const account = new Account(this, tenant, publisher)
+    tenant ??= { name, rules: new Map(), ...createShares(this.usage.eviction) }
+    rule ??= { retention, publishers: new Map(), ...createShares(tenant) }
+    const account = new Account(this, tenant, rule, publisher)
     this.#tenants.set(name, tenant)
-    tenant.publishers.set(publisher, account)
+    tenant.rules.set(retention, rule)
+    rule.publishers.set(publisher, account)
     return account
   }
 
-  #closeIfEmpty({ messages, shares, tenant, publisher }: Account): void {
+  #closeIfEmpty({ messages, shares, tenant, rule, publisher }: Account): void {
     if (!messages.isEmpty || shares.channels.amount > 0) return
-    tenant.publishers.delete(publisher)
-    if (tenant.publishers.size === 0) this.#tenants.delete(tenant.name)
+    rule.publishers.delete(publisher)
+    if (rule.publishers.size === 0) tenant.rules.delete(rule.retention)
+    if (tenant.rules.size === 0) this.#tenants.delete(tenant.name)
   }
 
   /** Subtracts all of this store's messages from the node's memory accounting, because the store is being discarded. */

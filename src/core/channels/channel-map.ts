@@ -8,7 +8,7 @@ import { Channel, Pattern } from './channel.js'
 import { NameIndex } from './name-index.js'
 import { isLeaseTenant, isPatternName } from './names.js'
 import { PatternIndex } from './patterns.js'
-import { createRetentionLookup } from './retention.js'
+import { RetentionRules } from './retention.js'
 import { costs } from './usage.js'
 
 /**
@@ -40,11 +40,11 @@ export abstract class ChannelMap {
   /** The tenant that was looked up last, which is cached because most nodes have only one. */
   #recent: TenantChannels | undefined
   readonly #records: RecordStore
-  readonly retentionOf: ReturnType<typeof createRetentionLookup>
+  readonly rules: RetentionRules
 
   constructor(records: RecordStore, options: CoreOptions) {
     this.#records = records
-    this.retentionOf = createRetentionLookup(options)
+    this.rules = new RetentionRules(options)
   }
 
   /** Charges heap memory to this channel and its principal, or releases it if `bytes` is negative. */
@@ -105,9 +105,8 @@ export abstract class ChannelMap {
 
   protected add(tenant: string, name: string): Channel {
     const { name: own, channels, patterns } = this.#of(tenant) ?? this.#begin(detachString(tenant))
-    const channel = isPatternName(name)
-      ? new Pattern(own, detachString(name), this.#records)
-      : new Channel(own, detachString(name), this.#records, this.retentionOf(own, name))
+    const Kind = isPatternName(name) ? Pattern : Channel
+    const channel = new Kind(own, detachString(name), this.#records, this.rules.of(own, name))
     channels.set(channel.name, channel)
     if (channel instanceof Pattern) patterns.add(channel)
     return channel

@@ -14,10 +14,11 @@ import { isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } f
 import { costs, type Usage } from './usage.js'
 
 /**
- * The work charged for removing a channel, and for passing an eviction on to one matching pattern subscription. One
- * unit of work is the removal of one message from one channel (see `Eviction.work`).
+ * The work charged for removing a channel, for passing an eviction on to one matching pattern subscription, and for
+ * passing over a message that has not expired. One unit of work is the removal of one message from one channel (see
+ * `Eviction.work`).
  */
-export const removalWork = { channel: 8, pattern: 1 / 8 }
+export const removalWork = { channel: 8, pattern: 1 / 8, passed: 1 / 8 }
 
 /**
  * A pattern is kept for this long without subscribers. Otherwise each long poll would have to search for the matching

@@ -113,6 +113,9 @@ interface LocalFloor {
   atMs: number
 }
 
+/** The floors of an `OriginLog` that many channels share. */
+export type MergedFloor = 'evictedUpTo' | 'expiredUpTo'
+
 /** One empty map that all channels without evicted messages share, to save memory. It is never changed. */
 const noFloors = new Map<OriginLog, LocalFloor>()
 
@@ -255,13 +258,13 @@ export class Channel implements ChannelRef {
 
   /**
    * Frees memory by removing this channel's floors (highest evicted sequence numbers) that last changed before `atMs`.
-   * Each is merged into `evictedUpTo` of its log, a single floor for all channels. Merging may cause false reports of
-   * missed messages, but never hides a real loss.
+   * Each is merged into a floor of its log that many channels share. Merging may cause false reports of missed
+   * messages, but never hides a real loss.
    */
-  mergeFloors(atMs: number): void {
+  mergeFloors(atMs: number, into: MergedFloor): void {
     for (const [origin, floor] of this.floors) {
       if (floor.atMs > atMs && origin.slot >= 0) continue
-      origin.evictedUpTo = Math.max(origin.evictedUpTo, floor.seq)
+      origin[into] = Math.max(origin[into], floor.seq)
       this.forget(origin)
     }
   }
@@ -272,10 +275,10 @@ export class Channel implements ChannelRef {
    * old cursor is unreliable: the subscriber may have missed a deletion, or may have already received the value from a
    * node that has discarded the value's log.
    */
-  markOldValue(acceptedAtMs: number): void {
+  markOldValue(acceptedAtMs: number, into: MergedFloor): void {
     const { value } = this
     if (!value || value.acceptedAtMs > acceptedAtMs || value.lastValue?.original) return
-    value.origin.evictedUpTo = Math.max(value.origin.evictedUpTo, value.seq)
+    value.origin[into] = Math.max(value.origin[into], value.seq)
   }
 
   /** Forgets which sequence numbers this channel has evicted from the given node's log. */
@@ -305,8 +308,8 @@ export class Pattern extends Channel {
   /** True if all channels that this pattern has matched so far are last-value channels. */
   isAllLastValue = true
 
-  constructor(tenant: string, name: string, records: RecordStore) {
-    super(tenant, name, records, { count: 0, isState: false })
+  constructor(tenant: string, name: string, records: RecordStore, retention: Retention) {
+    super(tenant, name, records, retention)
     this.glob = new Glob(plainName(name))
     this.searchFrom = this.glob.prefix
   }
@@ -328,6 +331,8 @@ export class Pattern extends Channel {
 export class SharedChannels implements ChannelRef {
   /** The channels that still retain this message, out of the several channels that it was published to. */
   readonly channels: Set<Channel>
+  /** The rule with the longest age among the message's channels. */
+  readonly retention: Retention
 
   constructor(
     readonly tenant: string,
@@ -336,8 +341,12 @@ export class SharedChannels implements ChannelRef {
     readonly all: readonly Channel[],
   ) {
     this.channels = new Set(all)
+    this.retention = all.map(({ retention }) => retention).reduce((a, b) => (b.ageMs > a.ageMs ? b : a))
   }
 }
+
+/** Returns the rule that decides how long this retained message stays, and whose share of the memory it uses. */
+export const retentionOf = ({ channelRef }: Entry): Retention => (channelRef as Channel | SharedChannels).retention
 
 /** Returns the channels that currently retain this message. */
 export const channelsOf = ({ channelRef }: Entry): readonly Channel[] =>

@@ -8,7 +8,7 @@ import type { OrderedLog } from '../log/ordered-log.js'
 import type { ChannelRef, Entry, OriginLog, Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Floor } from '../peer-messages.js'
-import { Channel, channelsOf, SharedChannels } from './channel.js'
+import { Channel, channelsOf, retentionOf, SharedChannels } from './channel.js'
 import { ChannelRegistry, removalWork } from './channel-registry.js'
 import { DedupKeys, type Repeat } from './dedup-keys.js'
 import { LastValues } from './last-values.js'
@@ -18,7 +18,7 @@ import { Usage } from './usage.js'
 
 /**
  * A channel remembers its own floors (highest evicted sequence numbers) for this many retention periods. After that,
- * they are merged into `OriginLog.evictedUpTo`, a coarser floor that covers all channels.
+ * they are merged into a coarser floor of the `OriginLog`. A long-lived channel adds the longest age to that time.
  */
 const floorRetentions = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
@@ -30,8 +30,8 @@ const sweepCount = 4000
 export type PresenceListener = (channel: Channel, isKept: boolean) => void
 
 /**
- * All channels of a store, with their retained messages. Each channel has a maximum number of messages. Age and total
- * size are limited across all channels, and `Eviction` chooses whose messages are evicted to free memory. Only
+ * All channels of a store, with their retained messages. Each channel limits the number and age of its messages. Their
+ * total size is limited across all channels, and `Eviction` chooses whose messages are evicted to free memory. Only
  * committed messages are retained.
  */
 export class Channels extends ChannelRegistry {
@@ -210,8 +210,9 @@ export class Channels extends ChannelRegistry {
     }
     // Immediately evict messages that are already older than the retention time. They come from a node that was cut
     // off for long, and other nodes may have evicted them already.
-    if (this.nowMs - acceptedAtMs > this.options.retentionMs && !lastValue)
-      for (const entry of run) if (entry.kept) this.evict(entry)
+    const ageMs = this.nowMs - acceptedAtMs
+    if (ageMs > (this.rules.ages.at(-1) as number) && !lastValue)
+      for (const entry of run) if (entry.kept && ageMs > retentionOf(entry).ageMs) this.evict(entry)
     this.usage.eviction.fitMessages()
   }
 
@@ -305,7 +306,9 @@ export class Channels extends ChannelRegistry {
       for (const channel of channelsOf(entry)) this.#evictFrom(channel, entry)
       return true
     }
-    const isAlike = ({ kept, isPinned, isRecent }: Entry): boolean => kept && !isPinned && isRecent === first.isRecent
+    const retention = retentionOf(first)
+    const isAlike = (next: Entry): boolean =>
+      next.kept && !next.isPinned && next.isRecent === first.isRecent && retentionOf(next) === retention
     try {
       take(first)
       first.runWhile(bytesMax, (next) => isAlike(next) && eviction.mayContinue() && take(next))
@@ -337,7 +340,8 @@ export class Channels extends ChannelRegistry {
     // last value that was copied out of a dead node's log. Subscribers who missed such a message receive a gap event
     // anyway.
     const { origin, seq, lastValue } = entry
-    const isMarked = origin.slot < 0 || (lastValue && (lastValue.original || seq <= origin.evictedUpTo))
+    const isMarked =
+      origin.slot < 0 || (lastValue && (lastValue.original || seq <= Math.max(origin.evictedUpTo, origin.expiredUpTo)))
     if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.nowMs && !isReplaced)))
       this.#raise(channel, entry.origin, entry.seq, this.nowMs)
     if (channel.metIn !== this.#pass) this.#losers.push(channel)
@@ -381,17 +385,32 @@ export class Channels extends ChannelRegistry {
     } else entry.origin.drop(entry.seq)
   }
 
-  /** Evicts the messages that are older than the retention time, and forgets expired idempotency keys. */
+  /**
+   * Returns the oldest message of a log, except the messages that are older than `ageMs` because their channels allow
+   * it. `ageMs` must be one of `RetentionRules.ages`. The search stops early if `mayPass` returns false.
+   */
+  oldest(origin: OriginLog, ageMs: number, mayPass = () => true): Entry | undefined {
+    const isOutliving = (entry: Entry): boolean =>
+      retentionOf(entry).ageMs > ageMs && entry.acceptedAtMs <= this.nowMs - ageMs && mayPass()
+    return origin.oldest(this.rules.ages.indexOf(ageMs), isOutliving)
+  }
+
+  /** Evicts the messages that have reached the age of their channels, and forgets expired idempotency keys. */
   expire(nowMs: number): void {
     this.nowMs = nowMs
     const { eviction } = this.usage
-    const acceptedAtMs = nowMs - this.options.retentionMs
     this.removeForgotten()
-    for (const origin of this.orderedLog.origins)
-      for (let entry = origin.oldest(); entry && entry.acceptedAtMs <= acceptedAtMs; entry = origin.oldest()) {
-        if (!eviction.mayContinue()) return
-        this.evict(entry, Number.POSITIVE_INFINITY)
-      }
+    const mayPass = (): boolean => {
+      eviction.work += removalWork.passed
+      return eviction.mayContinue()
+    }
+    for (const ageMs of this.rules.ages)
+      for (const origin of this.orderedLog.origins)
+        for (let entry = this.oldest(origin, ageMs, mayPass); entry; entry = this.oldest(origin, ageMs, mayPass)) {
+          if (entry.acceptedAtMs > nowMs - ageMs) break
+          if (!eviction.mayContinue()) return
+          this.evict(entry, Number.POSITIVE_INFINITY)
+        }
     this.dedupKeys.expire(nowMs, eviction)
   }
 
@@ -425,7 +444,9 @@ export class Channels extends ChannelRegistry {
    */
   sweep(nowMs: number, isNew = true): void {
     this.nowMs = nowMs
-    const atMs = nowMs - floorRetentions * this.options.retentionMs
+    const { rules, options } = this
+    const atMs = nowMs - floorRetentions * options.retentionMs
+    const into = rules.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'
     if (isNew) {
       this.removeReleased(sweepCount)
       this.#sweepLeft = sweepCount
@@ -444,8 +465,9 @@ export class Channels extends ChannelRegistry {
       if (!channel.isCounted && channel.subscribers.length > 0 && channel.isEmpty) continue
       if (channel.patterns.some(({ gone }) => gone)) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
       if (!this.#dropExpired(channel, nowMs)) this.#interrupted = channel
-      channel.mergeFloors(atMs)
-      channel.markOldValue(atMs - this.options.retentionMs)
+      if (rules.isLongLived(channel.retention)) channel.mergeFloors(atMs - rules.ages[0], 'evictedUpTo')
+      else channel.mergeFloors(atMs, into)
+      channel.markOldValue(atMs - options.retentionMs, into)
       this.dropIfUnused(channel)
     }
   }

@@ -1,6 +1,7 @@
 // Decides whose messages are evicted when retained messages or their channels use too much memory. It picks the tenant
-// that uses the most of the scarce resource, and then that tenant's heaviest publisher. This module also limits the
-// total removal work in one step, whatever the reason for a removal. On JetStream, all tenants share one instance.
+// that uses the most of the scarce resource, then that tenant's heaviest retention rule, and then the heaviest publisher
+// under that rule. This module also limits the total removal work in one step, whatever the reason for a removal. On
+// JetStream, all tenants share one instance.
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import { Share } from './share.js'

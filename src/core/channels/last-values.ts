@@ -16,7 +16,7 @@ import type { ChannelMap } from './channel-map.js'
 import { NameIndex } from './name-index.js'
 import { isJoined, namesIn } from './names.js'
 import { Quota, shareLimits } from './quota.js'
-import { hasLastValueRule } from './retention.js'
+import { hasRuleWith } from './retention.js'
 import { revocationTenant } from './revocations.js'
 import { costs, type Usage } from './usage.js'
 
@@ -61,7 +61,7 @@ export class LastValues {
   constructor(channels: ChannelMap, options: CoreOptions, usage: Usage) {
     const channelBytes = Math.min(usage.memory.max, options.maxChannels * costs.channel)
     this.#channels = channels
-    this.#hasRules = hasLastValueRule(options.channelRetention)
+    this.#hasRules = hasRuleWith(options.channelRetention, 'lastsMs')
     const bytesMax = Math.min(options.retentionBytes, channelBytes * lastValueLimits.share)
     this.#quota = new Quota(bytesMax, options, undefined, shareLimits.wideReserve)
   }
@@ -92,7 +92,7 @@ export class LastValues {
   }
 
   #isLastValue(tenant: string, name: string): boolean {
-    return this.#channels.find(tenant, name)?.isLastValue ?? 'lastsMs' in this.#channels.retentionOf(tenant, name)
+    return this.#channels.find(tenant, name)?.isLastValue ?? 'lastsMs' in this.#channels.rules.of(tenant, name)
   }
 
   /** Marks a newly accepted record as a last value, and reserves memory for the record until it is committed. */

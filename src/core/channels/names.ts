@@ -15,6 +15,12 @@ export const isPatternName = (name: string): boolean => name.startsWith(patternM
  */
 export const plainName = (name: string): string => (isPatternName(name) ? name.slice(1) : name)
 
+/**
+ * The tenant of a pseudo-floor, in which one node sends `OriginLog.expiredUpTo` to another. The name of its channel is
+ * the sender's `RetentionRules.fingerprint`.
+ */
+export const expiredTenant = '\u0004'
+
 const separator = '\n'
 
 /**

@@ -1,17 +1,19 @@
-// Decides how many messages each channel retains, according to the rules of `--channel-retention`.
+// Decides how many messages each channel retains and for how long, according to the rules of `--channel-retention`.
 
 import { missing } from '../log/missing.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
-import { isLeaseTenant, isPresenceName } from './names.js'
+import { isLeaseTenant, isPatternName, isPresenceName, plainName } from './names.js'
 import { keptMsOf, revocationTenant } from './revocations.js'
 
 /**
- * The retention rule of one channel: how many messages the channel retains, and whether subscribers are told when they
- * have missed older messages.
+ * The retention rule of one channel: which messages the channel retains, and whether subscribers are told when they
+ * have missed older messages. All channels that follow the same rule share one such object.
  */
 export interface Retention {
   readonly count: number
+  /** The age at which a message is evicted. Presence messages and last values have their own limits instead. */
+  readonly ageMs: number
   /** True if the newest message replaces all earlier ones. A replaced message is skipped, and no gap is reported. */
   readonly isState: boolean
   /**
@@ -26,32 +28,75 @@ export interface Retention {
   readonly lastsMs?: number
 }
 
+type RetentionRule = Omit<Retention, 'ageMs'> & { readonly glob: Glob; readonly ageMs?: number }
+
 const unitMs: Record<string, number> = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 
-/** Reads `PATTERN=COUNT`, `PATTERN=newest` or `PATTERN=newest:AGE`. Returns undefined for any other text. */
-export const parseRetentionRule = (text: string): (Retention & { readonly glob: Glob }) | undefined => {
+/** Reads `PATTERN=COUNT` or `PATTERN=newest`, each with an optional `:AGE`. Returns undefined for any other text. */
+export const parseRetentionRule = (text: string): RetentionRule | undefined => {
   const [, pattern, count, age, unit = ''] =
-    /^(.+)=(?:([1-9]\d{0,6})|newest(?::([1-9]\d{0,4})([smhd]))?)$/.exec(text) ?? []
+    /^(.+)=(?:([1-9]\d{0,6})|newest)(?::([1-9]\d{0,4})([smhd]))?$/.exec(text) ?? []
   if (pattern === undefined) return undefined
   const rule = { glob: new Glob(pattern), count: Number(count ?? 1), isState: count === undefined }
-  return age ? { ...rule, lastsMs: Number(age) * (unitMs[unit] ?? missing()) } : rule
+  return age ? { ...rule, [count ? 'ageMs' : 'lastsMs']: Number(age) * (unitMs[unit] ?? missing()) } : rule
 }
 
-export const hasLastValueRule = (rules: readonly string[]): boolean =>
-  rules.some((text) => parseRetentionRule(text)?.lastsMs !== undefined)
+/** Returns true if any of these rules sets an age of this kind: for a channel's messages, or for its last value. */
+export const hasRuleWith = (rules: readonly string[], age: 'ageMs' | 'lastsMs'): boolean =>
+  rules.some((text) => parseRetentionRule(text)?.[age] !== undefined)
 
-/** Returns a function that finds the retention rule of a channel. The first matching rule applies. */
-export const createRetentionLookup = (options: CoreOptions): ((tenant: string, name: string) => Retention) => {
-  const rules = options.channelRetention.flatMap((text) => parseRetentionRule(text) ?? [])
-  const usual = { count: options.retentionCount, isState: false }
-  // Retain presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough. A
-  // proxy may keep the user's old connection open for that long, and the node must not renew the membership for that
-  // connection.
-  const lease = { count: 1, isState: true, pinnedMs: 2 * options.presenceTimeoutMs }
-  const list = { count: 1, isState: true, pinnedMs: options.retentionMs }
-  return (tenant, name) => {
-    if (isLeaseTenant(tenant)) return lease
-    if (tenant === revocationTenant) return { count: 1, isState: true, lastsMs: keptMsOf(name) }
-    return isPresenceName(name) ? list : (rules.find(({ glob }) => glob.matches(name)) ?? usual)
+/**
+ * Finds the retention rule of each channel. A channel is *long-lived* if its messages may get older than
+ * `--retention-seconds`, so that its subscribers may return with much older cursors than other subscribers.
+ */
+export class RetentionRules {
+  /** All different values of `Retention.ageMs`, longest first. */
+  readonly ages: readonly [number, ...number[]]
+  /** A hash that differs between nodes unless they agree on which channels are long-lived. */
+  readonly fingerprint: string
+  readonly #rules: readonly (Retention & RetentionRule)[]
+  readonly #usual: Retention
+  readonly #lease: Retention
+  readonly #list: Retention
+
+  constructor({ channelRetention, retentionCount, retentionMs: ageMs, presenceTimeoutMs }: CoreOptions) {
+    this.#rules = channelRetention.flatMap((text) => parseRetentionRule(text) ?? []).map((rule) => ({ ageMs, ...rule }))
+    this.#usual = { count: retentionCount, ageMs, isState: false }
+    // Retain presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough.
+    // A proxy may keep the user's old connection open for that long, and the node must not renew the membership for
+    // that connection.
+    this.#lease = { count: 1, ageMs, isState: true, pinnedMs: 2 * presenceTimeoutMs }
+    this.#list = { count: 1, ageMs, isState: true, pinnedMs: ageMs }
+    const ages = new Set([ageMs, ...this.#rules.map((rule) => rule.ageMs)])
+    this.ages = [...ages].sort((a, b) => b - a) as [number, ...number[]]
+    const characters = [...JSON.stringify([ageMs, channelRetention])]
+    this.fingerprint = `${characters.reduce((hash, each) => Math.imul(hash ^ each.charCodeAt(0), 0x01000193), 1)}`
+  }
+
+  get hasLongLived(): boolean {
+    return this.ages[0] > this.#usual.ageMs
+  }
+
+  isLongLived({ ageMs }: Retention): boolean {
+    return ageMs > this.#usual.ageMs
+  }
+
+  /** Returns the first rule that matches a channel. A pattern gets the shortest age of the channels that it may match. */
+  of(tenant: string, name: string): Retention {
+    if (isLeaseTenant(tenant)) return this.#lease
+    if (tenant === revocationTenant) return { ...this.#usual, count: 1, isState: true, lastsMs: keptMsOf(name) }
+    if (isPatternName(name)) return { count: 0, ageMs: this.#shortestAgeMs(plainName(name)), isState: false }
+    return isPresenceName(name) ? this.#list : (this.#rules.find(({ glob }) => glob.matches(name)) ?? this.#usual)
+  }
+
+  #shortestAgeMs(pattern: string): number {
+    const { prefix } = new Glob(pattern)
+    let shortestMs = Number.POSITIVE_INFINITY
+    for (const { glob, ageMs } of this.#rules) {
+      if (prefix.startsWith(glob.prefix) || glob.prefix.startsWith(prefix)) shortestMs = Math.min(shortestMs, ageMs)
+      // A rule that matches the pattern's own text matches all the pattern's channels, so later rules do not apply.
+      if (glob.matches(pattern)) return shortestMs
+    }
+    return Math.min(shortestMs, this.#usual.ageMs)
   }
 }

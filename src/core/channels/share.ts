@@ -1,6 +1,6 @@
 // Tracks how much of one resource each owner uses, and finds the heaviest owner without a search. Shares form a tree.
-// For retained messages, the node's total is the sum of the tenants' shares, and each tenant's share is the sum of its
-// publishers' shares.
+// For retained messages, the node's total is the sum of the tenants' shares, and each tenant's share is divided by
+// retention rule, and then by publisher.
 
 /**
  * An amount of one resource, which also counts towards the parent share `whole`. Only the leaves of the tree have an

@@ -108,7 +108,7 @@ export abstract class ClusterLog {
       const jumpMs = Math.ceil(ageMs(entry) - (this.now.ms + suspendedMs - entry.acceptedAtMs))
       return (entry.lastValue?.untilMs ?? 0) + (jumpMs > options.clockToleranceMs ? jumpMs : 0)
     }
-    this.tombstones = new Tombstones(this.orderedLog, options)
+    this.tombstones = new Tombstones(this.orderedLog, options, this.store.channels.rules)
     this.followers = new Followers(this)
     this.sender = new PageSender(this)
     this.receiver = new PageReceiver(this)

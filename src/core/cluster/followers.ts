@@ -171,6 +171,7 @@ export class Followers implements CommitListener {
       horizon: orderedLog.horizon,
       lossHorizon: orderedLog.lossHorizon,
       deadEnds: tombstones.deadEnds,
+      retired: tombstones.retired,
       clocks: clockTimes,
       members: viewMembers,
       behindMs: this.#log.behindMs,
@@ -210,10 +211,8 @@ export class Followers implements CommitListener {
    * that record was committed.
    */
   #position(next?: Entry): LogEnd[] {
-    return this.#log.orderedLog.origins.map(({ id, committed }) => [
-      id,
-      id === next?.origin.id ? next.seq - 1 : committed,
-    ])
+    const { ids, committed } = this.#log.orderedLog
+    return ids.map((id, slot) => [id, id === next?.origin.id ? next.seq - 1 : (committed[slot] as number)])
   }
 
   flush(nowMs: number): void {

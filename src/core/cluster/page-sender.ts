@@ -6,6 +6,7 @@
 // the sender. No page is ever sent twice: after a loss, the receiver opens a new stream from its own position
 // (`page-receiver.ts`).
 import { type Channel, Pattern } from '../channels/channel.js'
+import { expiredTenant } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import { sizeOf } from '../log/block.js'
 import { earliestOf, type Now, precedes } from '../log/lamport-order.js'
@@ -348,6 +349,9 @@ class OutgoingStream {
     const lost = Math.max(this.#log.lostUpTo(origin), this.#failed.get(id) ?? 0, isComplete ? 0 : origin.highestFloor)
     this.#sent.set(id, to)
     const since = this.#since.get(id) ?? 0
+    const expired = Math.min(origin.expiredUpTo, to)
+    if (expired > since)
+      floors.push({ tenant: expiredTenant, channel: this.#log.store.channels.rules.fingerprint, seq: expired })
     return { origin: id, since, after, to, time: origin.timeAt(to), lost: Math.min(lost, to), floors, records }
   }
 }

@@ -86,7 +86,7 @@ export class Staging {
    */
   logEnds(isCommitted = false): LogEnd[] {
     const { store, tombstones } = this.#context
-    const ids = new Set([...store.orderedLog.ids, ...tombstones.forgotten.map(([id]) => id), ...this.#staged.keys()])
+    const ids = new Set([...store.orderedLog.allIds, ...tombstones.forgotten.map(([id]) => id), ...this.#staged.keys()])
     return [...ids].map((id) => [id, this.reach(id, isCommitted ? store.orderedLog.get(id)?.committed : undefined)])
   }
 

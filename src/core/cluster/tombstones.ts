@@ -6,9 +6,14 @@
 // `expired` to learn which origins this node no longer needs, and all members forget an origin in the same view.
 // Afterwards, a subscriber that has missed any of the origin's messages still receives a gap event, and a subscriber
 // that has read them all does not.
+//
+// With long-lived channels, a log must stay for much longer than cursors can afford to list it. The members therefore
+// first retire the origin (see `Retirement`), and forget it only after the longest age of any channel.
+import { RetentionRules } from '../channels/retention.js'
+import { ticksPerMs } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
-import type { LogEnd } from '../log/record.js'
+import type { LogEnd, Retirement } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { DeadEnd } from '../peer-messages.js'
@@ -67,6 +72,7 @@ export class Tombstones {
   constructor(
     readonly orderedLog: OrderedLog,
     readonly options: CoreOptions,
+    private readonly rules = new RetentionRules(options),
   ) {}
 
   /**
@@ -116,13 +122,10 @@ export class Tombstones {
    */
   due(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
     const atMs = nowMs - originRetentions * this.options.retentionMs
-    const isPresent = (id: NodeId): boolean => view.includes(id) || members.isAlive(members.get(id), nowMs)
     // True if some node has served clients separately from this view since the log's last record arrived. Those clients
     // may not have seen that record.
     const missed = ({ id, touchedMs }: OriginLog): boolean => members.servedOtherViews(id, touchedMs)
-    const dead = this.orderedLog.origins.filter(
-      ({ id, received, committed }) => committed === received && !isPresent(id),
-    )
+    const dead = this.#dead(members, view, nowMs)
     const crowding = this.#crowding(dead)
     const mayForget = !members.mayLiveOutside(proposed, nowMs)
     // True if no subscriber can have missed the end of this dead node's log, and either the log is empty or another
@@ -130,19 +133,77 @@ export class Tombstones {
     // than members do: if a cursor no longer lists the log but has passed the later record, they know that it has read
     // the whole log.
     const isRead = (origin: OriginLog): boolean => !missed(origin) && (origin.received === 0 || this.#hasLater(origin))
-    // True if the log's node died so recently that a lagging observer may not know it yet. Such an observer keeps
-    // serving clients for up to `--max-observer-lag`.
-    const isNews = ({ id }: OriginLog): boolean =>
-      (this.#ends.get(id)?.later?.sinceMs ?? Number.NEGATIVE_INFINITY) > nowMs - this.options.maxObserverLagMs
+    // True if subscribers of long-lived channels may still return with cursors that need this log.
+    const isNeeded = ({ time, retirement }: OriginLog): boolean =>
+      this.rules.hasLongLived && this.#ageMsOf(Math.max(time, retirement?.time ?? 0)) <= this.rules.ages[0]
     const isOver = (origin: OriginLog): boolean =>
       crowding.has(origin)
         ? this.#hasLater(origin) || !missed(origin)
         : mayForget &&
           origin.touchedMs < atMs &&
           !origin.oldest() &&
-          !isNews(origin) &&
+          !isNeeded(origin) &&
+          !this.#isNews(origin, nowMs) &&
           (this.#isGapRevealed(origin, nowMs) || isRead(origin))
     return dead.filter(isOver)
+  }
+
+  /** The retirements that the members have agreed on. */
+  get retired(): Retirement[] {
+    return this.orderedLog.origins.flatMap(({ retirement }) => retirement ?? [])
+  }
+
+  /**
+   * Returns the retirements that this node proposes for a view of the `proposed` members. Every node that serves clients
+   * must be able to tell from a later record that a cursor has read the retired log.
+   */
+  retiring(
+    members: FailureDetector,
+    view: readonly NodeId[],
+    proposed: readonly NodeId[],
+    nowMs: number,
+  ): Retirement[] {
+    if (!this.rules.hasLongLived || members.mayLiveOutside(proposed, nowMs)) return []
+    return this.#dead(members, view, nowMs).flatMap((origin) => {
+      const { id, received: seq, time: lastTime, retirement } = origin
+      const end = this.#ends.get(id)
+      const isOld = this.#ageMsOf(lastTime) > originRetentions * this.options.retentionMs
+      const isDue = end?.later && isOld && seq > 0 && !retirement && !this.#isNews(origin, nowMs)
+      return isDue ? { id, seq, after: [...end.after], lastTime, time: 0 } : []
+    })
+  }
+
+  /**
+   * Applies the retirements of a view. An origin whose node has returned is listed in cursors again. It keeps its
+   * retirement, which is needed to read the cursors that were issued in between.
+   */
+  retire(retirements: readonly Retirement[]): void {
+    for (const retirement of retirements) {
+      const { id, seq } = retirement
+      const origin = this.orderedLog.get(id)
+      if (!origin) continue
+      origin.retirement = retirement
+      origin.isRetired = origin.received === seq && this.#ends.get(id)?.seq === seq
+    }
+    if (retirements.length > 0) this.orderedLog.arrange()
+  }
+
+  #dead(members: FailureDetector, view: readonly NodeId[], nowMs: number): OriginLog[] {
+    const isPresent = (id: NodeId): boolean => view.includes(id) || members.isAlive(members.get(id), nowMs)
+    return this.orderedLog.origins.filter(({ id, received, committed }) => committed === received && !isPresent(id))
+  }
+
+  /**
+   * True if the log's node died so recently that a lagging observer may not know it yet. Such an observer keeps serving
+   * clients for up to `--max-observer-lag`.
+   */
+  #isNews({ id }: OriginLog, nowMs: number): boolean {
+    return (this.#ends.get(id)?.later?.sinceMs ?? Number.NEGATIVE_INFINITY) > nowMs - this.options.maxObserverLagMs
+  }
+
+  /** Returns the age of a Lamport time by the cluster's clock. Unlike a local timestamp, it survives rolling restarts. */
+  #ageMsOf(time: number): number {
+    return this.orderedLog.clockMs() - time / ticksPerMs
   }
 
   /**
@@ -181,7 +242,7 @@ export class Tombstones {
    */
   #isMissedByNone(origin: OriginLog | undefined, nowMs: number): boolean {
     const isEarly = origin === undefined || origin.touchedMs >= nowMs - originRetentions * this.options.retentionMs
-    return !isEarly && !this.#isGapRevealed(origin, nowMs)
+    return !isEarly && !origin.retirement && !this.#isGapRevealed(origin, nowMs)
   }
 
   /**
@@ -232,7 +293,7 @@ export class Tombstones {
    * ends, and that the next record of every member is ordered after that whole log.
    */
   begin(members: readonly NodeId[]): void {
-    for (const { id, received } of this.orderedLog.origins) {
+    for (const { id, received, isRetired } of this.orderedLog.origins) {
       if (members.includes(id)) {
         this.#ends.delete(id)
         continue
@@ -240,6 +301,7 @@ export class Tombstones {
       const known = this.#ends.get(id)
       const end = known?.seq === received ? known : { seq: received, after: new Map<NodeId, number>() }
       this.#ends.set(id, end)
+      if (isRetired && end === known) continue
       for (const member of members) if (!end.after.has(member)) end.after.set(member, this.orderedLog.received(member))
     }
   }
@@ -252,7 +314,7 @@ export class Tombstones {
     const origin = this.orderedLog.get(id)
     this.orderedLog.remove(id)
     const later = this.#ends.get(id)?.later
-    const member = later && this.orderedLog.get(later.member)
+    const member = seq > 0 && later && this.orderedLog.get(later.member)
     if (member && !this.#isMissedByNone(origin, nowMs)) member.evictedUpTo = Math.max(member.evictedUpTo, later.seq)
     this.#ends.delete(id)
     this.#forgotten.set(id, Math.max(seq, this.#forgotten.get(id) ?? 0))

@@ -80,7 +80,11 @@ export class DeliveryBuilder {
   /** Returns the position at which a poll starts reading, or undefined if its cursor is invalid. */
   resolveStart(poll: Poll): ReadPosition | undefined {
     const start = this.#resolve(poll)
-    if (start) start.poll = poll
+    if (!start) return undefined
+    const { rules } = this.context.channels
+    start.poll = poll
+    start.isLongLived =
+      rules.hasLongLived && poll.channels.every((name) => rules.isLongLived(rules.of(poll.tenant, name)))
     return start
   }
 
@@ -235,7 +239,7 @@ export class DeliveryBuilder {
     if (hasValues) reading.limitExcuses()
     const needsHash = !gap && (reading.isFresh || reading.floorsHash > 0)
     if ((gap || reading.isFresh) && (hasValues || reading.hasMore))
-      reading.reported = excusedLosses(channels, reading, { hasGap: gap !== undefined, hasValues })
+      reading.reported = excusedLosses(channels, reading, { hasGap: gap !== undefined, store: this.context.channels })
     const floorsHash = needsHash && hasValues ? hashFloors(channels, reading) : 0
     let last = ''
     // Fill the array in a loop instead of using `map`. In V8, `map` would give the array a different element kind,
@@ -334,7 +338,7 @@ const oldest = (channels: readonly Channel[]): Entry | undefined =>
 export const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: string): boolean => {
   if (entry?.time !== orderedLog.lastTime || formatId(entry) !== id) return false
   const { position } = entry
-  return position?.origins === orderedLog.ids && orderedLog.committed.every((seq, slot) => position.seqs[slot] === seq)
+  return position?.origins === orderedLog.ids && position.seqs.every((seq, slot) => orderedLog.committed[slot] === seq)
 }
 
 export const toDelivered = (

@@ -11,6 +11,7 @@
 //   stays the same.
 
 import type { Channel } from '../channels/channel.js'
+import type { Channels } from '../channels/channels.js'
 import { missing } from '../log/missing.js'
 import type { Position } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
@@ -36,7 +37,11 @@ export const findGap = (channels: readonly Channel[], reading: ReadPosition): Ga
 }
 
 const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
-  for (const origin of reading.orderedLog.origins) if (reading.lacks(origin, reading.mergedFloor(origin))) return true
+  for (const origin of reading.orderedLog.origins) {
+    // There may be dozens of retired logs, and nearly every subscriber has read them all.
+    if (origin.isRetired && reading.seqs[origin.slot] === origin.committed) continue
+    if (reading.lacks(origin, reading.mergedFloor(origin))) return true
+  }
   for (const { losses } of channels) {
     // Skip a channel that has no evictions on record, which is the usual case. Checking the map's size is faster than
     // creating an iterator.
@@ -114,11 +119,19 @@ export const hasLossesAhead = (channels: readonly Channel[], reading: ReadPositi
 export const excusedLosses = (
   channels: readonly Channel[],
   reading: ReadPosition,
-  { hasGap, hasValues }: { readonly hasGap: boolean; readonly hasValues: boolean },
+  { hasGap, store }: { readonly hasGap: boolean; readonly store: Channels },
 ): Position => {
-  const { origins, ids, horizon, lastTime } = reading.orderedLog
-  const firsts = origins.map((origin) => origin.oldest() ?? { origin, seq: origin.committed + 1, time: lastTime + 1 })
-  const time = hasValues ? Math.max(horizon, Math.min(...firsts.map((first) => first.time - 1))) : horizon
-  const seqs = firsts.map(({ origin, seq }) => Math.max(seq - 1, hasGap ? highestFloor(channels, reading, origin) : 0))
-  return { time, origins: ids, seqs }
+  const { origins, horizon, lastTime } = reading.orderedLog
+  const { ages } = store.rules
+  const hasValues = store.lastValues.count > 0
+  // Ignore the old messages of other channels that have a longer age than any of these.
+  const own = ages.length > 1 ? new Set(listed(channels).map(({ retention }) => retention.ageMs)) : undefined
+  const ageMs = ages.find((each) => own?.has(each)) ?? ages[0]
+  const firstOf = (origin: OriginLog) =>
+    store.oldest(origin, ageMs) ?? { seq: origin.committed + 1, time: lastTime + 1 }
+  const time = hasValues ? Math.max(horizon, Math.min(...origins.map((origin) => firstOf(origin).time - 1))) : horizon
+  return reading.orderedLog.positionWith(time, (origin) => {
+    const seq = Math.max(firstOf(origin).seq - 1, hasGap ? highestFloor(channels, reading, origin) : 0)
+    return origin.isRetired && seq <= (reading.seqs[origin.slot] ?? missing()) ? 0 : seq
+  })
 }

@@ -1,8 +1,10 @@
 // Combines an ordered log, its channels and their subscribers into one message store.
 
+import type { MergedFloor } from '../channels/channel.js'
 import { Channels } from '../channels/channels.js'
 import type { Repeat } from '../channels/dedup-keys.js'
 import { auditChannels, auditCommitted, auditMemory } from '../channels/invariants.js'
+import { expiredTenant } from '../channels/names.js'
 import { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
@@ -128,9 +130,22 @@ export class MessageStore {
    * sequence number for individual channels, and `lost` gives one that applies to all channels.
    */
   skip(origin: OriginLog, floors: readonly Floor[], lost: number): void {
-    for (const floor of floors) this.channels.raise(origin, floor, this.context.results.nowMs)
-    if (lost <= origin.evictedUpTo) return
-    origin.evictedUpTo = lost
+    for (const floor of floors) {
+      if (floor.tenant !== expiredTenant) this.channels.raise(origin, floor, this.context.results.nowMs)
+      // If the sender has other retention rules, its `expiredUpTo` may concern channels that are long-lived here.
+      else
+        this.#raise(
+          origin,
+          floor.channel === this.channels.rules.fingerprint ? 'expiredUpTo' : 'evictedUpTo',
+          floor.seq,
+        )
+    }
+    this.#raise(origin, 'evictedUpTo', lost)
+  }
+
+  #raise(origin: OriginLog, floor: MergedFloor, seq: number): void {
+    if (seq <= origin[floor]) return
+    origin[floor] = seq
     this.channels.touchAll()
   }
 

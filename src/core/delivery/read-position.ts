@@ -48,6 +48,8 @@ export class ReadPosition {
   missed: GapReason | undefined
   /** True if the subscriber came without a cursor, so that it cannot have missed anything. */
   isFresh = false
+  /** True if all of the subscriber's channels are long-lived (see `RetentionRules`). */
+  isLongLived = false
   /** True if the subscriber starts from `earliest`, and so receives a gap if its channels have evicted anything. */
   isEarliest = false
   /**
@@ -93,7 +95,7 @@ export class ReadPosition {
   constructor(
     readonly orderedLog: OrderedLog,
     public time = 0,
-    readonly seqs: number[] = orderedLog.ids.map(() => 0),
+    readonly seqs: number[] = orderedLog.origins.map(() => 0),
   ) {}
 
   static at(orderedLog: OrderedLog, cursor: Position | Cursor, unknownOrigins: UnknownOrigins): ReadPosition {
@@ -101,7 +103,9 @@ export class ReadPosition {
     // If the cursor has no entry for a node's log, start reading that log after its discarded part, which counts as
     // already read. The discarded part is empty, unless the cluster discarded the log of a node that has since
     // rejoined.
-    const seqs = isOurs ? cursor.seqs.slice() : orderedLog.origins.map(({ forgotten }) => forgotten)
+    const seqs = isOurs
+      ? orderedLog.withRetired(cursor.seqs).slice()
+      : orderedLog.origins.map(({ forgotten }) => forgotten)
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
     const { originsMax } = unknownOrigins.options
     reading.originsMax = originsMax
@@ -125,6 +129,7 @@ export class ReadPosition {
       } else reading.#meet(id, seq, mark, unknownOrigins)
     })
     reading.#addForgotten(cursor.origins, unknownOrigins)
+    reading.#mergeSlots(orderedLog.withRetired(seqs))
     // Check whether the cursor has too many entries, so that those for unknown nodes must be dropped. An entry may be
     // dropped only after the subscriber has been told that it may have missed that node's messages, so in this case the
     // gap is reported without delay.
@@ -147,8 +152,8 @@ export class ReadPosition {
    */
   #addForgotten(named: readonly NodeId[], unknownOrigins: UnknownOrigins): void {
     const reached = (id: NodeId): number => this.seqs[this.orderedLog.get(id)?.slot ?? -1] ?? 0
-    for (const { id, slot, committed } of this.orderedLog.origins)
-      if (unknownOrigins.options.isOver?.(id, reached) && !named.includes(id)) this.seqs[slot] = committed
+    for (const { id, slot, committed, isRetired } of this.orderedLog.origins)
+      if (!isRetired && unknownOrigins.options.isOver?.(id, reached) && !named.includes(id)) this.seqs[slot] = committed
   }
 
   #meet(id: NodeId, seq: number, mark: OriginMark, unknownOrigins: UnknownOrigins): void {
@@ -210,9 +215,8 @@ export class ReadPosition {
    */
   limitExcuses(): void {
     if (!this.reported) return
-    const { origins, ids } = this.orderedLog
-    const seqs = origins.map(({ id, committed }) => Math.min(this.#reportedOf(id), committed))
-    this.reported = { time: this.reported.time, origins: ids, seqs }
+    const seqOf = ({ id, committed }: OriginLog): number => Math.min(this.#reportedOf(id), committed)
+    this.reported = this.orderedLog.positionWith(this.reported.time, seqOf)
   }
 
   #reportedOf(id: NodeId): number {
@@ -224,7 +228,9 @@ export class ReadPosition {
    * according to the coarse eviction markers that many channels share. Those markers cover the evictions that
    * individual channels do not remember.
    */
-  mergedFloor({ evictedUpTo, prefixFloors, slot }: OriginLog): number {
+  mergedFloor(origin: OriginLog): number {
+    const { prefixFloors, slot } = origin
+    const evictedUpTo = this.isLongLived ? origin.evictedUpTo : Math.max(origin.evictedUpTo, origin.expiredUpTo)
     if (!this.poll || prefixFloors.highest <= Math.max(evictedUpTo, this.seqs[slot] ?? missing())) return evictedUpTo
     const { tenant, channels } = this.poll
     const floorOf = (name: string): number =>
@@ -264,7 +270,8 @@ export class ReadPosition {
    * false if any part of its cursor was already further ahead.
    */
   merge(position: Position): boolean {
-    const exact = position.origins === this.orderedLog.ids ? this.#mergeSlots(position.seqs) : this.#mergeIds(position)
+    const seqs = position.origins === this.orderedLog.ids ? position.seqs : this.#toSlots(position)
+    const exact = this.#mergeSlots(this.orderedLog.withRetired(seqs))
     const same = exact && this.unknownOrigins.length === 0 && this.time <= position.time
     this.time = Math.max(this.time, position.time)
     return same
@@ -281,13 +288,13 @@ export class ReadPosition {
     return exact
   }
 
-  #mergeIds(position: Position): boolean {
-    const seqs = this.orderedLog.ids.map(() => 0)
+  #toSlots(position: Position): number[] {
+    const seqs = this.orderedLog.origins.map(() => 0)
     position.origins.forEach((id, i) => {
       const origin = this.orderedLog.get(id)
       if (origin) seqs[origin.slot] = position.seqs[i] ?? missing()
     })
-    return this.#mergeSlots(seqs)
+    return seqs
   }
 
   /**
@@ -336,10 +343,11 @@ export class ReadPosition {
   cursor(): Cursor {
     const unknown = this.#kept().filter(({ seq, mark }) => seq > 0 || mark === gapPending)
     const components = unknown.map(({ id, seq, mark }): [NodeId, number, OriginMark] => [id, seq, mark])
-    this.orderedLog.ids.forEach((id, slot) => {
-      const seq = this.seqs[slot] ?? missing()
+    const seqs = this.orderedLog.withoutRetired(this.seqs)
+    for (const { id, slot } of this.orderedLog.origins) {
+      const seq = seqs[slot] ?? missing()
       if (seq > 0) components.push([id, seq, none])
-    })
+    }
     // If the cursor would name no node of this cluster, as happens before the first message is published, add an entry
     // for the oldest node with sequence number 0. If the whole cluster later restarts, the new nodes do not know that
     // node id, and so can tell that the subscriber may have missed messages.

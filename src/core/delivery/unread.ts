@@ -306,7 +306,8 @@ const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number
   committed.reduce((sum, seq, slot) => sum + Math.max(0, seq - (seqs[slot] ?? missing())), 0)
 
 /** Returns the first committed record in one node's log whose sequence number is above `seq`. */
-const recordAfter = (origin: OriginLog, seq: number): Entry | undefined => origin.next(seq, origin.committed)
+const recordAfter = (origin: OriginLog, seq: number): Entry | undefined =>
+  seq < origin.committed ? origin.next(seq, origin.committed) : undefined
 
 /**
  * Yields the records after the subscriber's position, each with the position in the cluster-wide message order at which

@@ -8,7 +8,7 @@
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
 import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
-import { createRetentionLookup } from '../channels/retention.js'
+import { RetentionRules } from '../channels/retention.js'
 import { onChannels } from '../delivery/delivery-builder.js'
 import type { ReadPosition } from '../delivery/read-position.js'
 import type { LogContext } from '../engine.js'
@@ -516,7 +516,7 @@ class Findings {
    * channels for which the read returns just the newest messages.
    */
   readonly #newest = new Map<string, Found[]>()
-  readonly #retentionOf: ReturnType<typeof createRetentionLookup>
+  readonly #rules: RetentionRules
 
   constructor(
     private readonly poll: Poll,
@@ -525,7 +525,7 @@ class Findings {
   ) {
     this.wanted = new Map(poll.channels.map((name) => [name, 0]))
     this.bytesMax = poll.bytes ?? tenant.context.options.deliveryBytes
-    this.#retentionOf = createRetentionLookup(tenant.context.options)
+    this.#rules = new RetentionRules(tenant.context.options)
   }
 
   get size(): number {
@@ -534,7 +534,7 @@ class Findings {
 
   /** Returns how many of a channel's newest messages the read should return, or 0 if it should return all messages. */
   #countOf(name: string): number {
-    return this.#retentionOf(this.tenant.name, name).isState ? 1 : this.last
+    return this.#rules.of(this.tenant.name, name).isState ? 1 : this.last
   }
 
   /**
@@ -572,7 +572,7 @@ class Findings {
   endWindow(isEarliest: boolean): void {
     for (const [name, before] of this.wanted) {
       const count = before + (this.#newest.get(name)?.length ?? 0)
-      const isState = this.#newest.has(name) && this.#retentionOf(this.tenant.name, name).isState
+      const isState = this.#newest.has(name) && this.#rules.of(this.tenant.name, name).isState
       if (isEarliest || isState || count >= this.last) this.wanted.delete(name)
       else this.wanted.set(name, count)
     }

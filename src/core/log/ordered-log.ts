@@ -6,11 +6,14 @@ import { type LogEnd, type Position, type PositionSource, type SharedPosition, s
 import { type Entry, lastOf, OriginLog, RecordStore, type Run } from './record-store.js'
 
 /**
- * The logs of all origins (nodes that have accepted messages) known to this node, sorted by id. The set of origins
- * changes only with the cluster's membership, so all positions created in between share one array of ids.
+ * The logs of all origins (nodes that have accepted messages) known to this node. The set of origins changes only with
+ * the cluster's membership, so all positions created in between share one array of ids. Positions leave out the retired
+ * origins (see `Retirement`).
  */
 export class OrderedLog {
+  /** The origins of `ids`, followed by the retired origins. */
   origins: readonly OriginLog[] = []
+  /** The ids of the origins that are not retired, in ascending order. */
   ids: readonly NodeId[] = []
   /** The last committed sequence number of each origin, in the order of `origins`. */
   committed: number[] = []
@@ -34,11 +37,17 @@ export class OrderedLog {
   expiryOf = (entry: Entry): number => entry.lastValue?.untilMs ?? 0
   readonly records = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
+  /** The retirements, with slots instead of ids. Each one comes after those of the origins that its `after` names. */
+  #retirements: readonly (SlotSeq & { readonly after: readonly SlotSeq[] })[] = []
   /**
    * The position data of the most recently committed record. If the next record comes from the same origin node, it
    * shares this data, which saves memory.
    */
   #shared: { readonly origin: OriginLog; readonly positions: SharedPosition } | undefined
+
+  get allIds(): Iterable<NodeId> {
+    return this.origins.map(({ id }) => id)
+  }
 
   get(id: NodeId): OriginLog | undefined {
     return this.#byId.get(id)
@@ -71,24 +80,58 @@ export class OrderedLog {
 
   #put(origin: OriginLog): OriginLog {
     this.#byId.set(origin.id, origin)
-    this.#arrange()
+    this.arrange()
     return origin
   }
 
   remove(id: NodeId): void {
     const origin = this.#byId.get(id)
     if (origin) origin.slot = -1
-    if (this.#byId.delete(id)) this.#arrange()
+    if (this.#byId.delete(id)) this.arrange()
   }
 
-  #arrange(): void {
-    this.origins = [...this.#byId.values()].sort((a, b) => (a.id < b.id ? -1 : 1))
-    this.ids = this.origins.map((origin) => origin.id)
+  /** Assigns the slots anew. Must be called after an origin's `retirement` or `isRetired` has changed. */
+  arrange(): void {
+    this.origins = [...this.#byId.values()].sort((a, b) => Number(a.isRetired) - Number(b.isRetired) || byId(a, b))
+    this.ids = this.origins.filter(({ isRetired }) => !isRetired).map((origin) => origin.id)
     this.committed = this.origins.map((origin) => origin.committed)
     this.origins.forEach((origin, slot) => {
       origin.slot = slot
     })
+    const toSlot = ([id, seq]: LogEnd): SlotSeq => ({ slot: this.get(id)?.slot ?? -1, seq })
+    this.#retirements = this.origins
+      .flatMap(({ retirement }) => retirement ?? [])
+      .sort((a, b) => b.lastTime - a.lastTime)
+      .map(({ id, seq, after }) => ({ slot: this.get(id)?.slot ?? -1, seq, after: after.map(toSlot) }))
     this.#shared = undefined
+  }
+
+  /**
+   * Completes a position, given as a sequence number for each slot: the result also covers the logs of the retired
+   * origins that the position implies. It is `seqs` itself if no origin has been retired.
+   */
+  withRetired(seqs: readonly number[]): readonly number[] {
+    if (this.#retirements.length === 0) return seqs
+    const all = this.committed.slice().fill(0)
+    for (let slot = 0; slot < seqs.length; slot++) all[slot] = seqs[slot] as number
+    for (const { slot, seq, after } of this.#retirements)
+      if (isPassed(after, all)) all[slot] = Math.max(seq, all[slot] as number)
+    return all
+  }
+
+  /** The inverse of `withRetired`: the result has 0 for each retired origin that the other numbers imply. */
+  withoutRetired(seqs: readonly number[]): readonly number[] {
+    if (this.#retirements.length === 0) return seqs
+    const listed = seqs.slice()
+    for (const { slot, seq, after } of this.#retirements)
+      if (slot >= this.ids.length && seqs[slot] === seq && isPassed(after, seqs)) listed[slot] = 0
+    return listed
+  }
+
+  /** Returns a position that lists all origins, including the retired ones. */
+  positionWith(time: number, seqOf: (origin: OriginLog) => number): Position {
+    const origins = this.origins.toSorted(byId)
+    return { time, origins: origins.map(({ id }) => id), seqs: origins.map(seqOf) }
   }
 
   /**
@@ -163,7 +206,7 @@ export class OrderedLog {
   }
 
   position(): Position {
-    return { time: this.lastTime, origins: this.ids, seqs: this.committed.slice() }
+    return { time: this.lastTime, origins: this.ids, seqs: this.committed.slice(0, this.ids.length) }
   }
 
   /**
@@ -173,7 +216,10 @@ export class OrderedLog {
   positionSourceOf(entry: Entry): PositionSource {
     if (this.lastTime !== entry.time) return this.position()
     if (this.#shared?.origin !== entry.origin)
-      this.#shared = { origin: entry.origin, positions: sharePosition(this.ids, this.committed) }
+      this.#shared = {
+        origin: entry.origin,
+        positions: sharePosition(this.ids, this.committed.slice(0, this.ids.length)),
+      }
     return this.#shared.positions
   }
 
@@ -187,6 +233,19 @@ export class OrderedLog {
         ? entry.seq
         : Math.min(origin.committed, origin.upTo(entry.time - (origin.id < entry.origin.id ? 0 : 1))),
     )
-    return { time: entry.time, origins: this.ids, seqs }
+    return { time: entry.time, origins: this.ids, seqs: seqs.slice(0, this.ids.length) }
   }
+}
+
+const byId = (a: OriginLog, b: OriginLog): number => (a.id < b.id ? -1 : 1)
+
+/** A sequence number in the log that has this slot. The slot is -1 if the log is unknown. */
+interface SlotSeq {
+  readonly slot: number
+  readonly seq: number
+}
+
+const isPassed = (after: readonly SlotSeq[], seqs: readonly number[]): boolean => {
+  for (const { slot, seq } of after) if (slot >= 0 && (seqs[slot] as number) > seq) return true
+  return false
 }

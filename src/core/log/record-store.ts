@@ -25,6 +25,7 @@ import {
   Piece,
   type Position,
   type PositionSource,
+  type Retirement,
   type StampedBlock,
 } from './record.js'
 
@@ -634,6 +635,8 @@ export class OriginLog {
    * keeping track. A subscriber whose cursor is below the floor is told that it may have missed messages.
    */
   evictedUpTo = 0
+  /** Like `evictedUpTo`, but not for long-lived channels (see `RetentionRules`). It is 0 if the node has none. */
+  expiredUpTo = 0
   /**
    * The highest evicted sequence numbers of the channels that were removed early because memory was low. Channels with
    * a common name prefix share one number.
@@ -648,6 +651,10 @@ export class OriginLog {
    * no entry for this node is treated as having read up to this number.
    */
   forgotten = 0
+  /** Set once the members have agreed to leave this dead node out of cursors. It stays set if the node returns. */
+  retirement: Retirement | undefined
+  /** True while new cursors and ids leave this log out. */
+  isRetired = false
   /** The Lamport time of the latest record in this log. */
   time = 0
   /** A cache for `formatId`: the sequence number of the record whose id was formatted last, and that id. */
@@ -662,8 +669,8 @@ export class OriginLog {
   readonly lastValueSeqs = new Set<number>()
   readonly slabsWithSpace: Slab[] = []
   readonly #cells = new CellIndex()
-  /** Where `oldest()` starts its search: no record with a smaller sequence number can be evicted from a channel. */
-  #oldest = 1
+  /** The sequence number at which each search of `oldest()` continues. */
+  readonly #oldest = [1]
   /** The sequence number at which `oldestRecent()` starts its search. */
   #oldestRecent = 1
 
@@ -792,7 +799,7 @@ export class OriginLog {
    * moved back if it has already passed this record.
    */
   keep(seq: number): void {
-    if (seq < this.#oldest) this.#oldest = seq
+    for (let i = 0; i < this.#oldest.length; i++) if (seq < (this.#oldest[i] ?? 1)) this.#oldest[i] = seq
     if (seq < this.#oldestRecent) this.#oldestRecent = seq
   }
 
@@ -808,13 +815,16 @@ export class OriginLog {
 
   /**
    * Returns the oldest record of this log that the retention limits may evict: one that a channel retains and that is
-   * not pinned.
+   * not pinned. `search` is an index into `RetentionRules.ages`. Each search continues where it last stopped, so it
+   * never returns a record again for which `passes` has been true.
    */
-  oldest(): Entry | undefined {
-    for (let entry = this.next(this.#oldest - 1, this.committed); entry; entry = this.next(entry.seq, this.committed)) {
-      this.#oldest = entry.seq
-      if (entry.kept && !entry.isPinned) return entry
+  oldest(search = 0, passes?: (entry: Entry) => boolean): Entry | undefined {
+    const from = this.#oldest[search] ?? 1
+    for (let entry = this.next(from - 1, this.committed); entry; entry = this.next(entry.seq, this.committed)) {
+      this.#oldest[search] = entry.seq
+      if (entry.kept && !entry.isPinned && !passes?.(entry)) return entry
     }
+    this.#oldest[search] = this.committed + 1
     return undefined
   }
 

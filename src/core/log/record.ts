@@ -239,3 +239,17 @@ export type Mutable<T> = { -readonly [Name in keyof T]: T[Name] }
 
 /** The id of a node's log, paired with the last sequence number of that log that is held or committed. */
 export type LogEnd = readonly [origin: NodeId, seq: number]
+
+/**
+ * The members' agreement that cursors no longer list a dead node, although its messages are still retained. A cursor
+ * has read that node's log up to `seq` if it has passed any of the other logs' sequence numbers in `after`.
+ */
+export interface Retirement {
+  readonly id: NodeId
+  readonly seq: number
+  readonly after: readonly LogEnd[]
+  /** The Lamport time of the record `seq`. */
+  readonly lastTime: number
+  /** The Lamport time of the agreement, or 0 for a member's proposal. */
+  readonly time: number
+}

@@ -215,7 +215,7 @@ export class CatchUp {
     const { detector, viewChange, staging, self, now } = this.#mesh
     const mates = detector.living(now.ms).filter((each) => isMate(each, viewChange.view, self))
     const theirs = new Map(peer.state.have)
-    const lead = [...new Set([...theirs.keys(), ...this.#mesh.orderedLog.ids])].reduce(
+    const lead = [...new Set([...theirs.keys(), ...this.#mesh.orderedLog.allIds])].reduce(
       (sum, id) => sum + (theirs.get(id) ?? 0) - staging.reach(id),
       0,
     )
@@ -394,7 +394,7 @@ export class CatchUp {
  * in the log yet.
  */
 export const collectLogEnds = ({ orderedLog, staging }: MemberContext): LogEnd[] =>
-  [...new Set([...orderedLog.ids, ...staging.ids])].map((id) => [id, staging.reach(id)])
+  [...new Set([...orderedLog.allIds, ...staging.ids])].map((id) => [id, staging.reach(id)])
 
 /**
  * Returns what the view change has decided about each log, according to its `sync` message. `self` is this node, and

@@ -86,7 +86,7 @@ export class DurableState implements SavedState {
     for (const { tenant, channel, lastValue } of latest.values()) {
       // A deletion is retained for the age of its channel, so it outlives every value in the file unless that age has
       // been reduced.
-      const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.retentionOf(tenant, channel)
+      const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
       if (savedMs + lastsMs < now.wall && now.wall < lastValue.untilMs)
         throw new BusError('bad_option', tooOld(channel))
       // New values must be ordered after the restored ones, even if the wall clock has gone back.

@@ -30,6 +30,9 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // On a joining node, first discard the logs of dead nodes that the members have discarded since this node copied
   // them. Message ids list all logs, so this node's ids would otherwise differ from the members' ids.
   if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
+  if (!mesh.isCaughtUp) tombstones.learnEnds([], ends)
+  // For the same reason, earlier retirements apply before the remaining records are committed, and new ones afterwards.
+  tombstones.retire(sync.retired.filter(({ time }) => time < sync.time))
   // Drop the records that a node accepted while it was partitioned from the majority. `passEnds` skips their sequence
   // numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped records, so
   // skipping them earlier would give other messages different ids on different nodes.
@@ -40,13 +43,13 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   own.passed(mesh.origin.committed)
   mesh.staging.finish()
   catchUp.installed(members)
-  if (!mesh.isCaughtUp) tombstones.learnEnds([], ends)
   for (const [id, seq] of sync.returned) {
     const origin = tombstones.returned(id, seq)
     if (origin) store.channels.forget(origin, seq)
   }
   forget(mesh, sync)
   tombstones.begin(members)
+  tombstones.retire(sync.retired)
   store.raiseHorizon(sync.horizon, before, sync.lossHorizon)
   lamport.witness(Math.max(sync.time, sync.horizon))
   lamport.advanceClock(sync.time / ticksPerMs, now.ms)

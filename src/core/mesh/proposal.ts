@@ -7,7 +7,7 @@
 import type { FailureDetector, PeerState } from '../cluster/failure-detector.js'
 import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
-import type { LogEnd } from '../log/record.js'
+import type { LogEnd, Retirement } from '../log/record.js'
 import type { CoreOptions } from '../options.js'
 import {
   type ClosedLog,
@@ -180,7 +180,7 @@ export class Proposal {
       .sort((a, b) => (a.origin < b.origin ? -1 : 1))
     const target = wanted.map(({ origin, held }): LogEnd => [origin, held.seq])
     const isInTarget = ([id]: LogEnd): boolean => wanted.some(({ origin }) => origin === id)
-    const done = this.#done(target)
+    const done = this.#agreed(target, ({ expired }) => expired.map(([id]) => id))
     this.sync = {
       type: 'sync',
       id: this.id,
@@ -199,6 +199,7 @@ export class Proposal {
       lossHorizon: roster.hasLoss ? time + 1 : Math.max(...states.map(({ lossHorizon }) => lossHorizon)),
       returned: [...forgotten].filter((end) => isInTarget(end) && !done.some(([gone]) => gone === end[0])),
       ends,
+      retired: this.#retired(target, time),
       closed: roster.nodes.length > 0 ? this.#closed(wanted) : [],
       roster,
     }
@@ -263,21 +264,29 @@ export class Proposal {
   }
 
   /**
-   * Returns the dead nodes' logs that the new view discards. A log is discarded if every ready member that has it
-   * reports it as expired. Joining nodes are asked only if no ready member has the log.
+   * Returns the dead nodes' logs that every ready member lists in `votesOf`, if that member has the log. Joining nodes
+   * are asked only if no ready member has the log.
    */
-  #done(target: readonly LogEnd[]): LogEnd[] {
-    const states = [...this.states.values()].map(({ ready, have, expired }) => ({
-      ready,
-      knows: new Set(have.map(([id]) => id)),
-      expired: new Set(expired.map(([id]) => id)),
+  #agreed(target: readonly LogEnd[], votesOf: (state: State) => readonly NodeId[]): LogEnd[] {
+    const states = [...this.states.values()].map((state) => ({
+      ready: state.ready,
+      knows: new Set(state.have.map(([id]) => id)),
+      votes: new Set(votesOf(state)),
     }))
     return target.filter(([origin]) => {
       const all = states.filter(({ knows }) => knows.has(origin))
       const ready = all.filter((state) => state.ready)
-      const isExpired = (ready.length > 0 ? ready : all).every(({ expired }) => expired.has(origin))
-      return isExpired && !this.members.includes(origin)
+      const isAgreed = (ready.length > 0 ? ready : all).every(({ votes }) => votes.has(origin))
+      return isAgreed && !this.members.includes(origin)
     })
+  }
+
+  /** Returns the retirements that any member knows of, and those that all members propose. */
+  #retired(target: readonly LogEnd[], time: number): Retirement[] {
+    const agreed = new Map(this.#agreed(target, ({ retired }) => retired.map(({ id }) => id)))
+    const all = [...this.states.values()].flatMap(({ retired }) => retired)
+    const added = all.filter(({ id, seq }) => agreed.get(id) === seq).map((each) => ({ ...each, time }))
+    return [...new Map([...added, ...all.filter((each) => each.time > 0)].map((each) => [each.id, each])).values()]
   }
 
   #horizon(done: readonly LogEnd[]): number {

@@ -232,8 +232,8 @@ export class ViewChange {
   }
 
   /**
-   * True if a view change is needed just to clean up: to take a departed node off the list of voters, or to discard
-   * dead nodes' logs. Discarding logs is tried at most once per retention period, because other members may still need
+   * True if a view change is needed just to clean up: to take a departed node off the list of voters, or to retire or
+   * discard dead nodes' logs. Discarding logs is tried at most once per retention period, because other members may still need
    * them.
    */
   #mayForget(): boolean {
@@ -243,7 +243,12 @@ export class ViewChange {
     // roster of voters, and until then quorums are computed with the old cluster size.
     if (this.roster.nodes.some(({ id }) => detector.isGone(id, this.#nowMs))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
-    return this.#nowMs - this.#installedMs > restMs && tombstones.expired(detector, ids, ids, this.#nowMs).length > 0
+    if (this.#nowMs - this.#installedMs <= restMs) return false
+    return (
+      tombstones.expired(detector, ids, ids, this.#nowMs).length +
+        tombstones.retiring(detector, ids, ids, this.#nowMs).length >
+      0
+    )
   }
 
   /**
@@ -532,6 +537,7 @@ export class ViewChange {
       time: isCaughtUp ? lamport.at(now.ms) : lamport.time,
       ready: isCaughtUp,
       expired: tombstones.expired(this.#mesh.detector, this.view.members, members, now.ms),
+      retired: [...tombstones.retired, ...tombstones.retiring(this.#mesh.detector, this.view.members, members, now.ms)],
       horizon: orderedLog.horizon,
       lossHorizon: orderedLog.lossHorizon,
       forgotten: tombstones.forgotten,

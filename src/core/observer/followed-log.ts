@@ -56,6 +56,7 @@ export class FollowedLog {
     const named = new Set(committed.map(([id]) => id))
     for (const [id, seq] of forgotten) this.#forget(id, seq, named.has(id), nowMs)
     tombstones.learnEnds(committed, deadEnds)
+    tombstones.retire(following.retired)
     store.raiseHorizon(horizon, before, following.lossHorizon)
     orderedLog.passTime(time)
     store.subscribers.wake(before)

@@ -37,6 +37,7 @@ const records = [
   { ...plain, seq: 8, time: 120, lastValue: { untilMs: 9, original: { seq: 1, time: 2, origin: { id: b } } } },
 ]
 const deadEnds = [{ id: b, seq: 2, after: have }]
+const retired = [{ id: b, seq: 2, after: have, lastTime: 7, time: 9 }]
 const memberHeartbeat = { member: a, counter: 9 }
 const closed = [{ origin: b, seq: 2, view }]
 const roster = { founder: a, nodes: [{ id: b, name: 'two', silentMs: 7 }], hasLoss: true }
@@ -80,6 +81,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     time: 101,
     ready: true,
     expired: [[b, 1]],
+    retired,
     horizon: 4,
     lossHorizon: 3,
     forgotten: [[b, 2]],
@@ -102,6 +104,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     lossHorizon: 3,
     returned: [[b, 2]],
     ends: deadEnds,
+    retired,
     roster,
     closed,
   },
@@ -143,6 +146,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
     horizon: 4,
     lossHorizon: 3,
     deadEnds,
+    retired,
     clocks: { clusterMs: 11, viewSinceMs: 5, latestMs: 12 },
     members: [member],
     behindMs: 7,

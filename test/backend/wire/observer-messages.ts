@@ -65,6 +65,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
         behindMs: count,
         horizon: count,
         lossHorizon: count,
+        retired: fc.array(fc.record({ id, seq: count, after: ends, lastTime: count, time: count }), { maxLength: 3 }),
         deadEnds: fc.array(fc.record({ id, seq: count, after: ends }), { maxLength: 3 }),
         clocks: fc.record({ clusterMs: clock, viewSinceMs: clock, latestMs: clock }),
         members: fc.array(fc.record({ id, name: text, address: text, url: text }), { maxLength: 3 }),

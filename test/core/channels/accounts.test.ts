@@ -2,7 +2,7 @@
 import fc from 'fast-check'
 import { test } from 'tap'
 import { recentShare } from '../../../src/core/channels/accounts.js'
-import { Pattern } from '../../../src/core/channels/channel.js'
+import { Pattern, retentionOf } from '../../../src/core/channels/channel.js'
 import { isJoined, joinNames, patternName } from '../../../src/core/channels/names.js'
 import { costs, type Usage } from '../../../src/core/channels/usage.js'
 import { compare } from '../../support/compare.js'
@@ -32,7 +32,11 @@ const recount = ({ channels, orderedLog }: TestStore): typeof emptyBooks => {
   const messages = kept.filter(({ isPinned }) => !isPinned)
   const charged = messages.filter(({ isRecent }) => !isRecent)
   const owned = used.filter(({ ring }) => !ring.last?.isPinned)
-  const owners = new Set(owned.map(({ tenant, ring, publisher }) => tenant + (ring.last?.publisher ?? publisher)))
+  const owners = new Set(
+    owned.map(({ tenant, ring, publisher, retention }) =>
+      JSON.stringify([tenant, retention, ring.last?.publisher ?? publisher]),
+    ),
+  )
   const patterns = all.filter((channel) => channel instanceof Pattern)
   const matches = sum(patterns, ({ tenant, glob }) =>
     sum(used, (channel) => Number(channel.tenant === tenant && glob.matches(channel.name))),
@@ -47,7 +51,8 @@ const recount = ({ channels, orderedLog }: TestStore): typeof emptyBooks => {
     bytes: sum(messages, ({ size }) => size),
     heap:
       sum(messages, ({ channel }) => costs.message + (isJoined(channel) ? channel.length * costs.nameCharacter : 0)) +
-      new Set(charged.map(({ tenant, publisher }) => tenant + publisher)).size * costs.account,
+      new Set(charged.map((entry) => JSON.stringify([entry.tenant, retentionOf(entry), entry.publisher]))).size *
+        costs.account,
     chargedBytes: sum(charged, ({ size }) => size),
     chargedChannels: sum(owned, ({ name }) => costs.channel + name.length) + owners.size * costs.account,
     dead: sum(owned, ({ ring }) => (ring.length === 0 ? costs.channel : 0)),
@@ -63,7 +68,12 @@ const moves = fc.record({
 })
 
 test('the accounts agree with a recount after every change, and are empty once everything has expired', (t) => {
-  const store = new TestStore({ retentionCount: 2, retentionBytes: 1500, publishTimeoutMs: 0 })
+  const store = new TestStore({
+    retentionCount: 2,
+    retentionBytes: 1500,
+    publishTimeoutMs: 0,
+    channelRetention: ['b=3:2s'],
+  })
   const [books, recounts] = [[emptyBooks], [emptyBooks]]
   for (const { channel, pattern, ms, ...fields } of fc.sample(moves, { seed: 1, numRuns: 80 })) {
     const lastValue = channel === 'value' && { lastValue: { untilMs: store.nowMs + 2000 } }

@@ -117,7 +117,7 @@ test('the floor of each origin is merged when its latest eviction is old, and lo
   channel.raise(other, 6, 100)
   t.strictSame(floors(), [5, 7])
   origin.evictedUpTo = 9
-  channel.mergeFloors(200)
+  channel.mergeFloors(200, 'evictedUpTo')
   t.strictSame([floors(), origin.evictedUpTo, other.evictedUpTo], [[7], 9, 0])
   t.end()
 })

@@ -15,10 +15,10 @@ for (const [name, scenario] of Object.entries(scenarios))
     t.end()
   })
 
-test('an age is a whole number with a unit, and only follows newest', (t) => {
+test('an age is a whole number with a unit', (t) => {
   const ages = ['90s', '5m', '2h', '30d'].map((age) => parseRetentionRule(`a:*=newest:${age}`)?.lastsMs)
   t.strictSame(ages, [90_000, 300_000, 7_200_000, 2_592_000_000])
-  for (const rule of ['newest:', 'newest:30', 'newest:0d', 'newest:1.5d', 'newest:1w', 'newest:100000d', '5:30d'])
+  for (const rule of ['newest:', 'newest:30', 'newest:0d', 'newest:1.5d', 'newest:1w', 'newest:100000d'])
     t.equal(parseRetentionRule(`a=${rule}`), undefined, rule)
   t.end()
 })

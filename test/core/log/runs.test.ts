@@ -56,7 +56,7 @@ test('the limits on channels and last values count every message of a block', (t
 test('the limit on revocations counts every message of a block', (t) => {
   const node = new SingleNode({ maxMemory: 100 / revocationLimits.perByte })
   const ban = (n: number) => toMessage({ kind: 'ban', tenant: 'main', user: `${n}`, atMs: 1, untilMs: 2 })
-  t.equal(codeOf(node.publish(range(0, 101).map(ban))), 'bad_request')
+  t.equal(codeOf(node.publish(range(0, 101).map(ban))), 'quota_exceeded')
   t.equal(codeOf(node.publish(range(0, 100).map(ban))), 'ok')
   t.end()
 })

@@ -135,6 +135,7 @@ test('view changes that are not the sender’s to make', (t) => {
     lossHorizon: 0,
     returned: [],
     ends: [],
+    retired: [],
     closed: [],
   }
   say({ type: 'propose', id, members: [a.id, b.id].sort() })
@@ -152,6 +153,7 @@ test('view changes that are not the sender’s to make', (t) => {
     time: 0,
     ready: true,
     expired: [],
+    retired: [],
     horizon: 0,
     lossHorizon: 0,
     forgotten: [],

@@ -44,6 +44,7 @@ const start = () => {
       horizon: 0,
       lossHorizon: 0,
       deadEnds: [],
+      retired: [],
       members: [],
     }
     return { committed, ...none, ...more } as Following
