@@ -58,8 +58,10 @@ export const retiredNodeReturns: Scenario = () => {
   cluster.publish('a', message('user:1', 3))
   cluster.net.mend(a, b)
   cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
+  cluster.publish('a', message('user:1', 4))
+  cluster.net.pass(10)
   const reads = [early, between, cluster.tip()].map((cursor) => cluster.resume('ab', cursor, ['user:1']))
-  return expect(reads.join(), '1 2 3,3,')
+  return expect(reads.join(), '1 2 3 4,3 4,')
 }
 
 /** The other side of a partition still needs the dead node in cursors. */
