@@ -352,7 +352,9 @@ export class WorkQueue {
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
-    // Accepting gets at most half of the time if pings or deliveries wait, and in a flood, which would starve all work.
+    // Skip queued work while connections keep arriving, so that they are accepted faster. Normally a count limits the
+    // skipped turns. If pings or deliveries are waiting, or in a flood, time limits them instead: tasks then run as long
+    // as accepting has taken.
     const sharesTime = this.isFlooded || this.#own.tasks.length > 0
     const maySkip = sharesTime ? sliceMs < stretchMax * turnMs : this.#skippedTurns < sheddingLimits.skippedTurnsMax
     this.#skippedTurns = hasAccepted && maySkip ? this.#skippedTurns + 1 : 0

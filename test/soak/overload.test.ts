@@ -86,7 +86,9 @@ const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: 
   const recovery = (lastFailed - fellMs) / 1000
   t.comment(`capacity ${capacity}; goodput ${goodput}; recovery ${recovery} s`, publishers.statuses)
   t.notMatch(target.said(), /member_lost|member_stalled|not_ready/, 'no node has looked dead')
-  if (target.isProxied) t.notOk(publishers.statuses.has(503), 'the proxy has always had a node')
+  // HAProxy takes a node out of rotation for up to a second if a connection times out. That breaks a connection flood:
+  // with backup servers that were always in rotation, the goodput fell to 0.4.
+  if (target.isProxied) compare(t, (publishers.statuses.get(503) ?? 0) / batches.length, '<=', 0.1)
   return { goodput, recovery }
 }
 
