@@ -96,6 +96,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of {{ $labels.limit }}"
           description: Add a node, or raise that limit (--max-streaming-connections, --max-connections or --max-memory).
+      - alert: CarillonQuotaNearlyFull
+        expr: carillon_quota_usage_ratio{job="carillon"} >= 0.75
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota {{ $labels.quota }}"
+          description: At 100%, new last values or revocations are refused with quota_exceeded. `carillon doctor` says what to raise.
       - alert: CarillonFull
         expr: carillon_subscriber_capacity_remaining{job="carillon"} == 0
         for: 1m

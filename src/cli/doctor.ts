@@ -203,6 +203,21 @@ const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: Doct
   return count > 0 ? [warning(`${risk} ${advice}`)] : []
 }
 
+/** The doctor warns from this usage of a storage quota on, like the alert CarillonQuotaNearlyFull. */
+const quotaWarningUsage = 0.75
+
+const quotaAdvice = {
+  last_values: 'Reuse channels, or raise --retention-bytes, --max-channels and the heap size.',
+  revocations: 'Prefer short-lived tokens to revoking, or raise the heap size.',
+}
+
+const checkQuotas = ({ name, gauges }: DoctorReport): readonly DoctorFinding[] =>
+  Object.entries(quotaAdvice).flatMap(([quota, advice]) => {
+    const usage = gauges[`${quota}_usage`] ?? 0
+    const state = `${name} uses ${Math.round(100 * usage)}% of its quota ${quota}, and refuses new ones at 100%.`
+    return usage >= quotaWarningUsage ? warning(`${state} ${advice}`) : []
+  })
+
 /** The responses to `/cluster`, by URL. A URL has several responses if it is a proxy in front of several nodes. */
 type ClusterAnswers = Map<string, readonly ClusterAnswer[]>
 
@@ -299,6 +314,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     ...reports.flatMap(checkLinks),
     ...reports.flatMap(majorityLines).map(warning),
     ...reports.flatMap(checkFailover),
+    ...reports.flatMap(checkQuotas),
     ...checkVersions(reports),
     ...checkSecrets(reports),
     ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkReplicas(each))),

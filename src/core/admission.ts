@@ -9,7 +9,7 @@ import { findConflicts, type Repeat } from './channels/dedup-keys.js'
 import { isLeaseTenant, isPresenceName } from './channels/names.js'
 import { Headroom, shareLimits } from './channels/quota.js'
 import { revocationTenant } from './channels/revocations.js'
-import { internalError, overloaded, type Refusal } from './errors.js'
+import { internalError, joinRefusals, overloaded, type Refusal } from './errors.js'
 import { countAll, detachBlock, hasOwnBuffer, sizeOfAll, splitAll } from './log/block.js'
 import { formatIds } from './log/cursor.js'
 import { missing } from './log/missing.js'
@@ -86,7 +86,7 @@ export class PendingPublish {
   outcome(replicas: number): Outcome {
     const { ids, duplicates, minReplicas } = this
     if (this.#hasFailed) return { ok: false, ...internalError, unknown: true }
-    const conflict = this.#conflicts && joinConflicts(this.#conflicts)
+    const conflict = this.#conflicts && joinRefusals(this.#conflicts)
     // An idempotency key conflict fails the whole publish only if none of its messages was stored as new. Messages are
     // committed one by one, so others in the batch may already be stored when the conflict is found.
     if (conflict && !duplicates.includes(false)) return { ok: false, ...conflict, unknown: false }
@@ -258,7 +258,7 @@ export class Publishing {
         ? undefined
         : splitAll(publish.messages)
       if (messages) repeats = messages.map((message) => dedupKeys.find(message, results.nowMs))
-      const conflict = messages && joinConflicts(findConflicts(messages, repeats))
+      const conflict = messages && joinRefusals(findConflicts(messages, repeats))
       const stale = results.isStale(publish.publisher, sinceMs) ? outdated : undefined
       refusal = this.#context.refusal() ?? stale ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
@@ -362,17 +362,6 @@ export class Publishing {
  */
 const userOf = ({ principal, messages: [first] }: Publish): string | undefined =>
   principal ?? (first?.publisher && `${first.tenant}\0${first.publisher}`)
-
-/**
- * Combines the dedup key conflicts of a request's messages into one refusal, or returns undefined if there are no
- * conflicts. For a batch, the refusal lists every conflicting message.
- */
-const joinConflicts = (conflicts: readonly (Refusal | undefined)[]): Refusal | undefined => {
-  const first = conflicts.find(Boolean)
-  if (!first || conflicts.length === 1) return first
-  const errors = conflicts.flatMap((each, index) => (each ? { index, code: each.code, message: each.reason } : []))
-  return { ...first, errors }
-}
 
 interface QueuedRequest {
   readonly request: Poll | Publish

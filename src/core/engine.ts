@@ -409,12 +409,15 @@ export class Engine {
       channels: 0,
       retained_messages: 0,
       retained_bytes: 0,
+      last_values_usage: 0,
+      revocations_usage: this.revocations.quota.usageBelow(0),
     }
     for (const { subscribers, channels } of this.#log.stores) {
       gauges.streams += subscribers.streams
       gauges.channels += channels.size
       gauges.retained_messages += channels.count
       gauges.retained_bytes += channels.bytes
+      gauges.last_values_usage = Math.max(gauges.last_values_usage, channels.lastValues.usage)
     }
     return gauges
   }

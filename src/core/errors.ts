@@ -153,6 +153,17 @@ export const internalError: Refusal = {
 
 export const overloaded = (limit: Refusal['limit'], reason: string): Refusal => ({ code: 'overloaded', reason, limit })
 
+/**
+ * Combines the refusals of a request's messages, given in their order, into one refusal. Returns undefined if no
+ * message is refused. For a batch, the refusal lists every refused message.
+ */
+export const joinRefusals = (refusals: readonly (Refusal | undefined)[]): Refusal | undefined => {
+  const first = refusals.find(Boolean)
+  if (!first || refusals.length === 1) return first
+  const errors = refusals.flatMap((each, index) => (each ? { index, code: each.code, message: each.reason } : []))
+  return { ...first, errors }
+}
+
 /** An error with a stable code, for invalid input from a user or a peer. Bugs throw ordinary errors instead. */
 export class BusError extends Error {
   override readonly name = 'BusError'

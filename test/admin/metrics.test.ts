@@ -150,6 +150,7 @@ const allowed = new Set([
   'secret',
   'line',
   'file',
+  'quota',
 ])
 
 test('no label can be chosen by a client', (t) => {

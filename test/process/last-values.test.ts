@@ -1,11 +1,16 @@
 // Last values as an application meets them: with tokens and the client library, at each kind of node.
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
+import { examineCluster } from '../../src/cli/doctor.js'
+import { connect } from '../../src/client/index.js'
 import { createNode, signToken } from '../../src/index.js'
 import { embed } from '../support/embedded.js'
 import { clientAt, startWays, type Way } from '../support/kinds-of-nodes.js'
 import { rollProcesses } from '../support/last-value-processes.js'
+import { SocketReader } from '../support/stream-clients.js'
 import { secret, startNode } from '../support/test-nodes.js'
+import { unhurried } from '../support/unhurried.js'
+import { until } from '../support/until.js'
 
 const timeout = 300_000
 tap.setTimeout(2 * timeout)
@@ -72,6 +77,56 @@ test('a token that fills its share harms nobody else', { timeout }, async (t) =>
   for (let i = 0; i < 20; i++) t.match(await publish('ann', sized('chat', 100_000)), /^200/)
   t.equal((await reader.history('chat')).gap?.reason, 'evicted')
   t.equal((await reader.history(sensors, { from: 'last' })).messages.length, count + 2, 'other traffic evicts no value')
+})
+
+test('a full quota refuses only the values that do not fit, and the doctor warns before', { timeout }, async (t) => {
+  const shared = { channelRetention: [rule], maxChannels: 2000, retentionCount: 5000, secret }
+  const member = await startNode(t, shared)
+  const observer = await startNode(t, { ...shared, observe: [member.address] })
+  const bus = connect({ ...unhurried, servers: [observer.url], discover: false })
+  t.teardown(() => bus.close())
+  const examine = async (): Promise<string> =>
+    JSON.stringify(await examineCluster({ server: [member.url], tenant: 'main', timeout: 30 }))
+  const publishAll = (channels: readonly string[]): Promise<readonly string[]> =>
+    Promise.all(
+      channels.map((channel, n) =>
+        bus.publish(channel, { n }).then(
+          () => 'ok',
+          ({ name, code }) => `${name} ${code}`,
+        ),
+      ),
+    )
+  const sensorsFrom = (first: number, length: number) => Array.from({ length }, (_, i) => `sensor:${first + i}`)
+  t.notMatch(await examine(), /quota/)
+  t.strictSame(new Set(await publishAll(sensorsFrom(0, 300))), new Set(['ok']))
+  t.match(await examine(), /"warning"[^}]*uses 8\d% of its quota last_values/)
+  t.match(
+    await (await fetch(`${member.url}/metrics`)).text(),
+    /^carillon_quota_usage_ratio\{quota="last_values"\} 0\.8/m,
+  )
+  await publishAll(sensorsFrom(300, 100))
+
+  // There are enough messages for two batches in flight. The first message is sent alone.
+  const isValue = (n: number): boolean => [0, 5, 6, 1500, 2199].includes(n)
+  const numbers = Array.from({ length: 2200 }, (_, n) => n)
+  const received: unknown[] = []
+  await bus.subscribe('chat', ({ message }) => void received.push(message?.['n'])).ready
+  t.strictSame(
+    await publishAll(numbers.map((n) => (isValue(n) ? `sensor:new:${n}` : 'chat'))),
+    numbers.map((n) => (isValue(n) ? 'RefusedError quota_exceeded' : 'ok')),
+  )
+  await until('the last message', () => received.includes(2198))
+  t.strictSame(
+    received,
+    numbers.filter((n) => !isValue(n)),
+  )
+
+  const socket = new SocketReader(Number(new URL(observer.url).port), '/main/bus/socket')
+  t.teardown(() => socket.close())
+  for (const channel of ['sensor:new', 'chat'])
+    await socket.send({ type: 'publish', id: channel, channel, message: {} })
+  t.match(await socket.frames.find(({ id }) => id === 'sensor:new'), { error: { code: 'quota_exceeded' } })
+  t.match(await socket.frames.find(({ id }) => id === 'chat'), { type: 'published' })
 })
 
 test('a node on JetStream refuses the rule', async (t) => {

@@ -40,7 +40,7 @@ export const maintenanceLimits = { count: 1000, withStates: 4000, overlappingPat
  * Any part of a request that needs a channel to exist: a group of messages to be published, or a membership in a
  * presence room.
  */
-type ChannelUser = Pick<Block, 'channel' | 'columns'>
+type ChannelUser = Pick<Block, 'channel' | 'columns' | 'publisher'>
 
 /** Creates and removes the channels of one store, within the quotas of their tenants and users. */
 export abstract class ChannelRegistry extends ChannelMap {
@@ -90,18 +90,28 @@ export abstract class ChannelRegistry extends ChannelMap {
       (needsMaintenance && principal !== undefined ? this.#checkMaintenance(principal, [...names]) : undefined) ??
       usage.check('memory', tenant, names.size * costs.channel, principal) ??
       usage.check('channels', tenant, names.size, principal)
-    if (refusal) return refusal
+    if (refusal && !usage.eviction.makesSpace(tenant, items[0]?.publisher, names.size * costs.channel)) return refusal
     for (const name of names) {
       const channel = this.open(tenant, name)
       channel.reservedUntilMs = Math.ceil(nowMs + (isPatternName(name) ? patternIdleMs : options.publishTimeoutMs))
-      if (channel.principal !== undefined) continue
-      channel.principal = principal
-      usage.memory.add(channel.tenant, 0, principal, channel.heapBytes)
-      usage.channels.add(channel.tenant, 0, principal, 1)
-      if (needsMaintenance) usage.maintenance.hold(principal, channel)
-      if (channel instanceof Pattern) usage.holdings.hold(principal, channel)
+      if (channel.principal === undefined) this.#chargeTo(principal, channel, needsMaintenance)
     }
     return undefined
+  }
+
+  /** Charges a channel to `principal` instead of its previous principal. */
+  #chargeTo(principal: string | undefined, channel: Channel, needsMaintenance = false): void {
+    const { memory, channels, maintenance, holdings } = this.usage
+    const { tenant, heapBytes, principal: previous } = channel
+    maintenance.release(previous, channel)
+    holdings.release(previous, channel)
+    memory.add(tenant, 0, previous, -heapBytes)
+    channels.add(tenant, 0, previous, -1)
+    channel.principal = principal
+    memory.add(tenant, 0, principal, heapBytes)
+    channels.add(tenant, 0, principal, 1)
+    if (needsMaintenance) maintenance.hold(principal, channel)
+    if (channel instanceof Pattern) holdings.hold(principal, channel)
   }
 
   #isAdmitted(tenant: string, name: string): boolean {
@@ -168,15 +178,27 @@ export abstract class ChannelRegistry extends ChannelMap {
    * have a thousand channels.
    */
   release(channel: Channel): void {
-    if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.nowMs + patternIdleMs)
+    if (channel instanceof Pattern) {
+      channel.reservedUntilMs = Math.ceil(this.nowMs + patternIdleMs)
+      // Reclaiming may have passed over the pattern while this subscriber used it, so make it reclaimable again.
+      this.usage.holdings.hold(channel.principal, channel)
+    }
     if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isReleased) return
     channel.isReleased = true
     this.#released.push(channel)
   }
 
-  /** Immediately removes a channel or pattern, unless it is in use, to reclaim its memory for another user. */
+  /**
+   * Immediately removes a channel or pattern, unless it is in use, to reclaim its memory for another user. A pattern
+   * that only other users still follow is charged to one of them, so that it can be reclaimed from that user in turn.
+   */
   takeBack(channel: Channel): void {
-    if (channel instanceof Pattern && channel.subscribers.length === 0) channel.reservedUntilMs = 0
+    if (channel instanceof Pattern) {
+      const { subscribers } = channel
+      if (subscribers.length === 0) channel.reservedUntilMs = 0
+      else if (!subscribers.some(({ principal }) => principal === channel.principal))
+        this.#chargeTo(subscribers[0]?.principal, channel, true)
+    }
     this.dropIfUnused(channel)
   }
 
@@ -228,9 +250,7 @@ export abstract class ChannelRegistry extends ChannelMap {
   }
 
   protected giveBack(channel: Channel): void {
-    this.usage.maintenance.release(channel.principal, channel)
-    this.usage.holdings.release(channel.principal, channel)
-    this.usage.channels.add(channel.tenant, 0, channel.principal, -1)
+    this.#chargeTo(undefined, channel)
     this.addHeap(channel, -channel.heapBytes)
   }
 }

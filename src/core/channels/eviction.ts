@@ -4,6 +4,7 @@
 // JetStream, all tenants share one instance.
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
+import type { SharedLimit } from './quota.js'
 import { Share } from './share.js'
 
 /** The account of one publisher in one tenant. See `Accounts`. */
@@ -34,7 +35,7 @@ export type Retained = Readonly<Record<'bytes' | 'heap' | 'channels', Share<Evic
  * because they have subscribers.
  */
 interface ChannelLimit {
-  readonly limit: { readonly max: number; readonly share: number; capacityFor(tenant: string): number }
+  readonly limit: SharedLimit
   /** The number of bytes of channel memory that count as one unit of this limit, for converting between the two. */
   readonly unitBytes: number
   /**
@@ -57,6 +58,12 @@ export const channelShares = { withMessages: 0.5, dead: 0.05 }
  * channels through a less loaded node, which had no reason to refuse them.
  */
 const lastResort = { free: 0.1, own: 0.25 }
+
+/**
+ * A publisher's new channels are not refused while eviction will make space for them. Eviction has fallen behind if
+ * less than the fraction `free` of a limit is left, or if publishers' channels use more than the fraction `all`.
+ */
+const keepingUp = { free: 0.05, all: 0.6 }
 
 /**
  * Per-publisher accounting of retained messages is on only while the messages use more than these fractions of their
@@ -192,6 +199,21 @@ export class Eviction implements Retained {
       this.#loser = account
       this.work++
     }
+  }
+
+  /**
+   * True if `bytes` of new channels will be made up for by evicting this publisher's own oldest channels, before anyone
+   * else runs out of capacity.
+   */
+  makesSpace(tenant: string, publisher: string | undefined, bytes: number): boolean {
+    const { largest } = this.channels
+    return (
+      largest?.tenant.name === tenant &&
+      largest.publisher === publisher &&
+      this.#isCrowded(tenant, lastResort.own, largest.shares.channels) &&
+      !this.#isCrowded(tenant, keepingUp.all) &&
+      this.channelLimits.every(({ limit, unitBytes }) => limit.leaves(tenant, bytes / unitBytes, keepingUp.free))
+    )
   }
 
   /**

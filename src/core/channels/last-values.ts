@@ -4,7 +4,7 @@
 // this module refuses new values that would exceed their share of the memory. When a node has died, this module copies
 // the last values from its log for a live node to republish, and lists those copies in the order in which subscribers
 // read them. The README has the rules.
-import type { Refusal } from '../errors.js'
+import { joinRefusals, type Refusal } from '../errors.js'
 import { splitAll } from '../log/block.js'
 import { compareOrderPositions, orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -28,7 +28,7 @@ import { costs, type Usage } from './usage.js'
 export const lastValueLimits = { share: 0.5, leastBytes: 512 }
 
 const full: Refusal = {
-  code: 'too_many_requests',
+  code: 'quota_exceeded',
   limit: 'last_values',
   reason:
     'the quota of this user or tenant for last values is full: reuse channels, or raise --retention-bytes and the heap',
@@ -70,25 +70,52 @@ export class LastValues {
     return this.#hasRules || this.count > 0
   }
 
-  /** Returns a refusal unless there is capacity to retain all last values in one publish. */
+  /** How full the quota is, from 0 to 1. At 1, the heaviest publisher's new values are refused. */
+  get usage(): number {
+    this.#releaseCommitted()
+    return this.#quota.usageBelow(shareLimits.wideReserve)
+  }
+
+  /**
+   * Returns a refusal unless there is capacity to retain all last values in one publish. The refusal names the values
+   * that do not fit, so the rest of a batch can be published again without them.
+   */
   check(blocks: readonly Block[]): Refusal | undefined {
     if (!this.isInUse) return undefined
+    this.#releaseCommitted()
+    const [{ tenant = '', publisher = '' } = {}] = blocks
+    const isLastValue = (channel: string): boolean => namesIn(channel).some((name) => this.#isLastValue(tenant, name))
+    if (!blocks.some(({ channel, columns }) => (columns?.channels ?? [channel]).some(isLastValue))) return undefined
+    let bytes = 0
+    const refusals = splitAll(blocks).map(({ channel, head, tail, attributes }) => {
+      if (!isLastValue(channel)) return undefined
+      if (isJoined(channel)) return shared
+      const value = { channel, attributes, contentBytes: head.length + tail.length }
+      const growth = growthOf(value, this.#channels.find(tenant, channel))
+      if (growth > 0 && !this.#admits(tenant, bytes + growth, principalOf({ tenant, publisher }))) return full
+      bytes += growth
+      return undefined
+    })
+    return joinRefusals(refusals)
+  }
+
+  /**
+   * Last values cannot be reclaimed from the heaviest publisher. Instead, a publisher that holds much less may use part
+   * of the reserve at which the heaviest one has been stopped.
+   */
+  #admits(tenant: string, bytes: number, principal: string): boolean {
+    const quota = this.#quota
+    if (quota.admits(tenant, bytes, principal)) return true
+    return quota.leaves(tenant, bytes, shareLimits.narrowReserve) && quota.hasHeavier(quota.heldBy(principal) + bytes)
+  }
+
+  /** Releases the reservations of committed values, which `charge` has counted by now. */
+  #releaseCommitted(): void {
     for (const reservation of this.#reservations) {
       if (reservation.seq > reservation.origin.committed) break
       this.#reservations.delete(reservation)
       this.#quota.add(reservation.tenant, -reservation.bytes, principalOf(reservation))
     }
-    const [{ tenant = '', publisher = '' } = {}] = blocks
-    const isLastValue = (channel: string): boolean => namesIn(channel).some((name) => this.#isLastValue(tenant, name))
-    const messages = blocks.filter(({ channel, columns }) => (columns?.channels ?? [channel]).some(isLastValue))
-    let bytes = 0
-    for (const { channel, head, tail, attributes } of splitAll(messages)) {
-      if (!isLastValue(channel)) continue
-      if (isJoined(channel)) return shared
-      const value = { channel, attributes, contentBytes: head.length + tail.length }
-      bytes += growthOf(value, this.#channels.find(tenant, channel))
-    }
-    return bytes === 0 || this.#quota.admits(tenant, bytes, principalOf({ tenant, publisher })) ? undefined : full
   }
 
   #isLastValue(tenant: string, name: string): boolean {

@@ -65,6 +65,20 @@ export class SharedLimit {
     return Math.ceil((own + this.max - this.used) * this.share) - own
   }
 
+  /** True if the fraction `reserve` of a group's share would still be free after the group has added `amount`. */
+  leaves(group: string, amount: number, reserve: number): boolean {
+    return this.capacityFor(group) - amount >= Math.floor(this.max * this.share * reserve)
+  }
+
+  /**
+   * Returns how full the limit is for its heaviest group, from 0 to 1 in steps of 0.01. The fraction `reserve` of a
+   * group's share does not count as free.
+   */
+  usageBelow(reserve: number): number {
+    const free = Math.max(0, this.leastCapacity - this.max * this.share * reserve)
+    return Math.round((100 * this.used) / Math.max(1, this.used + free)) / 100
+  }
+
   usedBy(group: string): number {
     return this.#byGroup.get(group) ?? 0
   }
@@ -205,14 +219,18 @@ export class Quota<Item> extends SharedLimit {
    * reclaimed from a heavier user.
    */
   admits(tenant: string, amount: number, principal?: string, charged = amount): boolean {
+    if (this.leaves(tenant, amount, this.reserve)) return true
     const capacity = this.capacityFor(tenant)
-    const isScarce = capacity - amount < Math.floor(this.max * this.share * this.reserve)
-    if (!isScarce) return true
     const own = charged + this.heldBy(principal)
     if (amount <= capacity && (principal === undefined || isModest(own, capacity, this.max))) return true
     const largest = this.#findLargest(tenant, own)
     if (largest !== undefined) this.debt ??= { principal: largest, level: Math.min(this.used, this.max) }
     return largest !== undefined
+  }
+
+  /** True if some heavy user's usage is much higher than `own`. */
+  hasHeavier(own: number): boolean {
+    return [...this.#large.keys()].some((principal) => this.heldBy(principal) > own * shareLimits.excess)
   }
 
   /**

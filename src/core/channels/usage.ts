@@ -4,7 +4,7 @@
 import { overQuota, overUserQuota, type Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
-import type { Channel, WaitingSubscription } from './channel.js'
+import type { Channel, Pattern, WaitingSubscription } from './channel.js'
 import { DedupQuota } from './dedup-quota.js'
 import { Eviction } from './eviction.js'
 import { Headroom, Holdings, Quota, shareLimits } from './quota.js'
@@ -134,6 +134,25 @@ export class Usage {
       this.check('subscriptions', tenant, channels, principal) ??
       this.check('memory', tenant, bytes, principal, bytes + headBytes + channels * costs.channel)
     )
+  }
+
+  /**
+   * Returns a refusal if the memory of these patterns is too much for this subscriber. An unfinished search for
+   * matching channels needs free memory to continue. A new subscriber also answers for its part of the patterns that
+   * are charged to other users. Otherwise a few users could keep a large pattern alive by reconnecting in turn.
+   */
+  checkPatterns(
+    { principal, subscription }: Subscriber,
+    tenant: string,
+    patterns: readonly Pattern[],
+  ): Refusal | undefined {
+    const shared = subscription ? [] : patterns.filter((each) => each.principal !== principal)
+    const part = shared.reduce(
+      (sum, { heapBytes, subscribers }) => sum + heapBytes / Math.max(1, subscribers.length),
+      0,
+    )
+    const isSearching = patterns.some(({ searchFrom }) => searchFrom !== undefined)
+    return isSearching || part > 0 ? this.check('memory', tenant, 1, principal, 1 + part) : undefined
   }
 
   /** Updates all counts for a subscriber: `count` is 1 when it starts to wait, and -1 when it stops. */

@@ -112,13 +112,13 @@ export class Subscribers {
     const { channels, options, results, usage } = this.context
     if (!poll.channels.some(isPatternName)) return true
     const wanted = poll.channels.filter(isPatternName).map((channel) => ({ channel }))
-    // While a pattern's search for matching channels is unfinished, check the memory budget each time before continuing
-    // it, because every match takes memory.
-    const isSearching = ({ channel }: { channel: string }): boolean =>
-      (channels.find(tenant, channel) as Pattern).searchFrom !== undefined
     const refusal =
       channels.reserve(tenant, wanted, subscriber.principal, results.nowMs) ??
-      (wanted.some(isSearching) ? usage.check('memory', tenant, 1, subscriber.principal) : undefined)
+      usage.checkPatterns(
+        subscriber,
+        tenant,
+        wanted.map(({ channel }) => channels.find(tenant, channel) as Pattern),
+      )
     if (refusal) {
       this.reject(poll, refusal)
       return false

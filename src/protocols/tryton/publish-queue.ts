@@ -33,7 +33,7 @@ export interface PublishQueueDependencies {
 type PublishFailure = Extract<Outcome, { ok: false }>
 
 /** True for errors that a retry cannot fix, because the same message would fail again. */
-const isFinal = ({ code }: PublishFailure): boolean => code === 'key_conflict' || code === 'too_large'
+const isFinal = ({ code }: PublishFailure): boolean => ['key_conflict', 'too_large', 'quota_exceeded'].includes(code)
 
 /**
  * Publishes messages in order.

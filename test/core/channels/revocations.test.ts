@@ -31,6 +31,7 @@ test("a tenant that has filled its quota of revocations does not prevent another
     node.publish(toMessage({ kind: 'tokens', user, tenant, atMs: node.ms, untilMs: 9e12 }))
   for (let i = 0; i < 20; i++) revokeIn('greedy', `${i}`)
   t.match(revokeIn('greedy', 'one more'), { code: 'quota_exceeded', limit: 'revocations' })
+  t.equal(node.gauge('revocations_usage'), 1)
   t.match(revokeIn('other', 'eve'), { ok: true })
   t.end()
 })

@@ -49,12 +49,18 @@ const prepare = async (t: Test, options: TestOptions = {}) => {
   return { node, db, received, startRelay, arrival }
 }
 
-test('two relays are exact through a rollback, a late commit and a bad row', slow, async (t) => {
-  const { db, received, startRelay, arrival } = await prepare(t)
+test('two relays are exact through a rollback, a late commit and bad rows', slow, async (t) => {
+  const quota = { channelRetention: ['sensor:*=newest:1d'], limits: { core: { retentionBytes: 200_000 } } }
+  const { db, received, startRelay, arrival } = await prepare(t, quota)
   const late = await openSession(t)
   await late.query(`BEGIN; ${insert(0)}`)
   await db.query(`BEGIN; ${insert(-1)} ROLLBACK`)
   await db.query(insert(-2).replace('orders', 'x'.repeat(300)))
+  await db.query(
+    printed('INSERT')
+      .replace('orders', 'sensor:1')
+      .replace('17', `"${'x'.repeat(150_000)}"`),
+  )
   startRelay()
   startRelay()
   const sessions = "SELECT FROM pg_stat_activity WHERE backend_type = 'client backend'"
@@ -65,7 +71,8 @@ test('two relays are exact through a rollback, a late commit and a bad row', slo
   await late.query('COMMIT')
   await arrival(0)
   t.strictSame(received, [...orders, 0])
-  t.match((await db.query('SELECT error FROM outbox WHERE error IS NOT NULL')).rows[0].error, /256 bytes/)
+  const { rows } = await db.query('SELECT error FROM outbox WHERE error IS NOT NULL ORDER BY id')
+  t.match(rows, [{ error: /256 bytes/ }, { error: /last values is full/ }])
 })
 
 test('a relay without permission exits, and leaves every row pending', slow, async (t) => {

@@ -65,10 +65,11 @@ test('Prometheus accepts its configuration', (t) => {
 })
 
 test('the alerts about room fire on the metrics of a full node, and not on those of an empty one', async (t) => {
-  const nodes = await startNodes(t, 2, { maxStreamingConnections: 5, balance: 'off' })
+  const values = { channelRetention: ['v*=newest:1d'], maxChannels: 100 }
+  const nodes = await startNodes(t, 2, { maxStreamingConnections: 5, balance: 'off', ...values })
   const scrape = async (instance: string): Promise<readonly object[]> => {
     const { text } = await ask(nodes[0]?.url ?? '', 'GET', '/metrics', undefined, 30_000)
-    return Array.from(text.matchAll(/^(carillon_\w+)(?:\{(.*)\})? (\d+)$/gm), ([, name, labels = '', value]) => ({
+    return Array.from(text.matchAll(/^(carillon_\w+)(?:\{(.*)\})? ([\d.]+)$/gm), ([, name, labels = '', value]) => ({
       series: `${name}{job="carillon",instance="${instance}",${labels}}`,
       values: `${value}+0x10`,
     }))
@@ -77,10 +78,12 @@ test('the alerts about room fire on the metrics of a full node, and not on those
   const open = (url: string) => Array.from({ length: 5 }, () => fetch(`${url}/main/bus/events?channel=a`))
   const streams = await Promise.all(nodes.flatMap(({ url }) => open(url)))
   await until('no node may fail', () => nodes.every(({ monitor }) => monitor.shortfall === 5))
+  for (let i = 0; i < 20; i++)
+    await ask(nodes[0]?.url ?? '', 'POST', '/main/bus/publish', { channel: `v${i}`, message: {} })
   const input_series = [...empty, ...(await scrape('full'))]
   for (const { body } of streams) await body?.cancel()
   const expr = 'count by (instance) (ALERTS{alertstate="firing", alertname=~".*(NearLimit|Full|NoFailoverCapacity)"})'
-  const promql_expr_test = [{ expr, eval_time: '9m', exp_samples: [{ labels: '{instance="full"}', value: 3 }] }]
+  const promql_expr_test = [{ expr, eval_time: '9m', exp_samples: [{ labels: '{instance="full"}', value: 4 }] }]
   const cwd = t.testdir({
     'alerts.yml': read('docs/deploy/alerts.yml'),
     'test.yml': JSON.stringify({

@@ -203,6 +203,16 @@ class Failover(unittest.TestCase):
         self.assertRaises(carillon.UnreachableError, connect(limited, node).publish, 'a', {})
         self.assertEqual(attempts(limited, node), [1, 0])
 
+    def test_a_full_quota_is_final_and_names_its_message(self):
+        errors = [{'index': 1, 'code': 'quota_exceeded', 'message': 'full', 'status': 429}]
+        node = Server((429, json.dumps({'error': {'code': 'quota_exceeded', 'message': 'full', 'errors': errors}})), STORED)
+        client = connect(node)
+        with self.assertRaises(carillon.RefusedError) as caught:
+            client.publish_batch([('a', {}), ('sensor:1', {})])
+        self.assertEqual((caught.exception.code, caught.exception.errors), ('quota_exceeded', errors))
+        client.publish('a', {})
+        self.assertEqual(attempts(node), [2])
+
     def test_tls_checks_the_certificate(self):
         tls, trusting = create_tls()
         node = Server(STORED, tls=tls)

@@ -40,12 +40,12 @@ client = Client(SERVERS, token=sign())
 
 class Revoke(unittest.TestCase):
     def test_a_banned_user_is_refused_until_the_ban_is_lifted(self):
-        admin = Client(SERVERS, token=sign(admin=True))
-        revoked = admin.revoke('mallory', ban=datetime.datetime.now() + datetime.timedelta(hours=1))
+        admin = Client(SERVERS, token=sign(revoke=True))
+        revoked = admin.revoke(666, ban=datetime.datetime.now() + datetime.timedelta(hours=1))
         self.assertEqual(len(revoked.answered + revoked.missing), 3)
-        user = Client(SERVERS, token=sign(sub='mallory'))
+        user = Client(SERVERS, token=sign(sub=666))
         self.assertRaisesRegex(carillon.RefusedError, 'banned', user.publish, 'revoke', {})
-        admin.lift_ban('mallory')
+        admin.lift_ban(666)
         user.publish('revoke', {})
 
 

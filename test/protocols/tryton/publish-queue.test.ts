@@ -105,6 +105,14 @@ test('a message that is always refused delays no other', (t) => {
   t.end()
 })
 
+test('a value that exceeds its quota does not block the notifications behind it', (t) => {
+  const all = scene()
+  all.add('bad', '1')
+  all.answer(() => failed('quota_exceeded'))
+  t.strictSame(batches(all), ['bad', '1'])
+  t.end()
+})
+
 test('too many, and too old ones, are let go, the oldest first', (t) => {
   const all = scene({ waitingMax: 3 })
   all.add('1', '2', '3', '4', '5')
