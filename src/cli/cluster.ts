@@ -153,10 +153,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   }
   const secret = plans[0]?.env?.[toVariableName('secret')] ?? ''
   const own = { ...shared, ...addresses, secret, ...(shared.jetstream && { join: [] }), logLevel: 'info' as const }
-  const joining = prepareJoining(
-    { ...own, ...(shared.stateFile && { stateFile: '' }) },
-    `node-${placements.length + 1}`,
-  )
+  const joining = prepareJoining({ ...own, stateFile: '' }, `node-${placements.length + 1}`)
   await useKey(shared)
   // Start the nodes with `--trial`, which adds buttons for stopping nodes to their example page.
   const trial = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))

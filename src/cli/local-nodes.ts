@@ -110,16 +110,8 @@ export const plansFor = (
   return placements.map((placement) => {
     const { name, observes } = placement
     const listen = `${host}:${placement.port}`
-    const file = given.stateFile && { stateFile: observes ? '' : `${given.stateFile}.${name}` }
-    const options = {
-      drainTimeout: 3,
-      logFormat: 'text',
-      ...given,
-      name,
-      listen,
-      ...file,
-      ...peersOf(placement),
-    } as const
+    const own = { name, listen, ...(given.stateFile && { stateFile: observes ? '' : `${given.stateFile}.${name}` }) }
+    const options = { drainTimeout: 3, logFormat: 'text', ...given, ...own, ...peersOf(placement) } as const
     const args = [...program, '--tethered', ...asArguments(options)]
     return { name, command: process.execPath, args, env, url: `http://${listen}`, observes }
   })

@@ -7,6 +7,7 @@ import { createNode } from '../../src/index.js'
 import { lockFile } from '../../src/runtime/file-lock.js'
 import { embed } from '../support/embedded.js'
 import { ask } from '../support/request.js'
+import { scratchFolder } from '../support/scratch-folder.js'
 import { agreed, publish, reload, startNode, startNodes, type TestOptions } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
@@ -20,7 +21,7 @@ const start = async (t: Test, stateFile: string, more: TestOptions = {}) => {
 }
 
 test('an embedded node keeps its values through a stop, in a private file', async (t) => {
-  const stateFile = join(t.testdir(), 'state')
+  const stateFile = join(scratchFolder(), 'state')
   writeFileSync(`${stateFile}.tmp`, 'the rest of a crash', { mode: 0o666 })
   const first = await embed(t, { stateFile, channelRetention })
   await first.publish('v:1', { n: 1 })
@@ -34,7 +35,7 @@ test('an embedded node keeps its values through a stop, in a private file', asyn
 })
 
 test('a file that cannot be used stops the start, and stays as it is', async (t) => {
-  const folder = t.testdir()
+  const folder = scratchFolder()
   const stateFile = join(folder, 'state')
   const node = await start(t, stateFile, { secret: 'a'.repeat(32) })
   await publish(node, 'v:1', {})
@@ -55,7 +56,7 @@ test('a file that cannot be used stops the start, and stays as it is', async (t)
 })
 
 test('of those who ask together, at most one gets the lock, also at a long path', async (t) => {
-  const file = join(t.testdir(), 'x'.repeat(200))
+  const file = join(scratchFolder(), 'x'.repeat(200))
   const unlocks = (await Promise.all([1, 2, 3].map(() => lockFile(file)))).filter((each) => each !== undefined)
   t.ok(unlocks.length <= 1)
   await unlocks[0]?.()
@@ -66,7 +67,7 @@ test('of those who ask together, at most one gets the lock, also at a long path'
 })
 
 test('a failing disk is reported once, the node keeps serving, and saves again later', async (t) => {
-  const stateFile = join(t.testdir(), 'state')
+  const stateFile = join(scratchFolder(), 'state')
   const node = await start(t, stateFile)
   const reports = t.capture(node, 'report')
   const failing = async () =>
@@ -89,7 +90,7 @@ test('a failing disk is reported once, the node keeps serving, and saves again l
 })
 
 test('a reload keeps the file', async (t) => {
-  const folder = t.testdir()
+  const folder = scratchFolder()
   const node = await start(t, join(folder, 'a'))
   await reload(node, { channelRetention, stateFile: join(folder, 'b') })
   await node.close()

@@ -5,6 +5,7 @@ import tap, { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
 import { run } from '../support/cli.js'
+import { scratchFolder } from '../support/scratch-folder.js'
 import { askAnew, StartedNode } from '../support/started-node.js'
 import { TestCluster } from '../support/test-cluster.js'
 import { agreed, secret, startNode } from '../support/test-nodes.js'
@@ -35,7 +36,7 @@ test('a ban survives SIGKILL as soon as a worker has confirmed it', slow, async 
 })
 
 test('revoke warns if no node has a state file, and names the nodes that could not save', slow, async (t) => {
-  const folder = t.testdir()
+  const folder = scratchFolder()
   const access = { auth: 'jwt', jwtSecret, secret } as const
   const a = await startNode(t, { ...access, name: 'a' })
   t.match(await revoke(a.url, 'eve', '--ban', 'forever'), { code: 0, stderr: /lost if all nodes stop.*--state-file/ })
@@ -54,7 +55,7 @@ test('revoke warns if no node has a state file, and names the nodes that could n
 })
 
 test('carillon cluster gives each node a file, and nothing is missing after SIGTERM', slow, async (t) => {
-  const folder = t.testdir()
+  const folder = scratchFolder()
   const flags = ['--state-file', join(folder, 'state'), '--channel-retention', 'v=newest:1d']
   const first = await TestCluster.start(t, 2, undefined, flags)
   const writer = connect({ servers: first.urls, onError: () => {} })

@@ -4,14 +4,14 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { TestProcesses } from '../support/node-processes.js'
-import { ask } from '../support/request.js'
+import { scratchFolder } from '../support/scratch-folder.js'
 
 const timeout = 3_000_000
 tap.setTimeout(timeout)
 
 const stops = Number(process.env['CARILLON_SOAK_STOPS'] ?? 20)
 const [valueCount, banCount] = [100_000, 10_000]
-const token = 'an API key for the tests'
+const token = 'an-api-key-for-the-tests'
 const secrets = { CARILLON_API_KEY: token, CARILLON_JWT_SECRET: 'k'.repeat(32) }
 const flags = ['--auth', 'jwt', '--channel-retention', 'sensor:*=newest:30d', '--retention-bytes', '512MiB']
 /** After SIGKILL, a value may be missing if it is younger than this. */
@@ -26,7 +26,7 @@ const inGroups = async (count: number, size: number, run: (n: number) => Promise
 }
 
 test('values and bans survive every stop', { timeout }, async (t) => {
-  const folder = t.testdir()
+  const folder = scratchFolder()
   const programs = [0, 1, 2].map(() => 'test/soak/saving-node.ts')
   const cluster = await TestProcesses.launch(3, flags, programs, secrets, (name) => [
     '--state-file',
@@ -65,8 +65,8 @@ test('values and bans survive every stop', { timeout }, async (t) => {
     const { messages, gap } = await bus.history({ patterns: ['sensor:*'] }, { from: 'last' })
     const wrong = messages.filter(({ message }) => message['version'] !== versions[Number(message['n'])])
     t.strictSame([gap, messages.length, wrong.length], [undefined, valueCount, 0], `values after stop ${stop}`)
-    const listed = await ask(`http://127.0.0.1:${cluster.nodes[stop % 3]?.adminPort}`, 'GET', '/revocations?limit=1')
-    t.equal(JSON.parse(listed.text).total, 2 * (banCount + stop), 'a ban and a revocation for each user')
+    const listed = await fetch(`${url}/revocations?limit=1`, { headers: { authorization: `Bearer ${token}` } })
+    t.equal(JSON.parse(await listed.text()).total, 2 * (banCount + stop), 'a ban and a revocation for each user')
   }
   await bus.close()
   const list = (times: readonly number[]): string => times.map(Math.round).join(' ')

@@ -29,7 +29,7 @@ type DurableContext = MemberContext & { readonly own: OwnLog; readonly gossip: {
 
 export class DurableState implements SavedState {
   readonly #mesh: DurableContext
-  /** The values from the file that this node has not yet seen committed. */
+  /** The values from the file that this node has not yet seen committed, the next one last. */
   #pending: SavedValue[] = []
   #hasServed = false
 
@@ -93,7 +93,7 @@ export class DurableState implements SavedState {
       lamport.witness(lastValue.original.time)
     }
     lamport.advanceClock(Math.floor(lamport.time / ticksPerMs), now.ms)
-    this.#pending = [...latest.values()]
+    this.#pending = [...latest.values()].reverse()
     this.#hasServed = false
   }
 

@@ -106,16 +106,8 @@ const memberState = (mesh: MemberContext, hears: readonly NodeId[], counter: num
   const heldMs = mesh.isCaughtUp ? 0 : lamport.time / ticksPerMs
   const clocks = { wallMs: now.wall, clusterMs: Math.max(lamport.clockMs(now.ms), heldMs) }
   const copies = { have: collectLogEnds(mesh), isLagging, currentWith: catchUp.currentWith }
-  return {
-    ...own,
-    view,
-    members,
-    hears,
-    ...copies,
-    isRestoring: mesh.durable.isRestoring,
-    observers: mesh.followers.known,
-    clocks,
-  }
+  const { isRestoring } = mesh.durable
+  return { ...own, view, members, hears, ...copies, isRestoring, observers: mesh.followers.known, clocks }
 }
 
 /**

@@ -15,6 +15,7 @@ import { run } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { freePort, host } from '../../support/free-port.js'
 import { carillon } from '../../support/paths.js'
+import { scratchFolder } from '../../support/scratch-folder.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { type Instruction, stagesOf } from './dockerfile.js'
@@ -164,7 +165,7 @@ const withSecrets = (folder: string, options: Options): Options => {
     secretFile: own(options.secretFile),
     jwtSecretFile: own(options.jwtSecretFile),
     apiKeyFile: own(options.apiKeyFile),
-    stateFile: join(folder, `state-${options.name}`),
+    stateFile: join(scratchFolder(), 'state'),
   }
 }
 
