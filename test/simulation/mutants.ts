@@ -307,8 +307,13 @@ export const mutants = {
   },
   /** R8: a node that copies learns of the floors of removed channels. */
   prefixFloorsAreCopied: {
-    edits: [['origin.prefixFloors.highest, this.staging', 'this.staging']],
-    caughtBy: ['crowded', 5, 'silent'],
+    edits: [['isComplete ? this.#log.store.sharedFloors(origin) : []', '[] as Floor[]']],
+    caughtBy: 'floodOfChannelsSparesOthers',
+  },
+  /** R8: a copied prefix counts for all channels if subscribers are waiting. */
+  prefixFloorsWake: {
+    edits: [[' && this.subscribers.waiting === 0', '']],
+    caughtBy: 'removedChannelWakesSubscriber',
   },
   /** R7: a cursor keeps an unknown origin after its gap was reported, because the origin may return. */
   keepReported: {
@@ -910,7 +915,7 @@ export const mutants = {
   },
   /** Expiry under other rules counts for all channels. */
   ageFingerprint: {
-    edits: [['floor.channel === this.channels.rules.fingerprint', 'true']],
+    edits: [['channel === this.channels.rules.fingerprint', 'true']],
     caughtBy: 'ruleIsNew',
   },
   /** A retired origin that has returned is listed in cursors again. */

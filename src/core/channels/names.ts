@@ -20,6 +20,8 @@ export const plainName = (name: string): string => (isPatternName(name) ? name.s
  * the sender's `RetentionRules.fingerprint`.
  */
 export const expiredTenant = '\u0004'
+/** The tenant of a pseudo-floor that carries one of `PrefixFloors`. The name of its channel is `^` and the prefix. */
+export const prefixTenant = '\u0005'
 
 const separator = '\n'
 

@@ -211,7 +211,7 @@ export abstract class ClusterLog {
   }
 
   lostUpTo(origin: OriginLog): number {
-    return Math.max(origin.evictedUpTo, origin.prefixFloors.highest, this.staging.lostUpTo(origin))
+    return Math.max(origin.evictedUpTo, this.staging.lostUpTo(origin))
   }
 
   get unready(): string | undefined {

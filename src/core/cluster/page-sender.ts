@@ -6,7 +6,6 @@
 // the sender. No page is ever sent twice: after a loss, the receiver opens a new stream from its own position
 // (`page-receiver.ts`).
 import { type Channel, Pattern } from '../channels/channel.js'
-import { expiredTenant } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import { sizeOf } from '../log/block.js'
 import { earliestOf, type Now, precedes } from '../log/lamport-order.js'
@@ -346,12 +345,12 @@ class OutgoingStream {
     // Extend the range of sequence numbers that this catch-up page covers, so that it includes the evicted records just
     // after its last record. The log positions sent in the page may refer to those sequence numbers.
     const to = next ? next.seq - 1 : end
-    const lost = Math.max(this.#log.lostUpTo(origin), this.#failed.get(id) ?? 0, isComplete ? 0 : origin.highestFloor)
+    const owed = isComplete ? 0 : Math.max(origin.highestFloor, origin.expiredUpTo)
+    const lost = Math.max(this.#log.lostUpTo(origin), this.#failed.get(id) ?? 0, owed)
     this.#sent.set(id, to)
     const since = this.#since.get(id) ?? 0
-    const expired = Math.min(origin.expiredUpTo, to)
-    if (expired > since)
-      floors.push({ tenant: expiredTenant, channel: this.#log.store.channels.rules.fingerprint, seq: expired })
+    for (const floor of isComplete ? this.#log.store.sharedFloors(origin) : [])
+      if (Math.min(floor.seq, to) > since) floors.push({ ...floor, seq: Math.min(floor.seq, to) })
     return { origin: id, since, after, to, time: origin.timeAt(to), lost: Math.min(lost, to), floors, records }
   }
 }

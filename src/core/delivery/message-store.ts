@@ -4,7 +4,7 @@ import type { MergedFloor } from '../channels/channel.js'
 import { Channels } from '../channels/channels.js'
 import type { Repeat } from '../channels/dedup-keys.js'
 import { auditChannels, auditCommitted, auditMemory } from '../channels/invariants.js'
-import { expiredTenant } from '../channels/names.js'
+import { expiredTenant, prefixTenant } from '../channels/names.js'
 import { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
@@ -131,16 +131,26 @@ export class MessageStore {
    */
   skip(origin: OriginLog, floors: readonly Floor[], lost: number): void {
     for (const floor of floors) {
-      if (floor.tenant !== expiredTenant) this.channels.raise(origin, floor, this.context.results.nowMs)
+      const { tenant, channel, seq } = floor
+      origin.highestFloor = Math.max(origin.highestFloor, seq)
+      if (tenant !== expiredTenant && tenant !== prefixTenant)
+        this.channels.raise(origin, floor, this.context.results.nowMs)
+      // Waiting subscribers are not checked against prefixes, so they need a floor for all channels.
+      else if (tenant === prefixTenant && this.subscribers.waiting === 0)
+        origin.prefixFloors.addPrefix(channel.slice(1), seq, origin.evictedUpTo)
       // If the sender has other retention rules, its `expiredUpTo` may concern channels that are long-lived here.
-      else
-        this.#raise(
-          origin,
-          floor.channel === this.channels.rules.fingerprint ? 'expiredUpTo' : 'evictedUpTo',
-          floor.seq,
-        )
+      else this.#raise(origin, channel === this.channels.rules.fingerprint ? 'expiredUpTo' : 'evictedUpTo', seq)
     }
     this.#raise(origin, 'evictedUpTo', lost)
+  }
+
+  /** Returns the floors of a log that cover many channels but not all, in the form in which `skip` accepts them. */
+  sharedFloors({ expiredUpTo, prefixFloors }: OriginLog): Floor[] {
+    const expired = { tenant: expiredTenant, channel: this.channels.rules.fingerprint, seq: expiredUpTo }
+    return [
+      expired,
+      ...prefixFloors.all.map(({ prefix, seq }) => ({ tenant: prefixTenant, channel: `^${prefix}`, seq })),
+    ]
   }
 
   #raise(origin: OriginLog, floor: MergedFloor, seq: number): void {

@@ -29,7 +29,16 @@ export class PrefixFloors {
    * numbers up to `evictedUpTo` are dropped, because all channels already count as evicted up to that number.
    */
   add(tenant: string, name: string, seq: number, evictedUpTo: number): void {
-    const prefix = keyOf(tenant, name)
+    this.addPrefix(keyOf(tenant, name), seq, evictedUpTo)
+  }
+
+  /** The floors, for a node that copies this log. A prefix that ends within a character is shortened, to be valid text. */
+  get all(): { readonly prefix: string; readonly seq: number }[] {
+    return this.#floors.map(({ prefix, seq }) => ({ prefix: prefix.replace(/[\ud800-\udbff]$/, ''), seq }))
+  }
+
+  /** Like `add`, for one of the floors that `all` has returned at another node. */
+  addPrefix(prefix: string, seq: number, evictedUpTo: number): void {
     const floors = this.#floors
     this.highest = Math.max(this.highest, seq)
     const index = floors.findLastIndex((floor) => floor.prefix < prefix) + 1

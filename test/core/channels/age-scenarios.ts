@@ -89,6 +89,29 @@ export const retiredNodeIsForgotten: Scenario = () => {
   return expect([early, late].map((cursor) => cluster.resume('ab', cursor, ['user:never'])).join(), 'gap,')
 }
 
+/** The nodes remove the channels of the flood, and a restarted node learns of that only by their common prefix. */
+export const floodOfChannelsSparesOthers: Scenario = () => {
+  const cluster = new AgedCluster('ab', { maxChannels: 100, retentionMs: 300_000 })
+  const cursor = cluster.tip()
+  cluster.publish('a', message('user:1', 1))
+  for (let i = 0; i < 300; i++, cluster.net.pass(20)) cluster.publish('a', message(`job:${i}`, i))
+  cluster.restart('a', 'b')
+  return expect(['user:1', 'quiet', 'job:0'].map((name) => cluster.resume('a', cursor, [name])).join(), '1,,gap')
+}
+
+/** A subscriber waits on one side of a partition, while the other side removes its channel. */
+export const removedChannelWakesSubscriber: Scenario = () => {
+  const cluster = new AgedCluster('ab', { maxChannels: 100, retentionMs: 300_000 })
+  const [a, b] = [cluster.node('a'), cluster.node('b')]
+  cluster.net.cut(a, b)
+  cluster.net.until(() => a.view === 'a' && b.view === 'b')
+  const subscriber = b.poll({ cursor: cluster.tip('b') }, ['job:0'], { waitMs: 600_000 })
+  for (let i = 0; i < 300; i++, cluster.net.pass(20)) cluster.publish('a', message(`job:${i}`, i))
+  cluster.net.mend(a, b)
+  cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
+  return b.deliveries.get(subscriber)?.gap ? undefined : 'the waiting subscriber has no gap'
+}
+
 export const floodSparesQuietPattern: Scenario = () => {
   const node = new SingleNode({ retentionBytes: 100_000, channelRetention: ['user:*=100:24h', 'answer:*=100000:2m'] })
   const from: From = { cursor: node.poll('now', ['x'], { waitMs: 0 }).cursor }

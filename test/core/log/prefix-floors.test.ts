@@ -28,3 +28,12 @@ test('floors are exact up to the limit, and outdated ones make space', (t) => {
   t.equal(floors.of('C', 'j', true), 101)
   t.end()
 })
+
+test('a prefix that is sent to another node never ends within a character', (t) => {
+  const floors = new PrefixFloors()
+  for (let i = 0; i <= prefixFloorsMax; i++) floors.add('main', `a${String.fromCodePoint(0x20000 + i)}`, i + 1, 0)
+  const copy = new PrefixFloors()
+  for (const { prefix, seq } of floors.all) copy.addPrefix(Buffer.from(prefix).toString(), seq, 0)
+  for (let i = 0; i <= prefixFloorsMax; i++) t.ok(copy.of('main', `a${String.fromCodePoint(0x20000 + i)}`, false) > i)
+  t.end()
+})
