@@ -1,5 +1,6 @@
 // `--state-file` on a real disk, with nodes in this process. Signals and commands are in test/process.
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import { resolveOptions } from '../../src/config/validate.js'
@@ -39,7 +40,7 @@ test('a file that cannot be used stops the start, and stays as it is', async (t)
   const stateFile = join(folder, 'state')
   const node = await start(t, stateFile, { secret: 'a'.repeat(32) })
   await publish(node, 'v:1', {})
-  t.ok(await node.stateFile?.flush())
+  t.ok(await node.stateFile?.flush(60_000))
   symlinkSync(stateFile, join(folder, 'link'))
   for (const name of ['state', 'link'])
     await t.rejects(start(t, join(folder, name)), { code: 'bad_option', message: /state is in use by another node/ })
@@ -72,7 +73,7 @@ test('a failing disk is reported once, the node keeps serving, and saves again l
   const reports = t.capture(node, 'report')
   const failing = async () =>
     /^carillon_state_file_failing (\d)/m.exec((await ask(node.url, 'GET', '/metrics')).text)?.[1]
-  t.ok(await node.stateFile?.flush())
+  t.ok(await node.stateFile?.flush(60_000))
   rmSync(stateFile)
   mkdirSync(stateFile)
   t.equal((await publish(node, 'v:1', { text: 'unsaved' })).status, 200)
@@ -87,6 +88,23 @@ test('a failing disk is reported once, the node keeps serving, and saves again l
     reports().map(({ args }) => args[0].event),
     ['state_not_saved', 'state_saved'],
   )
+})
+
+test('a flush waits for fsync, but not for a disk that hangs', async (t) => {
+  const stateFile = join(scratchFolder(), 'state')
+  const node = await start(t, stateFile)
+  await node.stateFile?.flush(60_000)
+  const handle = await open(stateFile)
+  await handle.close()
+  let resume = (): void => {}
+  const hang = new Promise<void>((resolve) => {
+    resume = resolve
+  })
+  t.capture(Object.getPrototypeOf(handle), 'sync', () => hang)
+  t.equal((await publish(node, 'v:1', {})).status, 200)
+  t.equal(await node.stateFile?.flush(100), false)
+  resume()
+  t.equal(await node.stateFile?.flush(60_000), true)
 })
 
 test('a reload keeps the file', async (t) => {

@@ -833,7 +833,7 @@ export const mutants = {
   /** A value that changes during a rewrite goes to the new file, too. */
   stateFileRewrite: {
     edits: [["if (next) yield this.#append('next', next.written, bytes)", '']],
-    caughtBy: ['statefiles', 7, 'stateFile'],
+    caughtBy: 'changeDuringRewrite',
   },
   /** After a failed write, the file is rewritten. */
   stateFileReset: {

@@ -18,6 +18,7 @@ test('the scenarios of the state file', (t) => {
   t.equal(scenarios.restartAppendsNothing(), undefined)
   t.equal(scenarios.lateFileGivesGap(), undefined)
   t.equal(scenarios.readyAfterLastCopy(), undefined)
+  t.equal(scenarios.changeDuringRewrite(), undefined)
   t.equal(scenarios.ttlRunsWhileStopped(), undefined)
   t.equal(scenarios.droppedCopiesAreRepeated(), undefined)
   t.end()

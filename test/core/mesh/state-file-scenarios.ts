@@ -110,6 +110,20 @@ export const readyAfterLastCopy: Scenario = () => {
   return expect(cluster.read('b'), '0 1')
 }
 
+/** Another value changes with each save, while a rewrite takes several saves. No file on the way lacks a change. */
+export const changeDuringRewrite: Scenario = () => {
+  const cluster = new LastValueCluster('x', { frameBytes: 1 })
+  const disk = new MemoryDisk()
+  const journal = journalOf(cluster.node('x'), disk, { slackBytes: 0, slices: 1, idleMs: 0 })
+  for (let n = 0; n < 20; n++) {
+    cluster.publish('x', message(`v:${n}`, n))
+    Array.from(journal.save())
+    for (let saved = 0; saved <= n; saved++)
+      if (!disk.content?.includes(`"text":${saved}}`)) return `save ${n} has lost v:${saved}`
+  }
+  return undefined
+}
+
 export const ttlRunsWhileStopped: Scenario = () => {
   const cluster = new LastValueCluster('x')
   cluster.publish('x', message('v:1', 'short', { ttlMs: 60_000 }), message('v:2', 'long', { ttlMs: 600_000 }))
