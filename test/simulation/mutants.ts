@@ -346,6 +346,21 @@ export const mutants = {
     edits: [['later !== undefined && nowMs - later.sinceMs > gapRetentions * this.options.retentionMs', 'true']],
     caughtBy: 'otherSideForgets',
   },
+  /** R8: a cursor that names a forgotten origin needs no later record to show that it has read that origin. */
+  proxyFloor: {
+    edits: [[' && !named.includes(forgotten)', '']],
+    caughtBy: 'readerStopsAtForgottenEnd',
+  },
+  /** R8: the other side of a partition gets a gap for an origin that was forgotten early. */
+  proxyFloorNeeded: {
+    edits: [['member.proxyFloors.push({ forgotten: id, seq: later.seq })', '']],
+    caughtBy: 'dieOftenApart',
+  },
+  /** R8: a node without `--join` learns where dead origins end, like any node that joins. */
+  founderLearnsEnds: {
+    edits: [[' || mesh.viewChange.installs === 1', '']],
+    caughtBy: 'readerStopsAtForgottenEnd',
+  },
   /** R8: there are never more dead origins than cursors have capacity for. */
   boundedPast: {
     edits: [['named.length <= most', 'true']],

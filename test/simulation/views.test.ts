@@ -8,6 +8,7 @@ import {
   memberDiesAtInstall,
   memberReturns,
   otherSideForgets,
+  readerStopsAtForgottenEnd,
 } from '../core/mesh/scenarios.js'
 import { play } from '../support/play.js'
 
@@ -36,6 +37,11 @@ test('messages of a node that died on the other side of a long split are reporte
 
 test('every node accepts publishes, however often one of them restarted', (t) => {
   play(t, diesOften)
+  t.end()
+})
+
+test('a subscriber that has read all of a node that is forgotten early gets no gap', (t) => {
+  play(t, readerStopsAtForgottenEnd)
   t.end()
 })
 

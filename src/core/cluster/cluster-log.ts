@@ -211,7 +211,7 @@ export abstract class ClusterLog {
   }
 
   lostUpTo(origin: OriginLog): number {
-    return Math.max(origin.evictedUpTo, this.staging.lostUpTo(origin))
+    return Math.max(origin.floorFor(), this.staging.lostUpTo(origin))
   }
 
   get unready(): string | undefined {
@@ -280,6 +280,7 @@ export interface MemberContext extends ClusterLog {
     readonly promised: ViewId
     readonly roster: Roster
     readonly frozen: boolean
+    readonly installs: number
     readonly isOut: boolean
     readonly hasSteppedOut: boolean
     readonly isCopying: boolean

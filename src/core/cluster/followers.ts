@@ -165,7 +165,7 @@ export class Followers implements CommitListener {
       stream,
       memberHeartbeat: this.#log.memberHeartbeat(),
       committed: orderedLog.origins.map(({ id, committed }) => [id, committed]),
-      lost: orderedLog.origins.map(({ evictedUpTo }) => evictedUpTo),
+      lost: orderedLog.origins.map((origin) => origin.floorFor()),
       time: orderedLog.lastTime,
       forgotten: tombstones.forgotten,
       horizon: orderedLog.horizon,

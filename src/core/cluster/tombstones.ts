@@ -26,6 +26,8 @@ import type { FailureDetector } from './failure-detector.js'
 const originRetentions = 4
 /** The maximum number of discarded logs whose last sequence number is remembered. */
 const forgottenMax = 1024
+/** The maximum number of `proxyFloors` of one log. Older ones apply to every cursor, which is by then too old anyway. */
+const proxyFloorsMax = 8
 
 /**
  * The fraction of a cursor's entries that the logs of dead nodes may take up. It is a third, so that cursors still fit
@@ -308,14 +310,19 @@ export class Tombstones {
 
   /**
    * Removes a dead node's log from this node, and returns it. If a subscriber may have missed the end of that log, then
-   * from now on every cursor that has not reached the first record after it gets a gap event.
+   * from now on every cursor that has not reached the first record after it, and does not name the log, gets a
+   * gap event.
    */
   forget(id: NodeId, seq: number, nowMs: number): OriginLog | undefined {
     const origin = this.orderedLog.get(id)
     this.orderedLog.remove(id)
     const later = this.#ends.get(id)?.later
     const member = seq > 0 && later && this.orderedLog.get(later.member)
-    if (member && !this.#isMissedByNone(origin, nowMs)) member.evictedUpTo = Math.max(member.evictedUpTo, later.seq)
+    if (member && !this.#isMissedByNone(origin, nowMs)) {
+      member.proxyFloors.push({ forgotten: id, seq: later.seq })
+      for (const oldest of member.proxyFloors.splice(0, member.proxyFloors.length - proxyFloorsMax))
+        member.evictedUpTo = Math.max(member.evictedUpTo, oldest.seq)
+    }
     this.#ends.delete(id)
     this.#forgotten.set(id, Math.max(seq, this.#forgotten.get(id) ?? 0))
     const [first] = this.#forgotten.keys()

@@ -91,6 +91,8 @@ export class ReadPosition {
   /** True if the last search stopped at a limit, so that further messages may follow the ones it found. */
   hasMore = false
   originsMax = Number.POSITIVE_INFINITY
+  /** The origins that the subscriber's cursor names, unless they are those of this node. */
+  #named: readonly NodeId[] | undefined
 
   constructor(
     readonly orderedLog: OrderedLog,
@@ -113,6 +115,7 @@ export class ReadPosition {
     if ('floorsHash' in cursor) reading.floorsHash = cursor.floorsHash
     if ('lastOrigin' in cursor) reading.lastOrigin = cursor.lastOrigin
     if (isOurs) return reading
+    reading.#named = cursor.origins
     // Track whether the cursor names any node that is known here. If so, the cursor's unknown nodes are on the other
     // side of a network partition, and their messages are delayed but not lost.
     let isRelated = false
@@ -230,7 +233,7 @@ export class ReadPosition {
    */
   mergedFloor(origin: OriginLog): number {
     const { prefixFloors, slot } = origin
-    const evictedUpTo = this.isLongLived ? origin.evictedUpTo : Math.max(origin.evictedUpTo, origin.expiredUpTo)
+    const evictedUpTo = Math.max(origin.floorFor(this.#named), this.isLongLived ? 0 : origin.expiredUpTo)
     if (!this.poll || prefixFloors.highest <= Math.max(evictedUpTo, this.seqs[slot] ?? missing())) return evictedUpTo
     const { tenant, channels } = this.poll
     const floorOf = (name: string): number =>

@@ -638,6 +638,11 @@ export class OriginLog {
   /** Like `evictedUpTo`, but not for long-lived channels (see `RetentionRules`). It is 0 if the node has none. */
   expiredUpTo = 0
   /**
+   * Floors that stand for the loss of another, forgotten origin: `seq` is the first record after that origin's log. A
+   * cursor that names the origin says itself whether it has missed anything, so the floor does not apply to it.
+   */
+  readonly proxyFloors: { readonly forgotten: NodeId; readonly seq: number }[] = []
+  /**
    * The highest evicted sequence numbers of the channels that were removed early because memory was low. Channels with
    * a common name prefix share one number.
    */
@@ -758,6 +763,13 @@ export class OriginLog {
     this.received = seq
     this.time = Math.max(this.time, time)
     this.touchedMs = nowMs
+  }
+
+  /** Returns the floor for all channels, as it applies to a cursor that names these origins. */
+  floorFor(named: readonly NodeId[] = []): number {
+    let floor = this.evictedUpTo
+    for (const { forgotten, seq } of this.proxyFloors) if (seq > floor && !named.includes(forgotten)) floor = seq
+    return floor
   }
 
   /**

@@ -30,7 +30,8 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // On a joining node, first discard the logs of dead nodes that the members have discarded since this node copied
   // them. Message ids list all logs, so this node's ids would otherwise differ from the members' ids.
   if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
-  if (!mesh.isCaughtUp) tombstones.learnEnds([], ends)
+  // A node without `--join` is ready from its start, but it has not seen the dead nodes' logs end either.
+  if (!mesh.isCaughtUp || mesh.viewChange.installs === 1) tombstones.learnEnds([], ends)
   // For the same reason, earlier retirements apply before the remaining records are committed, and new ones afterwards.
   tombstones.retire(sync.retired.filter(({ time }) => time < sync.time))
   // Drop the records that a node accepted while it was partitioned from the majority. `passEnds` skips their sequence

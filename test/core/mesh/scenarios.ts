@@ -300,6 +300,35 @@ export const diesOften: Scenario = () => {
   return undefined
 }
 
+/**
+ * A subscriber stops before or after the last message of a node that is then forgotten early. It resumes at an old
+ * member, and at one that was restarted without `--join` in between.
+ */
+export const readerStopsAtForgottenEnd: Scenario = () => {
+  const net = new SimulatedNetwork()
+  let [a, b, c] = net.start(['a', 'b', 'c'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const lives: { id: string; before: string; after: string }[] = []
+  for (let life = 0; lives.every(({ id }) => tipOf(a).includes(id)); life++) {
+    const before = tipOf(a)
+    b = liveOn(net, b, a)
+    net.pass(10)
+    lives.push({ id: b.id, before, after: tipOf(a) })
+    say(net, a)
+    if (life !== Math.floor(cursorOriginsMax / 3) - 1) continue
+    net.kill(c)
+    c = net.add('c', { founder: true, cursorOriginsMax })
+    net.link(a, c)
+    net.until(() => c.view === 'abc' && c.engine.ready)
+    say(net, a)
+  }
+  const last = lives.findLast(({ id }) => !tipOf(a).includes(id))
+  for (const node of [a, c]) {
+    if (!read(node, last?.before ?? '').gap) return `${node.name} hides a loss`
+    if (read(node, last?.after ?? '').gap) return `${node.name} reports a gap where nothing is missing`
+  }
+  return undefined
+}
+
 /** Two nodes of three die by turns. Each life gets a cursor from the time before it. */
 export const lateLifeMeetsCursor: Scenario = () => {
   const net = new SimulatedNetwork()
