@@ -1,7 +1,7 @@
 // Clients of channels with a long age, and the rule `longLived`: a subscriber that returns within that age gets each
 // message exactly once and no gap, although the nodes that accepted the messages have been retired meanwhile.
 import { patternName } from '../../src/core/channels/names.js'
-import type { Delivery, From, Poll } from '../../src/core/step.js'
+import type { Delivery, From, Input, Poll } from '../../src/core/step.js'
 import type { Prng } from '../../src/verify/prng.js'
 import type { RunFacts } from './chain.js'
 import type { Incarnation } from './incarnation.js'
@@ -42,6 +42,8 @@ const fail = (incarnation: Incarnation, what: string): never => {
 export class LongLived {
   readonly #sent = new Map<string, Sent>()
   readonly #readers: Reader[]
+  /** The catch-up streams whose latest page has left floors to be sent, with the time of that page. */
+  readonly #unfinished = new Map<string, number>()
 
   constructor(
     private readonly run: { readonly world: World; readonly facts: RunFacts; readonly publishing: boolean },
@@ -58,6 +60,15 @@ export class LongLived {
     }))
     this.#publish()
     this.#visit()
+  }
+
+  stepped({ id }: Incarnation, input: Input): void {
+    if (input.type !== 'received') return
+    const message = input.message.type === 'relay' ? input.message.message : input.message
+    if (message.type !== 'page') return
+    const stream = `${id} ${message.stream}`
+    if (message.isComplete) this.#unfinished.delete(stream)
+    else if (message.parts.some(({ lost, since }) => lost > since)) this.#unfinished.set(stream, this.run.world.nowMs)
   }
 
   #publish(): void {
@@ -112,6 +123,8 @@ export class LongLived {
     // The node that served the reader may have been behind, until it was suspected or lagged too much.
     const sinceMs = currentMs - 5000
     if (facts.mayLose(sinceMs) || world.nowMs - sinceMs > this.ageMs) return true
+    // A node whose copy broke off cannot know which channels had evicted the records that it did not get.
+    if ([...this.#unfinished.values()].some((ms) => ms > sinceMs)) return true
     return channels.includes('few') || channels.includes('usual')
   }
 

@@ -121,6 +121,7 @@ export class Run {
         this.presence?.died(incarnation)
       },
       stepped: (incarnation, effects, input) => {
+        this.longLived?.stepped(incarnation, input)
         if (input.type === 'received') this.#forwarded(incarnation, input.message)
         this.truth.learn(incarnation.id, effects)
         this.views.stepped(incarnation, effects)
