@@ -1,4 +1,5 @@
 import { pack } from 'msgpackr'
+import { peerDefaults } from '../../src/backend/mesh/limits.js'
 import { encode } from '../../src/backend/wire/codec.js'
 import { closeCodes } from '../../src/backend/wire/peer-error.js'
 import { protocols } from '../../src/backend/wire/versions.js'
@@ -129,5 +130,5 @@ export const betrayals: readonly (readonly [name: string, frame: Uint8Array | st
   ['overlong UTF-8', Buffer.from('91a2c0af', 'hex'), closeCodes.badFrame],
   ['bytes behind', Buffer.concat([encode(heartbeat), Buffer.from('00', 'hex')]), closeCodes.badFrame],
   ['half of a message', encode(heartbeat).subarray(0, -1), closeCodes.badFrame],
-  ['a frame too large', Buffer.alloc(5 * 2 ** 20), 1009],
+  ['a frame too large', Buffer.alloc(peerDefaults.frameBytes + 1), 1009],
 ]
