@@ -2,7 +2,7 @@
 // the revocations.
 import { hash } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { userBytes } from '../auth/permissions.js'
+import { Permissions, userBytes } from '../auth/permissions.js'
 import { parseTime } from '../auth/revoked-tokens.js'
 import {
   allTenants,
@@ -14,6 +14,7 @@ import {
 import type { Outcome } from '../core/errors.js'
 import type { Coverage, RevocationList } from '../core/inspection.js'
 import type { Effect } from '../core/step.js'
+import type { Identity } from '../http/access/authenticator.js'
 import type { NodeHandle } from '../http/bus.js'
 import { createErrorResponse } from '../http/errors.js'
 import { checkKey, fits } from '../http/names.js'
@@ -99,16 +100,27 @@ const createRevocations = (tenant: string, user: string, ban: string | undefined
   return [banned, ...others.map((each) => ({ ...banned, tenant: each.tenant }))]
 }
 
+/** Names a caller that is no admin. An admin's revocation stays one if such a caller repeats it. */
+const withCaller = (revocation: Revocation, identity: Identity, known: Revocations | undefined): Revocation => {
+  const stored = known?.current(revocation)
+  if (identity.isAdmin || (stored && !stored.caller && stored.untilMs > Date.now())) return revocation
+  const tenants = identity instanceof Permissions ? identity.tenants.all : []
+  return { ...revocation, caller: hash('sha256', JSON.stringify([tenants, identity.publisher]), 'base64url') }
+}
+
+const keyOf = (call: string, revocation: Revocation): string =>
+  hash('sha256', call + toMessage(revocation).channel, 'base64url')
+
 /**
  * Publishes revocations. `call` identifies a call with an idempotency key, whose retries must not be stored again,
  * because they would undo any later call. The messages of a retry have other times, so their content has no digest.
  */
 const publish = (bus: NodeHandle, revocations: readonly Revocation[], call: string | undefined): Promise<Outcome> =>
   new Promise((resolve) => {
-    const messages = revocations.map(toMessage).map((message) => {
-      const key = call && hash('sha256', call + message.channel, 'base64url')
-      return key ? { ...message, dedupKey: { user: '', key, digest: 0 } } : message
-    })
+    const messages = revocations.map((each) => ({
+      ...toMessage(each),
+      ...(call && { dedupKey: { user: '', key: keyOf(call, each), digest: 0 } }),
+    }))
     const publisher = { settle: (effect: Effect) => effect.type === 'published' && resolve(effect.outcome) }
     bus.step({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 })
   })
@@ -118,13 +130,14 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const latestIssuedMs = (reported: readonly number[] = []): number => authenticator?.latestIssuedMs?.(reported) ?? 0
   // A process confirms revocations once it has them and has closed the connections that they affect. It replies with
   // the latest issue time of the tokens that it has accepted and, if it has a state file, whether it has saved them.
-  const askWhoHas = surveys.define('revoked', async (wanted: readonly Revocation[]) => {
+  const confirm = async (wanted: readonly Revocation[]) => {
     const hasAll = (): boolean => wanted.every((each) => bus.revocations?.has(each))
     for (let i = 0; i < arrival.looks && !hasAll(); i++) await sleep(arrival.intervalMs)
     if (!hasAll()) return undefined
     const [isSaved] = await Promise.all([bus.stateFile?.flush(), server.whenConfirmed()])
     return { issuedMs: latestIssuedMs(), isSaved }
-  })
+  }
+  const askWhoHas = surveys.define('revoked', confirm, true)
   const turns = Array.from({ length: confirmingMax }, (): unknown => undefined)
   const askInTurn = (revocations: readonly Revocation[], earlier?: Coverage) => {
     const asked = Promise.resolve(turns.shift()).then(() => askWhoHas(revocations, earlier).catch(() => undefined))
@@ -138,7 +151,11 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     call: string | undefined,
     earlier?: Coverage,
   ): Promise<void> => {
-    const outcome = await publish(bus, wanted, call)
+    const outcome = await publish(
+      bus,
+      wanted.map((each) => withCaller(each, request.identity, bus.revocations)),
+      call,
+    )
     if (!outcome.ok)
       return request.refuse(earlier ? unconfirmed : createErrorResponse(outcome.code, outcome.reason, outcome))
     // After a retry, confirm what the first attempt or a later call has stored.
@@ -172,9 +189,11 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
       key === undefined
         ? key
         : JSON.stringify([request.identity.publisher, checkKey(key, request.context.options), ban])
-    revoke(request, createRevocations(request.tenant, user, ban, bus.revocations), call).catch((error) =>
-      request.fail(error),
-    )
+    const wanted = createRevocations(request.tenant, user, ban, bus.revocations)
+    // The retry of a lift in all tenants must not lift the bans that single tenants have added since.
+    const [first] = wanted as [Revocation]
+    const isRetry = ban === 'lift' && call && bus.revocations?.current(first)?.key === keyOf(call, first)
+    revoke(request, isRetry ? [first] : wanted, call).catch((error) => request.fail(error))
   }
   return { path: '/{tenant}/bus/revoke', methods: ['POST'], permission: 'revoke', bodyLimit: 'maxMessageBytes', handle }
 }

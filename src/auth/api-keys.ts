@@ -1,7 +1,7 @@
 // API keys: long-lived secrets with which trusted backends publish and subscribe. One line of the key file holds a key
 // and, optionally, settings that limit it.
 import { hash, timingSafeEqual } from 'node:crypto'
-import type { Revocations } from '../core/channels/revocations.js'
+import { allTenants, type Revocations } from '../core/channels/revocations.js'
 import { BusError } from '../core/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import { insufficient, invalidToken, readBearer, refusing } from './bearer.js'
@@ -135,14 +135,16 @@ export class ApiKeyAuthenticator implements Authenticator {
     if (!this.#isSuspect(identity)) return identity
     // For an admin request, look for a revocation of the user in every tenant that the token covers, because the
     // `admin` permission is not limited to one tenant. Likewise for `revoke`, so that no user can lift their own ban.
+    // But one tenant's backend must not be able to lock the operators out of the whole cluster.
     const isPrivileged = permission === 'revoke' || (permission === 'admin' && identity.isAdmin === true)
-    const isAdminIn = (name: string): boolean =>
-      isPrivileged && identity instanceof Permissions && identity.tenants.allow(name)
+    const mayLiftOwnBan = tenant === allTenants && !identity.isAdmin
+    const isAdminIn = (name: string, isConfined?: boolean): boolean =>
+      isPrivileged && (!isConfined || mayLiftOwnBan) && identity instanceof Permissions && identity.tenants.allow(name)
     const issuedMs =
       identity instanceof TokenPermissions ? identity.source.iat && 1000 * Math.floor(identity.source.iat) : sessionMs
     const found = this.#revocations?.find(
       identity.publisher ?? '',
-      (name) => name === tenant || isAdminIn(name),
+      (name, isConfined) => name === tenant || isAdminIn(name, isConfined),
       issuedMs,
       Date.now(),
     )

@@ -128,7 +128,9 @@ export class Permissions implements Identity {
     if (!isForAllTenants && !this.tenants.allow(tenant))
       throw refusing(
         this,
-        insufficient(`the token is not for this tenant: add ${quoted(tenant)} to its claim "tenants"`),
+        insufficient(
+          `the token is not for this tenant: choose another tenant, or add ${quoted(tenant)} to its claim "tenants"`,
+        ),
       )
     return this
   }

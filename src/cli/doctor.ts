@@ -214,8 +214,8 @@ const quotaAdvice = {
 const checkQuotas = ({ name, gauges }: DoctorReport): readonly DoctorFinding[] =>
   Object.entries(quotaAdvice).flatMap(([quota, advice]) => {
     const usage = gauges[`${quota}_usage`] ?? 0
-    const state = `${name} uses ${Math.round(100 * usage)}% of its quota ${quota}, and refuses new ones at 100%.`
-    return usage >= quotaWarningUsage ? warning(`${state} ${advice}`) : []
+    const state = `${name} uses ${Math.round(100 * usage)}% of its quota for ${quota.replace('_', ' ')}.`
+    return usage >= quotaWarningUsage ? warning(`${state} Requests that exceed it are refused. ${advice}`) : []
   })
 
 /** The responses to `/cluster`, by URL. A URL has several responses if it is a proxy in front of several nodes. */

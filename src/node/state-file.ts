@@ -1,6 +1,6 @@
 // The file of `--state-file` on a real disk: locks and reads it at the start, and saves to it once a second.
 // `state-journal.ts` defines its content, and `core/mesh/durable-state.ts` decides what is saved and restored.
-import { type FileHandle, open, readFile, realpath, rename, rm } from 'node:fs/promises'
+import { type FileHandle, open, readFile, readlink, realpath, rename, rm } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SavedState } from '../core/channels/saved-state.js'
@@ -37,7 +37,7 @@ export class StateFile {
   async open(): Promise<void> {
     try {
       // Follow a symbolic link, which would otherwise evade the lock and be replaced by the first rewrite.
-      this.path = await realpath(this.path).catch(() => resolve(this.path))
+      this.path = await followLinks(this.path)
       this.#unlock = await lockFile(this.path)
       this.#content = await readFile(this.path).catch((error) =>
         error.code === 'ENOENT' ? undefined : Promise.reject(error),
@@ -109,6 +109,13 @@ export class StateFile {
     throw new BusError('bad_option', `the state file ${this.path} ${reason}`)
   }
 }
+
+/** Like `realpath`, but the file that a link points to need not exist yet. */
+const followLinks = (path: string): Promise<string> =>
+  realpath(path).catch(async (error) => {
+    const target = error.code === 'ENOENT' && (await readlink(path).catch(() => undefined))
+    return target ? followLinks(resolve(dirname(path), target)) : resolve(path)
+  })
 
 const withFile = async (path: string, flags: string, use?: (handle: FileHandle) => Promise<unknown>): Promise<void> => {
   const handle = await open(path, flags, 0o600)

@@ -13,6 +13,7 @@ import { BinaryReader, BinaryWriter } from '../backend/wire/binary.js'
 import { packRecords, parseRecords } from '../backend/wire/records.js'
 import type { SavedState, SavedValue, Slices } from '../core/channels/saved-state.js'
 import { BusError } from '../core/errors.js'
+import { coreDefaults } from '../core/options.js'
 
 const magic = 'carillon state 1\n'
 const offsets = { savedMs: 18, length: 24, digest: 32, body: 64 }
@@ -24,6 +25,8 @@ const integerBytes = 6
  * - `idleMs`: how often the time in the header is updated while no value changes.
  */
 export const journalLimits = { slackBytes: 2 ** 20, slices: 16, idleMs: 60_000 }
+
+const clockJumpMs = coreDefaults.clockToleranceMs
 
 /** The state file (`current`), and the temporary file that will replace it (`next`). */
 export type FileName = 'current' | 'next'
@@ -49,6 +52,7 @@ export class StateJournal<Result> {
   #next: { readonly written: Written; readonly slices: Slices } | undefined
   #rewriteAt = 0
   #savedMs = 0
+  #checkedMs = 0
 
   constructor(
     private readonly state: SavedState,
@@ -81,6 +85,9 @@ export class StateJournal<Result> {
   *save(): Generator<Result, boolean> {
     const { state, disk, limits } = this
     if (!state.isComplete) return false
+    // A jump of the cluster's clock changes the expiry time of every value.
+    if (state.clockMs - this.#checkedMs > clockJumpMs) this.reset()
+    this.#checkedMs = state.clockMs
     const current = this.#current
     const lengthBefore = current?.length ?? 0
     if (!this.#next && (!current || lengthBefore > this.#rewriteAt)) yield* this.#beginRewrite()
@@ -106,11 +113,13 @@ export class StateJournal<Result> {
   reset(): void {
     this.#current = undefined
     this.#next = undefined
+    // Drop the list of changes, which would grow for as long as the disk fails. The rewrite includes them.
+    this.state.changes()
   }
 
   *#beginRewrite(): Generator<Result> {
     yield this.disk.create()
-    // Start to track changes. Those so far have no file to be appended to, and are part of the snapshot.
+    // The changes so far have no file to be appended to, and are part of the snapshot.
     if (!this.#current) this.state.changes()
     this.#next = { written: new Written(), slices: this.state.snapshot() }
     const name = new BinaryWriter(0)

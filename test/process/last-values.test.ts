@@ -99,7 +99,7 @@ test('a full quota refuses only the values that do not fit, and the doctor warns
   const sensorsFrom = (first: number, length: number) => Array.from({ length }, (_, i) => `sensor:${first + i}`)
   t.notMatch(await examine(), /quota/)
   t.strictSame(new Set(await publishAll(sensorsFrom(0, 300))), new Set(['ok']))
-  t.match(await examine(), /"warning"[^}]*uses 8\d% of its quota last_values/)
+  t.match(await examine(), /"warning"[^}]*uses 8\d% of its quota for last values/)
   t.match(
     await (await fetch(`${member.url}/metrics`)).text(),
     /^carillon_quota_usage_ratio\{quota="last_values"\} 0\.8/m,

@@ -75,6 +75,50 @@ test('the permission revoke allows this call within its tenants, and nothing els
   t.equal(await revokeIn('*', everywhere, { user: 'mod', ban: 'lift' }), 401, 'nobody lifts their own ban')
 })
 
+test("one tenant's backend cannot lock an admin out, nor undo an admin's revocation", async (t) => {
+  const node = await startNode(t, access)
+  const backend = await sign({ revoke: true, tenants: 'main' })
+  const tokens = await Promise.all(['root', 'ex'].map((sub) => sign({ sub, admin: true, publish: '*' })))
+  const moderator = await sign({ sub: 'mod', revoke: true, tenants: '*' })
+  const ban = (user: string, token: string) => post(node, '/main/bus/revoke', token, { user, ban: 'forever' })
+  await Promise.all([ban('root', backend), ban('mod', backend), ban('ex', admin).then(() => ban('ex', backend))])
+  const ask = (token: string) => fetch(`${node.url}/revocations`, { headers: { authorization: `Bearer ${token}` } })
+  t.match(await Promise.all(tokens.map(ask)), [{ status: 200 }, { status: 401 }])
+  t.equal((await publish(node, tokens[0] ?? '')).status, 401, 'the ban holds within the tenant')
+  t.equal((await post(node, '/*/bus/revoke', moderator, { user: 'mod', ban: 'lift' })).status, 401)
+  t.equal((await post(node, '/other/bus/revoke', moderator, { user: 'eve' })).status, 200)
+})
+
+test('a backend with many tenants cannot use up the revocations of others', async (t) => {
+  const node = await startNode(t, { ...access, limits: { core: { maxMemory: 30 / revocationLimits.perByte } } })
+  const [greedy, other] = await Promise.all(['acme-*', 'bank'].map((tenants) => sign({ revoke: true, tenants })))
+  const revokeIn = async (tenant: string, token = '') =>
+    (await post(node, `/${tenant}/bus/revoke`, token, { user: 'eve' })).status
+  const statuses = await Promise.all(Array.from({ length: 40 }, (_, i) => revokeIn(`acme-${i}`, greedy)))
+  t.ok(statuses.includes(429))
+  t.strictSame(await Promise.all([revokeIn('bank', other), revokeIn('*', admin)]), [200, 200])
+})
+
+test("the retry of a lift in all tenants leaves a tenant's later ban", async (t) => {
+  const node = await startNode(t, access)
+  const lift = () => post(node, '/*/bus/revoke', admin, { user: 'eve', ban: 'lift', key: 'once' })
+  await post(node, '/*/bus/revoke', admin, { user: 'eve', ban: 'forever' })
+  await lift()
+  await post(node, '/main/bus/revoke', admin, { user: 'eve', ban: 'forever' })
+  t.equal((await lift()).status, 200)
+  t.match(await publish(node, await sign({ sub: 'eve', publish: '*', iat: nowSeconds() })), { text: /banned/ })
+})
+
+test('every node confirms each of many concurrent revocations at all nodes', async (t) => {
+  const nodes = await startNodes(t, 4, access)
+  const revoke = (i: number) => post(nodes[i % 4] as NodeRuntime, '/main/bus/revoke', admin, { user: i })
+  const responses = await Promise.all(Array.from({ length: 120 }, (_, i) => revoke(i)))
+  t.strictSame(
+    responses.flatMap(({ text }) => JSON.parse(text).missing),
+    [],
+  )
+})
+
 test('a full quota of revocations is a final refusal that names its limit', async (t) => {
   const node = await startNode(t, { ...access, limits: { core: { maxMemory: 1 / revocationLimits.perByte } } })
   const bus = clientOf(t, node, admin)

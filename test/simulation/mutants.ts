@@ -920,7 +920,7 @@ export const mutants = {
   },
   /** Subscribers of long-lived channels ignore the expired messages of other channels. */
   ageSoftFloor: {
-    edits: [["rules.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'", "'evictedUpTo'"]],
+    edits: [["this.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'", "'evictedUpTo'"]],
     caughtBy: 'quietCursorOutlivesRestart',
   },
   /** A long-lived channel keeps its floors for the longest age. */

@@ -70,6 +70,7 @@ interface SurveyPorts {
 }
 
 export class Surveys {
+  readonly #cheapKinds = new Set<string>()
   readonly #handlers = new Map<string, (question: never) => unknown>()
   /**
    * The reply handler of each recent survey (a query sent to every process of the cluster). If this process started the
@@ -88,10 +89,16 @@ export class Surveys {
 
   /**
    * Registers this process's handler for one kind of survey (a query sent to every process of the cluster), and returns
-   * the function that starts such a survey. Queries and results must be serializable as JSON.
+   * the function that starts such a survey. Queries and results must be serializable as JSON. A process answers any
+   * number of surveys at once if their handler `isCheap`.
    */
-  define<Question, Value>(kind: string, answer: (question: Question) => Value | Promise<Value>): Ask<Question, Value> {
+  define<Question, Value>(
+    kind: string,
+    answer: (question: Question) => Value | Promise<Value>,
+    isCheap = false,
+  ): Ask<Question, Value> {
     this.#handlers.set(kind, answer)
+    if (isCheap) this.#cheapKinds.add(kind)
     return async (question, earlier) => {
       if (this.#asking >= surveyLimits.open)
         throw new BusError('too_many_requests', 'this node is busy with other admin queries: retry later')
@@ -152,15 +159,17 @@ export class Surveys {
   }
 
   async #answer(text: string): Promise<string> {
+    const { kind, question } = JSON.parse(text)
+    const cost = this.#cheapKinds.has(kind) ? 0 : 1
+    this.#answering += cost
     try {
-      if (this.#answering++ >= surveyLimits.open) throw new Error('too many concurrent admin queries')
-      const { kind, question } = JSON.parse(text)
+      if (cost > 0 && this.#answering > surveyLimits.open) throw new Error('too many concurrent admin queries')
       const value = await this.#handlers.get(kind)?.(question as never)
       const reply = JSON.stringify({ ...this.#describeSelf(), value })
       if (Buffer.byteLength(reply) > surveyLimits.bytes) throw new Error('the response is too large: lower the limit')
       return reply
     } finally {
-      this.#answering--
+      this.#answering -= cost
     }
   }
 

@@ -446,7 +446,7 @@ export class Channels extends ChannelRegistry {
     this.nowMs = nowMs
     const { rules, options } = this
     const atMs = nowMs - floorRetentions * options.retentionMs
-    const into = rules.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'
+    const into = rules.ordinaryFloor
     if (isNew) {
       this.removeReleased(sweepCount)
       this.#sweepLeft = sweepCount

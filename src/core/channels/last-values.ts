@@ -31,7 +31,7 @@ const full: Refusal = {
   code: 'quota_exceeded',
   limit: 'last_values',
   reason:
-    'the quota of this user or tenant for last values is full: reuse channels, or raise --retention-bytes and the heap',
+    'the quota of this user or tenant for last values is full: store fewer or smaller values, or raise --retention-bytes and the heap',
 }
 
 const shared: Refusal = {
@@ -142,7 +142,8 @@ export class LastValues {
     const channel = entry.channelRef as Channel
     this.count += count
     if (count > 0) this.changed?.add(channel)
-    this.#quota.add(entry.tenant, count * costOf(entry), principalOf(entry))
+    // Revocations have a quota of their own.
+    if (entry.tenant !== revocationTenant) this.#quota.add(entry.tenant, count * costOf(entry), principalOf(entry))
     entry.origin.lastValueSeqs[count > 0 ? 'add' : 'delete'](entry.seq)
     const original = entry.lastValue?.original
     if (original)
@@ -161,8 +162,9 @@ export class LastValues {
    */
   revealCopy(copy: Entry): void {
     const { origin, seq, tenant } = copy
+    const floor = this.#channels.rules.ordinaryFloor
     if (tenant !== revocationTenant && this.lacks(copy, orderPositionOf(copy)))
-      origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
+      origin[floor] = Math.max(origin[floor], seq)
   }
 
   /**

@@ -77,6 +77,11 @@ export class RetentionRules {
     return this.ages[0] > this.#usual.ageMs
   }
 
+  /** The floor of an `OriginLog` that concerns all channels which are not long-lived. */
+  get ordinaryFloor(): 'expiredUpTo' | 'evictedUpTo' {
+    return this.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'
+  }
+
   isLongLived({ ageMs }: Retention): boolean {
     return ageMs > this.#usual.ageMs
   }

@@ -37,19 +37,35 @@ export interface Revocation {
   readonly atMs: number
   /** When the revocation expires, in milliseconds since 1970. The value is 0 for a ban that was lifted. */
   readonly untilMs: number
+  /**
+   * Identifies the caller, unless that was an admin. Such a caller is charged for the revocation, and cannot take away
+   * the user's admin access to the cluster.
+   */
+  readonly caller?: string
 }
 
-export const toMessage = ({ kind, tenant, user, atMs, untilMs }: Revocation): NewMessage => ({
+/** `key` is the idempotency key of the revocation's record, if it had one. */
+type StoredRevocation = Revocation & { readonly cell: number; readonly key: string | undefined }
+
+export const toMessage = ({ kind, tenant, user, atMs, untilMs, caller }: Revocation): NewMessage => ({
   tenant: revocationTenant,
   channel: [kind, tenant, user].join('\0'),
   head: '',
   tail: `"atMs":${atMs},"untilMs":${untilMs}}`,
+  ...(caller && { publisher: caller }),
 })
 
-const parse = ({ channel, tail }: Entry): Revocation => {
+const parse = ({ channel, tail, publisher }: Entry): Revocation => {
   const [kind, tenant = '', user = ''] = channel.split('\0')
   const [atMs = 0, untilMs = 0] = tail.match(/\d+/g)?.map(Number) ?? []
-  return { kind: kind === 'ban' ? kind : 'tokens', tenant, user, atMs, untilMs }
+  return {
+    kind: kind === 'ban' ? kind : 'tokens',
+    tenant,
+    user,
+    atMs,
+    untilMs,
+    ...(publisher && { caller: publisher }),
+  }
 }
 
 export const keptMsOf = (channel: string): number =>
@@ -58,14 +74,17 @@ export const keptMsOf = (channel: string): number =>
 const full: Refusal = {
   code: 'quota_exceeded',
   limit: 'revocations',
-  reason: 'the quota of this tenant for revocations is full: use --revoked-tokens, or raise the heap size of the nodes',
+  reason: 'the quota of this caller for revocations is full: use --revoked-tokens, or raise the heap size of the nodes',
 }
 
 export class Revocations {
-  readonly byUser = new Map<string, readonly (Revocation & { readonly cell: number })[]>()
+  readonly byUser = new Map<string, readonly StoredRevocation[]>()
   /** The users that have a new revocation. The shell checks their connections, and empties this set. */
   readonly changed = new Set<string>()
-  /** Counts the revocations of each tenant, so that one tenant's backend cannot prevent those of the others. */
+  /**
+   * Counts the revocations of each caller, and those of admins by tenant. So one backend cannot prevent the revocations
+   * of others, even if its permission covers many tenants.
+   */
   readonly quota: SharedLimit
 
   constructor(maxMemory: number, maxTenantShare: number) {
@@ -78,16 +97,16 @@ export class Revocations {
    * their own limit, which other traffic cannot use up.
    */
   checkCapacity(added: readonly NewMessage[]): Refusal | undefined {
-    const tenant = added[0]?.channel.split('\0')[1]
-    return tenant !== undefined && added.length > this.quota.capacityFor(tenant) ? full : undefined
+    const owner = added[0]?.publisher || added[0]?.channel.split('\0')[1]
+    return owner !== undefined && added.length > this.quota.capacityFor(owner) ? full : undefined
   }
 
   /** Adds the revocation that `entry` holds to `byUser` if `count` is 1, or removes it if `count` is -1. */
   update(entry: Entry, count: 1 | -1): void {
-    const revocation = { ...parse(entry), cell: entry.cell }
+    const revocation = { ...parse(entry), cell: entry.cell, key: entry.dedupKey?.key }
     const { user } = revocation
     const own = (this.byUser.get(user) ?? []).filter(({ cell }) => cell !== entry.cell)
-    this.quota.add(revocation.tenant, count)
+    this.quota.add(revocation.caller ?? revocation.tenant, count)
     if (count > 0 && !this.has(revocation)) this.changed.add(user)
     if (count > 0) own.push(revocation)
     if (own.length > 0) this.byUser.set(user, own)
@@ -95,7 +114,7 @@ export class Revocations {
   }
 
   /** Returns the stored revocation that has the same user, kind and tenant as the given one. */
-  current({ user, kind, tenant }: Revocation): Revocation | undefined {
+  current({ user, kind, tenant }: Revocation): StoredRevocation | undefined {
     return this.byUser.get(user)?.find((each) => each.kind === kind && each.tenant === tenant)
   }
 
@@ -113,14 +132,16 @@ export class Revocations {
    */
   find(
     user: string,
-    isWanted: (tenant: string) => boolean,
+    isWanted: (tenant: string, isConfined?: boolean) => boolean,
     issuedMs: number | undefined,
     wallMs: number,
   ): Revocation | undefined {
     const own = this.byUser.get(user) ?? []
     const isLifted = ({ tenant, atMs }: Revocation): boolean =>
       own.some((each) => each.untilMs === 0 && [tenant, allTenants].includes(each.tenant) && each.atMs >= atMs)
-    const running = own.filter(({ tenant, untilMs }) => untilMs > wallMs && (tenant === allTenants || isWanted(tenant)))
+    const running = own.filter(
+      ({ tenant, untilMs, caller }) => untilMs > wallMs && (tenant === allTenants || isWanted(tenant, !!caller)),
+    )
     return (
       running.find(({ kind }) => kind === 'ban') ??
       running.find((each) => (issuedMs === undefined ? !isLifted(each) : issuedMs < each.atMs))

@@ -45,6 +45,48 @@ test('a deleted value and a lifted ban do not return, in whichever order the nod
   t.end()
 })
 
+test("a value keeps its age in the file when the cluster's clock jumps", (t) => {
+  const cluster = new LastValueCluster('a', { channelRetention: ['v:*=newest:1d'], retentionMs: 300_000 })
+  const [{ net }, a, disk] = [cluster, cluster.node('a'), new MemoryDisk()]
+  const journal = journalOf(a, disk)
+  cluster.publish('a', message('v:1', 'old'))
+  Array.from(journal.save())
+  const ahead = net.add('x', { ...cluster.options, founder: false }, 48 * hourMs)
+  net.until(() => ahead.engine.ready)
+  net.link(ahead, a)
+  net.until(() => ahead.view === 'ax' && a.view === 'ax')
+  net.pass(1000)
+  cluster.publish('a', message('v:2', 'new'))
+  Array.from(journal.save())
+  for (const node of [a, ahead]) net.kill(node)
+  startFrom(cluster, 'b', disk.content)
+  awaitReady(cluster)
+  t.equal(cluster.read('b'), 'old new')
+  t.end()
+})
+
+test('a value that is restored late gives no gap on long-lived channels', (t) => {
+  const cluster = new LastValueCluster('x', { channelRetention: ['v:*=newest:30d', 'user:*=9:1h'] })
+  cluster.publish('x', message('v:1', 1))
+  const file = fileOf(cluster.node('x'))
+  cluster.net.kill(cluster.node('x'))
+  const a = startFrom(cluster, 'a', undefined)
+  awaitReady(cluster)
+  const { cursor } = cluster.page('a', 'now')
+  startFrom(cluster, 'b', file)
+  cluster.net.until(() => cluster.read('a') === '1')
+  t.match(cluster.read('a', { cursor }), /^gap/)
+  t.equal(a.deliveries.get(a.poll({ cursor }, ['user:1']))?.gap, undefined)
+  t.end()
+})
+
+test('revocations do not use up the quota for last values', (t) => {
+  const cluster = new LastValueCluster('x', { retentionBytes: 100_000 })
+  cluster.publish('x', ...Array.from({ length: 100 }, (_, i) => toMessage({ ...ban, user: `${i}` })))
+  t.doesNotThrow(() => cluster.publish('x', message('v:1', 1)))
+  t.end()
+})
+
 test('a restored ban gives no subscriber a gap', (t) => {
   const cluster = new LastValueCluster('x')
   cluster.publish('x', toMessage(ban))
