@@ -4,7 +4,7 @@ import type { Status } from '../../src/core/status.js'
 import { nodeId } from '../support/single-node.js'
 
 /** Nodes in a circle, each of which knows only its two neighbours. Returns the function with which each asks. */
-const createCircle = (count: number, answer: (index: number) => unknown) => {
+const createCircle = (count: number, answer: (index: number) => unknown, isCheap = false) => {
   const selves = Array.from({ length: count }, (_, i) => ({ id: nodeId(i), name: `n${i}`, state: 'alive', i }))
   const nodes: Surveys[] = selves.map((self) => {
     const members = selves.filter(({ i }) => [1, count - 1].includes(Math.abs(i - self.i)))
@@ -17,7 +17,7 @@ const createCircle = (count: number, answer: (index: number) => unknown) => {
       failed: () => {},
     })
   })
-  return nodes.map((node, i) => node.define('test', (_: null) => answer(i)))
+  return nodes.map((node, i) => node.define('test', (_: null) => answer(i), isCheap))
 }
 
 test('each node answers once, also one that the asker has no link to', async (t) => {
@@ -44,4 +44,21 @@ test('a node asks and answers only a few questions at a time', async (t) => {
   release(0)
   await Promise.all(open)
   t.strictSame((await first?.(null))?.missing, [])
+})
+
+test('a node answers any number of cheap questions at a time', async (t) => {
+  let [started, release] = [0, (_: number): void => {}]
+  const held = new Promise((resolve) => {
+    release = resolve
+  })
+  const answer = (): Promise<unknown> => {
+    if (++started === 3 * 3 * surveyLimits.open) release(0)
+    return held
+  }
+  const asks = createCircle(3, answer, true)
+  const results = await Promise.all(asks.flatMap((ask) => Array.from({ length: surveyLimits.open }, () => ask(null))))
+  t.strictSame(
+    results.flatMap(({ missing }) => missing),
+    [],
+  )
 })

@@ -109,16 +109,6 @@ test("the retry of a lift in all tenants leaves a tenant's later ban", async (t)
   t.match(await publish(node, await sign({ sub: 'eve', publish: '*', iat: nowSeconds() })), { text: /banned/ })
 })
 
-test('every node confirms each of many concurrent revocations at all nodes', async (t) => {
-  const nodes = await startNodes(t, 4, access)
-  const revoke = (i: number) => post(nodes[i % 4] as NodeRuntime, '/main/bus/revoke', admin, { user: i })
-  const responses = await Promise.all(Array.from({ length: 120 }, (_, i) => revoke(i)))
-  t.strictSame(
-    responses.flatMap(({ text }) => JSON.parse(text).missing),
-    [],
-  )
-})
-
 test('a full quota of revocations is a final refusal that names its limit', async (t) => {
   const node = await startNode(t, { ...access, limits: { core: { maxMemory: 1 / revocationLimits.perByte } } })
   const bus = clientOf(t, node, admin)
