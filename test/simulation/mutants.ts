@@ -619,7 +619,7 @@ export const mutants = {
   /** An observer delivers copied records only when all of them have arrived. */
   wholeAnswers: {
     edits: [['const isCommitting = !this.serves && !this.draining', 'const isCommitting = true']],
-    caughtBy: ['observers', 4, 'C2'],
+    caughtBy: ['observers', 1, 'C2'],
   },
   /** An observer answers a publish once it has committed the message itself. */
   showBeforeAck: {
@@ -715,7 +715,7 @@ export const mutants = {
   },
   /** A full ring removes a message from itself only. */
   ownRing: {
-    edits: [['this.#evictFrom(channel, channel.ring.at(0) as Entry)', 'this.#evict(channel.ring.at(0) as Entry)']],
+    edits: [['this.#evictFrom(channel, channel.ring.at(0) as Entry)', 'this.evict(channel.ring.at(0) as Entry)']],
     caughtBy: 'sharedWithBusy',
   },
   /** A subscriber learns only of the channels that it follows. */
