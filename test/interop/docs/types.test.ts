@@ -26,7 +26,7 @@ const snippets = documents
   .flatMap((document) =>
     codeBlocks(read(document)).flatMap(({ language, code, line }) => {
       const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
-      // The declarations of Next.js do not compile under these settings. next.test.ts runs that snippet.
+      // The declarations of Next.js do not compile under these settings. soak/next.test.ts runs that snippet.
       if (code.includes("from 'next'")) return []
       const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && script !== undefined
       return isScript

@@ -4,13 +4,13 @@ import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import tap, { type Test, test } from 'tap'
-import { freePort } from '../../support/free-port.js'
-import { fromRoot } from '../../support/paths.js'
-import { until } from '../../support/until.js'
-import { launch, View } from '../browser/view.js'
-import { requireFile } from '../debian.js'
-import { emptyFolder } from '../packaging/installed.js'
-import { blockWith } from './markdown.js'
+import { launch, View } from '../interop/browser/view.js'
+import { requireFile } from '../interop/debian.js'
+import { blockWith } from '../interop/docs/markdown.js'
+import { emptyFolder } from '../interop/packaging/installed.js'
+import { freePort } from '../support/free-port.js'
+import { fromRoot } from '../support/paths.js'
+import { until } from '../support/until.js'
 
 tap.setTimeout(400_000)
 
