@@ -177,10 +177,12 @@ export const delivers = (ground: Ground): void => {
         const node = await alone(t, { limits: { http: { channelsPerRequest: 2 }, core: { subscribersMax: 1 } } })
         const many = open(t, transport, { node, channels: ['a', 'b', 'c'], from: 'earliest' })
         t.match(await many.items.find(({ type }) => type === 'refused'), { code: 'bad_request' })
-        open(t, transport, { node, channels: ['a'], from: 'earliest' })
+        const first = open(t, transport, { node, channels: ['a'], from: 'earliest' })
         await until('it waits', () => node.status().gauges['subscribers'] === 1)
         const second = open(t, transport, { node, channels: ['a'], from: 'earliest' })
-        t.match(await second.items.find(({ type }) => type !== 'at'), { type: 'refused', code: 'overloaded' })
+        // The first reader may have been counted while its tenant was loading, and then lose its next poll to the second.
+        const refused = await Promise.race([first, second].map(({ items }) => items.find(({ type }) => type !== 'at')))
+        t.match(refused, { type: 'refused', code: 'overloaded' })
       })
 
       await t.test('what makes no sense is refused', async (t) => {
