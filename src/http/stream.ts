@@ -227,7 +227,8 @@ export class Stream implements ResultHandler {
     if (memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
     if (typeof from === 'object' && 'cursor' in from) this.#cursor = from.cursor
     else this.#from = from
-    this.needsBarrier = from !== 'now'
+    // A stream that resumes gets each message as soon as it is committed, so a reconnect storm need not wait.
+    this.needsBarrier = from !== 'now' && !(typeof from === 'object' && 'cursor' in from)
     this.#poll()
   }
 
