@@ -13,9 +13,21 @@ import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { source, startSite } from './python.js'
 
+// With the default of a few seconds, a server may close an idle connection just as `fetch` reuses it.
 const commands = {
-  gunicorn: ['--preload', '--worker-class', 'gevent', '--workers', '2', '--bind', '127.0.0.1:0', 'web_apps:wsgi'],
-  uvicorn: ['--lifespan', 'off', '--no-access-log', '--port', '0', 'web_apps:asgi'],
+  gunicorn: [
+    '--keep-alive',
+    '60',
+    '--preload',
+    '--worker-class',
+    'gevent',
+    '--workers',
+    '2',
+    '--bind',
+    '127.0.0.1:0',
+    'web_apps:wsgi',
+  ],
+  uvicorn: ['--timeout-keep-alive', '60', '--lifespan', 'off', '--no-access-log', '--port', '0', 'web_apps:asgi'],
 }
 
 /** Puts TLS in front of a node, and returns the new URL. */
