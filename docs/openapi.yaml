@@ -124,6 +124,38 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
+  /{tenant}/bus/occupancy:
+    post:
+      summary: Count the subscribers of channels, and tell whether users are online
+      description: Requires the occupancy permission, and nodes with --track-channels or --track-users.
+      parameters:
+        - $ref: '#/components/parameters/tenant'
+      requestBody:
+        required: true
+        content: { application/json: { schema: { $ref: '#/components/schemas/OccupancyQuery' } } }
+      responses:
+        '200':
+          description: The occupancy of each name, over the whole cluster.
+          content: { application/json: { schema: { $ref: '#/components/schemas/Occupancy' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
+  /{tenant}/bus/occupancy/watch:
+    post:
+      summary: Wait for a change of occupancy
+      description: Requires the occupancy permission, and nodes with --track-channels or --track-users.
+      parameters:
+        - $ref: '#/components/parameters/tenant'
+      requestBody:
+        required: true
+        content: { application/json: { schema: { $ref: '#/components/schemas/OccupancyWatch' } } }
+      responses:
+        '200':
+          description: The buckets of names that have changed since the cursor.
+          content: { application/json: { schema: { $ref: '#/components/schemas/OccupancyChanges' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
   /{tenant}/bus/revoke:
     post:
       summary: Revoke a user's access to this tenant, or to all tenants if the tenant is *
@@ -865,6 +897,45 @@ components:
         time: { type: string, description: An ISO 8601 timestamp. }
         sender: { type: string }
         text: { type: string, description: The JSON of the message. }
+    OccupancyQuery:
+      type: object
+      description: At most 1,000 names in total.
+      properties:
+        channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
+        users: { type: array, items: { anyOf: [{ $ref: '#/components/schemas/Name' }, { type: integer }] } }
+    Occupancy:
+      type: object
+      additionalProperties: false
+      required: [channels, users]
+      properties:
+        channels: { type: object, additionalProperties: { anyOf: [{ type: integer }, { enum: [unknown] }] } }
+        users: { type: object, additionalProperties: { enum: [online, offline, unknown] } }
+    OccupancyWatch:
+      type: object
+      required: [kind]
+      properties:
+        kind: { enum: [channels, users] }
+        pattern: { $ref: '#/components/schemas/Name' }
+        cursor: { type: string, description: The cursor of the previous response. Omit it in the first request. }
+        timeout: { type: number, minimum: 0, description: 'How long to wait for a change, in seconds.' }
+    OccupancyChanges:
+      type: object
+      additionalProperties: false
+      required: [buckets, complete, more, cursor]
+      properties:
+        buckets:
+          type: array
+          items:
+            type: object
+            additionalProperties: false
+            required: [id, active, pending]
+            properties:
+              id: { type: integer }
+              active: { type: array, items: { type: string }, description: The names that have subscribers. }
+              pending: { type: array, items: { type: string }, description: The names that are in a grace period. }
+        complete: { type: boolean, description: 'If false, a name that a bucket lacks may still have subscribers.' }
+        more: { type: boolean, description: True if further buckets have yet to be compared. }
+        cursor: { type: string }
     Revoke:
       type: object
       required: [user]

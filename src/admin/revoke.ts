@@ -2,7 +2,7 @@
 // the revocations.
 import { hash } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Permissions, userBytes } from '../auth/permissions.js'
+import { Permissions } from '../auth/permissions.js'
 import { parseTime } from '../auth/revoked-tokens.js'
 import {
   allTenants,
@@ -17,11 +17,11 @@ import type { Effect } from '../core/step.js'
 import type { Identity } from '../http/access/authenticator.js'
 import type { NodeHandle } from '../http/bus.js'
 import { createErrorResponse } from '../http/errors.js'
-import { checkKey, fits } from '../http/names.js'
+import { checkKey, checkUser, readUser } from '../http/names.js'
 import type { HttpRequest, Route } from '../http/request.js'
 import { json } from '../http/response.js'
 import type { HttpServer } from '../http/server.js'
-import { Fields, readInteger, readString, refuse } from '../json/fields.js'
+import { Fields, readString, refuse } from '../json/fields.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import type { Filter } from './inspect/clients.js'
@@ -48,12 +48,6 @@ const unconfirmed = createErrorResponse(
   'this node could not confirm which nodes have the revocation: retry it',
   { unknown: true },
 )
-
-const integers = { min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }
-
-/** Reads a user id. Like the claim `sub`, it may be a string or an integer. */
-const readUser = (reader: JsonReader): string =>
-  reader.kind === 'number' ? String(readInteger(reader, 'user', integers)) : readString(reader, 'user')
 
 const fields = new Fields<{ user: string; ban: string; key: string }, undefined>(
   { user: readUser, ban: (reader) => readString(reader, 'ban'), key: (reader) => readString(reader, 'key') },
@@ -82,8 +76,8 @@ const revokeUpTo = (issuedMs: number, tenant: string, user: string, known: Revoc
 }
 
 const createRevocations = (tenant: string, user: string, ban: string | undefined, known: Revocations | undefined) => {
-  if (!fits(user, userBytes)) refuse(`user must be the sub of a token, of 1 to ${userBytes} bytes`)
-  if (/^api-key(:|$)/.test(user)) refuse('this user is an API key: remove the key from --api-key-file instead')
+  if (/^api-key(:|$)/.test(checkUser(user)))
+    refuse('this user is an API key: remove the key from --api-key-file instead')
   const earlier = known?.byUser.get(user) ?? []
   const tokens = revokeUpTo(Date.now(), tenant, user, known)
   if (ban === undefined) return [tokens]

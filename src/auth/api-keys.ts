@@ -27,13 +27,13 @@ export class ApiKey extends Permissions {
 }
 
 const lists = ['tenants', 'publish', 'subscribe'] as const
-const switches = ['patterns', 'revoke', 'admin']
+const switches = ['patterns', 'occupancy', 'revoke', 'admin']
 
 /**
  * Detects a missing space between two settings in the API key file, as in `name=shop,publish=news`. Such a line must be
  * refused: the second setting would be ignored, and the key could end up with unrestricted access.
  */
-const hiddenSetting = /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke)\b/
+const hiddenSetting = /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke|occupancy)\b/
 
 const refuse = (rule: string): never => {
   throw new BusError('bad_option', rule)
@@ -64,8 +64,16 @@ export const readApiKey = (line: string): ApiKey => {
   const { name, ...claims } = parseClaims(settings)
   const sub = name === undefined ? 'api-key' : `api-key:${name}`
   const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
-  const namesPermission = ['publish', 'subscribe', 'revoke', 'admin'].some((permission) => permission in claims)
-  const everything = { publish: '*', subscribe: '*', patterns: true, ...(isLimited ? {} : { admin: true }) }
+  const namesPermission = ['publish', 'subscribe', 'occupancy', 'revoke', 'admin'].some(
+    (permission) => permission in claims,
+  )
+  const everything = {
+    publish: '*',
+    subscribe: '*',
+    patterns: true,
+    occupancy: true,
+    ...(isLimited ? {} : { admin: true }),
+  }
   return new ApiKey(line, key, { ...(namesPermission ? {} : everything), ...claims, sub })
 }
 

@@ -3,7 +3,7 @@ import { hash } from 'node:crypto'
 import { Glob } from '../core/channels/glob.js'
 import { plainName } from '../core/channels/names.js'
 import type { AuthRequest, Identity, Permission } from '../http/access/authenticator.js'
-import { fits } from '../http/names.js'
+import { fits, userBytes } from '../http/names.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { RevocableClaims } from './revoked-tokens.js'
 
@@ -60,9 +60,6 @@ export const readIdClaim = (claims: RawClaims, name: 'sub' | 'jti'): string | un
   throw invalidToken(`the claim ${name} must be a string or an integer`)
 }
 
-/** The longest `sub`, in bytes. OpenID Connect allows 255. */
-export const userBytes = 256
-
 /**
  * Throws BusError if a revocation could not name a token's `sub`, or if `sub` looks like one of the user names that the
  * node generates for API keys and for tokens without `sub`. Such a user would share quotas and idempotency keys with
@@ -87,6 +84,7 @@ export class Permissions implements Identity {
   readonly info: unknown
   readonly isAdmin: boolean
   readonly mayRevoke: boolean
+  readonly seesOccupancy: boolean
   readonly user: string | undefined
   readonly publisher: string
   readonly isSender: boolean
@@ -105,6 +103,7 @@ export class Permissions implements Identity {
     this.info = claims.info
     this.isAdmin = claims.admin === true
     this.mayRevoke = this.isAdmin || claims.revoke === true
+    this.seesOccupancy = claims.occupancy === true
     this.user = readIdClaim(claims, 'sub')
     this.publisher = this.user ?? `no-sub:${hash('sha256', this.publish.all.toSorted().join('\0')).slice(0, 16)}`
     this.isSender = claims.sender === true
@@ -120,7 +119,7 @@ export class Permissions implements Identity {
    */
   admit({ permission, tenant }: AuthRequest): this {
     if (!this.#has(permission)) {
-      const action = permission === 'connect' ? 'subscribe' : permission
+      const action = permission === 'connect' ? 'subscribe' : permission === 'occupancy' ? 'see occupancy' : permission
       throw refusing(this, insufficient(`the token has no permission to ${action}`))
     }
     // An admin may revoke in every tenant. For others, only the pattern `*` matches the name `*` of all tenants.
@@ -143,6 +142,7 @@ export class Permissions implements Identity {
   #has(permission: Permission): boolean {
     if (permission === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
     if (permission === 'revoke') return this.mayRevoke
+    if (permission === 'occupancy') return this.seesOccupancy
     return permission === 'ticket' || permission === 'admin' || !this[permission].isEmpty
   }
 
@@ -157,6 +157,11 @@ export class Permissions implements Identity {
       if (!this.subscribe.allow(name)) throw insufficient(`the token has no permission to subscribe to ${quoted(name)}`)
     }
     return channels
+  }
+
+  checkOccupancy(channel: string): void {
+    if (!this.subscribe.allow(channel) && !this.publish.allow(channel))
+      throw insufficient(`occupancy needs the permission to subscribe or publish to ${quoted(channel)}`)
   }
 
   checkPublish(channel: string): void {

@@ -26,6 +26,8 @@ export interface TokenClaims {
   readonly sender?: boolean
   /** Patterns of the tenants that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
   readonly tenants?: string | readonly string[]
+  /** Allows querying and watching the occupancy of the tenants' users, and of the channels in `subscribe` or `publish`. */
+  readonly occupancy?: boolean
   /** Allows `revoke` and `liftBan` within the token's `tenants`. */
   readonly revoke?: boolean
   /** Allows the admin routes, which show the state of the nodes. */

@@ -17,6 +17,7 @@ export const commands: Commands = {
   publish: () => import('./publish.js'),
   subscribe: () => import('./subscribe.js'),
   presence: () => import('./presence.js'),
+  occupancy: () => import('./occupancy.js'),
   history: () => import('./history.js'),
   notify: () => import('./notify.js'),
   status: () => import('./status.js'),
@@ -34,7 +35,7 @@ export const commands: Commands = {
 /** The headings of `carillon --help`. Commands that are not listed here appear under "Other commands". */
 const groups = Object.entries({
   'Server commands:': ['start', 'cluster', 'config'],
-  'Messaging commands:': ['publish', 'subscribe', 'presence', 'history', 'notify'],
+  'Messaging commands:': ['publish', 'subscribe', 'presence', 'occupancy', 'history', 'notify'],
   'Monitoring commands:': ['status', 'top', 'clients', 'health', 'doctor'],
   'Admin commands:': ['token', 'revoke', 'remove'],
   'Testing commands:': ['verify', 'bench'],

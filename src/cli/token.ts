@@ -15,6 +15,7 @@ interface TokenFlags {
   readonly tenants?: readonly string[]
   readonly admin?: true
   readonly revoke?: true
+  readonly occupancy?: true
   readonly patterns?: true
   readonly sender?: true
   readonly info?: object
@@ -46,6 +47,7 @@ const token = async (flags: TokenFlags): Promise<void> => {
     ...(tenants && { tenants: tenants.flatMap((list) => list.split(',')) }),
     ...(admin && { admin }),
     ...(flags.revoke && { revoke: true }),
+    ...(flags.occupancy && { occupancy: true }),
     ...(patterns && { patterns }),
     ...(info && { info }),
     ...(flags.sender && { sender: true }),
@@ -54,7 +56,7 @@ const token = async (flags: TokenFlags): Promise<void> => {
     iss: issuer,
     aud: audience,
   }
-  if (publish.length + subscribe.length === 0 && !admin && !flags.revoke)
+  if (publish.length + subscribe.length === 0 && !admin && !flags.revoke && !flags.occupancy)
     say('carillon: this token has no permissions: add --publish, --subscribe, --revoke or --admin')
   await print(await signToken(claims, key, { expiresIn: expires, keyId }))
 }
@@ -73,6 +75,7 @@ export const command = (): Command =>
     .option('--subscribe <pattern...>', 'channels that the token may subscribe to', [])
     .option('--patterns', 'allow pattern subscriptions within --subscribe')
     .option('--tenants <pattern...>', 'tenants that the token may access (default: main)')
+    .option('--occupancy', 'allow seeing who is online, and which permitted channels have subscribers')
     .option('--revoke', 'allow revoking and banning users within --tenants')
     .option('--admin', 'grant the admin permission')
     .option('--user <text>', 'user ID (sub)')

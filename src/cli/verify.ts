@@ -59,7 +59,7 @@ export const ownNodes = async (
   program?: Program,
 ): Promise<VerifyOptions['nodes']> => {
   const placements = await placementsFor({ nodes: members, observers })
-  const options = { ...nodeOptions, quorum, ...(jetstream && optionsOn(jetstream)) }
+  const options = { ...nodeOptions, trackChannels: ['verify-*:*'], quorum, ...(jetstream && optionsOn(jetstream)) }
   // Remove the user's `CARILLON_` environment variables, so that they do not configure the nodes under test.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CARILLON_')))
   const network = areCut ? new ProxyNetwork(placements.slice(0, members)) : undefined
@@ -87,6 +87,9 @@ const aboutLoad = ({ counts }: Verdict): readonly string[] => {
     counts['lists']
       ? `Presence: ${count('lists')} member lists, ${count('memberConnections')} connections, ${count('leaves')} leaves`
       : 'Presence: not checked, because the options of the nodes are unknown',
+    counts['occupancies']
+      ? `Occupancy: ${count('occupancies')} states of watchers; a missing vacated event shows only after one to three minutes`
+      : 'Occupancy: not checked',
   ]
 }
 

@@ -3,6 +3,8 @@
 // passes calls and network events to the state machine, and performs the actions that the state machine returns, using
 // one timer and the functions of io.ts. Applications create a client with `connect`; a node embedded in an application
 // uses the same class over an in-process transport.
+
+import type { ApiRequest } from './core/api-call.js'
 import { type CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent, Content, Gap, Message } from './core/event.js'
 import type { PageState } from './core/feed.js'
@@ -11,8 +13,16 @@ import { type ClientInput, ClientMachine } from './core/machine.js'
 import type { ClientEffect } from './core/network.js'
 import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'
 import { checkJson, encodeMessage, type PublishCall, type Published, type PublishOptions } from './core/outbox.js'
-import type { Revoked, RevokeRequest } from './core/revoke-call.js'
 import type { Io, Open } from './io.js'
+import {
+  type ChannelEvent,
+  type Occupancy,
+  type OccupancyQuery,
+  startWatcher,
+  type UserEvent,
+  type Watcher,
+  type WatchOptions,
+} from './occupancy.js'
 import { Presence, type PresenceOptions, type PresenceSession } from './presence.js'
 import { type Handler, type Owner, type SubscribeOptions, Subscription } from './subscription.js'
 
@@ -77,8 +87,25 @@ export interface RevokeOptions {
   readonly timeoutMs?: number | undefined
 }
 
+/**
+ * The result of `revoke` or `liftBan`. `answered` names the nodes and workers that have confirmed the change. `missing`
+ * names the nodes and workers that have not, which receive the change when they are reachable again.
+ */
+export interface Revoked {
+  readonly answered: readonly string[]
+  readonly missing: readonly string[]
+  /** The nodes that have synced the change to their `--state-file`. Absent if no node that answered has such a file. */
+  readonly saved?: readonly string[]
+  /** The nodes that could not write their `--state-file` in time. They keep trying. Present together with `saved`. */
+  readonly unsaved?: readonly string[]
+}
+
 const historyConnectMs = 30_000
-const revokeMs = 30_000
+const callMs = 30_000
+/** How long a node may wait for the other nodes to confirm a revocation before it responds to the client. */
+const confirmationMs = 8000
+/** How long a poll of a watcher waits for a change. A hung node goes unnoticed for at least as long. */
+const watchMs = 5000
 
 const knownOptions = {
   publish: ['key', 'traceparent', 'ack', 'minReplicas', 'ttlMs', 'timeoutMs', 'signal'],
@@ -319,13 +346,67 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     return this.#revoke({ user, ban: 'lift' }, options, ['timeoutMs'])
   }
 
-  #revoke(fields: RevokeRequest['fields'], options: RevokeOptions, known: readonly string[]): Promise<Revoked> {
+  async #revoke(fields: ApiRequest['fields'], options: RevokeOptions, known: readonly string[]): Promise<Revoked> {
+    checkOptions('revoke', options, known)
+    return await this.#call(
+      { route: '/revoke', fields, expects: 'answered', waitMs: confirmationMs },
+      options.timeoutMs,
+    )
+  }
+
+  /**
+   * Returns the number of subscribers of each channel, and whether each user is online, over the whole cluster. The
+   * result may lag by a second. Requires the `occupancy` permission, and nodes with `--track-channels` or
+   * `--track-users`. Rejects with `RefusedError`, or with `UnreachableError` after `timeoutMs` (default: 30 s).
+   */
+  async occupancy(
+    query: OccupancyQuery,
+    options: { readonly timeoutMs?: number | undefined } = {},
+  ): Promise<Occupancy> {
+    checkOptions('occupancy', query, ['channels', 'users'])
+    checkOptions('occupancy', options, ['timeoutMs'])
+    return await this.#call(
+      { route: '/occupancy', fields: { ...query }, expects: 'users', waitMs: 0 },
+      options.timeoutMs,
+    )
+  }
+
+  /**
+   * Calls the handler with `occupied` for each channel of the pattern that has subscribers, and then with each change.
+   * Events alternate for each channel, also across outages. The watcher awaits the handler, and passes its errors to
+   * `onError`. Requires the `occupancy` permission, and nodes whose `--track-channels` covers the pattern.
+   */
+  watchChannels(pattern: string, handler: Handler<ChannelEvent>, options: WatchOptions = {}): Watcher {
+    const toEvent = (channel: string, isIn: boolean): ChannelEvent => ({ type: isIn ? 'occupied' : 'vacated', channel })
+    return this.#watch({ kind: 'channels', pattern }, toEvent, handler, options)
+  }
+
+  /** Like `watchChannels`, with `online` and `offline` for the tenant's users. The nodes need `--track-users`. */
+  watchUsers(handler: Handler<UserEvent>, options: WatchOptions = {}): Watcher {
+    const toEvent = (user: string, isIn: boolean): UserEvent => ({ type: isIn ? 'online' : 'offline', user })
+    return this.#watch({ kind: 'users' }, toEvent, handler, options)
+  }
+
+  #watch<Event>(
+    what: object,
+    toEvent: (name: string, isPresent: boolean) => Event,
+    handler: Handler<Event>,
+    options: WatchOptions,
+  ): Watcher {
+    if (typeof handler !== 'function') throw new TypeError('the handler must be a function')
+    checkOptions('a watcher', options, ['signal', 'onError'])
+    if (this.#state !== 'open') throw new ClosedError()
+    const request = { route: '/occupancy/watch', expects: 'buckets', waitMs: watchMs }
+    const poll = (cursor: string, signal: AbortSignal): Promise<never> =>
+      this.#call({ ...request, fields: { ...what, cursor, timeout: watchMs / 1000 }, signal }, Number.POSITIVE_INFINITY)
+    return this.#track(startWatcher(this.#owner, poll, (name, isPresent) => handler(toEvent(name, isPresent)), options))
+  }
+
+  #call<Result>(request: Omit<ApiRequest, 'timeoutMs' | 'resolve' | 'reject'>, timeoutMs = callMs): Promise<Result> {
     return new Promise((resolve, reject) => {
-      checkOptions('revoke', options, known)
       if (this.#state === 'closed') throw new ClosedError()
       this.#checkPage()
-      const { timeoutMs = revokeMs } = options
-      this.#step({ type: 'revoke', request: { fields, timeoutMs, resolve, reject } })
+      this.#step({ type: 'call', request: { ...request, timeoutMs, resolve, reject } })
     })
   }
 

@@ -8,6 +8,7 @@ export {
   type EventOf,
   type History,
   type HistoryOptions,
+  type Revoked,
   type RevokeOptions,
   type Selection,
 } from './client.js'
@@ -16,6 +17,6 @@ export type { BusEvent, Content, Gap, Message } from './core/event.js'
 export type { SubscriptionStatus } from './core/feed-entry.js'
 export type { BackoffOptions, ConnectOptions, Token, TransportName } from './core/options.js'
 export type { Published, PublishOptions } from './core/outbox.js'
-export type { Revoked } from './core/revoke-call.js'
+export type { ChannelEvent, Occupancy, OccupancyQuery, UserEvent, Watcher, WatchOptions } from './occupancy.js'
 export type { Member, Presence, PresenceOptions, Room } from './presence.js'
 export type { Handler, Store, SubscribeOptions, Subscription } from './subscription.js'

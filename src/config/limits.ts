@@ -88,6 +88,8 @@ const coreLimitsFor = (options: Options): CoreOptions => ({
   maxPresenceMembers: options.maxPresenceMembers,
   presenceTimeoutMs: presenceTimeoutMsOf(options),
   presenceGraceMs: toMs(options.presenceGrace),
+  trackChannels: options.trackChannels,
+  trackUsers: options.trackUsers,
   retentionMs: toMs(options.retentionSeconds),
   retentionBytes: options.retentionBytes,
   maxMemory: options.maxMemory,

@@ -193,6 +193,10 @@ const subscribing = {
     advanced: true, help: 'How long a room member stays listed after its last poll, or after its node has failed. Capped at --retention-seconds.' },
   presenceGrace: { kind: 'seconds', default: core.presenceGraceMs / 1000, min: 0.5, max: 3600,
     advanced: true, help: 'How long a room member stays listed after its last connection has closed.' },
+  trackChannels: { kind: 'patterns', default: core.trackChannels,
+    help: 'Count the subscribers of the channels that match these patterns, such as feed:*, for occupancy queries and events.' },
+  trackUsers: { kind: 'flag', default: core.trackUsers,
+    help: 'Track which users are online, for occupancy queries and events.' },
   longPollTimeout: { kind: 'seconds', default: http.longPollTimeoutMs / 1000, min: 0.1, max: 3600,
     advanced: true, help: 'Maximum time that a long poll waits for a message.' },
   maxStreamingConnections: { kind: 'count', default: http.maxStreamingConnections, min: 1, max: 10 * million,
@@ -250,6 +254,7 @@ interface Types {
   networks: readonly string[]
   databases: readonly string[]
   retentions: readonly string[]
+  patterns: readonly string[]
 }
 
 type Value<S extends Spec> = S extends { readonly choices: readonly (infer Choice)[] }

@@ -36,6 +36,8 @@ const readEntries = ({ files }: Secrets, file: string, variable = ''): readonly 
   return lines.filter((line) => line !== '' && !line.startsWith('#')).sort()
 }
 
+export const trackingSettings = '--track-channels or --track-users'
+
 /**
  * Returns the digest of each setting that must be equal on all nodes, by name. Nodes compare the digests by position,
  * so add new settings at the end to stay compatible with older versions. If `checksAccess` is false, this node does not
@@ -62,6 +64,7 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
     ['--channel-retention', digest(options.channelRetention)],
     ['--max-message-bytes', digest(options.maxMessageBytes)],
     ['--quorum', options.observe.length > 0 ? irrelevant : digest(options.quorum)],
+    [trackingSettings, digest([options.trackChannels.toSorted(), options.trackUsers])],
   ])
 }
 

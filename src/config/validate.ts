@@ -170,6 +170,7 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
     (text) => parseRetentionRule(text) !== undefined,
     'rules such as answer:*=100000, user:*=100:24h, state:*=newest or sensor:*=newest:30d',
   ),
+  patterns: createListRules('pattern', (text) => text !== '', 'channel patterns such as feed:*'),
   databases: createListRules('url', isDatabase, 'URLs such as postgresql://user@host/database'),
 }
 

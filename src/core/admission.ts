@@ -6,7 +6,7 @@
 // `publishTimeoutMs`.
 import type { Channels } from './channels/channels.js'
 import { findConflicts, type Repeat } from './channels/dedup-keys.js'
-import { isLeaseTenant, isPresenceName } from './channels/names.js'
+import { isLeaseTenant, isPresenceName, occupancyTenant } from './channels/names.js'
 import { Headroom, shareLimits } from './channels/quota.js'
 import { revocationTenant } from './channels/revocations.js'
 import { internalError, joinRefusals, overloaded, type Refusal } from './errors.js'
@@ -328,7 +328,7 @@ export class Publishing {
   #append(publish: Publish, sinceMs: number, repeats: readonly (Repeat | undefined)[]): void {
     const { results, log } = this.#context
     const pending = new PendingPublish(publish, sinceMs, repeats)
-    results.counters.published += pending.fresh.length
+    if (publish.messages[0]?.tenant !== occupancyTenant) results.counters.published += pending.fresh.length
     const fresh = repeats.some(Boolean) ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
     if (fresh.length > 0) log.append(pending, fresh, publish.ack)
     else results.published(publish.publisher, pending.outcome(this.#context.replicas()), sinceMs)

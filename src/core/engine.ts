@@ -6,7 +6,14 @@ import { outdated, stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
 import type { Channels, PresenceListener } from './channels/channels.js'
 import { auditDedupRecords, auditPrincipals } from './channels/invariants.js'
-import { isLeaseTenant, leaseName, leaseTenantOf, siblingName, splitPresenceName } from './channels/names.js'
+import {
+  isLeaseTenant,
+  leaseName,
+  leaseTenantOf,
+  occupancyTenant,
+  siblingName,
+  splitPresenceName,
+} from './channels/names.js'
 import type { Quota } from './channels/quota.js'
 import type { Revocations } from './channels/revocations.js'
 import type { SavedState } from './channels/saved-state.js'
@@ -16,6 +23,7 @@ import { displaced, type Refusal } from './errors.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/lamport-order.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
+import { OccupancyTracker } from './occupancy/tracker.js'
 import type { CoreOptions } from './options.js'
 import type { NodeInfo } from './peer-messages.js'
 import { Leases } from './presence/leases.js'
@@ -82,6 +90,9 @@ export interface ReplicatedLog {
    * an outage, because the node already receives the leases that keep users in rooms.
    */
   readonly isStarting?: boolean
+  /** True while a new node serves alone, but may still be found by the cluster that it belonged to before. */
+  readonly expectsCluster?: boolean
+  readonly isObserver?: true
   /** When the log next needs a call of `tick`, on the monotonic clock. */
   readonly nextMs: number
   /**
@@ -147,6 +158,8 @@ export interface EngineOptions extends Pick<LogContext, 'options' | 'random' | '
  */
 export class Engine {
   readonly id: NodeId
+  /** Undefined unless the options name channels or users to track. */
+  readonly occupancy: OccupancyTracker | undefined
   readonly #options: CoreOptions
   readonly #log: ReplicatedLog
   readonly #results = new Results((effect) => this.#emit(effect))
@@ -164,12 +177,15 @@ export class Engine {
     this.#leases = new Leases(options, (tenant, name) => this.#log.storeOf(tenant)?.channels.find(tenant, name))
     this.#rooms = new Rooms(options, this.#results, this.#leases, (tenant) => this.#log.announces?.(tenant) ?? true)
     const onPresence: PresenceListener = (channel, isKept) => {
+      if (channel.tenant === occupancyTenant) return this.occupancy?.changed(channel, this.#results.nowMs)
       this.#leases.changed(channel)
       this.#rooms.changed(channel, isKept)
     }
     const shared = { results: this.#results, usage: this.#usage, onPresence, resume: this.#subscribe.bind(this) }
     this.#log = new Log({ self: this.id, options, random, now, ...shared })
     if (this.#log.announces) this.#rooms.startComplete(now.ms)
+    if (options.trackUsers || options.trackChannels.length > 0)
+      this.occupancy = new OccupancyTracker(this.id, options, this.#log.isObserver === true)
   }
 
   /** True if this node has caught up with the cluster, and accepts requests. */
@@ -259,6 +275,7 @@ export class Engine {
         this.#tick(nowMs)
         break
       case 'drain':
+        this.#publishOccupancy(nowMs, true)
         if (!log.draining) log.drain()
         log.draining = true
         for (const { subscribers } of log.stores) subscribers.end(input.share)
@@ -353,6 +370,7 @@ export class Engine {
     if (isDue || this.#usage.eviction.isBehind) this.#sweep(nowMs, isDue)
     for (const { subscribers } of this.#log.stores) subscribers.expire(nowMs)
     if (isDue && (this.ready || this.#log.isStarting)) this.#publishPresence(nowMs)
+    if (isDue) this.#publishOccupancy(nowMs)
   }
 
   /**
@@ -373,6 +391,14 @@ export class Engine {
     // over that job, and this node's outdated lists would show users who have left.
     const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.announcerTerm
     this.#rooms.announce(term, nowMs, this.#ownPublishes)
+    for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
+  }
+
+  #publishOccupancy(nowMs: number, isLast = false): void {
+    this.occupancy?.table.sweep(nowMs)
+    // A node that expects its cluster writes nothing, so that it can join without merging two logs.
+    if (!this.occupancy || !this.#log.serves || this.#log.expectsCluster) return
+    this.occupancy.report(nowMs, this.#ownPublishes, isLast)
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
   }
 

@@ -119,6 +119,9 @@ export const coreDefaults = {
    * number of members.
    */
   maxPresenceMembers: 100,
+  /** The patterns of the channels whose subscribers are counted for occupancy. */
+  trackChannels: [] as readonly string[],
+  trackUsers: false,
 }
 
 export type CoreOptions = Readonly<typeof coreDefaults>

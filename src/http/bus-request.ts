@@ -5,6 +5,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
 import { BusError } from '../core/errors.js'
 import { sizeOfAll } from '../core/log/block.js'
+import type { TrackedName } from '../core/occupancy/tracker.js'
 import type { Delivery, Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
 import { refuse } from '../json/fields.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
@@ -207,6 +208,21 @@ export abstract class BusRequest implements ResultHandler {
     if (joins > 0) publishRate.charge(joins, this)
     if (this.context.authenticator) this.reportAccess('subscribe', channels)
     return channels
+  }
+
+  /**
+   * Counts this client in the occupancy of these channels and, with `isConnection`, counts its user as online. Returns
+   * the names that it must later leave. Throws BusError if a limit is reached.
+   */
+  occupy(channels: readonly string[], isConnection: boolean): readonly TrackedName[] | undefined {
+    const { identity, context } = this
+    const isUser = isConnection && identity.principal !== undefined && !identity.isServer
+    return context.bus.occupancy?.enter(
+      this.tenant,
+      channels,
+      isUser ? identity.publisher : undefined,
+      this.memoryPrincipal,
+    )
   }
 
   /** Hands messages to the core. Throws BusError if the client may not publish them, or publishes too fast. */

@@ -1,6 +1,7 @@
 // The interface through which the HTTP server for clients calls the node's core, the pub/sub state machine.
 
 import type { Revocations } from '../core/channels/revocations.js'
+import type { OccupancyTracker } from '../core/occupancy/tracker.js'
 import type { Report } from '../core/report.js'
 import type { Status } from '../core/status.js'
 import type { Effect, Input, Membership, Subscriber } from '../core/step.js'
@@ -18,6 +19,8 @@ export interface Health {
    * its new clients.
    */
   readonly isOutOfRotation?: boolean
+  /** True if the nodes track different channels or users, so that occupancy may lack subscribers. */
+  readonly hasTrackingMismatch?: boolean
 }
 
 /** The methods of a node that its client port may call. */
@@ -37,6 +40,8 @@ export interface NodeHandle {
   readonly health?: Health
   /** The revoked and banned users. Undefined while the node is starting. */
   readonly revocations?: Revocations | undefined
+  /** Present with `--track-channels` or `--track-users`. */
+  readonly occupancy?: OccupancyTracker | undefined
   /** Present with `--state-file`. `flush` resolves with whether all revocations of this node are on disk. */
   readonly stateFile?: { flush(): Promise<boolean> } | undefined
   status(): Status

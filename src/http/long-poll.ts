@@ -7,6 +7,7 @@
 // between. If the core cannot serve a subscription yet, the poll retries it later, unnoticed by the client.
 import { performance } from 'node:perf_hooks'
 import { parseCursor } from '../core/log/cursor.js'
+import type { TrackedName } from '../core/occupancy/tracker.js'
 import { coreDefaults } from '../core/options.js'
 import type { Delivery, Effect, From, Poll } from '../core/step.js'
 import type { ResultHandler } from './bus.js'
@@ -126,6 +127,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     const { request, terms } = this
     try {
       part.authorized ??= this.authorize(part.wanted)
+      if (terms.waitMs > 0) part.occupied ??= request.occupy(part.authorized.channels, true)
     } catch (error) {
       this.#finish(part, request.toRefusal(error))
       return
@@ -161,12 +163,20 @@ export abstract class LongPoll<Wanted extends Asked> {
     part.isSettled = true
     this.#unsettled--
     if ('gap' in result) this.request.reportGap(result.gap, part.authorized?.channels ?? [])
+    this.#vacate(part, !('status' in result) || result.status === 503)
     const isFull = this.take(part.wanted, result)
     if (!isFull && this.#unsettled > 0) this.stopWaiting()
     else {
+      for (const each of this.#parts) this.#vacate(each, true)
       this.close()
       this.respond()
     }
+  }
+
+  /** Stops counting a subscription for occupancy. `isExpected` is true if its client will poll again. */
+  #vacate(part: PollPart<Wanted>, isExpected: boolean): void {
+    if (part.occupied) this.request.context.bus.occupancy?.leave(part.occupied, isExpected, part.principal)
+    part.occupied = undefined
   }
 
   /** Responds to the poll now, as if its timeout had expired. */
@@ -182,6 +192,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     for (const part of this.#parts) {
       if (part.isSettled) continue
       part.isSettled = true
+      this.#vacate(part, false)
       if (part.authorized) this.request.context.bus.step({ type: 'cancel', subscriber: part })
     }
   }
@@ -229,6 +240,7 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
   needsBarrier: boolean
   /** The channels that the client may read in this subscription. Undefined until its permissions have been checked. */
   authorized: Authorized | undefined
+  occupied: readonly TrackedName[] | undefined
   readonly principal: string | undefined
 
   constructor(

@@ -1,6 +1,7 @@
-// Checks the names that clients send: of channels, tenants and idempotency keys.
+// Checks the names that clients send: of channels, tenants, users and idempotency keys.
 import { BusError } from '../core/errors.js'
-import { refuse } from '../json/fields.js'
+import { readInteger, readString, refuse } from '../json/fields.js'
+import type { JsonReader } from '../json/reader.js'
 
 /**
  * Matches the characters that names must not contain: control characters and lone surrogates. UTF-8 encodes every lone
@@ -36,6 +37,18 @@ export const checkTenant = (name: string, { channelBytes }: NameLimits): string 
   if (fits(name, channelBytes) && name !== '.' && name !== '..') return name
   return refuse(`a tenant's name is 1 to ${channelBytes} bytes without control characters, and not . or ..`)
 }
+
+/** The longest `sub`, in bytes. OpenID Connect allows 255. */
+export const userBytes = 256
+
+export const checkUser = (user: string): string =>
+  fits(user, userBytes) ? user : refuse(`user must be the sub of a token, of 1 to ${userBytes} bytes`)
+
+const integers = { min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }
+
+/** Reads a user id. Like the claim `sub`, it may be a string or an integer. */
+export const readUser = (reader: JsonReader): string =>
+  checkUser(reader.kind === 'number' ? String(readInteger(reader, 'user', integers)) : readString(reader, 'user'))
 
 export const checkKey = (key: string, { keyBytes }: NameLimits): string => {
   if (fits(key, keyBytes)) return key

@@ -317,6 +317,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     const permission = this.#target?.route.permission
     return (
       permission === 'publish' ||
+      permission === 'occupancy' ||
       ((permission === 'subscribe' || permission === 'connect') && this.priority !== 'connected')
     )
   }

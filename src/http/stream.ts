@@ -5,6 +5,7 @@
 import type { Socket } from 'node:net'
 import { Quota } from '../core/channels/quota.js'
 import { BusError, displaced, shareHint } from '../core/errors.js'
+import type { TrackedName } from '../core/occupancy/tracker.js'
 import type { Delivery, Effect, From, Membership } from '../core/step.js'
 import { type Output, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
@@ -140,6 +141,8 @@ export class Stream implements ResultHandler {
    */
   #nextNotice: 'started' | 'caughtUp' | undefined = 'started'
   #endReason = 'the connection was closed'
+  /** The tracked user and channels in whose occupancy this stream counts. */
+  occupied: readonly TrackedName[] | undefined
 
   /**
    * Creates a stream for the HTTP request that opened it. If the stream is one of several subscriptions on a
@@ -223,6 +226,12 @@ export class Stream implements ResultHandler {
   /** Subscribes to these channels. It may be called at most once for each stream. */
   follow({ channels, memberships }: Authorized, from: From = 'now'): void {
     this.channels = channels
+    try {
+      this.occupied = this.request.occupy(channels, false)?.concat(this.occupied ?? [])
+    } catch (error) {
+      this.end(this.request.toRefusal(error))
+      return
+    }
     this.memberships = memberships
     if (memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
     if (typeof from === 'object' && 'cursor' in from) this.#cursor = from.cursor
@@ -321,7 +330,10 @@ export class Stream implements ResultHandler {
     for (const child of this.#children ?? []) child.close()
     if (this.parent) this.parent.#children?.delete(this)
     this.#streams.remove(this)
-    this.#streams.bus.step({ type: 'cancel', subscriber: this, isMoved: this.request.connection.isLeaving })
+    const { bus } = this.#streams
+    const isMoved = this.request.connection.isLeaving
+    if (this.occupied) bus.occupancy?.leave(this.occupied, isMoved || !bus.serves, this.principal)
+    bus.step({ type: 'cancel', subscriber: this, isMoved })
   }
 
   /**
@@ -484,6 +496,7 @@ export class Streams {
   add(stream: Stream): void {
     if (!stream.parent) {
       this.checkCapacity(stream.request)
+      stream.occupied = stream.request.occupy([], true)
       this.#count(stream, 1)
       this.#opened++
       for (const other of this.#quota.takeBack()) other.settle({ type: 'refuse', subscriber: other, ...displaced })

@@ -9,6 +9,7 @@ import type { NodeHandle } from '../http/bus.js'
 import type { HttpOptions } from '../http/limits.js'
 import { HttpServer } from '../http/server.js'
 import type { TransportCounts } from '../http/stream.js'
+import { occupancyRoutes } from '../protocols/native/occupancy.js'
 import { nativeRoutes } from '../protocols/native/routes.js'
 import { trytonRoutes } from '../protocols/tryton/routes.js'
 import { type Address, isLoopback } from '../runtime/address.js'
@@ -53,6 +54,7 @@ export class ClientPort {
     this.admin = new Admin(context, () => this.state(), parts, inspected && createInspection(this.server, inspected))
     context.router.add([
       ...nativeRoutes(streams, this.admin.directory),
+      ...occupancyRoutes(authenticator !== undefined),
       ...trytonRoutes,
       ...(inspected ? [revokeRoute(this.server, inspected.surveys)] : []),
       ...this.admin.clientPortRoutes,

@@ -3,7 +3,7 @@
 // settings that differ between nodes. It also decides whether this node should be taken out of rotation.
 import type { Traffic } from '../admin/metrics.js'
 import type { MonitorLimits } from '../config/limits.js'
-import { accessOf, compareSettings } from '../config/shared-settings.js'
+import { accessOf, compareSettings, trackingSettings } from '../config/shared-settings.js'
 import { balancerLimits, MixedBalancer, type Moves, measureSkew } from '../core/balancer.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { Status } from '../core/status.js'
@@ -199,7 +199,9 @@ export class Monitor {
     )
     const capacity = others.reduce((sum, load) => sum + (differs(load) ? 0 : load.capacity), 0)
     this.shortfall = others.length > 0 ? Math.max(0, subscribers - capacity) : 0
-    return { isFull, hasAuthMismatch, isOutOfRotation: (isFull || hasAuthMismatch) && spare > subscribers }
+    const isOutOfRotation = (isFull || hasAuthMismatch) && spare > subscribers
+    const hasTrackingMismatch = this.#differences.some((warning) => warning.includes(trackingSettings))
+    return { isFull, hasAuthMismatch, isOutOfRotation, ...(hasTrackingMismatch && { hasTrackingMismatch }) }
   }
 
   #compareSettings({ members, observers = [] }: Status): void {

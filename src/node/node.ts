@@ -192,6 +192,10 @@ export class NodeRuntime implements NodeHandle {
     return this.#engine?.revocations
   }
 
+  get occupancy(): NodeHandle['occupancy'] {
+    return this.#engine?.occupancy
+  }
+
   get balances(): boolean {
     return this.config.options.balance === 'on'
   }

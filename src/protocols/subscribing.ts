@@ -27,10 +27,14 @@ export const readChannels = (reader: JsonReader, options: HttpOptions): readonly
   return channels.length > 1 ? [...new Set(channels)] : channels
 }
 
-export const readList = <Item>(reader: JsonReader, name: string, readItem: () => Item): readonly Item[] => {
+export const readList = <Item>(
+  reader: JsonReader,
+  name: string,
+  readItem: (index: number) => Item,
+): readonly Item[] => {
   if (reader.kind !== 'array') wrongType(reader, `${name} must be a list`)
   const items: Item[] = []
-  for (reader.open(); reader.nextItem(); ) items.push(readItem())
+  for (reader.open(); reader.nextItem(); ) items.push(readItem(items.length))
   return items
 }
 
@@ -62,15 +66,17 @@ export const interestReaders = {
   info: (reader: JsonReader) => (isNull(reader) ? undefined : readObjectText(reader, 'info')),
 }
 
+export const checkPattern = (pattern: string, options: HttpOptions): string => {
+  const stars = checkChannel(pattern, options).split('*').length - 1
+  return stars > options.starsPerPattern ? refuse(`a pattern has at most ${options.starsPerPattern} stars`) : pattern
+}
+
 /** Returns the channels and patterns as one list for the core. Throws BusError for an invalid pattern. */
 const resolveNames = ({ channels = [], patterns }: Interest, options: HttpOptions): readonly string[] => {
   if (!patterns) return channels
-  const { patternsPerRequest, starsPerPattern } = options
+  const { patternsPerRequest } = options
   if (patterns.length > patternsPerRequest) refuse(`at most ${patternsPerRequest} patterns: use broader patterns`)
-  for (const pattern of patterns)
-    if (checkChannel(pattern, options).split('*').length > starsPerPattern + 1)
-      refuse(`a pattern has at most ${starsPerPattern} stars`)
-  return [...channels, ...new Set(patterns.map(patternName))]
+  return [...channels, ...new Set(patterns.map((pattern) => patternName(checkPattern(pattern, options))))]
 }
 
 /** Throws BusError if a room member's id or presence session id is invalid. */

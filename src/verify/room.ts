@@ -1,5 +1,5 @@
 // The presence workload of `carillon verify`: members that join and leave a room, and watchers that record its member
-// lists.
+// lists. Each member also subscribes to a channel of its own, whose occupancy other watchers record.
 import { once } from 'node:events'
 import { type Client, connect, type Presence, type SubscriptionStatus, type TransportName } from '../client/index.js'
 import { presenceTimes } from './checker/presence.js'
@@ -58,10 +58,23 @@ export class CheckedRoom {
       const onChange = ({ members }: Pick<Presence, 'members'>): void => record(members.map(({ id }) => id))
       record([])
       this.#watchers.push(this.#connect([url], random.pick(transports)).presence(context.room, { onChange }))
+      this.#watchOccupancy(name, url)
     }
     const leaveByMs = performance.now() + durationMs - presenceTimes.leave
     const all = Array.from({ length: slots }, (_, i) => this.#slot(`m${i + 1}`, random.fork(`seat ${i}`), leaveByMs))
     this.#joined = Promise.all(all)
+  }
+
+  #watchOccupancy(node: string, url: string): void {
+    const { room, recorder } = this.context
+    const occupied = new Set<string>()
+    const record = (): void =>
+      recorder.add({ type: 'members', isOccupancy: true, watcher: `the watcher at ${node}`, members: [...occupied] })
+    record()
+    this.#connect([url], 'poll').watchChannels(`${room}:*`, ({ type, channel }) => {
+      occupied[type === 'occupied' ? 'add' : 'delete'](channel.slice(room.length + 1))
+      record()
+    })
   }
 
   /**
@@ -127,6 +140,7 @@ export class CheckedRoom {
     const servers = new Set<string>()
     const onStatus = (status: SubscriptionStatus): unknown => status.type !== 'ended' && servers.add(status.server)
     const room = client.presence(this.context.room, { member, onStatus })
+    client.subscribe(`${this.context.room}:${member}`, () => {})
     const connected = room.ready.then(() => {
       this.#present.add(member)
       recorder.add({ type: 'member', member, phase: 'connected', transport })

@@ -243,8 +243,14 @@ export class Script {
   }
 
   revoke(timeoutMs = 30_000, user = 'ann', ban?: string): Result {
-    const request = Object.assign(new Result(), { fields: { user, ban }, timeoutMs })
-    this.step({ type: 'revoke', request })
+    const request = Object.assign(new Result(), {
+      route: '/revoke',
+      fields: { user, ban },
+      expects: 'answered',
+      waitMs: 8000,
+      timeoutMs,
+    })
+    this.step({ type: 'call', request })
     return request
   }
 }

@@ -432,3 +432,22 @@ test('a present member must be listed without a break', (t) => {
   )
   t.end()
 })
+
+test('a watcher of occupancy must follow the subscribers of a channel', (t) => {
+  const sees = (story: Story, ...members: string[]) =>
+    story.add({ type: 'members', isOccupancy: true, watcher: 'w', members })
+  const killed = (story: Story) => story.fault('kill', 'node-1', 'begin').fault('kill', 'node-1', 'end').whole()
+  const left = () => sees(room(), 'ann').member('ann', 'left').list()
+  const wrong = { 'wrong occupancy': 1 }
+  t.strictSame(
+    [66_000, 68_000].map((ms) => left().wait(ms).end().found),
+    [{}, wrong],
+  )
+  t.strictSame(
+    [66_000, 68_000].map((ms) => killed(left().wait(9000)).wait(ms).end().found),
+    [{}, wrong],
+  )
+  t.strictSame(sees(sees(killed(sees(room(), 'ann'))), 'ann').end().found, wrong, 'a false event')
+  t.strictSame(sees(room()).wait(8000).end().found, wrong, 'a missing event')
+  t.end()
+})

@@ -4,7 +4,6 @@ import type { Post } from '../messages.js'
 import { bus, servers, tokenFor } from './bus.js'
 import { login } from './login.js'
 import { publishMetrics } from './metrics.js'
-import { trackUsers } from './online.js'
 
 export const app = express().use(login, express.json())
 
@@ -28,7 +27,8 @@ app.post('/api/chat', async (request, response) => {
 
 publishMetrics()
 
-trackUsers(async (id) => {
-  const post: Post = { author: { id: 'shop', name: 'Shop' }, text: `${id} went offline.`, sentAt: Date.now() }
+bus.watchUsers(async ({ type, user }) => {
+  if (type === 'online') return
+  const post: Post = { author: { id: 'shop', name: 'Shop' }, text: `${user} went offline.`, sentAt: Date.now() }
   await bus.publish('chat', post)
 })

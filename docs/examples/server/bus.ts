@@ -11,7 +11,7 @@ export const servers = (process.env.CARILLON_SERVER ?? 'http://127.0.0.1:7400').
 export const bus = connect({ servers, token: process.env.CARILLON_API_KEY })
 
 export function tokenFor({ id, name }: User) {
-  const publish = ['typing', 'presence:chat', `presence:user:${id}`]
+  const publish = ['typing', 'presence:chat']
   const subscribe = [...publish, 'chat', 'metric:*', `user:${id}`]
   return signToken({ sub: id, info: { name }, sender: true, subscribe, publish, patterns: true }, secret, { expiresIn })
 }

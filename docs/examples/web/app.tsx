@@ -7,12 +7,10 @@ import { useRecent, useRoom } from './hooks.js'
 
 export function App({ bus, user }: { bus: Bus; user: User }) {
   const { members, server, update } = useRoom(bus, 'chat', user.id)
-  // The backend watches this room.
-  useRoom(bus, `user:${user.id}`, user.id)
   const mentions = useRecent<Post>(bus, `user:${user.id}`, 5)
   const ownStatus = members.find(({ id }) => id === user.id)?.state?.status ?? 'available'
 
-  /** Leaves both rooms immediately. Otherwise the user would stay listed for the grace period of 10 seconds. */
+  /** Leaves the room immediately. Otherwise the user would stay listed for the grace period of 10 seconds. */
   async function logOut(event: SubmitEvent<HTMLFormElement>) {
     const form = event.currentTarget
     event.preventDefault()

@@ -1,5 +1,7 @@
 // The client library's state machine. It does no I/O itself: it takes inputs, and returns effects (descriptions of I/O)
 // for `Client` to perform.
+
+import { ApiCall, type ApiRequest } from './api-call.js'
 import { Discovery } from './discovery.js'
 import { ClosedError } from './errors.js'
 import { Feed, type PageState } from './feed.js'
@@ -7,7 +9,6 @@ import type { FeedSubscriber } from './feed-entry.js'
 import { type ClientEffect, type ClientTime, Network, type NetworkInput } from './network.js'
 import type { ClientOptions } from './options.js'
 import { Outbox, type PublishCall } from './outbox.js'
-import { RevokeCall, type RevokeRequest } from './revoke-call.js'
 import { Tokens } from './tokens.js'
 
 /**
@@ -24,7 +25,7 @@ type UserInput =
   | { readonly type: 'page'; readonly state: PageState }
   | { readonly type: 'publish'; readonly publish: PublishCall }
   | { readonly type: 'cancel'; readonly publish: PublishCall; readonly reason: unknown }
-  | { readonly type: 'revoke'; readonly request: RevokeRequest }
+  | { readonly type: 'call'; readonly request: ApiRequest }
   /**
    * The input that closes the client's state machine, which rejects all unfinished publishes. `Client` has already
    * closed its subscriptions by then.
@@ -54,7 +55,7 @@ export class ClientMachine {
    */
   readonly #presenceOutbox: Outbox
   readonly #discovery: Discovery
-  #revokes: RevokeCall[] = []
+  #calls: ApiCall[] = []
 
   /**
    * Creates the state machine. `random` returns a number in [0, 1), and `createId` a globally unique string. Throws
@@ -105,10 +106,9 @@ export class ClientMachine {
     else if (input.type === 'page') this.#feed.setPage(input.state)
     else if (input.type === 'publish') (input.publish.presence ? this.#presenceOutbox : this.#outbox).add(input.publish)
     else if (input.type === 'cancel') this.#outbox.cancel(input.reason, input.publish)
-    else if (input.type === 'revoke')
-      this.#revokes.push(new RevokeCall(network, this.#tokens, input.request, this.createId()))
+    else if (input.type === 'call') this.#calls.push(new ApiCall(network, this.#tokens, input.request, this.createId()))
     else {
-      for (const call of this.#revokes) call.cancel()
+      for (const call of this.#calls) call.cancel()
       for (const outbox of [this.#outbox, this.#presenceOutbox]) outbox.cancel(new ClosedError())
       this.#discovery.close()
     }
@@ -124,12 +124,12 @@ export class ClientMachine {
     this.#outbox.evaluate()
     this.#presenceOutbox.evaluate()
     const open = new Map<string, unknown>()
-    for (const call of this.#revokes) call.evaluate(open)
-    this.#revokes = this.#revokes.filter(({ isOver }) => !isOver)
+    for (const call of this.#calls) call.evaluate(open)
+    this.#calls = this.#calls.filter(({ isOver }) => !isOver)
     this.#discovery.evaluate(!this.#outbox.isEmpty)
     // Cancel the state machine's wake-up timer if there are no subscriptions and no pending publishes. A subscription
     // that has just ended may have left a deadline behind.
-    if (this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#revokes.length === 0)
+    if (this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#calls.length === 0)
       network.wakeAt = Number.POSITIVE_INFINITY
     network.watch()
   }

@@ -48,6 +48,9 @@ export const isPresenceName = (name: string): boolean => name.startsWith(presenc
  */
 export const leaseTenantOf = (tenant: string): string => `${tenant}\u0001`
 
+/** The internal tenant with the leases of occupancy. They belong to processes, and so to no public tenant. */
+export const occupancyTenant = leaseTenantOf('')
+
 export const isLeaseTenant = (tenant: string): boolean => tenant.endsWith('\u0001')
 
 /**
@@ -55,7 +58,7 @@ export const isLeaseTenant = (tenant: string): boolean => tenant.endsWith('\u000
  * contains a control character, which is replaced by " (presence)".
  */
 export const describeTenant = (tenant: string): string =>
-  isLeaseTenant(tenant) ? `${publicTenantOf(tenant)} (presence)` : tenant
+  tenant === occupancyTenant ? '(occupancy)' : isLeaseTenant(tenant) ? `${publicTenantOf(tenant)} (presence)` : tenant
 
 /**
  * Returns the public name of a tenant. For the internal tenant that stores another tenant's presence leases, that is

@@ -148,7 +148,7 @@ export abstract class ClusterLog {
    * True while this node may belong to a running cluster that it has not discovered yet, and that could still admit it
    * as a member.
    */
-  protected get expectsCluster(): boolean {
+  get expectsCluster(): boolean {
     return false
   }
 

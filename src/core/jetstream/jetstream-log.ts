@@ -3,7 +3,7 @@
 // they follow the tenants whose clients may fail over to them. If a proxy routes clients by tenant, there are no
 // standbys, and a node's CPU and memory use depend only on the tenants of its own clients.
 
-import { isLeaseTenant, leaseTenantOf, publicTenantOf } from '../channels/names.js'
+import { isLeaseTenant, leaseTenantOf, occupancyTenant, publicTenantOf } from '../channels/names.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import { overloaded, overUserQuota, type Refusal } from '../errors.js'
@@ -223,7 +223,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   #open(name: string, principal: string | undefined): StreamTenant | Refusal {
-    const chargedTo = isLeaseTenant(name) ? this.#use(publicTenantOf(name), principal) : principal
+    const hasParent = isLeaseTenant(name) && name !== occupancyTenant
+    const chargedTo = hasParent ? this.#use(publicTenantOf(name), principal) : principal
     if (typeof chargedTo === 'object' && !(chargedTo instanceof StreamTenant)) return chargedTo
     const refusal = chargedTo instanceof StreamTenant ? undefined : (this.away ?? this.#checkCapacity(principal))
     if (refusal) return refusal

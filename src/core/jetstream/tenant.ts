@@ -3,7 +3,14 @@
 // that is known to be outdated.
 
 import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../admission.js'
-import { describeTenant, isLeaseTenant, isPatternName, isPresenceName, publicTenantOf } from '../channels/names.js'
+import {
+  describeTenant,
+  isLeaseTenant,
+  isPatternName,
+  isPresenceName,
+  occupancyTenant,
+  publicTenantOf,
+} from '../channels/names.js'
 import type { LogContext } from '../engine.js'
 import type { Refusal } from '../errors.js'
 import type { LogRequest, StreamBatch, StreamMessage, TenantEvent } from '../jetstream-messages.js'
@@ -180,7 +187,8 @@ export class StreamTenant {
 
   publish(publish: Publish, sinceMs?: number): void {
     const isOwn = publish.publisher instanceof OwnPublisher
-    const refusal = isOwn && !this.#isWritten ? undefined : this.#requireStream(publish.principal)
+    const awaitsClient = isOwn && !this.#isWritten && this.name !== occupancyTenant
+    const refusal = awaitsClient ? undefined : this.#requireStream(publish.principal)
     if (!isOwn) this.usedMs = this.context.results.nowMs
     this.#isWritten ||= this.reader.isOpen
     if (refusal) this.context.results.refuse(publish, refusal)

@@ -121,7 +121,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
     return this.clocks.viewSinceMs
   }
 
-  protected override get expectsCluster(): boolean {
+  override get expectsCluster(): boolean {
     return this.readiness.expectsCluster
   }
 

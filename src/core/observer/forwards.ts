@@ -1,6 +1,7 @@
 // Forwards the publishes of an observer's clients to the node that the observer follows, and passes the outcomes back.
 
 import { outdated } from '../admission.js'
+import { occupancyTenant } from '../channels/names.js'
 import type { ClusterLog } from '../cluster/cluster-log.js'
 import { overloaded } from '../errors.js'
 import { detachBlock, sizeOf, sizeOfAll } from '../log/block.js'
@@ -160,7 +161,8 @@ export class Forwards {
       if (this.#observer.source.id !== from) this.#send(pending)
       return
     }
-    if (outcome.ok) this.#observer.results.counters.published += outcome.duplicates.filter((each) => !each).length
+    if (outcome.ok && pending.forward.messages[0]?.tenant !== occupancyTenant)
+      this.#observer.results.counters.published += outcome.duplicates.filter((each) => !each).length
     pending.outcome = outcome
     this.#settle(nameOf(forwarded), pending)
   }

@@ -78,6 +78,7 @@ const behind: Refusal = {
  */
 export class ObserverLog extends ClusterLog implements ReplicatedLog {
   readonly announcerTerm = undefined
+  readonly isObserver = true
   protected readonly acknowledgedEnds = undefined
   readonly notCaughtUp: Refusal = { code: 'not_ready', reason: 'this observer has not caught up with the members' }
   viewMembers: readonly KnownMember[] = []

@@ -6,7 +6,7 @@ import type { IncomingHttpHeaders } from 'node:http'
  * The permission that a request needs. A client has `connect` if it may either subscribe or publish. `admin` applies to
  * the node as a whole, not to a tenant.
  */
-export type Permission = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'revoke' | 'admin'
+export type Permission = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'revoke' | 'occupancy' | 'admin'
 
 /** A request to be authenticated. Its body may not have arrived yet. */
 export interface AuthRequest {
@@ -46,6 +46,8 @@ export interface Identity {
    * all channels.
    */
   checkPublish?(channel: string): void
+  /** Throws BusError if the client may not see the occupancy of this channel, or of all channels of this pattern. */
+  checkOccupancy?(channel: string): void
   /** When the client's access ends, on the clock of `performance.now()`. */
   readonly untilMs?: number
   /** The `sub` claim of the client's token, which identifies the user. */

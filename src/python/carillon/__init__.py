@@ -3,10 +3,11 @@
 `Client` is the blocking client, and `carillon.aio.AsyncClient` is the asyncio client. All durations are in seconds. See
 docs/guides/python.md.
 """
-from ._blocking import Client, Presence, Subscription
+from ._blocking import Client, Presence, Subscription, Watcher
 from ._tokens import sign_token
-from ._types import (CarillonError, Change, Gap, History, Message, PartialBatchError, Published, RefusedError, Revoked,
-                     UnknownOutcomeError, UnreachableError)
+from ._types import (CarillonError, Change, Gap, History, Message, Occupancy, OccupancyEvent, PartialBatchError, Published,
+                     RefusedError, Revoked, UnknownOutcomeError, UnreachableError)
 
-__all__ = ['CarillonError', 'Change', 'Client', 'Gap', 'History', 'Message', 'PartialBatchError', 'Presence', 'Published',
-           'RefusedError', 'Revoked', 'Subscription', 'UnknownOutcomeError', 'UnreachableError', 'sign_token']
+__all__ = ['CarillonError', 'Change', 'Client', 'Gap', 'History', 'Message', 'Occupancy', 'OccupancyEvent',
+           'PartialBatchError', 'Presence', 'Published', 'RefusedError', 'Revoked', 'Subscription', 'UnknownOutcomeError',
+           'UnreachableError', 'Watcher', 'sign_token']

@@ -14,8 +14,10 @@ from ._failover import Call, Servers
 from ._json import Dumps, JsonObject, decode, default_dumps, encode, omit_none
 from ._publishing import Producer, PublishCall
 from ._tokens import Tokens
+from ._types import Occupancy
 
 Names = Union[str, Iterable[str]]
+Users = Union[str, int, Iterable[Union[str, int]]]
 Ban = Union[datetime, str, None]
 BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
 
@@ -23,6 +25,8 @@ BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
 PAGE_MESSAGES = 500
 # How long a node may wait for the other nodes to confirm a revocation before it responds.
 CONFIRMATION_SECONDS = 8
+# How long a poll of a watcher waits for a change. A hung node goes unnoticed for at least as long.
+WATCH_SECONDS = 5
 
 _RENAMED = {'database': 'tenant', 'poll_wait': 'poll_timeout', 'min_copies': 'min_replicas', 'subject': 'user'}
 _Method = TypeVar('_Method', bound=Callable[..., Any])
@@ -88,6 +92,9 @@ class BaseClient:
                            ['versions' if member else 'message_ids', 'replicas'], timeout)
 
     def _prepare_poll(self, interest: JsonObject, cursor: str, timeout: float, wait: float = 0, **terms: Any) -> Call:
+        if 'kind' in interest:
+            body = encode({**interest, 'cursor': cursor, 'timeout': WATCH_SECONDS})
+            return self._call('/occupancy/watch', body, ['buckets', 'cursor'], timeout, wait=WATCH_SECONDS, **terms)
         # Rotate to the next server only for a long poll. An immediate read stays at the server that was used last, which is
         # certain to have this client's latest publish.
         if wait:
@@ -106,6 +113,13 @@ class BaseClient:
         # With an idempotency key, a retry cannot undo a later call.
         body = encode(omit_none(user=user, ban=until, key=uuid.uuid4().hex))
         return self._call('/revoke', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
+
+    def _prepare_occupancy(self, channels: Names, users: Users,
+                           timeout: float) -> tuple[Call, Callable[[JsonObject], Occupancy]]:
+        """Return the call, and the function that reads its response."""
+        ids: list[str | int] = [users] if isinstance(users, (str, int)) else list(users)
+        call = self._call('/occupancy', encode({**describe_channels(channels, ()), 'users': ids}), ['users'], timeout)
+        return call, lambda response: Occupancy(response['channels'], {each: response['users'][str(each)] for each in ids})
 
     def _to_plain(self, value: object) -> object:
         """Return a copy of `value` in plain JSON types, by encoding it with the application's encoder and parsing it."""

@@ -8,12 +8,12 @@ import threading
 import time
 from typing import Any, Callable, Iterable, Sequence, TypeVar
 
-from ._base import Ban, BaseClient, BatchItem, Names, describe_channels, identify_process, refuse_renamed
+from ._base import Ban, BaseClient, BatchItem, Names, Users, describe_channels, identify_process, refuse_renamed
 from ._failover import Call
 from ._json import JsonObject, encode
 from ._pools import STEP_SECONDS, Pools, raise_if_from_signal
-from ._readers import LEAVE_SECONDS, Event, EventReader, Item, Reader, RoomReader, read_history
-from ._types import CarillonError, Change, History, Published, Revoked
+from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
+from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Revoked
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
@@ -76,6 +76,23 @@ class Client(BaseClient):
         Returns once the first member list has arrived. Raises the same errors as subscribe().
         """
         return Presence(self._describe_room(room, member, info))._open(self, timeout)
+
+    def occupancy(self, channels: Names = (), users: Users = (), timeout: float = 30) -> Occupancy:
+        """Return the number of subscribers of each channel, and whether each user is online, over the whole cluster.
+
+        Takes up to 1,000 names, and may lag by a second. Requires the `occupancy` permission, and nodes with
+        `--track-channels` or `--track-users`. Raises RefusedError or UnreachableError.
+        """
+        call, read = self._prepare_occupancy(channels, users, timeout)
+        return read(self._run(call))
+
+    def watch_channels(self, pattern: str, timeout: float = 30) -> Watcher:
+        """Watch the channels of a pattern for `occupied` and `vacated`. Raises the same errors as occupancy()."""
+        return Watcher('channels', pattern)._open(self, timeout)
+
+    def watch_users(self, timeout: float = 30) -> Watcher:
+        """Watch the users of the tenant for `online` and `offline`. Raises the same errors as occupancy()."""
+        return Watcher('users')._open(self, timeout)
 
     @refuse_renamed
     def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
@@ -222,6 +239,14 @@ class Subscription(EventReader, _Iterator[Event]):
     """An iterator of Message and Gap events, for use by one thread.
 
     The iteration ends only when close() is called, and raises RefusedError if the client loses access.
+    """
+
+
+class Watcher(OccupancyReader, _Iterator[OccupancyEvent]):
+    """An iterator of the present occupancy and then of its changes, for use by one thread.
+
+    Events alternate for each name, also across outages. The iteration ends only when close() is called, and raises
+    RefusedError if the client loses access.
     """
 
 

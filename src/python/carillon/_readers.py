@@ -9,7 +9,7 @@ import time
 from typing import Any, Callable, Generic, TypeVar, Union
 
 from ._json import JsonObject
-from ._types import Change, Gap, History, Message
+from ._types import Change, Gap, History, Message, OccupancyEvent
 
 Event = Union[Message, Gap]
 Item = TypeVar('Item')
@@ -80,6 +80,28 @@ class EventReader(Reader[Event]):
                 on_caught_up()
         self._pages_ahead = 0
         return None
+
+
+class OccupancyReader(Reader[OccupancyEvent]):
+    """Derives events by comparing the names that a node sends with the known names, so that no change can be missed."""
+
+    def __init__(self, kind: str, pattern: str = '*') -> None:
+        super().__init__({'kind': kind, 'pattern': pattern}, '')
+        self._arrival, self._departure = ('online', 'offline') if kind == 'users' else ('occupied', 'vacated')
+        self._known: dict[int, set[str]] = {}
+        self._queue: collections.deque[OccupancyEvent] = collections.deque()
+
+    def _receive(self, page: JsonObject) -> None:
+        self._position = page['cursor']
+        for bucket in page['buckets']:
+            known = self._known.get(bucket['id'], set())
+            gone = known.difference(bucket['active'], bucket['pending']) if page['complete'] else set()
+            self._queue.extend(OccupancyEvent(self._departure, name) for name in gone)
+            self._queue.extend(OccupancyEvent(self._arrival, name) for name in bucket['active'] if name not in known)
+            self._known[bucket['id']] = known.union(bucket['active']) - gone
+
+    def _take(self) -> OccupancyEvent | None:
+        return self._queue.popleft() if self._queue and not self._closed else None
 
 
 class RoomReader(Reader[Change]):

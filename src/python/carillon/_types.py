@@ -2,7 +2,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any, Sequence
+from typing import Any, Literal, Sequence
 
 
 @dataclass(frozen=True)
@@ -78,6 +78,23 @@ class Change:
     joined: list[str]
     left: list[str]
     updated: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Occupancy:
+    """The result of occupancy(): the number of subscribers of each channel, and the status of each user.
+
+    `unknown` replaces 0 and `offline` shortly after a node has failed. `users` has the ids as they were passed.
+    """
+    channels: dict[str, int | Literal['unknown']]
+    users: dict[str | int, Literal['online', 'offline', 'unknown']]
+
+
+@dataclass(frozen=True)
+class OccupancyEvent:
+    """A change of occupancy. `type` is `occupied` or `vacated` if `name` is a channel, and else `online` or `offline`."""
+    type: str
+    name: str
 
 
 class CarillonError(Exception):

@@ -10,13 +10,13 @@ from typing import Any, AsyncGenerator, Awaitable, Callable, Generator, Iterable
 
 import aiohttp
 
-from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, describe_channels, refuse_renamed
+from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels, refuse_renamed
 from ._failover import Call
 from ._json import JsonObject, encode
-from ._readers import LEAVE_SECONDS, Event, EventReader, Item, Reader, RoomReader, read_history
-from ._types import CarillonError, Change, History, Published, Revoked
+from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
+from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Revoked
 
-__all__ = ['AsyncClient', 'AsyncPresence', 'AsyncSubscription']
+__all__ = ['AsyncClient', 'AsyncPresence', 'AsyncSubscription', 'AsyncWatcher']
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
@@ -72,6 +72,16 @@ class AsyncClient(BaseClient):
         Use the result with `async with` or `await`. Both wait for the first member list.
         """
         return AsyncPresence(self._describe_room(room, member, info))._bind(self, timeout)
+
+    async def occupancy(self, channels: Names = (), users: Users = (), timeout: float = 30) -> Occupancy:
+        call, read = self._prepare_occupancy(channels, users, timeout)
+        return read(await (await self._get_loop_state()).run(call))
+
+    def watch_channels(self, pattern: str, timeout: float = 30) -> AsyncWatcher:
+        return AsyncWatcher('channels', pattern)._bind(self, timeout)
+
+    def watch_users(self, timeout: float = 30) -> AsyncWatcher:
+        return AsyncWatcher('users')._bind(self, timeout)
 
     @refuse_renamed
     async def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
@@ -224,7 +234,8 @@ class _Iterator(Reader[Item]):
             wait = self._client._poll_timeout if self._is_open and not self._is_behind else 0
             try:
                 self._deliver(await loop_state.run(self._client._prepare_poll(self._interest, self._position, timeout, wait)))
-                loop_state.join(self)
+                if not isinstance(self, AsyncWatcher):  # A watcher polls only when the application asks for an event.
+                    loop_state.join(self)
             except Exception as error:
                 self._error = error
 
@@ -255,6 +266,10 @@ class AsyncSubscription(EventReader, _Iterator[Event]):
 
     The iteration ends only when close() is called, and raises RefusedError if the client loses access.
     """
+
+
+class AsyncWatcher(OccupancyReader, _Iterator[OccupancyEvent]):
+    """An asynchronous iterator of the present occupancy and then of its changes. See `carillon.Watcher`."""
 
 
 class AsyncPresence(RoomReader, _Iterator[Change]):
@@ -398,7 +413,7 @@ class _LoopState:
 
         An open reader joins the first shared poll that has capacity for its channels, or starts a new shared poll.
         """
-        if not reader._is_open:
+        if not reader._is_open or isinstance(reader, AsyncWatcher):
             reader._poll_alone(self)
             return
         size = len(reader._interest['channels']) + len(reader._interest.get('patterns', ()))

@@ -190,6 +190,8 @@ export interface MemberChange extends Timed {
 /** Records that a watcher (a client that observes the presence room) has received a new member list. */
 export interface MemberList extends Timed {
   readonly type: 'members'
+  /** True if the list is not the room's, but names the members whose own channels the watcher sees as occupied. */
+  readonly isOccupancy?: true
   readonly watcher: string
   readonly members: readonly string[]
 }

@@ -55,7 +55,10 @@ class RoomHistory {
   readonly #lists = new Map<string, MemberList>()
   readonly #reported = new Set<string>()
 
-  constructor(private readonly periods: ConnectedPeriods) {}
+  constructor(
+    private readonly periods: ConnectedPeriods,
+    private readonly isOccupancy: boolean,
+  ) {}
 
   change(change: MemberChange): void {
     const { member, phase, at } = change
@@ -66,7 +69,8 @@ class RoomHistory {
     } else {
       this.#closed.set(member, change)
       this.#goneAt.set(member, Math.max(this.#goneAt.get(member) ?? 0, this.#leaseEndOf(change)))
-      if (change.sendsLeave) for (const { to } of this.#disturbancesAt(at)) this.#noteLate(member, to)
+      if (change.sendsLeave && !this.isOccupancy)
+        for (const { to } of this.#disturbancesAt(at)) this.#noteLate(member, to)
     }
     if (phase === 'left') this.#present.delete(member)
   }
@@ -130,6 +134,11 @@ class RoomHistory {
    * disconnect, and longest (the full expiry timeout) if the node may not have noticed the disconnect.
    */
   #leaseEndOf({ at, transport, sendsLeave, node }: MemberChange): number {
+    if (this.isOccupancy) {
+      // A node that fails while it still lists a channel keeps it occupied for the presence timeout.
+      const failures = this.periods.disturbances.filter(({ from }) => from <= at + presenceTimes.expire)
+      return Math.max(at, ...failures.map(({ to }) => to)) + presenceTimes.expire
+    }
     const disturbances = this.#disturbancesAt(at)
     if (sendsLeave && disturbances.length === 0) return at + presenceTimes.join
     const isNoticed = transport !== 'poll' && disturbances.every((span) => this.periods.hasWorked(node, span))
@@ -151,7 +160,8 @@ class RoomHistory {
     const key = JSON.stringify([watcher, member, how])
     if (this.#reported.has(key)) return
     this.#reported.add(key)
-    this.violations.push({ kind, at, messages: [], what: `${watcher} saw ${member} ${how} (${formatSeconds(at)})` })
+    const what = `${watcher} saw ${member} ${how} (${formatSeconds(at)})`
+    this.violations.push({ kind: this.isOccupancy ? 'wrong occupancy' : kind, at, messages: [], what })
   }
 }
 
@@ -159,13 +169,22 @@ class RoomHistory {
  * Checks that every watcher of the room sees a member soon after it joins, keeps seeing it while it is present, and
  * stops seeing it soon after it has left.
  */
-export const presence = ({ presenceLines, periods, end }: HistoryIndex): Finding => {
-  const rooms = new RoomHistory(periods)
+export const presence = ({ presenceLines, periods, end }: HistoryIndex, isOccupancy = false): Finding => {
+  const rooms = new RoomHistory(periods, isOccupancy)
   for (const line of presenceLines) {
     if (line.type === 'member') rooms.change(line)
-    else rooms.show(line)
+    else if (isOccupancy === (line.isOccupancy ?? false)) rooms.show(line)
   }
   if (end?.complete) rooms.end(end.at)
   const { violations, checked, excused } = rooms
-  return { violations, checked, excused: { 'leaves during a partition, or a late reconnect or join': excused } }
+  return {
+    violations,
+    checked,
+    excused: {
+      [`${isOccupancy ? 'vacated channels' : 'leaves'} during a partition, or a late reconnect or join`]: excused,
+    },
+  }
 }
+
+/** Checks the same for the watchers of occupancy, which see each member's own channel. */
+export const occupancy = (index: HistoryIndex): Finding => presence(index, true)

@@ -7,7 +7,7 @@ import { type CheckedMessage, HistoryIndex } from './history-index.js'
 import { deafness, losses } from './loss.js'
 import { oneOrder, publishersOrder } from './order.js'
 import { ends, outcomes } from './outcomes.js'
-import { presence } from './presence.js'
+import { occupancy, presence } from './presence.js'
 import { collectEvidence, type Finding, meanings, type Violation, type ViolationKind } from './violation.js'
 
 /** Times from the first attempt to publish until delivery, in milliseconds. */
@@ -109,6 +109,7 @@ const rules: readonly ((index: HistoryIndex) => Finding)[] = [
   identities,
   outcomes,
   presence,
+  occupancy,
   ends,
 ]
 
@@ -142,7 +143,8 @@ const countEvents = ({ messages, subscribers, deliveries, presenceLines }: Histo
     hops: sum([...subscribers.values()].map(({ hops }) => hops)),
     memberConnections: presenceLines.filter((line) => line.type === 'member' && line.phase === 'connected').length,
     leaves: presenceLines.filter((line) => line.type === 'member' && line.phase === 'left').length,
-    lists: presenceLines.filter(({ type }) => type === 'members').length,
+    lists: presenceLines.filter((line) => line.type === 'members' && !line.isOccupancy).length,
+    occupancies: presenceLines.filter((line) => 'isOccupancy' in line).length,
   }
 }
 

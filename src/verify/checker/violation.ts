@@ -15,6 +15,7 @@ export const meanings = {
   'stale read': 'a ready node was missing an old message',
   'stale member': 'a room member was listed long after it had left',
   'false leave': 'a room member was present, but missing from a list',
+  'wrong occupancy': 'a watcher missed a change, or got a false one',
   'node failed': 'a node crashed',
   stuck: 'the cluster or a subscriber did not recover',
 }

@@ -48,7 +48,12 @@ const startApplication = async (t: Test) => {
     return (await Promise.all([1, 2, 3].map((i) => isFree(first + i)))).every(Boolean) && first
   })
   const folder = exampleProject(t)
-  const settings = { PORT: `${port}`, FIRST_NODE_PORT: `${port + 1}`, TOKEN_SECONDS: '3' }
+  const settings = {
+    PORT: `${port}`,
+    FIRST_NODE_PORT: `${port + 1}`,
+    TOKEN_SECONDS: '3',
+    CARILLON_PRESENCE_TIMEOUT: '20',
+  }
   // The log tells the ids of the processes.
   const env = { ...process.env, ...settings, CARILLON_JWT_LEEWAY: '0', CARILLON_LOG_LEVEL: 'info' }
   // Vite runs a changed text of our modules under their names, which would spoil their coverage.
@@ -150,7 +155,8 @@ test('two users get everything once, while tokens expire and a node is killed', 
 
   await bo.page.click('text=Log out')
   await bo.shows('button', /Log in/)
-  await ann.shows('.posts', /bo went offline/)
+  // A user who leaves just after a failover is reported after the presence timeout.
+  await ann.page.waitForSelector('.posts:has-text("bo went offline")', { timeout: 90_000 })
   await ann.page.waitForSelector('.members li:has-text("Bo")', { state: 'detached' })
   t.strictSame(bo.errors, [])
   const { request } = bo.page

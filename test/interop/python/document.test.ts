@@ -18,7 +18,7 @@ const files = [
   'keep_alive.py',
   'history.py',
   'presence.py',
-  'offline.py',
+  'occupancy.py',
   'signed.py',
   'views.py',
   'publishing.py',
@@ -60,7 +60,7 @@ test('the code in docs/guides/python.md runs with the installed module', async (
 
   await t.test('the module and a program that uses it pass mypy --strict', async (t) => {
     const programs = ['bus.py', 'publish.py', 'again.py', 'subscribe.py', 'history.py', 'presence.py', 'signed.py']
-    programs.push('keep_alive.py', 'with_asyncio.py')
+    programs.push('occupancy.py', 'keep_alive.py', 'with_asyncio.py')
     const args = ['--strict', '--python-version', '3.8', join(source, 'carillon'), ...programs]
     t.match(await run(requirePackage('mypy'), args, { cwd: folder }), { stdout: /^Success/ })
   })

@@ -1,0 +1,204 @@
+// The occupancy of the whole cluster, merged from the leases of all processes. Every process has a complete table, so a
+// query or a watch never waits for another node.
+import type { Channel } from '../channels/channel.js'
+import { Glob } from '../channels/glob.js'
+import { computeVersion } from '../presence/states.js'
+import { absent, type Heartbeat, type OccupancyTimes, type Scope, type Shard } from './leases.js'
+
+/** The names of a scope are hashed into this many buckets. A watcher is sent the whole bucket of a changed name. */
+export const bucketCount = 1024
+/** The maximum number of patterns for which a bucket caches a digest. */
+const digestsMax = 16
+
+/** A node or worker that reports its occupancy. */
+interface Reporter {
+  heartbeat: Heartbeat
+  heartbeatMs: number
+  /** The highest count that is believed of this process. It is lower once the process has stopped or is silent. */
+  countMax: number
+  /** The unexpired leases of this process, by the name of their channel. */
+  readonly leases: Map<string, { readonly expiresMs: number; readonly listings: readonly Listing[] }>
+}
+
+/** What one process says about one name. */
+interface Listing {
+  readonly reporter: Reporter
+  readonly scope: Scope
+  readonly name: string
+  readonly count: number
+}
+
+interface Bucket {
+  readonly names: Map<string, readonly Listing[]>
+  /** The cached results of `digest`. */
+  digests?: Map<string, number> | undefined
+}
+
+export class OccupancyTable {
+  /** The position in the log of the latest lease, by which a watcher's next node can tell whether it lags. */
+  version = 0
+  /** The number of names that `list` has examined. The caller may reset it. */
+  work = 0
+  readonly #reporters = new Map<string, Reporter>()
+  readonly #scopes = new Map<Scope, Map<number, Bucket>>()
+  /** Increases whenever a reporter's `countMax` changes, which invalidates all cached digests. */
+  #generation = 0
+
+  constructor(
+    private readonly self: string,
+    private readonly times: OccupancyTimes,
+  ) {}
+
+  /** When this process wrote the latest of its heartbeats that it has received back through the log. */
+  get echoMs(): number {
+    return this.#reporters.get(this.self)?.heartbeatMs ?? Number.NEGATIVE_INFINITY
+  }
+
+  /** True if replication works, so that the table is up to date. */
+  isCurrent(nowMs: number): boolean {
+    return nowMs - this.echoMs < this.times.silenceMs
+  }
+
+  /** True if the table is up to date, and clients have had time to reconnect since the cluster's last outage. */
+  isSettled(nowMs: number): boolean {
+    const vouches = (each: Reporter): boolean => each.heartbeat === 'settled' && !this.#isSilent(each, nowMs)
+    return this.isCurrent(nowMs) && [...this.#reporters.values()].some(vouches)
+  }
+
+  /** True if a name that the table lacks certainly has no subscriber. A silent process may have accepted any client. */
+  isCertain(nowMs: number): boolean {
+    const isKnown = (each: Reporter): boolean => each.heartbeat === 'stopped' || !this.#isSilent(each, nowMs)
+    return this.isSettled(nowMs) && [...this.#reporters.values()].every(isKnown)
+  }
+
+  #isSilent({ heartbeatMs }: Reporter, atMs: number): boolean {
+    return atMs - heartbeatMs >= this.times.silenceMs
+  }
+
+  /** Applies the lease that a channel has received. */
+  apply({ name: channel, ring }: Channel, nowMs: number): void {
+    const record = ring.at(0)
+    if (!record || record.expiresMs <= nowMs) return
+    const [id = ''] = channel.split('\0')
+    const reporter: Reporter = this.#reporters.get(id) ?? {
+      heartbeat: 'running',
+      heartbeatMs: Number.NEGATIVE_INFINITY,
+      countMax: absent.inGrace,
+      leases: new Map(),
+    }
+    this.#reporters.set(id, reporter)
+    const content: Shard | Heartbeat = JSON.parse(Buffer.from(record.tail, 'latin1').toString())
+    const isHeartbeat = typeof content === 'string'
+    if (isHeartbeat) Object.assign(reporter, { heartbeat: content, heartbeatMs: record.acceptedAtMs })
+    const listings = isHeartbeat ? [] : content.map(([scope, name, count]) => ({ reporter, scope, name, count }))
+    for (const listing of listings) this.#update(listing, (all) => all.concat(listing))
+    this.#remove(reporter, channel)
+    reporter.leases.set(channel, { expiresMs: record.expiresMs, listings })
+    this.version = Math.max(this.version, computeVersion(record.origin.id, record.time))
+    if (isHeartbeat) this.#assess(reporter, nowMs)
+  }
+
+  #remove({ leases }: Reporter, channel: string): void {
+    for (const old of leases.get(channel)?.listings ?? [])
+      this.#update(old, (all) => all.toSpliced(all.indexOf(old), 1))
+    leases.delete(channel)
+  }
+
+  #update({ scope, name }: Listing, change: (all: readonly Listing[]) => readonly Listing[]): void {
+    const index = hash(name) % bucketCount
+    const buckets = this.#scopes.get(scope) ?? new Map<number, Bucket>()
+    const bucket = buckets.get(index) ?? { names: new Map(), digests: undefined }
+    const listings = change(bucket.names.get(name) ?? [])
+    bucket.digests = undefined
+    keepIf(listings.length > 0, bucket.names, name, listings)
+    keepIf(bucket.names.size > 0, buckets, index, bucket)
+    keepIf(buckets.size > 0, this.#scopes, scope, buckets)
+  }
+
+  /** Removes expired leases, and notices the processes that have fallen silent. */
+  sweep(nowMs: number): void {
+    for (const [id, reporter] of this.#reporters) {
+      for (const [channel, { expiresMs }] of reporter.leases) if (expiresMs <= nowMs) this.#remove(reporter, channel)
+      if (reporter.leases.size === 0) this.#reporters.delete(id)
+      else this.#assess(reporter, nowMs)
+    }
+  }
+
+  /**
+   * Stops counting the clients of a stopped or silent process, which would count twice once they have reconnected.
+   * Silence is measured up to this process's own last heartbeat, because stalled replication delays all heartbeats.
+   */
+  #assess(reporter: Reporter, nowMs: number): void {
+    const { heartbeat, heartbeatMs } = reporter
+    const isLeaving = heartbeat === 'stopped' && nowMs - heartbeatMs < this.times.expected.returningMs
+    const isGone =
+      heartbeat === 'stopped' || this.#isSilent(reporter, Math.max(this.echoMs, nowMs - this.times.renewMs))
+    const countMax = isLeaving ? absent.returning : isGone ? absent.inGrace : Number.POSITIVE_INFINITY
+    if (countMax !== reporter.countMax) this.#generation++
+    reporter.countMax = countMax
+  }
+
+  #find(scope: Scope, name: string): readonly Listing[] {
+    const bucket = this.#scopes.get(scope)?.get(hash(name) % bucketCount)
+    return bucket?.names.get(name) ?? []
+  }
+
+  /**
+   * Returns the number of a name's subscribers, or undefined if its only subscribers were at a process that is gone.
+   * The result 0 holds only if the table `isCertain`.
+   */
+  count(scope: Scope, name: string): number | undefined {
+    const listings = this.#find(scope, name)
+    const sum = listings.reduce((all, each) => all + Math.max(0, believedCountOf(each)), 0)
+    if (listings.some(isActive)) return Math.max(1, sum)
+    return listings.some(({ count }) => count !== absent.inGrace) ? undefined : 0
+  }
+
+  /** True if another process has a subscriber with this name. */
+  isElsewhere(scope: Scope, name: string): boolean {
+    const own = this.#reporters.get(this.self)
+    return this.#find(scope, name).some((each) => each.reporter !== own && believedCountOf(each) > 0)
+  }
+
+  /** Returns the names in one bucket that match a pattern: those with subscribers, and those that may regain one. */
+  list(scope: Scope, index: number, pattern: string): { active: string[]; pending: string[] } {
+    const [glob, active, pending] = [new Glob(pattern), [] as string[], [] as string[]]
+    for (const [name, listings] of this.#scopes.get(scope)?.get(index)?.names ?? []) {
+      this.work++
+      if (glob.matches(name)) (listings.some(isActive) ? active : pending).push(name)
+    }
+    return { active, pending }
+  }
+
+  /** Returns a hash of the result of `list`: an even 32-bit integer, which is 0 if no name matches. */
+  digest(scope: Scope, index: number, pattern: string): number {
+    const bucket = this.#scopes.get(scope)?.get(index)
+    if (!bucket) return 0
+    const key = `${this.#generation} ${pattern}`
+    const cached = bucket.digests?.get(key)
+    if (cached !== undefined) return cached
+    const { active, pending } = this.list(scope, index, pattern)
+    const sumOf = (names: string[], seed: number): number => names.reduce((sum, name) => sum + hash(name, seed), 0)
+    const digest = (sumOf(active, 1) + sumOf(pending, 2)) << 1
+    if (!bucket.digests || bucket.digests.size >= digestsMax) bucket.digests = new Map()
+    bucket.digests.set(key, digest)
+    return digest
+  }
+}
+
+const believedCountOf = ({ count, reporter }: Listing): number => Math.min(count, reporter.countMax)
+
+const isActive = (listing: Listing): boolean => believedCountOf(listing) !== absent.inGrace
+
+const keepIf = <Key, Value>(isKept: boolean, map: Map<Key, Value>, key: Key, value: Value): unknown =>
+  isKept ? map.set(key, value) : map.delete(key)
+
+/** A multiplicative hash of 32 bits. All nodes must compute the same value, because a watcher's cursor depends on it. */
+const hash = (text: string, seed = 0): number => {
+  let value = Math.imul(seed + 1, 0x9e3779b1)
+  for (let i = 0; i < text.length; i++) {
+    value = Math.imul(value ^ text.charCodeAt(i), 0x5bd1e995)
+    value ^= value >>> 15
+  }
+  return value >>> 0
+}

@@ -1,0 +1,176 @@
+// The routes of occupancy: a query for some channels and users, and a long poll that watches for changes. Both read only
+// this process's copy of the cluster's occupancy. core/occupancy/README.md explains the watch protocol.
+import { BusError } from '../../core/errors.js'
+import type { Scope } from '../../core/occupancy/leases.js'
+import { bucketCount, type OccupancyTable } from '../../core/occupancy/table.js'
+import { checkReady } from '../../http/errors.js'
+import type { HttpOptions } from '../../http/limits.js'
+import { readUser } from '../../http/names.js'
+import type { HttpRequest, Route } from '../../http/request.js'
+import { json } from '../../http/response.js'
+import { Fields, readSeconds, readString, refuse } from '../../json/fields.js'
+import { toByteString } from '../../json/latin1.js'
+import type { JsonReader } from '../../json/reader.js'
+import { clock } from '../../runtime/clock.js'
+import { checkPattern, readChannels, readList, waitWithin } from '../subscribing.js'
+
+/**
+ * - `names`: the channels and users in one query.
+ * - `checkMs`: the interval at which a waiting watch looks for changes.
+ * - `workPerTurn`: the names that a watch examines before it responds, or lets other requests run.
+ */
+export const occupancyLimits = { names: 1000, checkMs: 200, workPerTurn: 5000 }
+
+const tooMany = `at most ${occupancyLimits.names} channels and users: split the query`
+
+const queryFields = new Fields({
+  channels: readChannels,
+  users: (reader: JsonReader) =>
+    readList(reader, 'users', (index) => (index < occupancyLimits.names ? readUser(reader) : refuse(tooMany))),
+})
+
+const watchFields = new Fields({
+  kind: (reader: JsonReader) => readString(reader, 'kind'),
+  pattern: (reader: JsonReader, options: HttpOptions) => checkPattern(readString(reader, 'pattern'), options),
+  cursor: (reader: JsonReader) => readString(reader, 'cursor'),
+  timeout: (reader: JsonReader) => readSeconds(reader, 'timeout'),
+})
+
+const respond = (request: HttpRequest, body: object): void =>
+  request.respond(200, json, toByteString(JSON.stringify(body)))
+
+/** `hasUsers` is false for a node without authentication. */
+export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
+  /** Returns the table. Throws BusError unless the client may see these channels, and the node tracks what is wanted. */
+  const authorize = (request: HttpRequest, channels: readonly string[], wantsUsers: boolean): OccupancyTable => {
+    const { bus, authenticator } = request.context
+    try {
+      for (const channel of channels) request.identity.checkOccupancy?.(channel)
+    } catch (error) {
+      request.deny('occupancy', error, channels)
+    }
+    if (authenticator) request.reportAccess('occupancy', channels)
+    const untracked = channels.find((channel) => !bus.occupancy?.tracks(channel))
+    if (untracked)
+      refuse(`"${untracked}" is not tracked: start all nodes with a --track-channels pattern that covers it`)
+    if (wantsUsers && !bus.occupancy?.tracksUsers) refuse('users are not tracked: start all nodes with --track-users')
+    if (wantsUsers && !hasUsers) refuse('this node runs without --auth, so it has no users')
+    return bus.occupancy?.table ?? refuse('nothing is tracked: start all nodes with --track-channels or --track-users')
+  }
+
+  const query: Route['handle'] = (request, body) => {
+    const { tenant, context } = request
+    const { channels = [], users = [] } = queryFields.readBody(body, context.options)
+    if (channels.length + users.length > occupancyLimits.names) refuse(tooMany)
+    const table = authorize(request, channels, users.length > 0)
+    const isCertain = table.isCertain(clock.now().ms) && !context.bus.health?.hasTrackingMismatch
+    const lookUp = (scope: Scope, names: readonly string[], format: (count: number) => unknown): object =>
+      Object.fromEntries(
+        names.map((name) => {
+          const count = table.count(scope, name)
+          return [name, count || (count === 0 && isCertain) ? format(count) : 'unknown']
+        }),
+      )
+    respond(request, {
+      channels: lookUp(`channels:${tenant}`, channels, (count) => count),
+      users: lookUp(`users:${tenant}`, users, (count) => (count > 0 ? 'online' : 'offline')),
+    })
+  }
+
+  const watch: Route['handle'] = (request, body) => {
+    const { options } = request.context
+    const { kind, pattern = '*', cursor, timeout } = watchFields.readBody(body, options)
+    if (kind !== 'channels' && kind !== 'users') return refuse('kind must be "channels" or "users"')
+    const table = authorize(request, kind === 'channels' ? [pattern] : [], kind === 'users')
+    const waitMs = Math.min(timeout === undefined ? options.pollTimeoutMs : timeout * 1000, options.longPollTimeoutMs)
+    const untilMs = clock.now().ms + waitWithin(waitMs, request.identity)
+    new Watch(request, table, `${kind}:${request.tenant}`, pattern, parseWatchCursor(cursor), untilMs).check()
+  }
+
+  const route = { methods: ['POST'], permission: 'occupancy', bodyLimit: 'maxBatchBytes' } as const
+  return [
+    { ...route, path: '/{tenant}/bus/occupancy', handle: query },
+    { ...route, path: '/{tenant}/bus/occupancy/watch', handle: watch },
+  ]
+}
+
+/** All that a node needs to know about a watcher. */
+interface WatchCursor {
+  /** The `OccupancyTable.version` of the last response, or 0 before the first. */
+  readonly version: number
+  /** The bucket at which the comparison continues. */
+  next: number
+  /** The digest of each bucket as it was last sent, plus 1 if that response was not `complete`. */
+  readonly digests: Int32Array
+}
+
+/** Reads `version.next`, followed by `.bucket.digest` for each digest that is not 0, all in base 36. */
+const parseWatchCursor = (text = ''): WatchCursor => {
+  const parts = (text || '0.0').split('.', 2 + 2 * bucketCount)
+  const [version = 0, next = bucketCount, ...pairs] = parts.map((part) => Number.parseInt(part, 36))
+  if (next >= bucketCount || !parts.every((part) => /^[0-9a-z]{1,12}$/.test(part)))
+    throw new BusError('bad_cursor', 'the cursor is invalid: send the one from the last response, unchanged')
+  const digests = new Int32Array(bucketCount)
+  for (let i = 0; i < pairs.length; i += 2) digests[pairs[i] ?? 0] = pairs[i + 1] ?? 0
+  return { version, next, digests }
+}
+
+const formatWatchCursor = ({ version, next, digests }: WatchCursor): string => {
+  const pairs = [...digests].flatMap((digest, index) => (digest === 0 ? [] : [index, digest >>> 0]))
+  return [version, next, ...pairs].map((number) => number.toString(36)).join('.')
+}
+
+/** One long poll of a watcher. It responds with the buckets whose digests differ from those in the cursor. */
+class Watch {
+  #timer: NodeJS.Timeout | undefined
+  /** True if the watcher waits for the first response, or for the rest of a long one. */
+  readonly #isCatchingUp: boolean
+
+  constructor(
+    private readonly request: HttpRequest,
+    private readonly table: OccupancyTable,
+    private readonly scope: Scope,
+    private readonly pattern: string,
+    private readonly cursor: WatchCursor,
+    private readonly untilMs: number,
+  ) {
+    this.#isCatchingUp = cursor.version === 0 || cursor.next > 0
+    request.stream = { close: () => clearTimeout(this.#timer) }
+  }
+
+  check(): void {
+    const { request, table, cursor } = this
+    const { ms } = clock.now()
+    const isDue = ms >= this.untilMs
+    try {
+      checkReady(request.context.bus)
+      // Wait while this node lags behind the watcher's previous node, because it would undo that node's changes.
+      if (table.isCurrent(ms) && (isDue || table.version >= cursor.version)) this.#compare(ms, isDue)
+      else if (isDue) throw new BusError('not_ready', "this node's occupancy is not up to date")
+    } catch (error) {
+      request.fail(error)
+    }
+    if (request.answered) return
+    const again = (): void => request.context.workQueue.defer(() => this.check(), request.principal)
+    this.#timer = setTimeout(again, cursor.next > 0 ? 0 : occupancyLimits.checkMs)
+  }
+
+  #compare(nowMs: number, isDue: boolean): void {
+    const { request, table, scope, pattern, cursor } = this
+    const complete = table.isSettled(nowMs) && !request.context.bus.health?.hasTrackingMismatch
+    const buckets: object[] = []
+    table.work = 0
+    do {
+      const id = cursor.next
+      const digest = table.digest(scope, id, pattern)
+      const marked = complete ? digest : digest + 1
+      cursor.next = (id + 1) % bucketCount
+      if (cursor.digests[id] === digest || cursor.digests[id] === marked) continue
+      cursor.digests[id] = marked
+      buckets.push({ id, ...table.list(scope, id, pattern) })
+    } while (cursor.next > 0 && table.work < occupancyLimits.workPerTurn)
+    const more = cursor.next > 0
+    if (buckets.length > 0 || (!more && (isDue || this.#isCatchingUp)))
+      respond(request, { buckets, complete, more, cursor: formatWatchCursor({ ...cursor, version: table.version }) })
+  }
+}
