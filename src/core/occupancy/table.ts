@@ -17,7 +17,7 @@ interface Reporter {
   /** The highest count that is believed of this process. It is lower once the process has stopped or is silent. */
   countMax: number
   /** The unexpired leases of this process, by the name of their channel. */
-  readonly leases: Map<string, { readonly expiresMs: number; readonly listings: readonly Listing[] }>
+  readonly leases: Map<string, { readonly tail: string; expiresMs: number; readonly listings: readonly Listing[] }>
 }
 
 /** What one process says about one name. */
@@ -87,21 +87,32 @@ export class OccupancyTable {
       leases: new Map(),
     }
     this.#reporters.set(id, reporter)
-    const content: Shard | Heartbeat = JSON.parse(Buffer.from(record.tail, 'latin1').toString())
-    const isHeartbeat = typeof content === 'string'
-    if (isHeartbeat) Object.assign(reporter, { heartbeat: content, heartbeatMs: record.acceptedAtMs })
-    const listings = isHeartbeat ? [] : content.map(([scope, name, count]) => ({ reporter, scope, name, count }))
-    for (const listing of listings) this.#update(listing, (all) => all.concat(listing))
-    this.#remove(reporter, channel)
-    reporter.leases.set(channel, { expiresMs: record.expiresMs, listings })
     this.version = Math.max(this.version, computeVersion(record.origin.id, record.time))
-    if (isHeartbeat) this.#assess(reporter, nowMs)
+    const { tail, expiresMs } = record
+    const [known, isHeartbeat] = [reporter.leases.get(channel), !tail.startsWith('[')]
+    if (isHeartbeat) {
+      Object.assign(reporter, { heartbeat: JSON.parse(tail), heartbeatMs: record.acceptedAtMs })
+      this.#assess(reporter, nowMs)
+    }
+    if (known?.tail === tail) {
+      known.expiresMs = expiresMs
+      return
+    }
+    const shard: Shard = isHeartbeat ? [] : JSON.parse(Buffer.from(tail, 'latin1').toString())
+    // Reuse the unchanged listings. Replacing them would invalidate the digests of their buckets.
+    const outdated = new Set(known?.listings)
+    const listings = shard.map(([scope, name, count]) => {
+      const same = known?.listings.find((old) => old.name === name && old.scope === scope && old.count === count)
+      const listing = same ?? { reporter, scope, name, count }
+      if (!outdated.delete(listing)) this.#update(listing, (all) => all.concat(listing))
+      return listing
+    })
+    this.#remove(outdated)
+    reporter.leases.set(channel, { tail, expiresMs, listings })
   }
 
-  #remove({ leases }: Reporter, channel: string): void {
-    for (const old of leases.get(channel)?.listings ?? [])
-      this.#update(old, (all) => all.toSpliced(all.indexOf(old), 1))
-    leases.delete(channel)
+  #remove(listings: Iterable<Listing>): void {
+    for (const old of listings) this.#update(old, (all) => all.toSpliced(all.indexOf(old), 1))
   }
 
   #update({ scope, name }: Listing, change: (all: readonly Listing[]) => readonly Listing[]): void {
@@ -118,7 +129,8 @@ export class OccupancyTable {
   /** Removes expired leases, and notices the processes that have fallen silent. */
   sweep(nowMs: number): void {
     for (const [id, reporter] of this.#reporters) {
-      for (const [channel, { expiresMs }] of reporter.leases) if (expiresMs <= nowMs) this.#remove(reporter, channel)
+      for (const [channel, { expiresMs, listings }] of reporter.leases)
+        if (expiresMs <= nowMs && reporter.leases.delete(channel)) this.#remove(listings)
       if (reporter.leases.size === 0) this.#reporters.delete(id)
       else this.#assess(reporter, nowMs)
     }
