@@ -71,6 +71,7 @@ paths:
     post:
       summary: Open several subscriptions on one SSE connection
       parameters:
+        - $ref: '#/components/parameters/compact'
         - $ref: '#/components/parameters/ping'
         - $ref: '#/components/parameters/known'
         - $ref: '#/components/parameters/server'
@@ -91,6 +92,7 @@ paths:
     get:
       summary: Subscribe and publish over a WebSocket
       parameters:
+        - $ref: '#/components/parameters/compact'
         - $ref: '#/components/parameters/ping'
         - $ref: '#/components/parameters/known'
         - $ref: '#/components/parameters/server'
@@ -358,6 +360,11 @@ components:
       { name: from, in: query, schema: { $ref: '#/components/schemas/From' }, description: Where the subscription starts. }
     lastEventId:
       { name: lastEventId, in: query, schema: { $ref: '#/components/schemas/From' }, description: Takes precedence over `from`. }
+    compact:
+      name: compact
+      in: query
+      schema: { const: '1' }
+      description: Allows compact message frames, which are not JSON. The HTTP API reference defines them.
     resumes:
       name: resumes
       in: query

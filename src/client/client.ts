@@ -7,7 +7,6 @@
 import type { ApiRequest } from './core/api-call.js'
 import { type CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent, Content, Gap, Message } from './core/event.js'
-import type { PageState } from './core/feed.js'
 import type { SubscriptionInterest } from './core/feed-entry.js'
 import { type ClientInput, ClientMachine } from './core/machine.js'
 import type { ClientEffect } from './core/network.js'
@@ -179,7 +178,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       report: (error, onError, isHandled) => this.#report(error, onError, isHandled),
       closeMs: Math.min(timerMaxMs, options.attemptTimeoutMs),
     }
-    watchPage(this.#closed.signal, (state) => this.#step({ type: 'page', state }))
+    watchPage(this.#closed.signal, (input) => this.#step(input))
     given.signal?.addEventListener('abort', this.#abort)
     if (given.signal?.aborted) this.#abort()
   }
@@ -410,6 +409,14 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     })
   }
 
+  /**
+   * Ends any back-off, and replaces the subscriptions' connection if it has gone silent. Call it when the app returns to
+   * the foreground or the network changes. In browsers, the client does that itself.
+   */
+  checkConnection(): void {
+    this.#step({ type: 'check' })
+  }
+
   #enter(channel: string, member: string): PresenceSession {
     const key = `${channel}\0${member}`
     const presenceSession: PresenceSession = this.#presenceSessions.get(key) ?? {
@@ -565,17 +572,18 @@ const randomText = (): string => [...crypto.getRandomValues(new Uint8Array(12))]
 const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
 
 /**
- * Calls `changed` whenever the user navigates away from the page, or the browser freezes or restores the page. Stops
- * when the signal aborts.
+ * Tells the state machine when the user leaves the page or returns to it, when the browser freezes or restores the page,
+ * and when the network is back. Stops when the signal aborts.
  */
-const watchPage = (signal: AbortSignal, changed: (state: PageState) => void): void => {
+const watchPage = (signal: AbortSignal, step: (input: ClientInput) => void): void => {
   let isLeft = false
-  const listener = ({ type }: { readonly type: string }): void => {
+  const listener = ({ type, target }: Event): void => {
     if (type.startsWith('page')) isLeft = type === 'pagehide'
-    changed(isLeft ? 'left' : type === 'freeze' ? 'frozen' : 'active')
+    else if (!(target as { hidden?: boolean }).hidden) step({ type: 'check' })
+    step({ type: 'page', state: isLeft ? 'left' : type === 'freeze' ? 'frozen' : 'active' })
   }
   // Listen in the capture phase, because `freeze` and `resume` are fired at the document and do not bubble to the
   // window.
-  for (const type of ['pagehide', 'pageshow', 'freeze', 'resume'])
+  for (const type of ['pagehide', 'pageshow', 'freeze', 'resume', 'visibilitychange', 'online'])
     (globalThis as Partial<EventTarget>).addEventListener?.(type, listener, { capture: true, signal })
 }

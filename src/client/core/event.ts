@@ -91,6 +91,21 @@ export const parseFrame = (text: string): Frame | undefined => {
 }
 
 /**
+ * Turns a compact frame into the plain frame that it stands for, and returns any other text unchanged. `previousOf`
+ * returns the channel and id of a subscription's previous message. docs/reference/http-api.md defines the format.
+ */
+export const expandFrame = (
+  text: string,
+  previousOf: (subscription: number) => readonly string[] | undefined,
+): string =>
+  text.replace(/^(\d+) (\S+) /, (_, subscription: string, changes: string) => {
+    const [channel = '', id = ''] = previousOf(Number(subscription)) ?? []
+    const ends = changes.split('.')
+    const parts = id.split('.').map((part, i) => part.slice(0, part.length - (ends[i] ?? '').length) + ends[i])
+    return `{"type":"message","subscription":${subscription},"channel":${JSON.stringify(channel)},"message":{"message_id":"${parts.join('.')}",`
+  })
+
+/**
  * Converts a frame to a message or gap event, or returns undefined for other frames. If the frame's raw `text` is
  * given, the event also gets the message's original JSON text.
  */

@@ -38,7 +38,7 @@ export class FeedConnection implements Attempt {
   ) {
     const { attemptTimeoutMs, pingIntervalMs, discover } = network.options
     const watch = `&ping=${pingIntervalMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
-    const path = `${network.path}/${transport === 'ws' ? 'socket' : 'events'}?resumes=1${discover ? watch : ''}`
+    const path = `${network.path}/${transport === 'ws' ? 'socket' : 'events'}?resumes=1&compact=1${discover ? watch : ''}`
     this.server = server
     this.token = token
     if (transport === 'ws') this.exchange = network.connect(this, path, { opened, frames, failed })
@@ -74,6 +74,11 @@ export class FeedConnection implements Attempt {
     this.drop(entry)
     this.entries.set(this.#numbers, entry)
     return entry.request(this.#numbers++, isNextPoll)
+  }
+
+  /** Makes the node send a frame on a WebSocket, by cancelling a subscription that does not exist yet. */
+  probe(): void {
+    if (this.isOpen) this.network.send(this.exchange, { type: 'unsubscribe', subscription: this.#numbers })
   }
 
   /** Ignores all further frames of a subscription, until it is requested again. */

@@ -103,6 +103,8 @@ export class FeedEntry {
   awaitsState = false
   /** True once the subscription has ended. Frames that still arrive for it are ignored. */
   isRemoved = false
+  /** The channel and id of the last message, which the next compact frame refers to. */
+  previous: readonly string[] | undefined
 
   constructor(
     private readonly network: Network,
@@ -151,6 +153,7 @@ export class FeedEntry {
     const { backlog, withText } = this.subscriber
     const isPresent = showsPresent(frame, transport, backlog.end)
     const event = createEvent(frame, withText ? text : undefined) ?? (isPresent && this.awaitsState && noState)
+    if (frame.channel) this.previous = [frame.channel, cursor]
     if (isPresent) backlog.reachPresent()
     if (event) this.awaitsState = false
     if (event) backlog.add(event, cursor, text.length)

@@ -2,7 +2,7 @@
 // passes each frame to its subscription, and decides what to do when a node refuses a request or the connection ends.
 // `ClientMachine` calls `Feed` on each step.
 import { type CarillonError, RefusedError } from './errors.js'
-import { extractElements, type Frame, parseFrame } from './event.js'
+import { expandFrame, extractElements, type Frame, parseFrame } from './event.js'
 import { Failover } from './failover.js'
 import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, parseJson, tooFast } from './failure.js'
 import { FeedConnection } from './feed-connection.js'
@@ -25,6 +25,12 @@ export const feedLimits = {
   steadyMs: 1000,
   /** The largest factor by which timeouts are extended on a slow link. See `Network.timeoutMultiplier`. */
   timeoutMultiplierMax: 16,
+  /** When `Feed.check` replaces a silent WebSocket. */
+  socketChecksMs: [1500],
+  /** The same for SSE and long polling. The first replacement may reuse another dead connection of the browser. */
+  requestChecksMs: [1000, 2000],
+  /** A frame must be this recent to pass a check. Earlier frames may have been buffered while the page was frozen. */
+  freshMs: 700,
 }
 
 /**
@@ -53,6 +59,10 @@ export class Feed {
   #steadyFromMs = Number.POSITIVE_INFINITY
   /** When bytes last arrived on the connection, for any subscription. */
   #heardMs = Number.NEGATIVE_INFINITY
+  /** Since when every frame has arrived within half of the connection's timeout. */
+  #promptSinceMs = 0
+  /** The times at which `check` replaces the connection, unless the connection has proved to be alive. */
+  #checksMs: number[] = []
   /**
    * The time at which the client must next recompute which subscriptions to request from the node. Until then, it only
    * passes incoming messages on.
@@ -140,6 +150,20 @@ export class Feed {
   }
 
   /**
+   * Ends the back-off, and tests the connection, because the device may have slept or changed its network. Only a
+   * WebSocket can be probed. Another connection is replaced unless it happens to receive something.
+   */
+  check(): void {
+    const { network } = this
+    const connection = this.#connection
+    network.pageReturns++
+    if (!connection || this.#checksMs.length > 0) return
+    const delays = connection.transport === 'ws' ? feedLimits.socketChecksMs : feedLimits.requestChecksMs
+    this.#checksMs = delays.map((ms) => network.now.ms + ms)
+    connection.probe()
+  }
+
+  /**
    * Closes the connection if it goes to this server. Called when the server has failed, or to move the client to an
    * observer.
    */
@@ -170,6 +194,11 @@ export class Feed {
       this.#disconnect(undefined)
       this.#failover.reset()
       return
+    }
+    while (this.#checksMs[0] && network.isDue(this.#checksMs[0])) {
+      if (this.#heardMs > this.#checksMs[0] - feedLimits.freshMs) this.#checksMs = []
+      else this.#disconnect(this.server)
+      this.#checksMs.shift()
     }
     if (this.#transport.upgrade()) {
       this.#disconnect(this.#server)
@@ -267,20 +296,38 @@ export class Feed {
 
   #receive(connection: FeedConnection, texts: readonly string[]): void {
     const fed = new Set<FeedEntry>()
-    this.#heardMs = this.network.now.ms
-    for (const text of texts) {
+    this.#heard(connection)
+    for (const received of texts) {
       if (this.#connection !== connection) break
+      const text = expandFrame(received, (subscription) => connection.entries.get(subscription)?.previous)
       const frame = parseFrame(text)
       const entry = connection.entries.get(frame?.subscription ?? -1)
       if (!frame) this.#failed(connection, { reason: 'the response is not from a node', inDoubt: true })
       else if (frame.error && frame.subscription === undefined) this.#endedByNode(connection, frame)
       else if (frame.type === 'ping' || frame.type === 'nodes') this.#pinged(connection, frame)
+      else if (frame.type === 'unsubscribed') this.#checksMs = []
       else if (entry && !entry.isRemoved) {
         if (frame.error) this.#refused(connection, entry, parseErrorFrame(frame))
         else if (this.#feed(connection, entry, frame, text)) fed.add(entry)
       }
     }
     for (const { subscriber } of fed) this.network.notify(() => subscriber.received())
+  }
+
+  /** Notes that frames have arrived, and shortens extended timeouts once half of them has long been enough. */
+  #heard(connection: FeedConnection): void {
+    const { limitMs } = connection.exchange
+    const nowMs = this.network.now.ms
+    if (nowMs - this.#heardMs > limitMs / 2) this.#promptSinceMs = nowMs
+    this.#heardMs = nowMs
+    if (nowMs - this.#promptSinceMs > limitMs) this.#shortenTimeouts(connection)
+  }
+
+  #shortenTimeouts(connection: FeedConnection): void {
+    if (this.network.timeoutMultiplier === 1) return
+    this.#promptSinceMs = this.#heardMs
+    this.network.timeoutMultiplier /= 2
+    connection.limitSilence()
   }
 
   #pinged(connection: FeedConnection, frame: Frame): void {
@@ -309,7 +356,7 @@ export class Feed {
       connection.drop(entry)
       return false
     }
-    if (frame.type === 'heartbeat') network.timeoutMultiplier = Math.max(1, network.timeoutMultiplier / 2)
+    if (frame.type === 'heartbeat') this.#shortenTimeouts(connection)
     entry.take(frame, text, cursor, transport)
     if (!connection.isLive) this.#worked(connection)
     if (entry.state === 'pending' || entry.server === undefined) {
@@ -324,6 +371,7 @@ export class Feed {
   #worked(connection: FeedConnection): void {
     const { rounds } = this.#failover
     connection.isLive = true
+    if (connection.transport !== 'poll') this.#checksMs = []
     this.#failover.worked(connection.server)
     // Keep the back-off at its previous level, although `Failover.worked` has just reset it. The back-off should be
     // reset only after the connection has lasted a while. Otherwise a node that accepts connections and then fails

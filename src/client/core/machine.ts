@@ -22,6 +22,7 @@ type UserInput =
    * resume.
    */
   | { readonly type: 'resume' }
+  | { readonly type: 'check' }
   | { readonly type: 'page'; readonly state: PageState }
   | { readonly type: 'publish'; readonly publish: PublishCall }
   | { readonly type: 'cancel'; readonly publish: PublishCall; readonly reason: unknown }
@@ -103,7 +104,10 @@ export class ClientMachine {
     if (input.type === 'subscribe') this.#feed.add(input.subscriber)
     else if (input.type === 'unsubscribe') this.#feed.remove(input.subscriber)
     else if (input.type === 'resume') this.#feed.review()
-    else if (input.type === 'page') this.#feed.setPage(input.state)
+    else if (input.type === 'check') {
+      this.#feed.check()
+      this.#tokens.retryMs = 0
+    } else if (input.type === 'page') this.#feed.setPage(input.state)
     else if (input.type === 'publish') (input.publish.presence ? this.#presenceOutbox : this.#outbox).add(input.publish)
     else if (input.type === 'cancel') this.#outbox.cancel(input.reason, input.publish)
     else if (input.type === 'call') this.#calls.push(new ApiCall(network, this.#tokens, input.request, this.createId()))

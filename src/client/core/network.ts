@@ -135,11 +135,11 @@ export class Network {
   /**
    * The factor by which the client multiplies its timeouts on a slow link. A WebSocket reports a large frame only once
    * it is complete, so with a fixed timeout the client might never receive the frame. The factor doubles when a working
-   * WebSocket times out, and halves with each heartbeat received.
+   * WebSocket times out, and halves with each heartbeat, and after a period of prompt frames.
    */
   timeoutMultiplier = 1
   /**
-   * How many times the user has navigated away from the web page and come back. When this count changes, the client
+   * How many times the user has come back to the page, or the device to the network. When this count changes, the client
    * cancels its back-off delays and retries immediately.
    */
   pageReturns = 0

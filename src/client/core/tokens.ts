@@ -29,12 +29,13 @@ const decodeClaims = (token: string): { readonly exp?: unknown; readonly iat?: u
 /**
  * Returns how many milliseconds a token remains valid, or Infinity if it has no expiry. Two rules guard against a wrong
  * clock on the device. The result never exceeds the token's total lifetime (`exp - iat`). And a token that seems to
- * have expired already is assumed to have its total lifetime left.
+ * have expired already is assumed to have its total lifetime left. So is a token that `isNew`, meaning that
+ * it replaces a different token, but seems to have less than half of its lifetime left.
  */
-const computeLifetimeMs = (token: string, wallMs: number): number => {
+const computeLifetimeMs = (token: string, wallMs: number, isNew: boolean): number => {
   const { exp, iat } = decodeClaims(token)
   const wholeMs = (Number(exp) - Number(iat)) * 1000
-  const times = [Number(exp) * 1000 - wallMs, wholeMs].filter((ms) => ms > 0)
+  const times = [Number(exp) * 1000 - wallMs, wholeMs].filter((ms) => ms > 0 && !(isNew && ms < wholeMs / 2))
   return Math.min(...times)
 }
 
@@ -78,7 +79,8 @@ export class Tokens {
   /** The deadline of the running call of the token function. Undefined if no call is running. */
   #returnByMs: number | undefined
   #failures = 0
-  #retryMs = 0
+  /** When the token function may be called again after a failure. */
+  retryMs = 0
 
   constructor(private readonly network: Network) {
     const token = network.options.token ?? ''
@@ -142,7 +144,7 @@ export class Tokens {
   #call(): void {
     const { network } = this
     const { attemptTimeoutMs } = network.options
-    if (this.#isCalling() || !network.isDue(this.#retryMs)) return
+    if (this.#isCalling() || !network.isDue(this.retryMs)) return
     this.#returnByMs = network.now.ms + attemptTimeoutMs
     network.isDue(this.#returnByMs)
     network.effects.push({ type: 'getToken', call: ++this.calls, isRefused: this.#isRefused })
@@ -157,7 +159,7 @@ export class Tokens {
       this.failed(call, 'it must return the token as a string without spaces')
       return
     }
-    const lifetimeMs = computeLifetimeMs(token, wall)
+    const lifetimeMs = computeLifetimeMs(token, wall, token !== (this.#token ?? token))
     this.#token = token
     this.#givenBy = call
     this.#expiresMs = ms + lifetimeMs
@@ -181,6 +183,6 @@ export class Tokens {
     this.reason = `the token function failed: ${messageOf(cause)}`
     if (this.#failures === 0)
       network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.reason, { cause }) })
-    this.#retryMs = network.now.ms + network.backoffMs(this.#failures++)
+    this.retryMs = network.now.ms + network.backoffMs(this.#failures++)
   }
 }

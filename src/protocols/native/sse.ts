@@ -167,8 +167,8 @@ export const eventsRoute = (streams: Streams, directory: Directory): Route => {
       response.resumes = promisesToResume(request)
       response.begin('')
       response.stream.watchNodes(directory, format.frames)
+      const subscriptions = new Subscriptions(streams, response.stream, format.frames.negotiate(request))
       request.dropHead()
-      const subscriptions = new Subscriptions(streams, response.stream, format.frames)
       // Start the subscriptions one at a time, letting other clients' work run in between, because each subscription
       // may have many retained messages to read.
       for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.principal)

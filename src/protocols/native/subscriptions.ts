@@ -16,6 +16,7 @@ import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
 import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText, type Interest, interestReaders, readList } from '../subscribing.js'
+import { compactHead, type Previous } from './compact.js'
 
 // Reads the position from which a subscription starts: a cursor, or a keyword such as `earliest`. `null` means `now`.
 
@@ -74,9 +75,26 @@ const cachedMax = 64
  */
 export class Frames {
   #delivery: Delivery | undefined
-  #cached = new Map<number | undefined, Output>()
+  /** The last message of that delivery, without its payload, if the frames are compact. */
+  #last: Previous | undefined
+  /** The frames by the id of the previous message that they refer to, if any, and by subscription number. */
+  #cached: {
+    readonly previousId: string | undefined
+    readonly subscription: number | undefined
+    readonly body: Output
+  }[] = []
+  #compact: Frames | undefined
 
-  constructor(private readonly framing: Framing) {}
+  constructor(
+    private readonly framing: Framing,
+    private readonly isCompact = false,
+  ) {}
+
+  /** Returns the encoder that a client has asked for in its query: this one, or its twin for compact frames. */
+  negotiate({ query }: HttpRequest): Frames {
+    this.#compact ??= new Frames(this.framing, true)
+    return query.split('&').includes('compact=1') ? this.#compact : this
+  }
 
   /**
    * Builds one frame for a subscription. The frame has the fields `type` and `subscription`, followed by the properties
@@ -89,23 +107,38 @@ export class Frames {
   }
 
   createFormat(subscription: number | undefined): Format {
+    let previous: Previous | undefined
     return {
-      answer: (delivery, at) => this.#encodeDelivery(subscription, delivery, at),
-      heartbeat: (cursor) => this.one('heartbeat', subscription, encodeJson({ cursor })),
+      answer: (delivery, at) => {
+        // Subscribers whose previous message was on this channel nearly always had the same one. All others share the
+        // frames that refer to no message, so a broadcast has two encodings.
+        const isUseful = previous && previous.channel === delivery.messages[0]?.channel
+        const body = this.#encodeDelivery(subscription, delivery, at, isUseful ? previous : undefined)
+        previous = this.#last
+        return body
+      },
+      heartbeat: (cursor) => {
+        // An id may be a slice of a long string, which an idle subscription must not keep in memory.
+        previous = undefined
+        return this.one('heartbeat', subscription, encodeJson({ cursor }))
+      },
     }
   }
 
-  #encodeDelivery(subscription: number | undefined, delivery: Delivery, at: string): Output {
-    // Empty the frame cache by creating a new Map rather than by calling `clear`. After `clear`, V8 keeps a link from
-    // the Map's old hash table to the new one, which would keep cached frames alive until a full garbage collection.
-    if (this.#delivery !== delivery) this.#cached = new Map()
-    this.#delivery = delivery
-    const cached = this.#cached.get(subscription)
-    if (cached !== undefined) return cached
+  #encodeDelivery(subscription: number | undefined, delivery: Delivery, at: string, previous?: Previous): Output {
+    if (this.#delivery !== delivery) {
+      const last = this.isCompact ? delivery.messages.at(-1) : undefined
+      this.#delivery = delivery
+      this.#last = last && { channel: last.channel, id: last.id }
+      this.#cached = []
+    }
+    const previousId = previous?.id
+    for (const each of this.#cached)
+      if (each.subscription === subscription && each.previousId === previousId) return each.body
     const builder = new RopeBuilder()
-    addAnswer(this.framing, builder, subscription, delivery, at)
+    addAnswer(this.framing, builder, subscription, delivery, at, this.isCompact && { previous })
     const body = this.framing.wrap(builder.end())
-    if (!delivery.gap && this.#cached.size < cachedMax) this.#cached.set(subscription, body)
+    if (!delivery.gap && this.#cached.length < cachedMax) this.#cached.push({ subscription, previousId, body })
     return body
   }
 }
@@ -327,6 +360,7 @@ const addAnswer = (
   subscription: number | undefined,
   delivery: Delivery,
   at: string,
+  compact: false | { previous: Previous | undefined } = false,
 ): void => {
   const { gap, messages, cursor } = delivery
   if (gap) {
@@ -334,5 +368,9 @@ const addAnswer = (
     addFrame(framing, builder, frameStart('gap', subscription), encodeJson(members))
   }
   const start = frameStart('message', subscription)
-  for (const message of messages) framing.add(builder, start + headText(message), message.tail, endText(message))
+  for (const message of messages) {
+    const head = compact && compactHead(subscription, message, compact.previous)
+    framing.add(builder, head || start + headText(message), message.tail, endText(message))
+    if (compact) compact.previous = message
+  }
 }

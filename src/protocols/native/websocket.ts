@@ -166,6 +166,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   /** True if the client has sent anything since the node last pinged it. */
   #isResponsive = true
   readonly #promisesToResume: boolean
+  readonly #frames: typeof frames
   /**
    * How many bytes the socket had received when the client's login session was last verified. Frames within those bytes
    * are handled without verifying the session again.
@@ -183,6 +184,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   ) {
     this.stream = new Stream(streams, request, this)
     this.#promisesToResume = promisesToResume(request)
+    this.#frames = frames.negotiate(request)
     this.reader = new FrameReader(request, server, this)
   }
 
@@ -325,7 +327,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
   }
 
   #addSubscription(data: Buffer): void {
-    this.#subscriptions ??= new Subscriptions(this.streams, this.stream, frames)
+    this.#subscriptions ??= new Subscriptions(this.streams, this.stream, this.#frames)
     this.#subscriptions.add(readWanted(this.#read(data)))
   }
 
