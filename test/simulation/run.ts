@@ -14,6 +14,7 @@ import { Inject } from './inject.js'
 import { LastValue } from './last-values.js'
 import { LongLived } from './long-lived.js'
 import { type Attempt, isChecked, Key, Truth, vectorOf } from './model.js'
+import { Occupants } from './occupancy.js'
 import { Presence } from './presence.js'
 import { Publisher } from './publisher.js'
 import { watchReadiness } from './readiness.js'
@@ -59,6 +60,7 @@ export class Run {
   readonly followers: readonly Follower[]
   readonly features: Features | undefined
   readonly presence: Presence | undefined
+  readonly occupants: Occupants | undefined
   readonly lastValue: LastValue | undefined
   readonly stateFiles: StateFiles | undefined
   readonly longLived: LongLived | undefined
@@ -150,6 +152,7 @@ export class Run {
     this.longLived = ageSeconds ? new LongLived(this, this.prng.fork('aged'), 1000 * ageSeconds) : undefined
     this.presence =
       hasPresence && new Presence(this.world, this.views, this.prng.fork('presence'), scenario.healMs + 5000)
+    if (scenario.core.trackUsers) this.occupants = new Occupants(this.world, this.prng.fork('users'), scenario.healMs)
     this.inject = new Inject(this.world, scenario.faults)
     watchReadiness(this)
     if (scenario.weakHost !== undefined) this.#weakHostRules = new WeakHostRules(this, scenario.weakHost)

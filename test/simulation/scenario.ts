@@ -161,6 +161,13 @@ const withObservers: Tuning = {
   load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.scaled(30, 200) }),
 }
 
+const withOccupancy: Tuning = {
+  ...withObservers,
+  observers: (prng) => prng.pick([0, 1]),
+  core: () => ({ maxObserverLagMs: 4000, trackUsers: true, presenceTimeoutMs: 8000, presenceGraceMs: 2000 }),
+  load: () => ({ subscribers: 2, publishers: 1, publishEveryMs: 600 }),
+}
+
 const withFeatures: Tuning = {
   ...withObservers,
   // The age of a message stands still while its machine is suspended.
@@ -426,6 +433,8 @@ export const profiles: { readonly [name: string]: Tuning } = {
     }),
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, paddingMost: 0, hasCrowding: true }),
   },
+  occupancy: withOccupancy,
+  occupancymajority: { ...withOccupancy, hosts: () => 3, hasMajority: true },
   presence: withPresence,
   presencesplits: { ...withPresence, kinds: () => ['partition', 'crash'] },
   /** Short pauses follow each other beside splits and long pauses. Leases are short, so that a seed costs little. */

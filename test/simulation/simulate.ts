@@ -62,6 +62,8 @@ const unfold = (run: Run): void => {
   run.publishing = false
   if (run.presence) schedule.run(healMs + presenceMs + run.presence.timeoutMs)
   settle(run, healMs + afterHealMs + settleMs)
+  if (run.occupants) schedule.run(schedule.nowMs + (run.scenario.core.presenceTimeoutMs ?? 0))
+  run.occupants?.finish()
   const agree = askEveryNode(run)
   settle(run, schedule.nowMs + settleMs)
   agree()
@@ -97,9 +99,12 @@ const drain = (run: Run): void => {
   for (const subscriber of subscribers) subscriber.drain()
   run.features?.drain()
   const untilMs = schedule.nowMs + drainMs
+  const { vector: first } = vectorOf(run.tip(incarnation))
   for (;;) {
     // Dead origins may be forgotten meanwhile.
-    const { vector } = vectorOf(run.tip(incarnation))
+    const { vector: tip } = vectorOf(run.tip(incarnation))
+    // The heartbeats of occupancy move the end of the log for ever. All messages lie before its first position here.
+    const vector = run.occupants ? new Map([...first].filter(([origin]) => tip.has(origin))) : tip
     const kept = stillKept(run)
     const behind = subscribers.find((subscriber) => !subscriber.hasReached(vector, kept))
     if (!behind && (run.features?.hasEnded ?? true)) return

@@ -40,6 +40,8 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['ages', 4],
   ['agesshort', 3],
   ['agesrestarts', 2],
+  ['occupancy', 6],
+  ['occupancymajority', 3],
   ['presence', 8],
   ['presencesplits', 8],
   ['ghosts', 20],
