@@ -48,6 +48,16 @@ test('a check keeps a WebSocket that responds, and an SSE connection that receiv
   t.end()
 })
 
+test('a frame from before the latest signal proves nothing', (t) => {
+  const { script, call } = start('sse')
+  script.step({ type: 'check' })
+  script.run(500)
+  call.send(messageFrame(0, 'c1'))
+  script.step({ type: 'check' })
+  t.equal(script.awaitEnd(call), 1000)
+  t.end()
+})
+
 test('a check ends the back-off of subscriptions, publishes and the token function', (t) => {
   const script = new Script({ servers: [a], token: () => 'token' })
   script.subscribe()

@@ -63,6 +63,7 @@ export class Feed {
   #promptSinceMs = 0
   /** The times at which `check` replaces the connection, unless the connection has proved to be alive. */
   #checksMs: number[] = []
+  #checkedMs = 0
   /**
    * The time at which the client must next recompute which subscriptions to request from the node. Until then, it only
    * passes incoming messages on.
@@ -157,7 +158,9 @@ export class Feed {
     const { network } = this
     const connection = this.#connection
     network.pageReturns++
-    if (!connection || this.#checksMs.length > 0) return
+    // A running check that has received nothing yet covers this signal, too.
+    if (!connection || (this.#checksMs.length > 0 && this.#heardMs <= this.#checkedMs)) return
+    this.#checkedMs = network.now.ms
     const delays = connection.transport === 'ws' ? feedLimits.socketChecksMs : feedLimits.requestChecksMs
     this.#checksMs = delays.map((ms) => network.now.ms + ms)
     connection.probe()
