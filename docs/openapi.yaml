@@ -8,6 +8,9 @@ info:
     The limits named here are the defaults. Every GET path except the WebSocket also supports HEAD.
     Requests may contain unknown fields. Responses contain only the documented fields.
 
+# The empty alternative stands for nodes without authentication, for public paths, and for tickets and cookies.
+security: [{ bearer: [] }, {}]
+
 paths:
   /{tenant}/bus/publish:
     post:
@@ -55,6 +58,7 @@ paths:
         - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
+        - $ref: '#/components/parameters/ticket'
         - $ref: '#/components/parameters/resumes'
         - name: Last-Event-ID
           in: header
@@ -106,6 +110,7 @@ paths:
         - $ref: '#/components/parameters/info'
         - $ref: '#/components/parameters/from'
         - $ref: '#/components/parameters/lastEventId'
+        - $ref: '#/components/parameters/ticket'
       responses:
         '101':
           description: >-
@@ -343,7 +348,12 @@ paths:
         '200': { description: This document., content: { application/yaml: {} } }
 
 components:
+  securitySchemes:
+    bearer: { type: http, scheme: bearer, description: A JWT or an API key. }
+
   parameters:
+    ticket:
+      { name: ticket, in: query, schema: { type: string }, description: A ticket for a client that cannot send an Authorization header. }
     tenant:
       { name: tenant, in: path, required: true, schema: { $ref: '#/components/schemas/Name' }, description: The tenant. }
     channel:
@@ -441,7 +451,7 @@ components:
       minLength: 1
       maxLength: 128
     PresenceSession: { type: string, pattern: '^[A-Za-z0-9_-]{1,64}$', description: 'A random id for one presence session of a member, such as one browser tab. `leave` ends the session.' }
-    Info: { type: object, description: 'Data that member lists show about the member, at most 512 bytes. With a token, it comes from the claim `info`.' }
+    Info: { type: object, additionalProperties: true, description: 'Data that member lists show about the member, at most 512 bytes. With a token, it comes from the claim `info`.' }
     From: { anyOf: [{ enum: [now, earliest, last] }, { type: string, pattern: '^last:[1-9][0-9]*s?$' }, { $ref: '#/components/schemas/Cursor' }] }
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
     Replicas: { type: integer, minimum: 1, description: The number of nodes that store a message. }
@@ -457,13 +467,13 @@ components:
         channel: { $ref: '#/components/schemas/Name' }
         channels: { $ref: '#/components/schemas/Channels' }
         ttl: { type: number, exclusiveMinimum: 0, maximum: 86400, description: The time to live in seconds. An expired message is not delivered. }
-        message: { type: object, description: At most 1 MiB. }
+        message: { type: object, additionalProperties: true, description: At most 1 MiB. }
         key: { $ref: '#/components/schemas/Key' }
         traceparent: { type: string, description: W3C Trace Context. }
         member: { $ref: '#/components/schemas/Member', description: The member to which `state` or `leave` applies. }
         presence_session: { $ref: '#/components/schemas/PresenceSession' }
         state_version: { type: integer, minimum: 0, description: 'With `state`: repeats the update that had this version, without replacing a later one.' }
-        state: { type: object, description: 'Instead of `message` on a `presence:` channel: the state that member lists show for the member, at most 512 bytes.' }
+        state: { type: object, additionalProperties: true, description: 'Instead of `message` on a `presence:` channel: the state that member lists show for the member, at most 512 bytes.' }
         leave: { const: true, description: 'Instead of `message` on a `presence:` channel: ends the presence session immediately.' }
     Batch:
       type: object
@@ -511,6 +521,7 @@ components:
     Message:
       description: The bytes that were published, with `message_id` set by the server.
       type: object
+      additionalProperties: true
       required: [message_id]
       properties:
         message_id: { $ref: '#/components/schemas/Cursor' }
