@@ -2,29 +2,49 @@
 import { type AnyChannels, Client } from './client.js'
 import type { ConnectOptions } from './core/options.js'
 import { overNetwork, type Platform, type WebSocketLike } from './io.js'
-import { describeNetworkError } from './node-errors.js'
-import { withOwnConnections } from './node-request.js'
+import { describeNetworkError, isConnectionRefused } from './node-errors.js'
+import { hasCustomDispatcher, isFetchReplaced, withDispatcher } from './node-request.js'
 
 export * from './public.js'
 
 type SocketClass = new (url: string, protocols: string[], options: object) => WebSocketLike
 
+/** The export `Sender` of the `ws` package, which has no type declaration. */
+interface FrameEncoder {
+  frame(data: Buffer, options: object): unknown
+}
+
 /**
- * Loads the WebSocket class of the `ws` package. That package is CommonJS and cannot load inside an ES module bundle,
- * so the fallback is the built-in WebSocket of Node.js 22. If neither exists, the client uses another transport.
+ * Loads the WebSocket class of the `ws` package. Rejects if a bundler has broken the package: it cannot load inside an
+ * ES module from esbuild, and it cannot mask a frame after Vite has replaced its optional dependency by an empty object.
  */
-const loadSocketClass = (): Promise<SocketClass> =>
-  import('ws').then(
-    ({ WebSocket }) => WebSocket as unknown as SocketClass,
-    () => (globalThis as unknown as { readonly WebSocket: SocketClass }).WebSocket,
-  )
+const loadSocketClass = async (): Promise<SocketClass> => {
+  const { WebSocket, Sender } = (await import('ws')) as unknown as { WebSocket: SocketClass; Sender?: FrameEncoder }
+  Sender?.frame(Buffer.alloc(125), { mask: true })
+  return WebSocket
+}
 
-let socketClass: Promise<SocketClass> | undefined
+let socketClass: Promise<SocketClass | undefined> | undefined
 
-/** Opens a WebSocket without compression, which would cost a lot of memory for each connection. */
+/**
+ * Opens a WebSocket without compression, which would cost a lot of memory for each connection. If `ws` is unusable or
+ * would bypass the application's dispatcher, the built-in WebSocket of Node.js 22 is used. On Node.js 20 this function
+ * then rejects, and the client falls back to another transport.
+ */
 const openSocket: Platform['openSocket'] = async (url, protocols) => {
-  socketClass ??= loadSocketClass()
-  return new (await socketClass)(url, protocols, { perMessageDeflate: false })
+  socketClass ??= loadSocketClass().catch(() => undefined)
+  const Socket: SocketClass = (!hasCustomDispatcher() && (await socketClass)) || Reflect.get(globalThis, 'WebSocket')
+  return new Socket(url, protocols, { perMessageDeflate: false })
+}
+
+/**
+ * Marks the failure of a WebSocket as `inDoubt`, which makes the client try the next transport: `fetch` may have a
+ * route, a resolver or a CA that `ws` lacks. Only a refused connection would be the same for the built-in `fetch`.
+ */
+const failureOf: Platform['failureOf'] = (url, error) => {
+  const failure = describeNetworkError(url, error)
+  const mayFetchWork = url.startsWith('ws') && (isFetchReplaced() || !isConnectionRefused(error))
+  return mayFetchWork ? { ...failure, inDoubt: true } : failure
 }
 
 /**
@@ -32,4 +52,4 @@ const openSocket: Platform['openSocket'] = async (url, protocols) => {
  * message type of each channel, pass a type argument: `connect<{ orders: Order }>(…)`.
  */
 export const connect = <Channels extends object = AnyChannels>(options: ConnectOptions): Client<Channels> =>
-  new Client(options, withOwnConnections(overNetwork({ openSocket, failureOf: describeNetworkError })))
+  new Client(options, withDispatcher(overNetwork({ openSocket, failureOf })))

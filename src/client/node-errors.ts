@@ -34,8 +34,13 @@ const codeOf = (error: unknown): string => {
   // Use the first attempt's error if there are several: a host name with multiple addresses fails with an
   // AggregateError.
   const first = cause instanceof AggregateError ? cause.errors[0] : cause
-  return first instanceof Error ? String('code' in first ? first.code : first.message) : ''
+  if (!(first instanceof Error)) return ''
+  // Deno's errors have no code.
+  if (/tcp connect error.*refused/.test(first.message)) return 'ECONNREFUSED'
+  return String('code' in first ? first.code : first.message)
 }
+
+export const isConnectionRefused = (error: unknown): boolean => codeOf(error) === 'ECONNREFUSED'
 
 /**
  * True if the server closed the connection without sending anything, as a TLS port does when it receives plain HTTP.

@@ -144,3 +144,10 @@ test('a connection that is closed unread suggests https, unless it used https', 
   t.strictSame(describeNetworkError('ws://a', 'closed'), { reason: 'closed', inDoubt: true })
   t.end()
 })
+
+test('a refused connection on Deno, whose errors have no code, has sent nothing', (t) => {
+  const cause = new Error('client error (Connect): tcp connect error: Connection refused (os error 111)')
+  const failure = describeNetworkError('http://a', new TypeError('fetch failed', { cause }))
+  t.strictSame(failure, { reason: 'connection refused', inDoubt: false })
+  t.end()
+})

@@ -1,13 +1,11 @@
 // The connections on which the client publishes in Node.js, against a server that controls every byte.
 import { once } from 'node:events'
-import net, { type AddressInfo, createServer, type Socket } from 'node:net'
-import { Duplex } from 'node:stream'
+import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import tls from 'node:tls'
 import { type Test, test } from 'tap'
 import type { NetworkInput } from '../../src/client/core/network.js'
 import { responseMax } from '../../src/client/io.js'
-import { withOwnConnections } from '../../src/client/node-request.js'
+import { withDispatcher } from '../../src/client/node-request.js'
 import { until } from '../support/until.js'
 
 const lasting = 'Keep-Alive: timeout=100\r\n'
@@ -28,13 +26,15 @@ const serve = async (t: Test) => {
     server.close()
   })
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/main/bus/publish?cluster=a`
-  const open = withOwnConnections(({ io }, tell) => {
+  const open = withDispatcher(({ io }, tell) => {
     setImmediate(tell, { type: 'response', io, reply: { status: 200, text: 'by fetch' } })
     return { abort: () => {} }
   })
   /** Makes one request, and returns its outcome in words. Like the client, it aborts the request afterwards. */
   const ask = (respond: Respond, body = '{}'): Promise<string> =>
-    new Promise((resolve) => {
+    new Promise((done) => {
+      // undici frees a connection one turn of the event loop after its response.
+      const resolve = (outcome: string): void => void nextTurn().then(() => setImmediate(done, outcome))
       const request = open(
         { type: 'fetch', io: 1, url, method: 'POST', headers: {}, body, isStream: false },
         (input) => {
@@ -47,7 +47,7 @@ const serve = async (t: Test) => {
       onRequest = (socket) => (typeof respond === 'string' ? socket.write(respond) : respond(socket, request.abort))
     })
   const closed = () => until('the connection is closed', () => sockets[0]?.destroyed)
-  return { ask, sockets, inputs, closed }
+  return { ask, sockets, inputs, closed, url, open }
 }
 
 const inParts = (text: string, at: number) => async (socket: Socket) => {
@@ -128,13 +128,15 @@ for (const [header, frozenMs] of [
   })
 
 test('an aborted request closes its connection, and reports nothing', async (t) => {
-  const { ask, inputs, closed } = await serve(t)
-  void ask(async (socket, abort) => {
-    await inParts(ok().slice(0, -1), 1000)(socket)
-    abort()
-  })
-  await closed()
-  t.strictSame(inputs, [])
+  for (const start of [ok().slice(0, -1), 'HTTP/1.1 200 OK\r\n\r\na body without a length']) {
+    const { ask, inputs, closed } = await serve(t)
+    void ask(async (socket, abort) => {
+      await inParts(start, 1000)(socket)
+      abort()
+    })
+    await closed()
+    t.strictSame(inputs, [])
+  }
 })
 
 test('a request does not wait behind the rest of one that was refused early', async (t) => {
@@ -176,69 +178,46 @@ test('a response may take longer than its connection may be idle', async (t) => 
   t.equal(await asked, '200 "é"')
 })
 
-/** Replaces new sockets by streams, so that a test decides what arrives in one turn of the event loop. */
-const fakeSockets = (t: Test) => {
-  const sockets: (Duplex & { readonly target: unknown; keepsAlive: boolean })[] = []
-  const connect = (target: unknown) => {
-    const socket: (typeof sockets)[0] = Object.assign(
-      new Duplex({ read() {}, write: (_bytes, _encoding, done) => done() }),
-      {
-        target,
-        keepsAlive: true,
-        setNoDelay: () => socket,
-        setTimeout: () => socket,
-        ref: () => Object.assign(socket, { keepsAlive: true }),
-        unref: () => Object.assign(socket, { keepsAlive: false }),
-      },
-    )
-    sockets.push(socket)
-    t.teardown(() => socket.emit('error', new Error('the test is over')))
-    return socket
-  }
-  t.capture(net, 'connect', connect)
-  t.capture(tls, 'connect', connect)
-  const open = withOwnConnections(() => ({ abort: () => {} }))
-  const ask = (url = 'http://a/publish'): Promise<NetworkInput> =>
-    new Promise((resolve) =>
-      open({ type: 'fetch', io: 1, url, method: 'POST', headers: {}, body: '{}', isStream: false }, resolve),
-    )
-  return { sockets, ask }
-}
-
-test('a connection that has ended while its response was being parsed is not used again', async (t) => {
-  const { sockets, ask } = fakeSockets(t)
-  const asked = ask()
-  for (const part of [chunked, null]) sockets[0]?.push(part)
-  t.equal((await asked).type, 'response')
-  void ask()
-  t.equal(sockets.length, 2)
+test('a request that is aborted while it connects is never sent', async (t) => {
+  const { ask, sockets, url, open } = await serve(t)
+  const body = 'x'.repeat(1000)
+  open({ type: 'fetch', io: 1, url, method: 'POST', headers: {}, body, isStream: false }, () => t.fail()).abort()
+  await until('it has connected', () => sockets.length > 0)
+  await ask(ok())
+  t.ok(sockets.every(({ bytesRead }) => bytesRead < body.length))
 })
 
-test("the end of one response's parser does not fail the next request, and only requests keep the process alive", async (t) => {
-  const { sockets, ask } = fakeSockets(t)
-  for (const _ of [1, 2, 3]) {
-    const asked = ask()
-    await nextTurn()
-    t.equal(sockets[0]?.keepsAlive, true)
-    sockets[0]?.push(chunked)
-    t.equal((await asked).type, 'response')
-    t.equal(sockets[0]?.keepsAlive, false)
-  }
-})
-
-test('each origin has connections of its own, on its default port, and only for publishes', async (t) => {
-  const { sockets, ask } = fakeSockets(t)
-  await Promise.all([ask(), sockets[0]?.push(ok())])
-  for (const url of ['https://a/publish', 'https://[::1]/publish', 'http://a/publish', 'http://a/poll']) void ask(url)
-  t.strictSame(
-    sockets.map(({ target }) => target),
-    [80, { host: 'a', port: 443, servername: 'a' }, { host: '::1', port: 443, servername: '' }],
-  )
+test('a failure leaves the requests in progress alone', async (t) => {
+  const { ask, sockets } = await serve(t)
+  const waiting = ask(() => {})
+  await until('it has arrived', () => Boolean(sockets[0]?.bytesRead))
+  t.equal(await ask((socket) => socket.resetAndDestroy()), 'in doubt')
+  sockets[0]?.write(ok())
+  t.equal(await waiting, '200 "é"')
 })
 
 test('an error page that trickles in does not count as progress', async (t) => {
-  const { sockets, ask } = fakeSockets(t)
-  const asked = ask()
-  for (const part of ['HTTP/1.1 502 No\r\n\r\n', 'one', 'two', null]) await nextTurn(sockets[0]?.push(part))
-  t.equal((await asked).type, 'response')
+  const { ask, inputs } = await serve(t)
+  await ask(chunked.replace('200', '502'))
+  t.strictSame(
+    inputs.map(({ type }) => type),
+    ['response'],
+  )
 })
+
+const unready = 'HTTP/1.1 503 No\r\nConnection: close\r\nContent-Length: 0\r\n\r\n'
+const failures: Record<string, Respond> = {
+  'a timeout': (_socket, abort) => abort(),
+  'a reset': (socket) => socket.resetAndDestroy(),
+  'the refusal of a node that is not ready': unready,
+}
+
+for (const [what, respond] of Object.entries(failures))
+  test(`${what} closes the idle connections to that server, and to no other`, async (t) => {
+    const [failing, other] = [await serve(t), await serve(t)]
+    await Promise.all([other.ask(ok()), ...Array.from({ length: 10 }, () => failing.ask(ok()))])
+    void failing.ask(respond)
+    await until('all are closed', () => failing.sockets.every(({ destroyed }) => destroyed))
+    await other.ask(ok())
+    t.strictSame([failing.sockets.length, other.sockets.length], [10, 1])
+  })

@@ -8,7 +8,7 @@ import { type AddressInfo, connect } from 'node:net'
 import { pipeline } from 'node:stream'
 import { promisify } from 'node:util'
 import { test } from 'tap'
-import { withOwnConnections } from '../../src/client/node-request.js'
+import { withDispatcher } from '../../src/client/node-request.js'
 import { signToken } from '../../src/index.js'
 import { Authority } from '../support/certificates.js'
 import { startNode } from '../support/test-nodes.js'
@@ -17,41 +17,33 @@ const jwtSecret = 'k'.repeat(32)
 
 /**
  * Runs a program that publishes, executes `setUp`, and publishes twice more, without closing its client. Returns how
- * many publishes went through `fetch`.
+ * many publishes undici's instrumentation saw, and how many `setUp` has counted in `own`.
  */
 const run = async (server: string, setUp = '', env = {}): Promise<string> => {
   const token = await signToken({ sub: 'ann', publish: 'a' }, jwtSecret)
   const program = `
     import { subscribe } from 'node:diagnostics_channel'
     import { connect } from '${new URL('../../src/client/index.js', import.meta.url)}'
-    let fetched = 0
-    subscribe('undici:request:create', ({ request }) => { if (request.method === 'POST') fetched++ })
+    let [seen, own] = [0, 0]
+    subscribe('undici:request:create', ({ request }) => { if (request.method === 'POST') seen++ })
     const noTimers = { discover: false, attemptTimeoutMs: Infinity, publishTimeoutMs: Infinity }
     const bus = connect({ servers: ['${server}'], token: '${token}', ...noTimers })
     await bus.publish('a', { text: 'é' })
-    new Response()
-    const key = [2, 1].map((n) => Symbol.for('undici.globalDispatcher.' + n)).find((each) => globalThis[each])
-    const Agent = globalThis[key].constructor
     ${setUp}
     await bus.publish('a', {})
     await bus.publish('a', {})
-    process.stdout.write(String(fetched))`
+    process.stdout.write(seen + ' ' + own)`
   const options = { env, timeout: 40_000 }
   return (await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], options)).stdout
 }
 
-test('publishes use fetch from the moment that a program configures it', async (t) => {
+test('instrumentation sees every publish, and a replaced fetch gets them', async (t) => {
   const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
-  t.equal(await run(url), '0')
-  for (const setUp of [
-    'const own = fetch; globalThis.fetch = (...all) => own(...all)',
-    'globalThis[key] = new Agent({ connect: { rejectUnauthorized: false } })',
-    'globalThis[key] = new Agent({ factory: () => new Agent() })',
-    'globalThis[key] = new (class Own extends Agent {})()',
-    'globalThis[key] = new Agent().compose((dispatch) => (options, handler) => dispatch(options, handler))',
-    'delete process.getBuiltinModule; globalThis[key] = new Agent()',
-  ])
-    t.equal(await run(url, setUp), '2', setUp)
+  t.equal(await run(url), '3 0')
+  t.equal(
+    await run(url, 'const old = fetch; globalThis.fetch = function fetch(...all) { own++; return old(...all) }'),
+    '3 2',
+  )
 })
 
 test('publishes follow NODE_USE_ENV_PROXY wherever fetch does', async (t) => {
@@ -69,7 +61,7 @@ test('publishes follow NODE_USE_ENV_PROXY wherever fetch does', async (t) => {
   t.teardown(() => void proxy.close())
   const env = { NODE_USE_ENV_PROXY: '1', HTTP_PROXY: `http://127.0.0.1:${(proxy.address() as AddressInfo).port}` }
   const isSupported = process.allowedNodeEnvironmentFlags.has('--use-env-proxy')
-  t.equal(await run(url, '', env), isSupported ? '3' : '0')
+  t.equal(await run(url, '', env), '3 0')
   t.equal(isUsed, isSupported)
 })
 
@@ -89,8 +81,8 @@ test('over TLS, a publish is sent only to a node with a trusted certificate', as
   const authority = new Authority(t.testdir(), 'authority')
   const { cert: tlsCert, key: tlsKey } = authority.issue('node')
   const [secure, plain] = [await startNode(t, { auth: 'jwt', jwtSecret, tlsCert, tlsKey }), await startNode(t)]
-  t.equal(await run(secure.url, '', { NODE_EXTRA_CA_CERTS: authority.file }), '0')
-  const open = withOwnConnections(() => assert.fail('fetch was used'))
+  t.equal(await run(secure.url, '', { NODE_EXTRA_CA_CERTS: authority.file }), '3 0')
+  const open = withDispatcher(() => assert.fail('fetch was used'))
   const request = { type: 'fetch', io: 1, method: 'POST', headers: {}, body: '{}', isStream: false } as const
   const ask = (server: string) =>
     new Promise((resolve) => open({ ...request, url: `${server}/main/bus/publish` }, resolve))
