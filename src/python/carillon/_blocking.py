@@ -12,6 +12,7 @@ from ._base import Ban, BaseClient, BatchItem, Names, Users, describe_channels, 
 from ._failover import Call
 from ._json import JsonObject, encode
 from ._pools import STEP_SECONDS, Pools, raise_if_from_signal
+from ._queue import PublishQueue
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
 from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Revoked
 
@@ -43,6 +44,13 @@ class Client(BaseClient):
         """
         call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
         return call.read_results(self._run(call)) if call else []
+
+    def publish_queue(self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None) -> PublishQueue:
+        """Return a queue that publishes in order without waiting for each confirmation, as for an LLM response.
+
+        Create one for each stream of messages. The arguments are those of publish(), and `timeout` applies to each batch.
+        """
+        return PublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps)
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> Subscription:

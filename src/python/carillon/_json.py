@@ -12,9 +12,13 @@ Dumps = Callable[[Any], Union[str, bytes]]
 default_dumps: Dumps = functools.partial(json.dumps, allow_nan=False, ensure_ascii=False, separators=(',', ':'))
 
 
+class Encoded(bytes):
+    """A message that is already serialized."""
+
+
 def encode(value: object, dumps: Dumps = default_dumps) -> bytes:
     """Return `value` as a JSON object in UTF-8. Raises TypeError or ValueError if it is anything else."""
-    text = dumps(value)
+    text = value if isinstance(value, Encoded) else dumps(value)
     # Write lone surrogates as \uXXXX escapes, which are valid JSON, because UTF-8 cannot encode them.
     data = text.encode(errors='backslashreplace') if isinstance(text, str) else text
     if not data.lstrip().startswith(b'{'):

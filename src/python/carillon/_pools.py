@@ -103,6 +103,13 @@ class _Response(http.client.HTTPResponse):
         if _current_call.get().is_sent:  # Otherwise this is a proxy's response to CONNECT, which is left alone.
             self.fp = io.BufferedReader(_Input(sock, self.fp))
 
+    def begin(self) -> None:
+        """Skip interim responses such as 103 Early Hints. http.client takes all but 100 for the final response."""
+        super().begin()
+        while self.status < 200:
+            self.headers = None
+            super().begin()
+
 
 class _Connection(urllib3.connection.HTTPConnection):
     response_class = _Response

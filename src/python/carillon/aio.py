@@ -12,11 +12,12 @@ import aiohttp
 
 from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels, refuse_renamed
 from ._failover import Call
-from ._json import JsonObject, encode
+from ._json import Dumps, Encoded, JsonObject, encode
+from ._queue import Batch
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
 from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Revoked
 
-__all__ = ['AsyncClient', 'AsyncPresence', 'AsyncSubscription', 'AsyncWatcher']
+__all__ = ['AsyncClient', 'AsyncPresence', 'AsyncPublishQueue', 'AsyncSubscription', 'AsyncWatcher']
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
@@ -49,6 +50,10 @@ class AsyncClient(BaseClient):
         call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
         loop_state = await self._get_loop_state()
         return call.read_results(await loop_state.run(call, loop_state.publish_turns)) if call else []
+
+    def publish_queue(self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None) -> AsyncPublishQueue:
+        """Return a queue for the running event loop, like Client.publish_queue(). Use it with `async with`."""
+        return AsyncPublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps)
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> AsyncSubscription:
@@ -126,6 +131,41 @@ class AsyncClient(BaseClient):
             await self._resources[loop].lifetime.asend(None)
         loop_state: _LoopState = self._resources[loop]
         return loop_state
+
+
+class AsyncPublishQueue:
+    """Publishes messages in order, from a background task. Its methods and errors are those of `carillon.PublishQueue`."""
+
+    def __init__(self, publish_batch: Callable[[list[BatchItem]], Awaitable[object]], dumps: Dumps) -> None:
+        self._publish_batch, self._dumps, self._batch = publish_batch, dumps, Batch()
+        # The lock is fair, so calls that wait for a full queue keep their order.
+        self._turn = asyncio.Lock()
+        # The task ends when the queue is empty. A task that has failed is never replaced, and so keeps the first error.
+        self._sender = asyncio.create_task(self._send())
+
+    async def publish(self, channel: Names, message: object, key: str | None = None) -> None:
+        data = Encoded(encode(message, self._dumps))
+        async with self._turn:
+            if self._sender.done() or not self._batch.fits(data):
+                await asyncio.shield(self._sender)
+            self._batch.add(channel, data, key)
+            if self._sender.done():
+                self._sender = asyncio.create_task(self._send())
+
+    async def flush(self) -> None:
+        async with self._turn:
+            await asyncio.shield(self._sender)
+
+    async def _send(self) -> None:
+        while items := self._batch.take():
+            await self._publish_batch(items)
+
+    async def __aenter__(self) -> AsyncPublishQueue:
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if error is None or isinstance(error, Exception):  # Do not delay a cancellation.
+            await self.flush()
 
 
 class _Iterator(Reader[Item]):

@@ -452,6 +452,67 @@ class Lines(unittest.TestCase):
             self.assertEqual(Client('http://[fd00::1]:7400')._servers.proxies, {'http://[fd00::1]:7400': None})
 
 
+class InterimResponses(unittest.TestCase):
+    def test_early_hints_are_not_taken_for_the_response(self):
+        def after_hints(status, body):
+            def respond(handler):
+                handler.close_connection = False
+                handler.wfile.write(b'HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n' * 2)
+                time.sleep(0.05)
+                handler.wfile.write(f'HTTP/1.1 {status} X\r\nContent-Length: {len(body)}\r\n\r\n{body}'.encode())
+            return respond
+
+        server = Server(after_hints(*STORED), after_hints(*error(400, 'bad_channel')))
+        client = connect(server)
+        self.assertEqual(client.publish('a', {}).id, '1')
+        self.assertRaises(carillon.RefusedError, client.publish, 'b', {})
+        self.assertEqual(attempts(server), [2])
+
+
+class Queues(unittest.TestCase):
+    def hold_first_request(self, status, body):
+        """Returns a queue whose first message gets its response only after `self.release` is set."""
+        def respond(handler):
+            arrived.set()
+            self.release.wait(60)
+            handler.wfile.write(f'HTTP/1.0 {status} X\r\n\r\n{body}'.encode())
+
+        arrived, self.release, self.server = threading.Event(), threading.Event(), Server(respond, STORED)
+        queue = connect(self.server, attempt_timeout=60).publish_queue(60, 2, ttl=7)
+        queue.publish('a', {})
+        arrived.wait(60)
+        return queue
+
+    def test_a_full_queue_makes_its_caller_wait(self):
+        for count, size in (100, 1), (2, 100_000), (1, 300_000):
+            queue, message = self.hold_first_request(*STORED), {'text': 'x' * size}
+            for _ in range(count):
+                queue.publish('a', message)
+            threading.Timer(0.1, self.release.set).start()
+            queue.publish('a', message, 'last')
+            self.assertTrue(self.release.is_set())
+            queue.flush()
+            self.assertEqual([len(each['messages']) for each in self.server.requests], [1, count, 1])
+        last = self.server.requests[-1]
+        self.assertEqual((last['min_replicas'], last['messages'][0]['ttl'], last['messages'][0]['key']), (2, 7, 'last'))
+
+    def test_nothing_is_sent_after_the_first_error(self):
+        queue = self.hold_first_request(*error(400, 'bad_channel'))
+        for _ in range(100):
+            queue.publish('a', {})
+        threading.Timer(0.1, self.release.set).start()
+        for _ in range(2):
+            self.assertRaises(carillon.RefusedError, queue.publish, 'a', {})
+            self.assertRaises(carillon.RefusedError, queue.flush)
+        self.assertEqual(attempts(self.server), [1])
+
+    @only('blocking')
+    def test_an_interrupt_does_not_wait_for_the_queue(self):
+        with self.assertRaises(KeyboardInterrupt), self.hold_first_request(*error(400, 'bad_channel')):
+            raise KeyboardInterrupt
+        self.release.set()
+
+
 class Producers(unittest.TestCase):
     def test_a_producer_is_not_reused_after_a_pause_as_in_a_snapshot(self):
         node = Server(STORED)

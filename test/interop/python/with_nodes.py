@@ -166,6 +166,31 @@ class Publish(unittest.TestCase):
         self.assertEqual(os.waitpid(child, 0)[1], 0)
 
 
+class Queues(unittest.TestCase):
+    def test_messages_are_copied_and_keep_their_order_across_nodes(self):
+        queue, message, channels = client.publish_queue(), {}, [f'queued:{n}' for n in range(300)]
+        queue.flush()
+        self.assertRaises(TypeError, queue.publish, 'queued:0', 'no object')
+        for n, channel in enumerate(channels):
+            message['n'] = n
+            queue.publish(channel, message)
+        queue.flush()
+        self.assertEqual(numbers(client.history(channels).messages, 301), list(range(300)))
+
+    @only('asyncio')
+    def test_concurrent_calls_keep_their_order_and_a_cancelled_flush_loses_nothing(self):
+        async def main():
+            async with AsyncClient(SERVERS, token=sign()) as bus, bus.publish_queue() as queue:
+                await asyncio.gather(*(queue.publish(channel, {'n': n}) for n, channel in enumerate(channels)))
+                flushing = asyncio.create_task(queue.flush())
+                await asyncio.sleep(0)
+                flushing.cancel()
+
+        channels = [f'gathered:{n}' for n in range(300)]
+        asyncio.run(main())
+        self.assertEqual(numbers(client.history(channels).messages, 301), list(range(300)))
+
+
 @only('blocking')
 class Snapshots(unittest.TestCase):
     @mock.patch('carillon._base.identify_process', lambda: 'the same in each copy')
