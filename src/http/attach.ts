@@ -171,12 +171,28 @@ const servePort = (port: HttpServer): Serve => {
  */
 const requestEvents = new Set(['request', 'upgrade', 'checkContinue', 'checkExpectation'])
 
+const isWebSocket = ({ method, headers }: IncomingMessage): boolean =>
+  method === 'GET' && /^websocket$/i.test(headers.upgrade ?? '')
+
+/** A property of HTTP servers that Node.js 20 lacks. */
+interface UpgradeChoice {
+  shouldUpgradeCallback?: (incoming: IncomingMessage) => boolean
+}
+
 /**
  * Patches a server so that it diverts requests by path prefix. Returns the map from prefixes to handlers, which the
  * caller fills.
  */
-const intercept = (server: Server): Map<string, Serve> => {
+const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
   const mounts = new Map<string, Serve>()
+  /** Returns the longest prefix that matches. Of two nested prefixes, the longer one sorts last. */
+  const prefixOf = (url = '') => url && [...mounts.keys()].sort().findLast((each) => url.startsWith(`${each}/`))
+  // Decline unwanted upgrades in advance where Node.js allows it. Node.js 26 consumes the body of an upgrade request, so
+  // `ignoreUpgrade` could not replay it.
+  const shouldUpgrade = server.shouldUpgradeCallback?.bind(server)
+  if (shouldUpgrade)
+    server.shouldUpgradeCallback = (incoming) =>
+      (prefixOf(incoming.url) ? isWebSocket(incoming) : server.listenerCount('upgrade') > 1) && shouldUpgrade(incoming)
   /**
    * Serves a request with an `Upgrade` header as an ordinary HTTP request, as node:http does when a server has no
    * `upgrade` listener.
@@ -204,8 +220,7 @@ const intercept = (server: Server): Map<string, Serve> => {
   server.emit = (event: string, ...given: unknown[]): boolean => {
     const [incoming, output, rest] = given as [IncomingMessage, ServerResponse | Socket, Buffer?]
     const url = requestEvents.has(event) ? (incoming.url ?? '') : ''
-    // Find the longest prefix that matches. Of two nested prefixes, the longer one sorts last.
-    const prefix = url && [...mounts.keys()].sort().findLast((each) => url.startsWith(`${each}/`))
+    const prefix = prefixOf(url)
     if (!prefix) return emit(event, ...given)
     const { socket } = incoming
     if (!outputs.has(socket)) socket.once('close', () => outputs.delete(socket))
@@ -215,7 +230,7 @@ const intercept = (server: Server): Map<string, Serve> => {
     if (socket.timeout) socket.setTimeout(0)
     if (event === 'checkContinue') (output as ServerResponse).writeContinue()
     if (wasClosed && !server.listening) socket.destroy()
-    else if (rest && !/^websocket$/i.test(incoming.headers.upgrade ?? '')) ignoreUpgrade(incoming, socket, rest)
+    else if (rest && !isWebSocket(incoming)) ignoreUpgrade(incoming, socket, rest)
     else mounts.get(prefix)?.(Object.assign(incoming, { url: url.slice(prefix.length) }), output, rest)
     return true
   }

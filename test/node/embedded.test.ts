@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import { Agent, type IncomingMessage, request } from 'node:http'
+import { Agent, createServer, type IncomingMessage, request } from 'node:http'
 import { createServer as createSecureServer, request as secureRequest } from 'node:https'
 import { createConnection } from 'node:net'
 import { text as textOf } from 'node:stream/consumers'
@@ -236,6 +236,26 @@ test('a node attaches to a server with TLS, whose own pages may send cookies', a
   const headers = { connection: 'Upgrade', upgrade: 'h2c' }
   const [reply] = await once(secureRequest(`https://${host}/`, { ...options, headers }).end(), 'response')
   t.equal(await textOf(reply), 'own')
+})
+
+test('a POST that offers an upgrade keeps its body, on the routes of the program and of the node', async (t) => {
+  const { server, host } = await serve(
+    t,
+    createServer(async (incoming, reply) => reply.end(await textOf(incoming))),
+  )
+  const node = await embed(t, { authenticate: () => ({ publish: 'a' }) })
+  node.attach(server)
+  const body = '{"channel":"a","message":{}}'
+  const post = async (path: string, upgrade: string): Promise<string> => {
+    const headers = { connection: 'Upgrade', upgrade, 'content-type': 'application/json' }
+    const options = { method: 'POST', headers, agent: false, signal: AbortSignal.timeout(15_000) }
+    const [reply] = await once(request(`http://${host}${path}`, options).end(body), 'response')
+    return textOf(reply)
+  }
+  for (const upgrade of ['h2c', 'websocket']) {
+    t.equal(await post('/own', upgrade), body)
+    t.match(await post('/push/main/bus/publish', upgrade), /message_id/)
+  }
 })
 
 test('no request of a client ends or blocks the program', async (t) => {
