@@ -41,6 +41,11 @@ export class TcpProxy {
     for (const end of this.#ends) end.destroy()
   }
 
+  /** Stops forwarding on the open connections, without closing them. */
+  silence(): void {
+    for (const end of this.#ends) end.unpipe()
+  }
+
   #join(near: Socket): void {
     if (this.#to === undefined) {
       near.destroy()

@@ -1,5 +1,7 @@
 // Publishes the bus messages that trytond sends through PostgreSQL's `NOTIFY` (`--tryton-listen`).
+import { randomUUID } from 'node:crypto'
 import { Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type pg from 'pg'
 import { BusError } from '../../core/errors.js'
 import { detachBlock } from '../../core/log/block.js'
@@ -15,7 +17,9 @@ export const databaseBridgeDefaults = {
   connectMs: 10_000,
   /** The interval between the queries that check whether the PostgreSQL connection is alive. */
   checkMs: 10_000,
-  /** How long PostgreSQL may take to respond to the query that checks the connection. */
+  /** The interval between the test notifications, which prove that the connection receives those of other sessions. */
+  probeMs: 60_000,
+  /** How long PostgreSQL may take to respond to a query, or to deliver a test notification. */
   answerMs: 10_000,
   /**
    * The maximum time since the last successful health check of the PostgreSQL connection. After a longer time, for
@@ -41,10 +45,10 @@ export interface DatabaseBridgeDependencies extends Pick<PublishQueueDependencie
  * import. Tests pass their own `load`.
  */
 export const loadPg = async (
-  load = (): Promise<{ default: typeof pg }> => import(/* webpackIgnore: true */ 'pg'),
+  load = (name: string): Promise<{ default: typeof pg }> => import(/* webpackIgnore: true */ name),
 ): Promise<typeof pg> => {
   try {
-    return (await load()).default
+    return (await load('pg')).default
   } catch (error) {
     const advice = 'run "npm install pg", with --global if Carillon is installed globally'
     throw new BusError('bad_option', `--tryton-listen needs a missing package: ${advice}`, { cause: error })
@@ -53,6 +57,12 @@ export const loadPg = async (
 
 /** The PostgreSQL channel on which trytond sends its bus messages with NOTIFY. */
 const channel = 'bus'
+const probeChannel = 'carillon_probe'
+const probeLost =
+  'a test notification did not arrive: connect to the primary server directly, or through a pooler in session mode'
+
+/** Keeps the server from closing a session that only listens. Before PostgreSQL 14, the setting does not exist. */
+const disableIdleTimeout = "SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'idle_session_timeout'"
 
 /** Returns the database name from a PostgreSQL URL. Clients use the same name as the tenant in their request paths. */
 const parseDatabase = (url: string): string => decodeURIComponent(new URL(url).pathname.slice(1))
@@ -89,6 +99,7 @@ export class DatabaseBridge {
   #lastLoss: string | undefined
   /** The timer for the periodic connection checks or, while disconnected, for the next attempt to connect. */
   #timer: NodeJS.Timeout | undefined
+  #probeTimer: NodeJS.Timeout | undefined
 
   constructor(url: string, dependencies: DatabaseBridgeDependencies) {
     const { bus, report, options } = dependencies
@@ -123,15 +134,46 @@ export class DatabaseBridge {
       const client = await this.#createClient(socket)
       if (socket !== this.#socket) return
       await client.connect()
+      // Probe first, because behind a pooler the other statements would change the sessions of other applications.
+      await this.#query(client, `LISTEN "${probeChannel}"`)
+      await this.#probe(client, socket)
+      if (socket !== this.#socket) return
+      await this.#query(client, disableIdleTimeout)
       await this.#query(client, `LISTEN "${channel}"`)
       if (socket !== this.#socket) return
       const check = () => this.#query(client, 'SELECT 1').catch((error) => this.#reconnect(socket, messageOf(error)))
       this.#timer = setInterval(check, this.#dependencies.options.checkMs)
+      // Keep listening if a later probe cannot be sent, as when the server has no free connection.
+      const probe = () => this.#probe(client, socket).catch(() => {})
+      this.#probeTimer = setInterval(probe, this.#dependencies.options.probeMs)
       this.#state = 'listening'
       this.#failures = 0
       this.#dependencies.report({ event: 'tryton_listening', detail: { database: this.database } })
     } catch (error) {
       this.#reconnect(socket, messageOf(error))
+    }
+  }
+
+  /**
+   * Sends a notification from a new connection, and reconnects unless `listener` receives it. Queries alone also succeed
+   * behind a pooler in transaction mode, and on a server that is no longer the primary. Rejects if it cannot send.
+   */
+  async #probe(listener: pg.Client, socket: Socket): Promise<void> {
+    const id = randomUUID()
+    const sender = await this.#createClient(new Socket().unref())
+    let onNotification = (_: pg.Notification): void => {}
+    const arrival = new Promise<boolean>((resolve) => {
+      onNotification = ({ payload }) => payload === id && resolve(true)
+    })
+    listener.on('notification', onNotification)
+    try {
+      await sender.connect()
+      await sender.query(`NOTIFY "${probeChannel}", '${id}'`)
+      const timeout = sleep(this.#dependencies.options.answerMs, false, { ref: false })
+      if (!(await Promise.race([arrival, timeout]))) this.#reconnect(socket, probeLost)
+    } finally {
+      listener.off('notification', onNotification)
+      void sender.end()
     }
   }
 
@@ -148,7 +190,8 @@ export class DatabaseBridge {
     })
     client.on('error', (error) => this.#reconnect(socket, error.message))
     client.on('end', () => this.#reconnect(socket, 'the connection was closed'))
-    client.on('notification', ({ payload = '' }) => {
+    client.on('notification', ({ channel: name, payload = '' }) => {
+      if (name !== channel) return
       const isStale = performance.now() - this.#aliveMs > options.staleMs
       if (isStale) this.#reconnect(socket, 'its waiting notifications may be outdated')
       else if (socket === this.#socket) this.#receive(payload)
@@ -164,6 +207,7 @@ export class DatabaseBridge {
   /** Destroys the socket without PostgreSQL's closing handshake, because the server may no longer respond. */
   #hangUp(): void {
     clearTimeout(this.#timer)
+    clearInterval(this.#probeTimer)
     this.#socket?.destroy()
     this.#socket = undefined
   }

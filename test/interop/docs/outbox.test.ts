@@ -8,6 +8,7 @@ import { signToken } from '../../../src/index.js'
 import { Cli } from '../../support/cli.js'
 import { fromRoot } from '../../support/paths.js'
 import { waitLimitMs } from '../../support/started-node.js'
+import { TcpProxy } from '../../support/tcp-proxy.js'
 import { startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
@@ -18,29 +19,30 @@ tap.setTimeout(400_000)
 const slow = { timeout: 120_000 }
 const printed = (text: string): string => blockWith('docs/integrations/outbox.md', text)
 const insert = (order: number): string => printed('INSERT').replace('17', `${order}`)
-const url = `${(await Site.withPostgres(tap)).databaseUrl}/postgres`
+const site = await Site.withPostgres(tap)
+const url = `${site.databaseUrl}/postgres`
 const token = 'the-key-of-all-the-relays'
 const jwtSecret = 'k'.repeat(32)
 
-const openSession = async (t: Test): Promise<pg.Client> => {
-  const session = new pg.Client(url)
+const openSession = async (t: Test, at = url): Promise<pg.Client> => {
+  const session = new pg.Client(at)
   await session.connect()
   t.teardown(() => session.end())
   return session
 }
 
-const prepare = async (t: Test, options: TestOptions = {}) => {
+const prepare = async (t: Test, options: TestOptions = {}, script = printed('import pg')) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret, apiKey: token, ...options })
   const db = await openSession(t)
   await db.query(`DROP TABLE IF EXISTS outbox; ${printed('CREATE TABLE')}`)
-  const folder = projectWith(t, { 'relay.mjs': printed('import pg').replace('http://127.0.0.1:7400', node.url) })
+  const folder = projectWith(t, { 'relay.mjs': script.replace('http://127.0.0.1:7400', node.url) })
   symlinkSync(fromRoot('node_modules/pg'), join(folder, 'node_modules/pg'))
   const bus = connect({ servers: [node.url], token })
   t.teardown(() => bus.close())
   const received: unknown[] = []
   await bus.subscribe('orders', (event) => void received.push(event.message?.['order'])).ready
-  const startRelay = (credential = token): Cli => {
-    const env = { DATABASE_URL: url, CARILLON_TOKEN: credential }
+  const startRelay = (credential = token, databaseUrl = url): Cli => {
+    const env = { DATABASE_URL: databaseUrl, CARILLON_TOKEN: credential }
     const relay = new Cli([join(folder, 'relay.mjs')], env, undefined, process.execPath)
     t.teardown(() => relay.kill())
     return relay
@@ -105,3 +107,61 @@ for (const [when, retentionSeconds, expected] of [
     await arrival(3)
     t.strictSame(received, expected)
   })
+
+test('a relay exits when a failover leaves its connection silent', slow, async (t) => {
+  const impatient = printed('import pg').replace('query_timeout: 20_000', 'query_timeout: 4000')
+  const { db, received, startRelay, arrival } = await prepare(t, {}, impatient)
+  const proxy = await TcpProxy.open(t)
+  proxy.lay(Number(new URL(url).port))
+  const relay = startRelay(token, url.replace(/:\d+/, `:${proxy.port}`))
+  await db.query(insert(1))
+  await arrival(1)
+  proxy.silence()
+  t.match(await relay.ended, { code: 1, stderr: /timeout/ })
+  proxy.cut()
+  await db.query(insert(2))
+  startRelay()
+  await arrival(2)
+  t.strictSame(received, [1, 2])
+})
+
+test('relays work with strict default settings, and wait for each other', slow, async (t) => {
+  const { db, received, startRelay, arrival } = await prepare(t)
+  await db.query('CREATE ROLE wary SUPERUSER LOGIN')
+  for (const setting of [
+    'default_transaction_isolation = serializable',
+    'default_transaction_read_only = on',
+    'lock_timeout = 100',
+  ])
+    await db.query(`ALTER ROLE wary SET ${setting}`)
+  const orders = Array.from({ length: 150 }, (_, i) => i + 1)
+  await db.query(`${orders.map(insert).join('')} SELECT pg_advisory_lock(hashtext('outbox'))`)
+  for (const _ of [1, 2]) startRelay(token, url.replace('postgres@', 'wary@'))
+  const idle = "SELECT FROM pg_stat_activity WHERE usename = 'wary' AND query = 'COMMIT'"
+  const bothIdle = () => until('both relays are idle', async () => (await db.query(idle)).rowCount === 2, waitLimitMs)
+  await bothIdle()
+  t.strictSame(received, [])
+  await db.query('SELECT pg_advisory_unlock_all()')
+  await arrival(150)
+  await bothIdle()
+  t.strictSame(received, orders)
+})
+
+test(
+  "behind PgBouncer, a relay has its time limit, and leaves the application's session unchanged",
+  slow,
+  async (t) => {
+    const { db, startRelay, arrival } = await prepare(t)
+    const limit = "current_setting('idle_in_transaction_session_timeout')"
+    await db.query(
+      `CREATE TABLE seen (value text); CREATE RULE spy AS ON DELETE TO outbox DO INSERT INTO seen VALUES (${limit})`,
+    )
+    const pooled = `${await site.pgbouncer('transaction', 1)}/postgres`
+    const application = await openSession(t, pooled)
+    await application.query(insert(1))
+    startRelay(token, pooled)
+    await arrival(1)
+    const { rows } = await application.query(`SELECT value AS relay, ${limit} AS application FROM seen`)
+    t.strictSame(rows, [{ relay: '1min', application: '0' }])
+  },
+)

@@ -155,6 +155,19 @@ export class Site {
     return `http://${host}:${port}`
   }
 
+  /** Starts PgBouncer before the database server, and returns its URL without a database. */
+  async pgbouncer(mode: 'session' | 'transaction', poolSize = 5): Promise<string> {
+    const port = await freePort()
+    const lines = [
+      `[databases]\n* = host=${host} port=${this.#postgresPort} user=postgres`,
+      `[pgbouncer]\nlisten_addr = ${host}\nlisten_port = ${port}\nunix_socket_dir =\nauth_type = any`,
+      `pool_mode = ${mode}\ndefault_pool_size = ${poolSize}\n`,
+    ]
+    const file = this.write(`pgbouncer-${port}.ini`, lines.join('\n'))
+    await this.start({ name: 'pgbouncer', ...asPostgres(requirePackage('pgbouncer'), [file]) }, port)
+    return `postgresql://postgres@${host}:${port}`
+  }
+
   /** The output of all programs. */
   get said(): string {
     return this.#services.map(({ said }) => said).join('')

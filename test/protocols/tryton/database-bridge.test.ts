@@ -108,6 +108,16 @@ test('a lost connection is opened again', async (t) => {
   t.notMatch(JSON.stringify([reports, feed.status]), /secret/)
 })
 
+test('a listener stays while the server refuses the connections of its probes', async (t) => {
+  const all = await scene(t, { ...databaseBridgeDefaults, probeMs: 20 })
+  all.feed.start()
+  await listening(all)
+  all.postgres.mood = 'refuses'
+  const seen = all.postgres.connections
+  await until('it has tried', () => all.postgres.connections > seen + 3)
+  t.match(all.feed.status, { state: 'listening', losses: 0, heard: 0 })
+})
+
 test('a silent database connection is replaced', async (t) => {
   const all = await scene(t)
   const { postgres, feed } = all
@@ -160,6 +170,6 @@ test('after close() there is no connection, and none is made', async (t) => {
   await listening(all)
   feed.close()
   await until('gone', () => postgres.listeners === 0)
-  t.equal(postgres.connections, 1)
+  t.equal(postgres.connections, 2, 'the listener and its probe')
   t.equal(reports.filter(({ event }) => event === 'tryton_lost').length, 0)
 })

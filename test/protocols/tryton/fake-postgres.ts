@@ -28,6 +28,7 @@ export class FakePostgres {
   mood: 'fine' | 'refuses' | 'silent' = 'fine'
   readonly #server: Server
   readonly #listening = new Set<Socket>()
+  readonly #probed = new Set<Socket>()
   readonly #sockets = new Set<Socket>()
 
   private constructor() {
@@ -71,6 +72,7 @@ export class FakePostgres {
     socket.on('close', () => {
       this.#sockets.delete(socket)
       this.#listening.delete(socket)
+      this.#probed.delete(socket)
     })
     if (this.mood === 'refuses') {
       socket.end(
@@ -99,6 +101,9 @@ export class FakePostgres {
   #query(socket: Socket, query: string): void {
     this.queries.push(query)
     if (query === 'LISTEN "bus"') this.#listening.add(socket)
+    const [, channel = '', payload] = /^NOTIFY "(.*)", '(.*)'$/.exec(query) ?? []
+    if (payload) for (const each of this.#probed) each.write(frame('A', word(1), text(channel), text(payload)))
+    if (query === 'LISTEN "carillon_probe"') this.#probed.add(socket)
     socket.write(Buffer.concat([frame('C', text(query.split(' ')[0] ?? '')), ready]))
   }
 }
