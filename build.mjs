@@ -3,7 +3,7 @@
 //   node build.mjs           the program, its types, the pages, and the client library for browsers
 //   node build.mjs tests     the same without types, and the tests
 //   node build.mjs prepare   for npm: builds, unless `npx` runs a program that is built already
-//   node build.mjs prepack   for npm: names the repository in package.json, and `postpack` removes it again
+//   node build.mjs prepack   for npm: builds, and adapts package.json for the tarball; `postpack` restores it
 import { spawnSync } from 'node:child_process'
 import {
   existsSync,
@@ -203,9 +203,14 @@ const repositoryUrl = () => {
   return host && `https://${host}/${path}`
 }
 
-/** The published package links to its repository, wherever that is. */
-const linkRepository = (url) => {
+/**
+ * Rewrites package.json for the tarball or for the checkout. The tarball links to its repository, wherever that is. It
+ * has no `prepare` script, which npm would report as an install script.
+ */
+const writeManifest = ({ url, prepare }) => {
   const { repository, homepage, bugs, ...manifest } = JSON.parse(readFileSync('package.json', 'utf8'))
+  const { build, prepare: _, ...scripts } = manifest.scripts
+  manifest.scripts = { build, prepare, ...scripts }
   if (url) {
     manifest.repository = { type: 'git', url: `git+${url}.git` }
     manifest.homepage = `${url}#readme`
@@ -217,8 +222,10 @@ const linkRepository = (url) => {
 if (import.meta.filename === realpathSync(process.argv[1] ?? '.')) {
   const [part] = process.argv.slice(2)
   if (part === 'tests') await buildForTests()
-  else if (part === 'prepack') linkRepository(repositoryUrl())
-  else if (part === 'postpack') linkRepository()
+  else if (part === 'prepack') {
+    await buildAll()
+    writeManifest({ url: repositoryUrl() })
+  } else if (part === 'postpack') writeManifest({ prepare: 'node build.mjs prepare' })
   else if (part !== 'prepare' || process.env.npm_command !== 'exec' || !existsSync('dist/bin/carillon.js'))
     await buildAll()
 }

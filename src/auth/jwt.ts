@@ -1,5 +1,5 @@
-// Signs and verifies JSON Web Tokens (RFC 7519) with the fast-jwt library, and translates its errors for clients.
-import { KeyObject } from 'node:crypto'
+// Signs JSON Web Tokens (RFC 7519), verifies them with the fast-jwt library, and translates its errors for clients.
+import { createHmac, createSign, KeyObject } from 'node:crypto'
 import { createRequire } from 'node:module'
 import type * as FastJwt from 'fast-jwt'
 import { hasExpired } from '../http/errors.js'
@@ -31,11 +31,23 @@ const exported = (key: Key): string | Buffer => {
   return key.export({ type: key.type === 'public' ? 'spki' : 'pkcs8', format: 'pem' })
 }
 
-/** Returns a JSON Web Token with these claims. Throws if `exp` or `nbf` is not an integer number of seconds. */
+const encodePart = (part: object): string => Buffer.from(JSON.stringify(part)).toString('base64url')
+
+/**
+ * Returns a JSON Web Token with these claims. Throws if `exp` or `nbf` is not an integer number of seconds, or if the
+ * key is of an unsupported type. It does not use fast-jwt, which cannot be loaded from an application's bundle.
+ */
 export const sign = (claims: RawClaims, key: Key, header: { readonly typ?: string; readonly kid?: string }): string => {
-  const algorithm = algorithmOf(key)
-  const options = { key: exported(key), algorithm, header: { alg: algorithm, ...header } }
-  return library().createSigner({ ...options, noTimestamp: claims.iat === undefined })(claims)
+  for (const name of ['exp', 'nbf'])
+    if (claims[name] !== undefined && !Number.isInteger(claims[name]))
+      throw new TypeError(`the ${name} claim must be an integer number of seconds`)
+  const alg = algorithmOf(key)
+  const text = `${encodePart({ alg, typ: 'JWT', ...header })}.${encodePart(claims)}`
+  if (!(key instanceof KeyObject) || alg === 'HS256')
+    return `${text}.${createHmac('sha256', key).update(text).digest('base64url')}`
+  if (key.asymmetricKeyType !== 'rsa' && key.asymmetricKeyDetails?.namedCurve !== 'prime256v1')
+    throw new TypeError('a private key must be an RSA key, or an EC key on the curve P-256')
+  return `${text}.${createSign('sha256').update(text).sign({ key, dsaEncoding: 'ieee-p1363' }, 'base64url')}`
 }
 
 const malformed = 'the token is malformed'

@@ -49,6 +49,7 @@ export interface SignOptions {
 const parseFirstSecret = (text: string): Buffer => {
   const [secret = ''] = text.trim().split('\n')
   if (secret === '') throw new TypeError('the secret is empty: pass the text of the file of --jwt-secret-file')
+  if (secret.startsWith('-----BEGIN')) throw new TypeError('pass a PEM key as createPrivateKey(pem), not as a string')
   return Buffer.from(secret.trim())
 }
 

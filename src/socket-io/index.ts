@@ -162,6 +162,8 @@ export const createAdapter = <Channels extends object>(
   // Return a regular function, because Socket.IO calls it with `new`, which an arrow function does not allow.
   return function adapterFor(namespace) {
     const nsp = namespace as Namespace
+    if (!nsp._preConnectSockets)
+      throw new TypeError('the adapter requires Socket.IO 4.8: run "npm install socket.io@4.8"')
     const known = servers.get(nsp.server)
     const isClosed = known?.adapters.size === 0
     const isNew = !known || (isClosed && nsp.name === '/')

@@ -1,6 +1,6 @@
 // Whom the authenticators admit, and for how long, without a server around them.
-import { createSecretKey } from 'node:crypto'
-import { decodeProtectedHeader } from 'jose'
+import { createSecretKey, generateKeyPairSync } from 'node:crypto'
+import { decodeProtectedHeader, jwtVerify } from 'jose'
 import { test } from 'tap'
 import { ApiKeyAuthenticator, readApiKey } from '../../src/auth/api-keys.js'
 import { KeysUnavailable, secretKeys } from '../../src/auth/keys.js'
@@ -169,6 +169,10 @@ test('signToken takes a key object and a key id, and explains wrong arguments', 
   await t.rejects(signToken(ann, ' \n'), /the secret is empty/)
   await t.rejects(signToken(ann, undefined as never), /the key must be/)
   await t.rejects(signToken(ann, secret, { expiresIn: 0 }), /expiresIn must be/)
+  for (const name of ['exp', 'nbf']) await t.rejects(signToken({ [name]: '1h' }, secret), /must be an integer/)
+  const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-384' })
+  await t.rejects(signToken(ann, privateKey), /P-256/)
+  await t.rejects(signToken(ann, String(privateKey.export({ type: 'pkcs8', format: 'pem' }))), /createPrivateKey/)
 })
 
 test('a session has its rights only, and holds only while they stay the same', async (t) => {
@@ -206,4 +210,17 @@ test("authenticate sees a socket's token as a header, unless there is such a hea
 test('the poll of a session may wait for authCacheTtl, and at least for a second', async (t) => {
   t.equal((await withSessions(() => ann, 30).admit()).waitMaxMs, 30_000)
   t.equal((await withSessions(() => ann, 0).admit()).waitMaxMs, 1000)
+})
+
+test('another library verifies what signToken signs with each algorithm', async (t) => {
+  const shared = createSecretKey(Buffer.from(secret))
+  const pairs = {
+    HS256: { privateKey: shared, publicKey: shared },
+    RS256: generateKeyPairSync('rsa', { modulusLength: 2048 }),
+    ES256: generateKeyPairSync('ec', { namedCurve: 'P-256' }),
+  }
+  for (const [alg, { privateKey, publicKey }] of Object.entries(pairs)) {
+    const verified = await jwtVerify(await signToken({ sub: 'é' }, privateKey, { keyId: 'k' }), publicKey)
+    t.has(verified, { payload: { sub: 'é' }, protectedHeader: { alg, typ: 'JWT', kid: 'k' } })
+  }
 })

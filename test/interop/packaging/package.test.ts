@@ -9,12 +9,13 @@ import { optionNames } from '../../../src/config/options.js'
 import { Cli, run } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { TestCluster } from '../../support/test-cluster.js'
+import { startNode } from '../../support/test-nodes.js'
 import { linksOf } from '../docs/markdown.js'
 import { emptyFolder, install, pack } from './installed.js'
 import { manifest, root } from './repository.js'
 
 // Builds the package, and runs processes of it, on a machine that may be busy: a minute on a quiet one.
-tap.setTimeout(300_000)
+tap.setTimeout(600_000)
 
 const allowed = [
   /^dist\/(src|bin)\/[\w/-]+\.js$/,
@@ -69,6 +70,22 @@ for await (const event of bus.subscribe('a', { from: 'earliest' })) {
 }
 await bus.close()
 await node.close()
+`
+
+const backend = `
+import { connect, signToken } from 'carillon'
+const main = async (server, secret) => {
+  const bus = connect({ servers: [server], token: await signToken({ sub: 'ann', publish: 'a', subscribe: 'a' }, secret) })
+  const subscription = bus.subscribe('a')
+  await subscription.ready
+  await bus.publish('a', { text: 'hello' })
+  for await (const { message } of subscription) {
+    console.log(message.text)
+    break
+  }
+  await bus.close()
+}
+main(...process.argv.slice(2))
 `
 
 const typed = `
@@ -207,6 +224,47 @@ test('the package, as it would be published', async (t) => {
       const node = new Cli(args, {}, undefined, global)
       t.teardown(() => node.kill())
       await t.resolves(node.shows(/refused/i, 'stderr'), `${option} tries to connect`)
+    }
+  })
+
+  await t.test('has no install script, and leaves the manifest of the checkout as it was', (t) => {
+    const manifestIn = (path: string): string => readFileSync(join(path, 'package.json'), 'utf8')
+    t.notMatch(manifestIn(join(folder, 'node_modules/carillon')), /"(prepare|(pre|post)?install)":/)
+    t.equal(manifestIn(checkout), manifestIn(root))
+    t.end()
+  })
+
+  await t.test('installs beside other versions of its optional peers, and the adapter says what it needs', (t) => {
+    const cwd = emptyFolder(t)
+    const dependencies = { carillon: `file:${tarball}`, pg: '8.16.3', 'socket.io': '4.7.5' }
+    writeFileSync(join(cwd, 'package.json'), JSON.stringify({ dependencies }))
+    execFileSync('npm', ['install', '--prefer-offline', '--no-audit', '--no-fund'], { cwd })
+    const input = `import { Server } from 'socket.io'
+      import { connect } from 'carillon/client'
+      import { createAdapter } from 'carillon/socket.io'
+      new Server({ adapter: createAdapter(connect({ servers: ['http://127.0.0.1:2'] })) })`
+    const { stderr } = spawnSync(process.execPath, ['--input-type=module'], { cwd, input, timeout: 60_000 })
+    t.match(String(stderr), /TypeError: the adapter requires Socket\.IO 4\.8/)
+    t.end()
+  })
+
+  await t.test('esbuild and Vite bundle a backend that signs tokens, publishes and subscribes', async (t) => {
+    const jwtSecret = 'k'.repeat(32)
+    const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
+    const [entry, outDir] = [join(folder, 'backend.js'), emptyFolder(t)]
+    writeFileSync(entry, backend)
+    writeFileSync(join(outDir, 'package.json'), '{"type":"module"}')
+    const config = { ssr: { noExternal: true }, build: { ssr: entry, outDir, emptyOutDir: false } }
+    writeFileSync(join(folder, 'vite.config.js'), `export default ${JSON.stringify(config)}`)
+    execFileSync(join(root, 'test/interop/client-programs/node_modules/.bin/vite'), ['build'], { cwd: folder })
+    for (const [format, name] of [
+      ['esm', 'out.mjs'],
+      ['cjs', 'out.cjs'],
+    ] as const)
+      buildSync({ entryPoints: [entry], bundle: true, platform: 'node', format, outfile: join(outDir, name) })
+    for (const name of ['backend.js', 'out.mjs', 'out.cjs']) {
+      const result = await run([join(outDir, name), url, jwtSecret], '', {}, process.execPath)
+      t.match(result, { code: 0, stdout: /^hello\n$/, stderr: /^$/ }, name)
     }
   })
 
