@@ -6,6 +6,7 @@ import { type LimitOverrides, type Limits, limitsFor } from '../config/limits.js
 import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
 import { resolveOptions } from '../config/validate.js'
+import { BusError } from '../core/errors.js'
 import { loadPg } from '../protocols/tryton/database-bridge.js'
 import { parseAddress } from '../runtime/address.js'
 import { type NodeParts, NodeRuntime, type ProcessRole } from './node.js'
@@ -48,6 +49,12 @@ const workerBackend =
 
 /** Starts a node with options that have already been validated. An empty `listen` or `peerListen` opens no port. */
 export const startWith = async (options: Options, { overrides, ...parts }: GivenParts): Promise<NodeRuntime> => {
+  // Bun replaces the `ws` package by an implementation that reorders the frames between nodes.
+  if (process.versions['bun'])
+    throw new BusError(
+      'bad_option',
+      'a node cannot run on Bun: start it with Node.js, and connect with carillon/client',
+    )
   if (options.trytonListen.length > 0) await loadPg()
   const limits = limitsFor(options, overrides)
   const createBackend = await backendFor(options, limits, parts.role)

@@ -272,3 +272,10 @@ test('a message as large as it is allowed to be gets to the others', async (t) =
   const { messages } = await poll(two, { channels: ['a'], cursor: 'earliest' })
   t.equal(messages[0]?.message.text, text)
 })
+
+test('a node refuses to start on Bun', async (t) => {
+  process.versions['bun'] = '1.5.0'
+  const starting = startNode(t)
+  delete process.versions['bun']
+  await t.rejects(starting, { code: 'bad_option', message: /cannot run on Bun: start it with Node\.js/ })
+})
