@@ -94,7 +94,7 @@ const createRevocations = (tenant: string, user: string, ban: string | undefined
   return [banned, ...others.map((each) => ({ ...banned, tenant: each.tenant }))]
 }
 
-/** Names a caller that is no admin. An admin's revocation stays one if such a caller repeats it. */
+/** Records the caller, unless it is an admin. A backend that repeats an admin's revocation does not narrow its effect. */
 const withCaller = (revocation: Revocation, identity: Identity, known: Revocations | undefined): Revocation => {
   const stored = known?.current(revocation)
   if (identity.isAdmin || (stored && !stored.caller && stored.untilMs > Date.now())) return revocation

@@ -213,7 +213,7 @@ export interface State {
    * not with a sequence number.
    */
   readonly expired: readonly LogEnd[]
-  /** The retirements that the sender knows of, and those that it proposes. */
+  /** The dead nodes that the sender already leaves out of cursors, and those that it proposes to leave out. */
   readonly retired: readonly Retirement[]
   /** The Lamport time of the newest record in any dead node's log that the sender has discarded. */
   readonly horizon: number
@@ -299,7 +299,10 @@ export interface Sync {
    * changes, which a joining node has not seen, so it must be told the numbers.
    */
   readonly ends: readonly DeadEnd[]
-  /** The dead nodes that cursors no longer list. Those that this view retires have its `time`. */
+  /**
+   * The dead nodes that cursors no longer list. An entry whose `time` equals `Sync.time` is new in this view change. All
+   * other entries were agreed on earlier.
+   */
   readonly retired: readonly Retirement[]
   /**
    * Used only with `--quorum`: for each absent node, the sequence number at which a quorum has declared that node's log

@@ -1,6 +1,6 @@
-// Tracks which retention rule and publisher each retained message and channel of a store belongs to, so that the
-// heaviest publisher of the heaviest rule is evicted first when memory is low. `Channels` reports every change to this
-// module, and performs the evictions itself.
+// Tracks which retention rule and publisher each retained message and channel of a store belongs to. When memory is
+// low, eviction picks the `--channel-retention` rule whose channels use the most memory, and then the publisher that
+// uses the most in those channels. `Channels` reports every change to this module, and performs the evictions itself.
 
 import { recordOverhead } from '../log/block.js'
 import { earliestOf } from '../log/lamport-order.js'

@@ -8,7 +8,7 @@ import { Int32Ring } from '../log/arena.js'
 import type { Cursor } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
-import type { ChannelRef, Entry, OriginLog, RecordStore } from '../log/record-store.js'
+import type { ChannelRef, Entry, MergedFloor, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../step.js'
 import { Glob } from './glob.js'
 import { plainName } from './names.js'
@@ -112,9 +112,6 @@ interface LocalFloor {
   seq: number
   atMs: number
 }
-
-/** The floors of an `OriginLog` that many channels share. */
-export type MergedFloor = 'evictedUpTo' | 'expiredUpTo'
 
 /** One empty map that all channels without evicted messages share, to save memory. It is never changed. */
 const noFloors = new Map<OriginLog, LocalFloor>()

@@ -1,7 +1,7 @@
 // Decides whose messages are evicted when retained messages or their channels use too much memory. It picks the tenant
-// that uses the most of the scarce resource, then that tenant's heaviest retention rule, and then the heaviest publisher
-// under that rule. This module also limits the total removal work in one step, whatever the reason for a removal. On
-// JetStream, all tenants share one instance.
+// that uses the most of the scarce resource, then the retention rule whose channels use the most in that tenant, and
+// then the publisher that uses the most in those channels. This module also limits the total removal work in one step,
+// whatever the reason for a removal. On JetStream, all tenants share one instance.
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
 import type { SharedLimit } from './quota.js'
@@ -202,7 +202,7 @@ export class Eviction implements Retained {
   }
 
   /**
-   * True if `bytes` of new channels will be made up for by evicting this publisher's own oldest channels, before anyone
+   * True if eviction will free `bytes` for new channels by removing this publisher's own oldest channels, before anyone
    * else runs out of capacity.
    */
   makesSpace(tenant: string, publisher: string | undefined, bytes: number): boolean {

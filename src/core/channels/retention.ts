@@ -1,6 +1,7 @@
 // Decides how many messages each channel retains and for how long, according to the rules of `--channel-retention`.
 
 import { missing } from '../log/missing.js'
+import type { MergedFloor } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
 import { isLeaseTenant, isPatternName, isPresenceName, plainName } from './names.js'
@@ -78,7 +79,7 @@ export class RetentionRules {
   }
 
   /** The floor of an `OriginLog` that concerns all channels which are not long-lived. */
-  get ordinaryFloor(): 'expiredUpTo' | 'evictedUpTo' {
+  get ordinaryFloor(): MergedFloor {
     return this.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'
   }
 

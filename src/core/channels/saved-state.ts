@@ -6,7 +6,7 @@ export type SavedValue = ValueCopy & { readonly seq: number; readonly time: numb
 
 export type Slices = Generator<SavedValue[], undefined>
 
-/** Its methods are called between two steps of the engine. */
+/** A member's last values, as the state file sees them. Call the methods only between two steps of the engine. */
 export interface SavedState {
   /** True once this node holds everything that its file held. Until then, nothing may be written to the file. */
   readonly isComplete: boolean

@@ -138,7 +138,7 @@ export class Usage {
 
   /**
    * Returns a refusal if the memory of these patterns is too much for this subscriber. An unfinished search for
-   * matching channels needs free memory to continue. A new subscriber also answers for its part of the patterns that
+   * matching channels needs free memory to continue. A new subscriber also needs quota for its part of the patterns that
    * are charged to other users. Otherwise a few users could keep a large pattern alive by reconnecting in turn.
    */
   checkPatterns(

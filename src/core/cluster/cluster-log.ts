@@ -101,8 +101,8 @@ export abstract class ClusterLog {
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
     this.orderedLog.clockMs = () => (this.isCaughtUp ? this.clockMs : 0)
-    // The cluster's clock jumps forward when it meets a node whose clock is ahead. A last value then seems older than it
-    // is by the time that has really passed since it was accepted, and its expiry moves by the difference.
+    // The cluster's clock jumps forward when it meets a node whose clock is ahead. To detect that, compare a last value's
+    // age by that clock with the time that has passed on this machine, and postpone its expiry by the difference.
     this.orderedLog.expiryOf = (entry) => {
       const suspendedMs = Math.max(0, this.now.wall - now.wall - (this.now.ms - now.ms))
       const jumpMs = Math.ceil(ageMs(entry) - (this.now.ms + suspendedMs - entry.acceptedAtMs))
@@ -139,7 +139,10 @@ export abstract class ClusterLog {
   abstract memberHeartbeat(): MemberHeartbeat
   /** The current time of the cluster's clock, in milliseconds since 1970. */
   abstract readonly clockMs: number
-  /** Log ends that cover every acknowledged message, or undefined if this node must ask its source for them. */
+  /**
+   * For each log, a sequence number at or beyond its last acknowledged message. Undefined at an observer, which must ask
+   * the node that it follows.
+   */
   protected abstract readonly acknowledgedEnds: readonly LogEnd[] | undefined
   /** Handles a publish that an observer has forwarded on behalf of its client. */
   abstract forwarded(from: NodeId, forward: Forward): void

@@ -240,7 +240,8 @@ export class Tombstones {
 
   /**
    * True if no subscriber can have missed the end of this dead node's log, so that discarding the log requires no gap
-   * event.
+   * event. That is never certain for a retired log: subscribers of long-lived channels may return with a cursor from a
+   * network partition that no running node remembers.
    */
   #isMissedByNone(origin: OriginLog | undefined, nowMs: number): boolean {
     const isEarly = origin === undefined || origin.touchedMs >= nowMs - originRetentions * this.options.retentionMs

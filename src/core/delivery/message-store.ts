@@ -1,13 +1,12 @@
 // Combines an ordered log, its channels and their subscribers into one message store.
 
-import type { MergedFloor } from '../channels/channel.js'
 import { Channels } from '../channels/channels.js'
 import type { Repeat } from '../channels/dedup-keys.js'
 import { auditChannels, auditCommitted, auditMemory } from '../channels/invariants.js'
 import { expiredTenant, prefixTenant } from '../channels/names.js'
 import { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'
-import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
+import { type Entry, lastOf, type MergedFloor, type OriginLog, type Run } from '../log/record-store.js'
 import type { Floor } from '../peer-messages.js'
 import type { MessageStoreOptions } from './delivery-builder.js'
 import { Subscribers } from './subscribers.js'

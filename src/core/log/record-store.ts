@@ -618,6 +618,9 @@ interface ChannelFinder {
   find(tenant: string, name: string): ChannelRef | undefined
 }
 
+/** The floors of an `OriginLog` that many channels share. */
+export type MergedFloor = 'evictedUpTo' | 'expiredUpTo'
+
 /**
  * The log of one origin (a node that accepts messages), with sequence numbers from 1 to `received`. It can have holes:
  * a missing record was committed and then evicted, either here or at the node from which the log was copied.
@@ -635,11 +638,12 @@ export class OriginLog {
    * keeping track. A subscriber whose cursor is below the floor is told that it may have missed messages.
    */
   evictedUpTo = 0
-  /** Like `evictedUpTo`, but not for long-lived channels (see `RetentionRules`). It is 0 if the node has none. */
+  /** Like `evictedUpTo`, but not for long-lived channels (see `RetentionRules`). It stays 0 without such channels. */
   expiredUpTo = 0
   /**
-   * Floors that stand for the loss of another, forgotten origin: `seq` is the first record after that origin's log. A
-   * cursor that names the origin says itself whether it has missed anything, so the floor does not apply to it.
+   * Floors that replace the discarded log of the dead node `forgotten`. `seq` is the first record of this log that was
+   * ordered after all of that node's records, so a cursor before `seq` may have missed some of them, and gets a gap. A
+   * cursor that lists the dead node is exempt, because its sequence number for that node gives the exact answer.
    */
   readonly proxyFloors: { readonly forgotten: NodeId; readonly seq: number }[] = []
   /**

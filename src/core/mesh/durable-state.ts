@@ -29,7 +29,10 @@ type DurableContext = MemberContext & { readonly own: OwnLog; readonly gossip: {
 
 export class DurableState implements SavedState {
   readonly #mesh: DurableContext
-  /** The values from the file that this node has not yet seen committed, the next one last. */
+  /**
+   * The values from the file that remain to be restored. They are in reverse order, so that `restore` can cheaply take
+   * the next slice from the end. A value is removed once the cluster has committed it or a later one.
+   */
   #pending: SavedValue[] = []
   #hasServed = false
 
@@ -72,6 +75,10 @@ export class DurableState implements SavedState {
     return this.#mesh.orderedLog.origins.some((origin) => origin.at(origin.committed + 1)?.lastValue?.original)
   }
 
+  /**
+   * Queues the file's latest value of each channel for `restore`. Throws BusError if the values do not fit into memory,
+   * or if the file is so old that it could bring back a deleted value.
+   */
   load(values: Iterable<SavedValue>, savedMs: number): void {
     const { store, options, lamport, now } = this.#mesh
     const latest = new Map<string, SavedValue>()
@@ -84,8 +91,8 @@ export class DurableState implements SavedState {
       latest.set(key, value)
     }
     for (const { tenant, channel, lastValue } of latest.values()) {
-      // A deletion is retained for the age of its channel, so it outlives every value in the file unless that age has
-      // been reduced.
+      // The value may have been deleted just after the last save, and the cluster remembers a deletion only for
+      // `lastsMs`. Normally the value has expired by then, too, but not if the operator has reduced the channel's age.
       const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
       if (savedMs + lastsMs < now.wall && now.wall < lastValue.untilMs)
         throw new BusError('bad_option', tooOld(channel))

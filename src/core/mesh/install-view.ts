@@ -30,9 +30,11 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // On a joining node, first discard the logs of dead nodes that the members have discarded since this node copied
   // them. Message ids list all logs, so this node's ids would otherwise differ from the members' ids.
   if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
-  // A node without `--join` is ready from its start, but it has not seen the dead nodes' logs end either.
+  // A new node learns from the members where the dead nodes' logs end. A node without `--join` counts as caught up from
+  // its start, so it does this in its first view.
   if (!mesh.isCaughtUp || mesh.viewChange.installs === 1) tombstones.learnEnds([], ends)
-  // For the same reason, earlier retirements apply before the remaining records are committed, and new ones afterwards.
+  // Message ids leave out retired logs. So that all nodes compute the same ids, apply the retirements of earlier views
+  // before committing the remaining records, and those of this view afterwards.
   tombstones.retire(sync.retired.filter(({ time }) => time < sync.time))
   // Drop the records that a node accepted while it was partitioned from the majority. `passEnds` skips their sequence
   // numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped records, so

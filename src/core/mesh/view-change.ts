@@ -233,8 +233,8 @@ export class ViewChange {
 
   /**
    * True if a view change is needed just to clean up: to take a departed node off the list of voters, or to retire or
-   * discard dead nodes' logs. Discarding logs is tried at most once per retention period, because other members may still need
-   * them.
+   * discard dead nodes' logs. Discarding logs is tried at most once per retention period, because other members may
+   * still need them.
    */
   #mayForget(): boolean {
     const { options, tombstones, detector } = this.#mesh

@@ -1,6 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'tap'
 import { toMessage } from '../../../src/core/channels/revocations.js'
+import type { NewMessage } from '../../../src/core/log/record.js'
 import { sliceValues } from '../../../src/core/mesh/durable-state.js'
 import { compare } from '../../support/compare.js'
 import { MemoryDisk } from '../../support/memory-disk.js'
@@ -12,6 +13,18 @@ import * as scenarios from './state-file-scenarios.js'
 const { awaitReady, fileOf, journalOf, startFrom, stoppedCluster } = scenarios
 const hourMs = 3_600_000
 const ban = { kind: 'ban', tenant: '*', user: 'eve', atMs: 1, untilMs: 2 ** 42 } as const
+
+/** Node x saves a value and dies. Node a starts without a file and issues a cursor, and then b starts with x's file. */
+const restoreLate = (cluster: LastValueCluster, value: NewMessage) => {
+  cluster.publish('x', value)
+  const file = fileOf(cluster.node('x'))
+  cluster.net.kill(cluster.node('x'))
+  const a = startFrom(cluster, 'a', undefined)
+  awaitReady(cluster)
+  const { cursor } = cluster.page('a', 'now')
+  startFrom(cluster, 'b', file)
+  return { a, cursor }
+}
 
 test('the scenarios of the state file', (t) => {
   t.equal(scenarios.membersRestoreInTurn(), undefined)
@@ -67,13 +80,7 @@ test("a value keeps its age in the file when the cluster's clock jumps", (t) => 
 
 test('a value that is restored late gives no gap on long-lived channels', (t) => {
   const cluster = new LastValueCluster('x', { channelRetention: ['v:*=newest:30d', 'user:*=9:1h'] })
-  cluster.publish('x', message('v:1', 1))
-  const file = fileOf(cluster.node('x'))
-  cluster.net.kill(cluster.node('x'))
-  const a = startFrom(cluster, 'a', undefined)
-  awaitReady(cluster)
-  const { cursor } = cluster.page('a', 'now')
-  startFrom(cluster, 'b', file)
+  const { a, cursor } = restoreLate(cluster, message('v:1', 1))
   cluster.net.until(() => cluster.read('a') === '1')
   t.match(cluster.read('a', { cursor }), /^gap/)
   t.equal(a.deliveries.get(a.poll({ cursor }, ['user:1']))?.gap, undefined)
@@ -89,13 +96,7 @@ test('revocations do not use up the quota for last values', (t) => {
 
 test('a restored ban gives no subscriber a gap', (t) => {
   const cluster = new LastValueCluster('x')
-  cluster.publish('x', toMessage(ban))
-  const file = fileOf(cluster.node('x'))
-  cluster.net.kill(cluster.node('x'))
-  const a = startFrom(cluster, 'a', undefined)
-  awaitReady(cluster)
-  const { cursor } = cluster.page('a', 'now')
-  startFrom(cluster, 'b', file)
+  const { a, cursor } = restoreLate(cluster, toMessage(ban))
   cluster.net.until(() => a.engine.revocations.has(ban))
   t.equal(cluster.read('a', { cursor }), '')
   t.end()
