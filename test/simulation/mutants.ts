@@ -176,6 +176,11 @@ export const mutants = {
     edits: [['now.ms - leader.heardMs < options.suspectTimeoutMs', 'false']],
     caughtBy: 'laggingMemberGoesOn',
   },
+  /** A loss concerns only the cursors from before it. The checker must not let the node choose the extent. */
+  lossExtent: {
+    edits: [['roster.hasLoss ? time + 1 : 0', 'roster.hasLoss ? time + 60_000 * 1024 : 0']],
+    caughtBy: ['majorityrestarts', 1, 'horizon'],
+  },
   /** A member that is left alone has lost nothing. The checker must not take the node's own report as an excuse. */
   loneSurvivor: {
     edits: [
@@ -945,7 +950,12 @@ export const mutants = {
     edits: [['!this.rules.hasLongLived || members.mayLiveOutside(proposed, nowMs)', '!this.rules.hasLongLived']],
     caughtBy: 'noRetirementInPartition',
   },
-  /** Eviction begins with the heaviest retention rule. */
+  /** A retired origin leaves a floor when it is forgotten, even if no running node knows of a partition. */
+  ageForgottenFloor: {
+    edits: [[' && !origin.retirement', '']],
+    caughtBy: 'retiredAfterPartition',
+  },
+  /** Eviction begins with the retention rule whose channels use the most memory. */
   ageShares: {
     edits: [
       [

@@ -1,3 +1,4 @@
+import { ticksPerMs } from '../../src/core/log/lamport-order.js'
 import { missing } from '../../src/core/log/missing.js'
 import type { NodeId } from '../../src/core/log/node-id.js'
 import type { OrderedLog } from '../../src/core/log/ordered-log.js'
@@ -6,7 +7,10 @@ import type { Effect } from '../../src/core/step.js'
 import type { Incarnation } from './incarnation.js'
 import { Reach } from './reach.js'
 import { Violation } from './violation.js'
-import type { World } from './world.js'
+import { driftMax, type World } from './world.js'
+
+/** How far rounding and bursts of records may take the Lamport time ahead of the clocks. */
+const lamportLeadMs = 50
 
 interface View {
   readonly text: string
@@ -29,6 +33,8 @@ export class Views {
   installs = 0
   /** The Lamport time before which every cursor gets a gap, because a majority or the whole cluster has died. */
   lossTime = 0
+  /** The greatest difference so far between a member's wall clock and the simulator's time. */
+  #wallOffsetMs = 0
   /**
    * With `quorum`, the only excuse for a second order: since the cluster was last whole, a majority lost its memory.
    */
@@ -132,6 +138,8 @@ export class Views {
 
   stepped(incarnation: Incarnation, effects: readonly Effect[]): void {
     if (incarnation.host.isObserver) return
+    const { nowMs } = this.#world
+    this.#wallOffsetMs = Math.max(this.#wallOffsetMs, incarnation.host.wall(nowMs) - nowMs)
     for (const effect of effects) if (effect.type === 'send') this.#hear(effect.message)
     if (incarnation.leaving && !this.#isApart) this.#checkMajority(incarnation)
     const ready = incarnation.engine.ready
@@ -161,7 +169,7 @@ export class Views {
     else if (message.type === 'propose') this.#proposed.set(viewText(message.id), message.members)
     else if (message.type === 'sync' && message.roster.hasLoss) {
       if (!this.split) throw new Violation('majority', 'a view reports a loss, although a majority has kept its memory')
-      this.lossTime = Math.max(this.lossTime, message.horizon)
+      this.#excuseBefore(message.horizon)
     }
   }
 
@@ -179,7 +187,18 @@ export class Views {
     const isOrphan =
       !this.#admitted.has(incarnation) && ![...this.#holders].some((other) => other !== incarnation && knowsLogs(other))
     if (isOrphan || [...(this.#apart.get(incarnation) ?? [])].some(holdsMore))
-      this.lossTime = Math.max(this.lossTime, logOf(incarnation).horizon)
+      this.#excuseBefore(logOf(incarnation).horizon)
+  }
+
+  /**
+   * Permits a gap for the cursors before this Lamport time. A loss concerns only the past, so the simulator's own record
+   * of the clocks sets the limit. A node may claim less than that, but not more.
+   */
+  #excuseBefore(time: number): void {
+    const { nowMs } = this.#world
+    const excessMs = time / ticksPerMs - (this.#wallOffsetMs + nowMs * (1 + driftMax))
+    if (excessMs > lamportLeadMs) throw new Violation('horizon', `a loss reaches ${excessMs} ms beyond every clock`)
+    this.lossTime = Math.max(this.lossTime, time)
   }
 
   /** Records that this node has just begun to work in a view, with or without each node that has been ready. */

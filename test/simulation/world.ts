@@ -33,6 +33,8 @@ export interface Witness {
 /** Maximum delay of a timer. */
 const alarmLateMs = 1.5
 const auditMs = 1000
+/** The greatest fraction by which a host's monotonic clock runs fast or slow. */
+export const driftMax = 1e-4
 
 /** Hosts with their lives, in virtual time. It carries out what engines ask for, as `Node` does; nothing else happens. */
 export class World {
@@ -51,7 +53,7 @@ export class World {
     const clocks = this.prng.fork('clocks')
     this.hosts = Array.from({ length: scenario.hosts + scenario.observers }, (_, i) => {
       const skewMs = scenario.aheadMs + clocks.between(-1, 1) * scenario.skewMs
-      return new Host(i, Math.round(skewMs), 1 + clocks.between(-1e-4, 1e-4), i >= scenario.hosts)
+      return new Host(i, Math.round(skewMs), 1 + clocks.between(-driftMax, driftMax), i >= scenario.hosts)
     })
     this.network = new Network({
       schedule: this.schedule,

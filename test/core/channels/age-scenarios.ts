@@ -89,6 +89,29 @@ export const retiredNodeIsForgotten: Scenario = () => {
   return expect([early, late].map((cursor) => cluster.resume('ab', cursor, ['user:never'])).join(), 'gap,')
 }
 
+/**
+ * A cursor from one side of a partition is later than a message of the other side, and does not list its origin. That
+ * origin is retired and forgotten by nodes that started after the partition.
+ */
+export const retiredAfterPartition: Scenario = () => {
+  const cluster = new AgedCluster('ab', { retentionMs: 5000, channelRetention: ['user:*=100:6s'] })
+  const [{ net }, a, b] = [cluster, cluster.node('a'), cluster.node('b')]
+  net.cut(a, b)
+  net.until(() => a.view === 'a' && b.view === 'b')
+  cluster.publish('a', message('user:1', 1))
+  net.pass(100)
+  cluster.publish('b', message('other', 2))
+  const cursor = cluster.tip('b')
+  net.mend(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  cluster.replace('a', 'b')
+  cluster.replace('b', 'a')
+  net.pass(25_000)
+  cluster.publish('a', message('other', 3))
+  net.until(() => !cluster.node('a').engine.channels[0]?.orderedLog.has(a.id))
+  return expect(cluster.resume('a', cursor, ['user:1']), 'gap')
+}
+
 /** The nodes remove the channels of the flood, and a restarted node learns of that only by their common prefix. */
 export const floodOfChannelsSparesOthers: Scenario = () => {
   const cluster = new AgedCluster('ab', { maxChannels: 100, retentionMs: 300_000 })
