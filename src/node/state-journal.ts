@@ -1,6 +1,7 @@
 // The format of the state file, and the order of the writes that keeps it valid through a crash at any moment.
 //
-//   header: magic and version | time of the last save | length of the file | SHA-256 of the body and the fields before
+//   header: magic and version | cluster's time of the last save | length of the file | wall-clock time of the last save
+//           | SHA-256 of the body and the fields before
 //   body:   name of the cluster | slices of values, encoded like records between nodes
 //
 // A save appends the values that have changed, syncs them, and then syncs a header that includes them. Bytes beyond the
@@ -11,12 +12,17 @@
 import { createHash } from 'node:crypto'
 import { BinaryReader, BinaryWriter } from '../backend/wire/binary.js'
 import { packRecords, parseRecords } from '../backend/wire/records.js'
-import type { SavedState, SavedValue, Slices } from '../core/channels/saved-state.js'
+import type { SavedState, SavedValue, SaveTime, Slices } from '../core/channels/saved-state.js'
 import { BusError } from '../core/errors.js'
 import { coreDefaults } from '../core/options.js'
 
-const magic = 'carillon state 1\n'
-const offsets = { savedMs: 18, length: 24, digest: 32, body: 64 }
+const magic = 'carillon state 2\n'
+const offsets = { savedMs: 18, length: 24, wallMs: 30, digest: 36, body: 68 }
+/** The header of each version that can be read. Version 1 has no wall-clock time, so the cluster's time stands in. */
+const layouts = new Map([
+  [magic, offsets],
+  ['carillon state 1\n', { ...offsets, wallMs: offsets.savedMs, digest: 32, body: 64 }],
+])
 const integerBytes = 6
 
 /**
@@ -71,11 +77,11 @@ export class StateJournal<Result> {
    * the node must not start with it.
    */
   load(file: Buffer): void {
-    const body = new BinaryReader(verify(file))
+    const { body, saved } = parseFile(file)
     const cluster = body.text(file.length)
     if (cluster !== this.cluster)
       refuse(`belongs to the cluster "${cluster}", not "${this.cluster}": correct --cluster or --state-file`)
-    this.state.load(readValues(body), file.readUIntBE(offsets.savedMs, integerBytes))
+    this.state.load(readValues(body), saved)
   }
 
   /**
@@ -149,6 +155,7 @@ export class StateJournal<Result> {
     header.write(magic)
     header.writeUIntBE(this.#savedMs, offsets.savedMs, integerBytes)
     header.writeUIntBE(length, offsets.length, integerBytes)
+    header.writeUIntBE(this.state.wallMs, offsets.wallMs, integerBytes)
     header.set(hash.copy().update(header.subarray(0, offsets.digest)).digest(), offsets.digest)
     yield this.disk.sync(file)
     yield this.disk.write(file, header, 0)
@@ -160,14 +167,20 @@ const refuse = (reason: string): never => {
   throw new BusError('bad_option', reason)
 }
 
-/** Returns the body of an intact file. */
-const verify = (file: Buffer): Buffer => {
+/** Returns the body of the file and the time of its last save. Throws BusError unless the file is intact. */
+const parseFile = (file: Buffer): { body: BinaryReader; saved: SaveTime } => {
   const remedy = 'restore it from a backup, or move it away so that the node copies the state from its cluster'
-  if (file.length < offsets.body || file.toString('latin1', 0, magic.length) !== magic)
-    refuse(`is damaged, or is not a state file of this version of Carillon: ${remedy}`)
-  const body = file.subarray(offsets.body, file.readUIntBE(offsets.length, integerBytes))
-  const digest = createHash('sha256').update(body).update(file.subarray(0, offsets.digest)).digest()
-  return digest.equals(file.subarray(offsets.digest, offsets.body)) ? body : refuse(`is damaged: ${remedy}`)
+  const layout = layouts.get(file.toString('latin1', 0, magic.length))
+  if (!layout || file.length < layout.body)
+    return refuse(`is damaged, or is not a state file of this version of Carillon: ${remedy}`)
+  const integerAt = (offset: number): number => file.readUIntBE(offset, integerBytes)
+  const body = file.subarray(layout.body, integerAt(layout.length))
+  const digest = createHash('sha256').update(body).update(file.subarray(0, layout.digest)).digest()
+  if (!digest.equals(file.subarray(layout.digest, layout.body))) refuse(`is damaged: ${remedy}`)
+  return {
+    body: new BinaryReader(body),
+    saved: { clockMs: integerAt(layout.savedMs), wallMs: integerAt(layout.wallMs) },
+  }
 }
 
 const encode = (slice: readonly SavedValue[]): Buffer => {

@@ -101,7 +101,7 @@ export const mutants = {
   },
   /** A jump of the cluster's clock shortens the life of no last value. */
   clockJump: {
-    edits: [['jumpMs > options.clockToleranceMs ? jumpMs : 0', '0']],
+    edits: [['(jumpMs > options.clockToleranceMs ? jumpMs : 0)', '0']],
     caughtBy: 'wrongClockDeletesNothing',
   },
   /** The time for which a machine was suspended is no jump of the cluster's clock. */
@@ -179,7 +179,7 @@ export const mutants = {
   /** A loss concerns only the cursors from before it. The checker must not let the node choose the extent. */
   lossExtent: {
     edits: [['roster.hasLoss ? time + 1 : 0', 'roster.hasLoss ? time + 60_000 * 1024 : 0']],
-    caughtBy: ['majorityrestarts', 1, 'horizon'],
+    caughtBy: ['majorityrestarts', 2, 'horizon'],
   },
   /** A member that is left alone has lost nothing. The checker must not take the node's own report as an excuse. */
   loneSurvivor: {
@@ -884,6 +884,21 @@ export const mutants = {
   stateFilePending: {
     edits: [['this.#pending.push(...wanted)', '']],
     caughtBy: 'droppedCopiesAreRepeated',
+  },
+  /** A member ages the values in its file by its own wall clock. */
+  stateFileJump: {
+    edits: [['const jumpMs = this.#jumpMs', 'const jumpMs = 0']],
+    caughtBy: 'firstClockIsAhead',
+  },
+  /** A wall clock that is behind those of most nodes does not prolong the life of a value. */
+  stateFileSlowClock: {
+    edits: [['clocks.checkedWallMs', 'this.wallMs']],
+    caughtBy: 'expiredValueStaysAway',
+  },
+  /** A wall clock that has gone back does not prolong the life of a value. */
+  stateFileClockBack: {
+    edits: [['stoppedMs >= 0 && ', '']],
+    caughtBy: 'expiredValueStaysAway',
   },
   /** A time to live also runs while all nodes are stopped. */
   stateFileTtl: {

@@ -4,19 +4,25 @@ import type { ValueCopy } from './last-values.js'
 /** A value as the file holds it. `time` is the Lamport time at which it was saved, from which its `ttlMs` counts. */
 export type SavedValue = ValueCopy & { readonly seq: number; readonly time: number }
 
+/** One moment by two clocks, each in whole milliseconds since 1970. */
+export interface SaveTime {
+  /** The cluster's clock, rounded up. No value that the node holds was published later. */
+  readonly clockMs: number
+  /** The wall clock of the node's machine. */
+  readonly wallMs: number
+}
+
 export type Slices = Generator<SavedValue[], undefined>
 
 /** A member's last values, as the state file sees them. Call the methods only between two steps of the engine. */
-export interface SavedState {
+export interface SavedState extends SaveTime {
   /** True once this node holds everything that its file held. Until then, nothing may be written to the file. */
   readonly isComplete: boolean
-  /** The cluster's time in milliseconds, rounded up. No value that this node holds was published later. */
-  readonly clockMs: number
   /**
    * Takes the content of the file, before the engine's first step. A later value of a channel replaces an earlier one.
-   * `savedMs` is the `clockMs` of the last save. Throws BusError if the node must not start with this file.
+   * `saved` is the time of the last save. Throws BusError if the node must not start with this file.
    */
-  load(values: Iterable<SavedValue>, savedMs: number): void
+  load(values: Iterable<SavedValue>, saved: SaveTime): void
   /**
    * Returns all values in slices, which may be read after later steps. A value that changes meanwhile may be left out,
    * and is then among the next `changes`.

@@ -7,7 +7,7 @@
 
 import type { Channel } from '../channels/channel.js'
 import { copyOf, costOf } from '../channels/last-values.js'
-import type { SavedState, SavedValue, Slices } from '../channels/saved-state.js'
+import type { SavedState, SavedValue, SaveTime, Slices } from '../channels/saved-state.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { BusError, type Refusal } from '../errors.js'
 import { ticksPerMs } from '../log/lamport-order.js'
@@ -25,7 +25,11 @@ const tooOld = (channel: string): string =>
   `is older than the age that --channel-retention now gives to ${channel}, so it could bring back deleted values: ` +
   'delete the file if another node has a newer one, or else start once with the former age'
 
-type DurableContext = MemberContext & { readonly own: OwnLog; readonly gossip: { touch(): void } }
+type DurableContext = MemberContext & {
+  readonly own: OwnLog
+  readonly gossip: { touch(): void }
+  readonly clocks: { readonly checkedWallMs: number }
+}
 
 export class DurableState implements SavedState {
   readonly #mesh: DurableContext
@@ -34,6 +38,7 @@ export class DurableState implements SavedState {
    * the next slice from the end. A value is removed once the cluster has committed it or a later one.
    */
   #pending: SavedValue[] = []
+  #saved: SaveTime = { clockMs: 0, wallMs: 0 }
   #hasServed = false
 
   constructor(mesh: DurableContext) {
@@ -50,6 +55,21 @@ export class DurableState implements SavedState {
 
   get clockMs(): number {
     return Math.ceil(this.#mesh.lamport.at(this.#mesh.now.ms) / ticksPerMs)
+  }
+
+  get wallMs(): number {
+    return Math.floor(this.#mesh.now.wall)
+  }
+
+  /**
+   * How far the cluster's clock has jumped since the last save, as it does if the first node to start has a clock that
+   * is ahead. The real duration of the stop comes from the wall clock, unless that has gone back.
+   */
+  get #jumpMs(): number {
+    const { clocks, options } = this.#mesh
+    const stoppedMs = clocks.checkedWallMs - this.#saved.wallMs
+    const jumpMs = Math.ceil(this.clockMs - this.#saved.clockMs - stoppedMs)
+    return stoppedMs >= 0 && jumpMs > options.clockToleranceMs ? jumpMs : 0
   }
 
   /**
@@ -79,7 +99,7 @@ export class DurableState implements SavedState {
    * Queues the file's latest value of each channel for `restore`. Throws BusError if the values do not fit into memory,
    * or if the file is so old that it could bring back a deleted value.
    */
-  load(values: Iterable<SavedValue>, savedMs: number): void {
+  load(values: Iterable<SavedValue>, saved: SaveTime): void {
     const { store, options, lamport, now } = this.#mesh
     const latest = new Map<string, SavedValue>()
     let bytes = 0
@@ -90,17 +110,19 @@ export class DurableState implements SavedState {
       if (bytes > (options.maxMemory || bytes)) throw new BusError('bad_option', tooLarge)
       latest.set(key, value)
     }
+    const stoppedMs = now.wall - saved.wallMs
     for (const { tenant, channel, lastValue } of latest.values()) {
       // The value may have been deleted just after the last save, and the cluster remembers a deletion only for
       // `lastsMs`. Normally the value has expired by then, too, but not if the operator has reduced the channel's age.
       const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
-      if (savedMs + lastsMs < now.wall && now.wall < lastValue.untilMs)
+      if (lastsMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs)
         throw new BusError('bad_option', tooOld(channel))
       // New values must be ordered after the restored ones, even if the wall clock has gone back.
       lamport.witness(lastValue.original.time)
     }
     lamport.advanceClock(Math.floor(lamport.time / ticksPerMs), now.ms)
     this.#pending = [...latest.values()].reverse()
+    this.#saved = saved
     this.#hasServed = false
   }
 
@@ -111,7 +133,8 @@ export class DurableState implements SavedState {
   restore(): void {
     const { store, own, orderedLog, options, gossip, self } = this.#mesh
     if (this.#restorer !== self || this.#hasUncommittedCopies) return
-    const clockMs = orderedLog.clockMs()
+    const jumpMs = this.#jumpMs
+    const clockMs = orderedLog.clockMs() - jumpMs
     const isWanted = (value: SavedValue): boolean =>
       value.lastValue.untilMs > clockMs && store.channels.lastValues.lacks(value, value.lastValue.original)
     const wanted = this.#pending.splice(-sliceValues).filter(isWanted)
@@ -119,6 +142,7 @@ export class DurableState implements SavedState {
     let bytes = 0
     for (const { seq: _seq, time, ...copy } of wanted.reverse()) {
       const stoppedMs = Math.max(0, Math.floor(clockMs - time / ticksPerMs))
+      if (jumpMs > 0) copy.lastValue = { ...copy.lastValue, untilMs: copy.lastValue.untilMs + jumpMs }
       bytes += own.appendCopy(copy.ttlMs ? { ...copy, ttlMs: Math.max(0, copy.ttlMs - stoppedMs) } : copy)
       if (bytes >= options.frameBytes) break
     }

@@ -33,6 +33,8 @@ test('the scenarios of the state file', (t) => {
   t.equal(scenarios.readyAfterLastCopy(), undefined)
   t.equal(scenarios.changeDuringRewrite(), undefined)
   t.equal(scenarios.ttlRunsWhileStopped(), undefined)
+  t.equal(scenarios.firstClockIsAhead(), undefined)
+  t.equal(scenarios.expiredValueStaysAway(), undefined)
   t.equal(scenarios.droppedCopiesAreRepeated(), undefined)
   t.end()
 })
@@ -75,6 +77,25 @@ test("a value keeps its age in the file when the cluster's clock jumps", (t) => 
   startFrom(cluster, 'b', disk.content)
   awaitReady(cluster)
   t.equal(cluster.read('b'), 'old new')
+  t.end()
+})
+
+test('a clock that is equally wrong before and after a stop does not change the age of a value', (t) => {
+  for (const [aheadHours, stoppedHours, wanted] of [
+    [48, 23, '1'],
+    [48, 25, ''],
+    [-48, 23, '1'],
+  ] as const) {
+    const cluster = new LastValueCluster('x', { channelRetention: ['v:*=newest:1d'] })
+    cluster.publish('x', message('v:1', 1))
+    const wrong = startFrom(cluster, 'a', undefined, {}, aheadHours * hourMs)
+    awaitReady(cluster)
+    const file = fileOf(wrong)
+    for (const node of cluster.net.nodes) cluster.net.kill(node)
+    startFrom(cluster, 'a', file, {}, (aheadHours + stoppedHours) * hourMs)
+    awaitReady(cluster)
+    t.equal(cluster.read('a'), wanted, `${aheadHours} hours ahead, and stopped for ${stoppedHours}`)
+  }
   t.end()
 })
 
@@ -178,7 +199,7 @@ test('saves are in slices, write only what has changed, and keep the file small'
   compare(t, save(), '<', 1.1 * file.length, 'the first save writes each value once')
   t.equal(save(), 0, 'an idle node writes nothing')
   net.pass(1000)
-  t.equal(save(), 64, 'but for the time in the header')
+  t.equal(save(), 68, 'but for the time in the header')
   cluster.publish('a', message('v:1', 'new'))
   compare(t, save(), '<', 200, 'one change')
   let rewriting = 0
@@ -205,20 +226,22 @@ test('large values are saved and restored one frame at a time', (t) => {
 
 // The file shares its encoding of values with the frames between nodes. If this test fails after a change to those,
 // keep a reader for this version of the file.
-test('a file of version 1 is restored with every field', (t) => {
-  const cluster = new LastValueCluster('x')
-  const path = fromRoot('test/core/mesh/state-file-1.base64')
-  const full = { head: '"a":1,', publisher: 'änn', attributes: ',"traceparent":"t"', ttlMs: 600_000 }
-  cluster.publish('x', message('v:ü', 1, full))
-  cluster.publish('x', toMessage(ban))
-  if (process.env['CARILLON_RECORD_STATE']) writeFileSync(path, `${fileOf(cluster.node('x')).toString('base64')}\n`)
-  const read = (name: string) => cluster.page(name, { last: 1 }).messages.map(({ id: _, ...rest }) => rest)
-  const before = read('x')
-  cluster.net.kill(cluster.node('x'))
-  const { engine } = startFrom(cluster, 'a', Buffer.from(readFileSync(path, 'latin1'), 'base64'))
-  awaitReady(cluster)
-  t.strictSame(read('a'), before)
-  t.equal(engine.channels[0]?.find('main', 'v:ü')?.value?.publisher, 'änn')
-  t.ok(engine.revocations.has(ban))
-  t.end()
-})
+for (const version of [1, 2])
+  test(`a file of version ${version} is restored with every field`, (t) => {
+    const cluster = new LastValueCluster('x')
+    const path = fromRoot(`test/core/mesh/state-file-${version}.base64`)
+    const full = { head: '"a":1,', publisher: 'änn', attributes: ',"traceparent":"t"', ttlMs: 600_000 }
+    cluster.publish('x', message('v:ü', 1, full))
+    cluster.publish('x', toMessage(ban))
+    if (process.env['CARILLON_RECORD_STATE'] === `${version}`)
+      writeFileSync(path, `${fileOf(cluster.node('x')).toString('base64')}\n`)
+    const read = (name: string) => cluster.page(name, { last: 1 }).messages.map(({ id: _, ...rest }) => rest)
+    const before = read('x')
+    cluster.net.kill(cluster.node('x'))
+    const { engine } = startFrom(cluster, 'a', Buffer.from(readFileSync(path, 'latin1'), 'base64'))
+    awaitReady(cluster)
+    t.strictSame(read('a'), before)
+    t.equal(engine.channels[0]?.find('main', 'v:ü')?.value?.publisher, 'änn')
+    t.ok(engine.revocations.has(ban))
+    t.end()
+  })

@@ -7,6 +7,8 @@ import { message } from '../../support/single-node.js'
 import { LastValueCluster } from '../channels/last-value-cluster.js'
 import type { Scenario } from './scenarios.js'
 
+const dayMs = 86_400_000
+
 const expect = (got: unknown, wanted: unknown): string | undefined =>
   got === wanted ? undefined : `got "${got}" instead of "${wanted}"`
 
@@ -132,6 +134,38 @@ export const ttlRunsWhileStopped: Scenario = () => {
   startFrom(cluster, 'a', file, {}, 120_000)
   awaitReady(cluster)
   return expect(cluster.read('a'), 'long')
+}
+
+/** After a full stop, the first node's clock is days ahead. The second restores the values with their remaining age. */
+export const firstClockIsAhead: Scenario = () => {
+  const { cluster, net, file } = stoppedCluster(2, { channelRetention: ['v:*=newest:30s'] })
+  const endMs = net.ms + 30_000
+  startFrom(cluster, 'a', file, {}, 2 * dayMs)
+  awaitReady(cluster)
+  startFrom(cluster, 'b', file)
+  net.pass(endMs - 1000 - net.ms)
+  const beforeEnd = [cluster.read('a'), cluster.read('b')]
+  net.pass(2000)
+  return expect([...beforeEnd, cluster.read('a')].join(), '0 1,0 1,')
+}
+
+/**
+ * A node returns after two days with a value that has expired, so a deletion of it would be forgotten. Its clock has
+ * stood still, which two other nodes outvote, or has gone back.
+ */
+export const expiredValueStaysAway: Scenario = () => {
+  for (const [others, aheadMs] of [
+    ['ab', 0],
+    ['a', -dayMs],
+  ] as const) {
+    const { cluster, file } = stoppedCluster(1, { channelRetention: ['v:*=newest:1d'] })
+    for (const name of others) startFrom(cluster, name, undefined, {}, 2 * dayMs)
+    awaitReady(cluster)
+    startFrom(cluster, 'c', file, {}, aheadMs)
+    awaitReady(cluster)
+    if (cluster.read('c') !== '') return `the value has returned to ${others}`
+  }
+  return undefined
 }
 
 /** The restoring node is cut off while its copies are in flight, so the majority closes its log without them. */
