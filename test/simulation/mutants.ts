@@ -658,7 +658,7 @@ export const mutants = {
   },
   /** An origin is forgotten only after a later message, because observers forget it later than members. */
   forgetAfterMessage: {
-    edits: [['origin.received === 0 || this.#hasLater(origin)', 'true']],
+    edits: [['origin.received === 0 && !missed', '!missed']],
     caughtBy: 'observerMissesQuietRestart',
   },
   /** An origin is not forgotten while an observer may serve that has not heard of its end. */
@@ -836,7 +836,7 @@ export const mutants = {
   /** New values are ordered after restored ones, even if the clock has gone back. */
   stateFileClock: {
     edits: [['lamport.witness(lastValue.original.time)', '']],
-    caughtBy: ['statefiles', 11, 'stateFile'],
+    caughtBy: ['statefiles', 4, 'stateFile'],
   },
   /** The values are on disk before the header that includes them. */
   stateFileSyncsFirst: {
@@ -965,10 +965,10 @@ export const mutants = {
     edits: [['!this.rules.hasLongLived || members.mayLiveOutside(proposed, nowMs)', '!this.rules.hasLongLived']],
     caughtBy: 'noRetirementInPartition',
   },
-  /** A retired origin leaves a floor when it is forgotten, even if no running node knows of a partition. */
+  /** A retired origin leaves a floor when it is forgotten. */
   ageForgottenFloor: {
-    edits: [[' && !origin.retirement', '']],
-    caughtBy: 'retiredAfterPartition',
+    edits: [['const member = seq > 0 &&', 'const member = !origin?.retirement && seq > 0 &&']],
+    caughtBy: 'forgottenAfterPartition',
   },
   /** Eviction begins with the retention rule whose channels use the most memory. */
   ageShares: {

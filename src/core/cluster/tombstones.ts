@@ -130,11 +130,9 @@ export class Tombstones {
     const dead = this.#dead(members, view, nowMs)
     const crowding = this.#crowding(dead)
     const mayForget = !members.mayLiveOutside(proposed, nowMs)
-    // True if no subscriber can have missed the end of this dead node's log, and either the log is empty or another
-    // node's record has been committed after it. Observers need that later record, because they discard the log later
-    // than members do: if a cursor no longer lists the log but has passed the later record, they know that it has read
-    // the whole log.
-    const isRead = (origin: OriginLog): boolean => !missed(origin) && (origin.received === 0 || this.#hasLater(origin))
+    // Only an empty log is certain to have been read. A cursor from a network partition can be later than the log's
+    // records without having passed them, and no running node may remember that partition.
+    const isRead = (origin: OriginLog): boolean => origin.received === 0 && !missed(origin)
     // True if subscribers of long-lived channels may still return with cursors that need this log.
     const isNeeded = ({ time, retirement }: OriginLog): boolean =>
       this.rules.hasLongLived && this.#ageMsOf(Math.max(time, retirement?.time ?? 0)) <= this.rules.ages[0]
@@ -239,16 +237,6 @@ export class Tombstones {
   }
 
   /**
-   * True if no subscriber can have missed the end of this dead node's log, so that discarding the log requires no gap
-   * event. That is never certain for a retired log: subscribers of long-lived channels may return with a cursor from a
-   * network partition that no running node remembers.
-   */
-  #isMissedByNone(origin: OriginLog | undefined, nowMs: number): boolean {
-    const isEarly = origin === undefined || origin.touchedMs >= nowMs - originRetentions * this.options.retentionMs
-    return !isEarly && !origin.retirement && !this.#isGapRevealed(origin, nowMs)
-  }
-
-  /**
    * True if a subscriber has read the whole log of the dead node `id`, even if its cursor has no entry for that log.
    * This is known if the subscriber has read a record that some member accepted after committing that whole log.
    * `reached` returns the cursor's sequence number for a member.
@@ -310,16 +298,15 @@ export class Tombstones {
   }
 
   /**
-   * Removes a dead node's log from this node, and returns it. If a subscriber may have missed the end of that log, then
-   * from now on every cursor that has not reached the first record after it, and does not name the log, gets a
-   * gap event.
+   * Removes a dead node's log from this node, and returns it. From now on, every cursor that has not reached the first
+   * record after that log, and does not name the log, gets a gap event.
    */
-  forget(id: NodeId, seq: number, nowMs: number): OriginLog | undefined {
+  forget(id: NodeId, seq: number): OriginLog | undefined {
     const origin = this.orderedLog.get(id)
     this.orderedLog.remove(id)
     const later = this.#ends.get(id)?.later
     const member = seq > 0 && later && this.orderedLog.get(later.member)
-    if (member && !this.#isMissedByNone(origin, nowMs)) {
+    if (member) {
       member.proxyFloors.push({ forgotten: id, seq: later.seq })
       for (const oldest of member.proxyFloors.splice(0, member.proxyFloors.length - proxyFloorsMax))
         member.evictedUpTo = Math.max(member.evictedUpTo, oldest.seq)

@@ -61,10 +61,10 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   store.subscribers.wake(before)
 }
 
-const forget = ({ tombstones, store, now }: InstallContext, sync: Sync, except: readonly LogEnd[] = []): void => {
+const forget = ({ tombstones, store }: InstallContext, sync: Sync, except: readonly LogEnd[] = []): void => {
   for (const [id, seq] of sync.forget) {
     const isKept = sync.members.includes(id) || except.some(([kept]) => kept === id)
-    const origin = isKept ? undefined : tombstones.forget(id, seq, now.ms)
+    const origin = isKept ? undefined : tombstones.forget(id, seq)
     if (origin) store.channels.forget(origin)
   }
 }

@@ -41,7 +41,7 @@ export class FollowedLog {
    * Commits all staged records together, after the followed node has sent everything that this observer lacked.
    * Returns false if records are still missing.
    */
-  begin(following: Following, nowMs: number): boolean {
+  begin(following: Following): boolean {
     const { orderedLog, tombstones, store, staging } = this.#log
     const { committed, lost, forgotten, horizon, time, deadEnds } = following
     if (committed.some(([id, seq]) => staging.reach(id) < seq)) return false
@@ -54,7 +54,7 @@ export class FollowedLog {
       store.skip(origin, [], Math.min(lost[i] ?? missing(), origin.committed))
     })
     const named = new Set(committed.map(([id]) => id))
-    for (const [id, seq] of forgotten) this.#forget(id, seq, named.has(id), nowMs)
+    for (const [id, seq] of forgotten) this.#forget(id, seq, named.has(id))
     tombstones.learnEnds(committed, deadEnds)
     tombstones.retire(following.retired)
     store.raiseHorizon(horizon, before, following.lossHorizon)
@@ -67,11 +67,11 @@ export class FollowedLog {
    * Discards a dead node's log up to `seq`, as the members have done. `isNamed` is true if the dead node has come back,
    * so that the node which this observer follows still lists the log. The records after `seq` are then kept.
    */
-  #forget(id: NodeId, seq: number, isNamed: boolean, nowMs: number): void {
+  #forget(id: NodeId, seq: number, isNamed: boolean): void {
     const { orderedLog, tombstones, store } = this.#log
     if ((orderedLog.get(id)?.forgotten ?? 0) >= seq && orderedLog.has(id)) return
     const isKept = isNamed || orderedLog.received(id) > seq
-    const origin = isKept ? tombstones.returned(id, seq) : tombstones.forget(id, seq, nowMs)
+    const origin = isKept ? tombstones.returned(id, seq) : tombstones.forget(id, seq)
     if (origin) store.channels.forget(origin, isKept ? seq : undefined)
   }
 

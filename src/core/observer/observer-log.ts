@@ -356,7 +356,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
     const { ms } = this.now
     const isForeign = this.log.isForeignTo(following)
     if (isForeign) this.#startOver()
-    if (isForeign || !this.log.begin(following, ms)) {
+    if (isForeign || !this.log.begin(following)) {
       this.#follow()
       return
     }

@@ -91,25 +91,27 @@ export const retiredNodeIsForgotten: Scenario = () => {
 
 /**
  * A cursor from one side of a partition is later than a message of the other side, and does not list its origin. That
- * origin is retired and forgotten by nodes that started after the partition.
+ * origin dies, and the cluster is quiet for long. The origin is then forgotten, with or without being retired first.
  */
-export const retiredAfterPartition: Scenario = () => {
-  const cluster = new AgedCluster('ab', { retentionMs: 5000, channelRetention: ['user:*=100:6s'] })
-  const [{ net }, a, b] = [cluster, cluster.node('a'), cluster.node('b')]
-  net.cut(a, b)
-  net.until(() => a.view === 'a' && b.view === 'b')
-  cluster.publish('a', message('user:1', 1))
-  net.pass(100)
-  cluster.publish('b', message('other', 2))
-  const cursor = cluster.tip('b')
-  net.mend(a, b)
-  net.until(() => a.view === 'ab' && b.view === 'ab')
-  cluster.replace('a', 'b')
-  cluster.replace('b', 'a')
-  net.pass(25_000)
-  cluster.publish('a', message('other', 3))
-  net.until(() => !cluster.node('a').engine.channels[0]?.orderedLog.has(a.id))
-  return expect(cluster.resume('a', cursor, ['user:1']), 'gap')
+export const forgottenAfterPartition: Scenario = () => {
+  const reads = [[], ['user:*=100:6s'], ['user:*=100:30s']].map((channelRetention) => {
+    const cluster = new AgedCluster('ab', { retentionMs: 5000, channelRetention })
+    const [{ net }, a, b] = [cluster, cluster.node('a'), cluster.node('b')]
+    net.cut(a, b)
+    net.until(() => a.view === 'a' && b.view === 'b')
+    cluster.publish('a', message('user:1', 1))
+    net.pass(100)
+    cluster.publish('b', message('other', 2))
+    const cursor = cluster.tip('b')
+    net.mend(a, b)
+    net.until(() => a.view === 'ab' && b.view === 'ab')
+    net.kill(a)
+    net.pass(25_000)
+    cluster.publish('b', message('other', 3))
+    net.until(() => !b.engine.channels[0]?.orderedLog.has(a.id))
+    return cluster.resume('b', cursor, ['user:1'])
+  })
+  return expect(reads.join(), 'gap,gap,gap')
 }
 
 /** The nodes remove the channels of the flood, and a restarted node learns of that only by their common prefix. */

@@ -30,13 +30,6 @@ export class LastValueCluster {
 
   /** Replaces a node by a new one, which joins through `via` and then accepts a message. Returns the old node. */
   restart(name: string, via: string, options: Partial<CoreOptions> = {}): SimulatedNode {
-    const old = this.replace(name, via, options)
-    this.publish(name, message('other', 0))
-    return old
-  }
-
-  /** Like `restart`, but publishes nothing. */
-  replace(name: string, via: string, options: Partial<CoreOptions> = {}): SimulatedNode {
     const { net } = this
     const old = this.node(name)
     net.kill(old)
@@ -45,6 +38,7 @@ export class LastValueCluster {
     for (const other of net.nodes) if (other.isAsleep) net.cut(node, other)
     net.link(node, this.node(via))
     net.until(() => node.engine.ready && node.view === this.node(via).view)
+    this.publish(name, message('other', 0))
     return old
   }
 

@@ -463,8 +463,8 @@ test('staging is full beyond what a sender can retain and have in flight', (t) =
 })
 
 test('a log that was discarded continues where it ended, when its origin returns', (t) => {
-  const { node, log, staging, take, texts } = start()
-  log.tombstones.forget(origin, 2, node.ms)
+  const { log, staging, take, texts } = start()
+  log.tombstones.forget(origin, 2)
   take([part(2, 3, { since: 2 })])
   staging.commit()
   t.strictSame(texts(), [3])

@@ -335,6 +335,8 @@ test('dead origins are forgotten when no cursor can need them', (t) => {
   net.pass(500)
   t.match(read(a, cursor).cursor, b.id, 'nor while an observer may serve that lacks this message')
   net.pass(1500)
+  t.match(read(a, cursor).cursor, b.id, 'nor while a cursor from before this message must get no gap')
+  net.pass(1600)
   a.publish(message('a', 2))
   net.pass(10)
   const delivery = a.deliveries.get(a.poll('earliest', ['a']))

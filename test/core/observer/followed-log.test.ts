@@ -60,7 +60,7 @@ const start = () => {
     return result
   }
   const begin = (committed: readonly LogEnd[], more?: Partial<Following>): boolean =>
-    within(() => observer.log.begin(following(committed, more), node.ms))
+    within(() => observer.log.begin(following(committed, more)))
   /** Delivers one record with this Lamport time, which is also its text. The source was at `before` until then. */
   const take = (before: readonly LogEnd[], origin: NodeId, tick: number, more = {}): boolean => {
     const seq = (new Map(before).get(origin) ?? 0) + 1

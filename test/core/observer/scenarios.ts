@@ -148,7 +148,8 @@ export const observerMissesRestart: Scenario = () => {
   net.kill(b)
   net.until(() => a.view === 'a')
   a.publish(message('b', 'later'))
-  net.pass(100)
+  // After this, only the observer's lag keeps the next view change from forgetting the dead node.
+  net.pass(3 * options.retentionMs + 100)
   net.link(a, net.add('b', { ...options, founder: false }))
   for (; observer.engine.ready; net.pass(100)) if (read(observer, tipOf(a)).gap) return 'a gap where nothing is missing'
   net.pass(2 * maxObserverLagMs)
