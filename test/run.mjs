@@ -11,7 +11,10 @@ import { posix, sep } from 'node:path'
 import { buildForTests } from '../build.mjs'
 
 /** A process that has not ended by then is stuck. tap ends it sooner, unless its event loop is blocked. */
-const processMsOf = ([file]) => (file.startsWith('test/soak/') ? 90 : 20) * 60_000
+const processMsOf = ([file]) => (/^test\/(soak|simulation)\//.test(file) ? 90 : 20) * 60_000
+
+/** The timeout of a file that sets none. A simulation may take long, because `.ci/run` gives it only spare CPU time. */
+const timeoutSecondsOf = ([file]) => (file.startsWith('test/simulation/') ? 3600 : 180)
 
 /** Runs the tests in a new process after each change, because a build error must not end the watch. Never returns. */
 const watchTests = async (names) => {
@@ -41,11 +44,12 @@ const allFiles = readdirSync('test', { recursive: true })
 const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
 const fuzzers = allFiles.filter((file) => file.endsWith('/fuzz.test.ts'))
 
-/** `jobs` processes run at once. Most process tests wait; simulations and soaks use all cores themselves. */
+/** `jobs` processes run at once. Most process and interop tests wait; simulations and soaks use all cores themselves. */
 const longSuites = {
   process: { files: filesIn('test/process'), jobs: 3 },
-  simulation: { files: [...filesIn('test/simulation'), ...fuzzers], jobs: 2, env: { CARILLON_FUZZ_LONG: '1' } },
-  interop: { files: filesIn('test/interop'), jobs: 2 },
+  simulation: { files: filesIn('test/simulation'), jobs: 2 },
+  fuzz: { files: fuzzers, jobs: 2, env: { CARILLON_FUZZ_LONG: '1' } },
+  interop: { files: filesIn('test/interop'), jobs: 3 },
   soak: { files: filesIn('test/soak'), jobs: 1 },
 }
 const unitFiles = allFiles.filter((file) => !Object.hasOwn(longSuites, file.split('/')[1]))
@@ -84,7 +88,7 @@ const scriptFor = (files) => {
 const runProcess = (files, env) =>
   new Promise((resolve) => {
     const child = spawn(process.execPath, ['--enable-source-maps', scriptFor(files)], {
-      env: { TAP_TIMEOUT: '180', ...process.env, ...env },
+      env: { TAP_TIMEOUT: `${timeoutSecondsOf(files)}`, ...process.env, ...env },
       stdio: ['ignore', 'pipe', 'pipe'],
       timeout: processMsOf(files),
       killSignal: 'SIGKILL',
@@ -110,8 +114,13 @@ const report = (file, { output, status }, seconds, isAlone) => {
   console.log(`${failed > 0 ? 'FAIL' : 'ok  '} ${seconds.toFixed(1).padStart(6)} s  ${file}`)
 }
 
+/** The timeout that a file sets for itself, in milliseconds, or 0. It is a rough measure of the file's duration. */
+const readTimeoutMs = ([file]) =>
+  Number(/^tap\.setTimeout\(([\d_]+)\)/m.exec(readFileSync(file, 'utf8'))?.[1].replaceAll('_', '') ?? 0)
+
 const runSuite = async (suite) => {
-  const queue = [...processesOf(suite)]
+  // Long files start first, so that none of them runs alone at the end.
+  const queue = [...processesOf(suite)].sort(([, a], [, b]) => readTimeoutMs(b) - readTimeoutMs(a))
   const work = async () => {
     while (queue.length > 0) {
       const [name, files] = queue.shift()

@@ -1,5 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { readdirSync, renameSync } from 'node:fs'
+import { basename } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { build } from 'esbuild'
 import { fromRoot, readText } from '../support/paths.js'
@@ -13,17 +14,19 @@ const readCore = (): Map<string, string> => {
   return new Map(sources.map((name) => [fromRoot('src/core', name), readText('src/core', name)]))
 }
 
-/** Returns the sources of the core, by path, with the edits of a mutant. Each text must occur exactly once. */
+const core = readCore()
+
+/** Returns the sources that a mutant changes, by path, with its edits. Each text must occur exactly once. */
 export const mutatedSources = (name: string): ReadonlyMap<string, string> => {
   const mutant = (mutants as Record<string, Mutant>)[name]
   if (!mutant) throw new RangeError(`there is no mutant ${name}`)
-  const sources = readCore()
+  const sources = new Map<string, string>()
   for (const [from, to] of mutant.edits) {
     let count = 0
-    for (const [path, text] of sources) {
-      const parts = text.split(from)
+    for (const [path, text] of core) {
+      const parts = (sources.get(path) ?? text).split(from)
       count += parts.length - 1
-      sources.set(path, parts.join(to))
+      if (parts.length > 1) sources.set(path, parts.join(to))
     }
     if (count !== 1) throw new Error(`the mutant ${name} replaces a text that occurs ${count} times: ${from}`)
   }
@@ -39,6 +42,8 @@ const buildMutant = async (name: string): Promise<Subject> => {
     const contents = sources.get(path)
     return contents === undefined ? undefined : { contents, loader: 'ts' as const }
   }
+  // Each call of a plugin is slow, so esbuild reads the unchanged files itself.
+  const filter = new RegExp([...sources.keys()].map((each) => basename(each)).join('|'))
   await build({
     entryPoints: [fromRoot('test/simulation/subject.ts')],
     outfile,
@@ -48,7 +53,7 @@ const buildMutant = async (name: string): Promise<Subject> => {
     format: 'esm',
     target: 'node20',
     logLevel: 'error',
-    plugins: [{ name: 'mutant', setup: ({ onLoad }) => onLoad({ filter: /\.ts$/ }, load) }],
+    plugins: [{ name: 'mutant', setup: ({ onLoad }) => onLoad({ filter }, load) }],
   })
   renameSync(outfile, path)
   return await import(pathToFileURL(path).href)

@@ -1,19 +1,16 @@
-import { readFileSync } from 'node:fs'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { createTypeCheck } from '../mutation/type-errors.js'
 import { fromRoot } from '../support/paths.js'
 import { type Done, runAll, type Task, tasksFor } from './jobs.js'
 import { loadSubject, mutatedSources } from './load-subject.js'
 import { type Mutant, mutants } from './mutants.js'
 
-tap.setTimeout(1_200_000)
-
 /** A change of the simulator or the core makes another run of each seed. This many seeds are then tried instead. */
 const searchedSeeds = 200
 
 const all = Object.entries<Mutant>(mutants)
 
-test('scenarios catch their mutants, and pass without them', { timeout: 600_000 }, async (t) => {
+test('scenarios catch their mutants, and pass without them', async (t) => {
   const intact = await loadSubject(undefined)
   for (const caughtBy of new Set(all.map(([, { caughtBy }]) => caughtBy)))
     if (typeof caughtBy === 'string') t.equal(intact.scenarios[caughtBy](), undefined, `${caughtBy} passes`)
@@ -28,17 +25,20 @@ test('scenarios catch their mutants, and pass without them', { timeout: 600_000 
 /** The compiler's codes for a name, a property or an export that does not exist, and for a missing argument. */
 const typingErrors = [2304, 2305, 2339, 2551, 2552, 2554]
 
-test('no mutant dies of its own typing error', { timeout: 600_000 }, (t) => {
+test('no mutant dies of its own typing error', (t) => {
   const check = createTypeCheck(fromRoot('tsconfig.json'))
+  const findErrors = (sources: ReadonlyMap<string, string>) =>
+    check(sources)
+      .filter(({ code }) => typingErrors.includes(code))
+      .map(({ file, messageText }) => [file?.fileName, messageText])
+  // Starting the compiler takes long. So the mutants of a single file are checked together, as copies beside that file.
+  const copies = new Map<string, string>()
   for (const [name] of all) {
-    const changed = [...mutatedSources(name)].filter(([path, text]) => text !== readFileSync(path, 'utf8'))
-    const errors = check(new Map(changed)).filter(({ code }) => typingErrors.includes(code))
-    t.strictSame(
-      errors.map(({ messageText }) => messageText),
-      [],
-      name,
-    )
+    const changed = mutatedSources(name)
+    if (changed.size > 1) t.strictSame(findErrors(changed), [], name)
+    else for (const [path, text] of changed) copies.set(path.replace(/ts$/, `${name}.ts`), text)
   }
+  t.strictSame(findErrors(copies), [], `${copies.size} mutants of a single file`)
   t.end()
 })
 
@@ -56,7 +56,7 @@ const search = async (tasks: readonly Task[]): Promise<Done | undefined> => {
   return found
 }
 
-test('seeds catch their mutants, and pass without them', { timeout: 1_200_000 }, async (t) => {
+test('seeds catch their mutants, and pass without them', async (t) => {
   const named = all.flatMap(([mutant, { caughtBy }]) =>
     typeof caughtBy === 'string' ? [] : [{ mutant, profile: caughtBy[0], seed: caughtBy[1], twice: false }],
   )

@@ -1,11 +1,8 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { message } from '../support/single-node.js'
 import { scenarioOf } from './scenario.js'
 import { Trace } from './trace.js'
 import { World } from './world.js'
-
-// For the file as a whole: the runner's own limit is shorter.
-tap.setTimeout(600_000)
 
 const publishEveryMs = 50
 /** After its return a node takes part again within this time. */

@@ -1,8 +1,5 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { type Done, runAll, type Task, tasksFor } from './jobs.js'
-
-// For the file as a whole: the runner's own limit is shorter.
-tap.setTimeout(600_000)
 
 /** Seeds of each kind: for a pull request. `npm run simulate -- --seeds 20000 --profile all` is for the night. */
 const shares: readonly (readonly [profile: string, count: number])[] = [
@@ -50,7 +47,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['weakswarm', 10],
 ]
 
-test('no seed breaks a promise', { timeout: 600_000 }, async (t) => {
+test('no seed breaks a promise', async (t) => {
   const tasks: Task[] = shares.flatMap(([profile, count]) => tasksFor(profile, 1, count))
   let runs = 0
   const on = ({ verdict, unsteady }: Done): undefined => {

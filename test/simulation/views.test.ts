@@ -1,4 +1,4 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import {
   cutCable,
   dieOftenApart,
@@ -13,7 +13,6 @@ import {
 import { play } from '../support/play.js'
 
 // These scenarios take seconds. The quick ones are in test/core/mesh.
-tap.setTimeout(180_000)
 
 test('one cut cable of three changes no view, whichever it is and however it is cut', (t) => {
   play(t, cutCable)
