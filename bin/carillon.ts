@@ -3,6 +3,10 @@
 // loaded after this call. So everything else is imported dynamically.
 process.setSourceMapsEnabled(true)
 
+// An unhandled SIGHUP would kill a node that is still loading. It has not read its configuration yet, so there is nothing
+// to reload.
+if (process.argv[2] === 'start') process.on('SIGHUP', () => {})
+
 const { commands, main } = await import('../src/cli/program.js')
 
 await main({ ...commands, bench: () => import('../bench/command.js') })

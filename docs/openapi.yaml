@@ -328,7 +328,8 @@ paths:
     get:
       summary: An example chat application
       responses:
-        '200': { description: An HTML page., content: { text/html: {} } }
+        '200': { description: An HTML page. A node with authentication needs `--example`., content: { text/html: {} } }
+        4XX: { $ref: '#/components/responses/Refused' }
 
   /carillon.js:
     get:

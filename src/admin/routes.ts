@@ -223,6 +223,8 @@ export class Admin {
    * nodes (see `#stop`).
    */
   #example(request: HttpRequest): PageView {
+    if (this.context.authenticator && !this.context.options.example)
+      throw new BusError('not_found', 'a node with authentication serves the demo only with --example')
     return (this.stopNode && isLocal(request) ? trialExample() : example()).answer(request.headers)
   }
 

@@ -35,13 +35,13 @@ const stoppedMs = 8000
 const program = process.env['npm_command'] ? 'npx --no-install carillon' : 'carillon'
 
 /** Returns example commands with the options for this cluster. */
-const hints = (urls: readonly string[], { auth, apiKey: key }: Partial<Options>, joining: string): string => {
+const hints = (urls: readonly string[], { auth, apiKey: key, example }: Partial<Options>, joining: string): string => {
   const isDefault = urls.every((url, i) => url === localServers[i])
   const server = isDefault ? '' : ` --server ${urls.join(',')}`
   const advice = key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key from --api-key-file'
   const token = auth === undefined || auth === 'none' ? '' : `\nThese commands need an API key: ${advice}`
   return [
-    `Open the live demo: ${urls[0]}/example`,
+    token === '' || example ? `Open the live demo: ${urls[0]}/example` : `Open the status page: ${urls[0]}`,
     'Or run these commands in two other terminals, from this directory:',
     `  ${program} subscribe hello${server}`,
     `  ${program} publish hello hi${server}${token}`,

@@ -94,7 +94,7 @@ class PublishConnection {
     for (const name in headers) head += `${name}: ${headers[name]}\r\n`
     this.#socket.write(`${head}content-length: ${Buffer.byteLength(body)}\r\n\r\n${body}`)
     this.#assign(listener)
-    return { abort: () => this.#listener === listener && this.#close() }
+    return { abort: () => this.#listener === listener && this.#closeAll() }
   }
 
   /** Handles bytes that have arrived on the connection. `bytes` is null when the connection has ended. */
@@ -145,14 +145,23 @@ class PublishConnection {
     // Reuse the connection only if the whole request has been sent. A server may respond before it has read the whole
     // request, and the next request must not wait behind the unsent bytes.
     if (staysOpen && this.#socket.readable && this.#socket.writableLength === 0) idle.push(this)
+    else if (reply.status === 503) this.#closeAll()
     else this.#close()
     listener?.answered(reply)
   }
 
   #fail(error: unknown): void {
     const listener = this.#listener
-    this.#close()
+    this.#closeAll()
     listener?.failed(error)
+  }
+
+  /**
+   * Closes this connection after a failure or a timeout, together with the idle connections to the same server. They may
+   * lead to the same failed node, and each would waste an attempt.
+   */
+  #closeAll(): void {
+    for (const each of [this, ...idle]) if (each.#origin === this.#origin) each.#close()
   }
 
   #close(): void {

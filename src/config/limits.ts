@@ -140,6 +140,7 @@ const httpLimitsFor = (options: Options): HttpOptions => ({
   maxConnectionsPerAddress: options.maxConnectionsPerAddress,
   maxTenantShare: options.maxTenantShare,
   standardSockets: options.standardSockets,
+  example: options.example,
 })
 
 export const limitsFor = (options: Options, overrides: LimitOverrides = {}): Limits => ({

@@ -143,6 +143,8 @@ const access = {
     help: 'File with API keys for trusted backends, one per line. Settings after a key define its permissions.' },
   insecure: { kind: 'flag', default: false,
     help: 'Allow unauthenticated clients on a public address.' },
+  example: { kind: 'flag', default: http.example,
+    advanced: true, help: 'Serve the demo chat at /example even though clients must authenticate.' },
   allowHost: { kind: 'hosts', reload: true, default: http.allowHost,
     help: 'Allowed Host headers for --admin-listen, and for clients when --auth is none. * allows any. IP addresses, --url and private host names are always allowed.' },
   corsOrigin: { kind: 'origins', reload: true, default: http.corsOrigins,

@@ -61,3 +61,9 @@ export interface ResultHandler extends Subscriber {
    */
   settle(effect: Effect): void
 }
+
+/**
+ * True if the node is not ready, for any reason but a shutdown, which releases its clients gradually. Such a node keeps
+ * no connections open: behind a TCP load balancer, a client can reach another node only by reconnecting.
+ */
+export const isUnready = (node: NodeHandle): boolean => !(node.ready && node.serves) && !node.draining

@@ -91,6 +91,11 @@ export const httpDefaults = {
   /** How often the time limits of connections are checked. A limit may therefore take effect up to this much later. */
   checkMs: 5000,
   /**
+   * The idle timeout of keep-alive connections while the node is not ready. Each one that stays in a client's pool costs
+   * that client a failed attempt.
+   */
+  unreadyKeepAliveMs: 1000,
+  /**
    * An idle connection is closed after this time. It is longer than the defaults of common proxies, because the proxy
    * must be the one that closes first.
    */
@@ -222,6 +227,8 @@ export const httpDefaults = {
   fastPath: true,
   /** If true, client connections use only documented functions of Node.js, which is slower. */
   standardSockets: false,
+  /** If true, the demo at `/example` is served even with access control. */
+  example: false,
   /**
    * The ids that this node accepts when a client names the cluster that it expects. The first is the current id, which
    * the node tells to clients. The others date from before a secret rotation. See `identifyCluster`.

@@ -3,11 +3,13 @@
 // `Connection` passes its input to an `HttpProtocol`, which turns each head into an `HttpRequest` and feeds it the
 // body. The next request is read only when the previous one has its response. So pipelined requests are answered in
 // order, and take no memory while they wait. Common heads take the fast path, and node:http parses all others.
+
 import type { IncomingMessage, Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import type { Sheddable } from '../runtime/work-queue.js'
 import type { Identity } from './access/authenticator.js'
 import { isForwarded } from './access/client-address.js'
+import { isUnready } from './bus.js'
 import type { Connection, ConnectionHandler } from './connections/connection.js'
 import { createErrorResponse, type ErrorResponse, shedding, toErrorResponse } from './errors.js'
 import type { FastPath, KnownHead } from './fast-path.js'
@@ -135,10 +137,12 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   get deadlineMs(): number {
-    const { headerTimeoutMs, bodyTimeoutMs, keepAliveTimeoutMs } = this.context.requests.options
+    const { bus, options } = this.context.requests
+    const { headerTimeoutMs, bodyTimeoutMs, keepAliveTimeoutMs, unreadyKeepAliveMs } = options
     if (this.isBusy || this.connection.hasInput) return Number.POSITIVE_INFINITY
     if (this.request) return this.#sinceMs + bodyTimeoutMs
-    return this.#sinceMs + (this.#parser || this.#isNew ? headerTimeoutMs : keepAliveTimeoutMs)
+    if (this.#parser || this.#isNew) return this.#sinceMs + headerTimeoutMs
+    return this.#sinceMs + (isUnready(bus) ? unreadyKeepAliveMs : keepAliveTimeoutMs)
   }
 
   read(bytes: Buffer, at: number, size: number): number {

@@ -12,6 +12,7 @@ import { type Output, plain } from '../runtime/rope.js'
 import { type Sheddable, sheddingLimits } from '../runtime/work-queue.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
 import { anonymous, type Identity, type Permission } from './access/authenticator.js'
+import { isUnready } from './bus.js'
 import { type Authorized, type BusContext, BusRequest, type PublishCommand } from './bus-request.js'
 import { RequestBody } from './connections/body.js'
 import type { Connection } from './connections/connection.js'
@@ -420,12 +421,12 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   }
 
   /**
-   * True if the connection must close after this response: the client has requested that, the node is stopping, or load
-   * balancing wants the client to reconnect to another node.
+   * True if the connection must close after this response: the client has requested that, the node is stopping or not
+   * ready, or load balancing wants the client to reconnect to another node.
    */
   get #mustClose(): boolean {
     const { bus, connections } = this.context
-    return this.head.isLast || bus.draining || connections.isClosing || this.connection.isLeaving
+    return this.head.isLast || bus.draining || isUnready(bus) || connections.isClosing || this.connection.isLeaving
   }
 
   /**

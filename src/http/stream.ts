@@ -9,7 +9,7 @@ import type { TrackedName } from '../core/occupancy/tracker.js'
 import type { Delivery, Effect, From, Membership } from '../core/step.js'
 import { type Output, plain } from '../runtime/rope.js'
 import type { Identity } from './access/authenticator.js'
-import type { NodeHandle, ResultHandler } from './bus.js'
+import { isUnready, type NodeHandle, type ResultHandler } from './bus.js'
 import type { Authorized, BusContext } from './bus-request.js'
 import { readsTooSlowly } from './client-events.js'
 import { readingMs } from './connections/connection.js'
@@ -64,6 +64,7 @@ export interface StreamTransport {
 }
 
 const moved = createErrorResponse('moved', 'other nodes have fewer subscribers: reconnect with the last cursor')
+const notReady = createErrorResponse('not_ready', 'the node is not ready: reconnect with the last cursor')
 
 /**
  * The state of a stream's message flow.
@@ -135,6 +136,8 @@ export class Stream implements ResultHandler {
   /** Where a stream without a cursor begins, such as `earliest`. */
   #from: From = 'earliest'
   needsBarrier = false
+  /** True if a subscription or publish on this connection was refused with `not_ready`. */
+  wasRefused = false
   /**
    * Which one-time notification the stream's transport (SSE or WebSocket) gets next: first `started`, when the starting
    * cursor is known, and then `caughtUp`, when all stored messages have been sent.
@@ -553,12 +556,13 @@ export class Streams {
     const previousMs = this.nowMs
     this.nowMs = Math.floor(ms)
     const due = new Set<Stream>()
+    const mayStrand = isUnready(this.bus)
     for (const stream of this.#all) {
       // Check for a slow reader only on streams that have written recently, or are known to have unsent or skipped
       // data. Inspecting every idle socket would cost several CPU cache misses each.
       const mayBeSlow = stream.writtenMs >= previousMs || stream.unsentSinceMs <= previousMs || stream.skippedBytes > 0
       if (mayBeSlow && this.#isSlow(stream)) workQueue.defer(() => this.#endSlow(stream))
-      else if (stream.watch?.check(this.nowMs)) due.add(stream)
+      else if (stream.watch?.check(this.nowMs) || (mayStrand && this.#isStranded(stream))) due.add(stream)
       else if (this.#hasExpired(stream) || this.#isStale(stream) || this.#isIdle(stream))
         due.add(stream.parent ?? stream)
     }
@@ -589,7 +593,8 @@ export class Streams {
       if (this.#hasExpired(stream)) {
         stream.request.reportAccess('connected', undefined, expired)
         stream.end(toErrorResponse(expired))
-      } else if (this.#isStale(stream)) void this.#recheck(stream)
+      } else if (this.#isStranded(stream)) stream.end(notReady)
+      else if (this.#isStale(stream)) void this.#recheck(stream)
       if (stream.isClosed || !idle.has(stream)) continue
       stream.probedMs &&= this.nowMs
       stream.transport.checkClient?.()
@@ -627,6 +632,14 @@ export class Streams {
     this.#slow++
     this.context.counters.cutOff('slow_subscriber', stream.request.clientAddress)
     stream.end('slow')
+  }
+
+  /**
+   * True for a connection that this node cannot serve. A node on JetStream can serve some clients while it is not ready,
+   * so it ends only the connections of those that it has refused.
+   */
+  #isStranded({ parent, wasRefused }: Stream): boolean {
+    return !parent && isUnready(this.bus) && (wasRefused || !this.bus.serves)
   }
 
   #hasExpired({ parent, identity: { untilMs } }: Stream): boolean {

@@ -59,7 +59,9 @@ export class StepLoop {
 
   start(engine: Engine): void {
     this.#engine = engine
-    this.#run(engine, { type: 'tick' })
+    // The queued inputs go first. They say that peers are being dialled, so that a slow start does not found a cluster.
+    this.#queuedInputs.push({ type: 'tick' })
+    this.#run(engine, this.#queuedInputs.shift() as Input)
   }
 
   close(): void {

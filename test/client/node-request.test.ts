@@ -242,3 +242,20 @@ test('an error page that trickles in does not count as progress', async (t) => {
   for (const part of ['HTTP/1.1 502 No\r\n\r\n', 'one', 'two', null]) await nextTurn(sockets[0]?.push(part))
   t.equal((await asked).type, 'response')
 })
+
+const unready = 'HTTP/1.1 503 No\r\nConnection: close\r\nContent-Length: 0\r\n\r\n'
+const failures: Record<string, Respond> = {
+  'a timeout': (_socket, abort) => abort(),
+  'a reset': (socket) => socket.resetAndDestroy(),
+  'the refusal of a node that is not ready': unready,
+}
+
+for (const [what, respond] of Object.entries(failures))
+  test(`${what} closes the idle connections to that server, and to no other`, async (t) => {
+    const [failing, other] = [await serve(t), await serve(t)]
+    await Promise.all([other.ask(ok()), ...Array.from({ length: 10 }, () => failing.ask(ok()))])
+    void failing.ask(respond)
+    await until('all are closed', () => failing.sockets.every(({ destroyed }) => destroyed))
+    await other.ask(ok())
+    t.strictSame([failing.sockets.length, other.sockets.length], [10, 1])
+  })

@@ -19,8 +19,8 @@ const refusal = (given: { readonly [name: string]: unknown }): string => {
   return 'taken'
 }
 
-test('a node has at most 79 options', (t) => {
-  t.ok(optionNames.length <= 79, `${optionNames.length} options`)
+test('a node has at most 80 options', (t) => {
+  t.ok(optionNames.length <= 80, `${optionNames.length} options`)
   t.end()
 })
 

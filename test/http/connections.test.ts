@@ -141,7 +141,7 @@ test('only a limited number of refused connections linger', async (t) => {
 
 test('a node that is full or outvoted ends a connection after a 503, so that a balancer may choose another', async (t) => {
   const { bus, connect } = openPort(t)
-  bus.ready = false
+  bus.outcome = () => ({ ok: false, code: 'overloaded', reason: 'no memory' })
   t.equal((await connect().send(publish())).state, 'open')
   for (const health of [{ isFull: true }, { hasAuthMismatch: true }]) {
     bus.health = health
@@ -149,6 +149,17 @@ test('a node that is full or outvoted ends a connection after a 503, so that a b
     t.strictSame(socket.statuses, [404, 503])
     t.equal(socket.state, 'ended')
   }
+})
+
+test('a node that is not ready ends a connection after any response, or after unreadyKeepAliveMs', async (t) => {
+  const { bus, connect, pass } = openPort(t, { unreadyKeepAliveMs: 1000 })
+  const idle = await connect().send(health)
+  bus.ready = false
+  for (const request of [health, publish()]) t.equal((await connect().send(request)).state, 'ended')
+  await pass(900)
+  t.equal(idle.state, 'open')
+  await pass(200)
+  t.not(idle.state, 'open')
 })
 
 test('a closing port drops idle connections, finishes the others, and is done when the last has gone', async (t) => {

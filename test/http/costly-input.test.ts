@@ -187,7 +187,7 @@ test('large WebSocket messages keep their order, also if the client closes at on
 
 test('streams whose tokens expire together end in several turns', async (t) => {
   const parts = { options: httpDefaults, connections: { unsentBytes: 0 }, workQueue: new WorkQueue(httpDefaults) }
-  const streams = new Streams(parts as never)
+  const streams = new Streams({ ...parts, bus: { ready: true, serves: true } } as never)
   const counts = streams.countsOf('ws')
   for (let i = 0; i < 100; i++) {
     const end = (): void => streams.remove(Object.assign(stream, { isClosed: true }))

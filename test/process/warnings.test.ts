@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { isTemporary, resolveHost } from '../../src/backend/mesh/dialer.js'
 import { certificateWarnings } from '../../src/runtime/tls.js'
 import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
@@ -9,7 +10,9 @@ test('a name that does not resolve is a warning in the log and in the status', a
   const ports = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0']
   const cli = Cli.start({ core: { bootstrapMs: 100 } }, [...ports, '--join', 'nowhere.invalid:7500'])
   t.teardown(() => cli.kill())
-  const warning = 'nowhere.invalid does not resolve; this node runs alone: check --join and DNS'
+  // On a machine without a DNS server, the failure is temporary.
+  const effect = (await resolveHost('nowhere.invalid').catch(isTemporary)) ? 'waits for a DNS server' : 'runs alone'
+  const warning = `nowhere.invalid does not resolve; this node ${effect}: check --join and DNS`
   await cli.shows(new RegExp(`"level":40,.*"reason":"${warning}"`), 'stderr')
   const [, url] = await cli.shows(/"url":"([^"]+)"/, 'stderr')
   const status = (await (await fetch(`${url}/cluster`)).json()) as object

@@ -89,6 +89,8 @@ export class Dialer {
   #reported = JSON.stringify([[], false])
   /** The host names in `--join` whose first DNS lookup has not finished yet. */
   readonly #unresolved = new Set<string>()
+  /** The host names in `--join` whose last DNS lookup has failed temporarily. */
+  readonly #failing = new Set<string>()
   #resolveTimer: NodeJS.Timeout | undefined
 
   constructor(dependencies: DialerDependencies) {
@@ -140,11 +142,16 @@ export class Dialer {
    * dialled, unless a node was found at that address.
    */
   async #lookUp(address: string): Promise<void> {
-    const ips = await this.#dependencies.resolve(parseAddress(address)?.host ?? '').catch((): string[] => [])
+    const ips = await this.#dependencies
+      .resolve(parseAddress(address)?.host ?? '')
+      .catch((error): string[] | undefined => (isTemporary(error) ? undefined : []))
     this.#unresolved.delete(address)
+    if (ips) this.#failing.delete(address)
+    else this.#failing.add(address)
     for (const target of this.#targets.values())
-      if (target.address === address && target.ip && !ips.includes(target.ip) && !target.peer) this.#remove(target)
-    for (const ip of ips) this.#add(address, true, ip)
+      if (target.address === address && target.ip && ips && !ips.includes(target.ip) && !target.peer)
+        this.#remove(target)
+    for (const ip of ips ?? []) this.#add(address, true, ip)
     if (!this.#closed) this.#report()
   }
 
@@ -256,9 +263,12 @@ export class Dialer {
       const reason = seed && peer && hasNoMember ? observerOnly : refusal
       return reason ? [{ address, reason }] : []
     })
+    // A name that fails temporarily may hide a running cluster. Once this node has found a peer, that name is
+    // treated like an unreachable node, because some resolvers fail in this way for a stopped container.
+    const awaitsDns = this.#failing.size > 0 && targets.every(({ peer }) => !peer)
     // Until every `--join` address has been tried, this node does not know whether a cluster exists. Other addresses do
     // not matter here, because they can only have been learned from an existing cluster.
-    const isUndecided = this.#unresolved.size > 0 || seeds.some(({ isTried }) => !isTried)
+    const isUndecided = this.#unresolved.size > 0 || awaitsDns || seeds.some(({ isTried }) => !isTried)
     const report = JSON.stringify([refusals, isUndecided])
     if (report === this.#reported) return
     this.#reported = report
@@ -342,6 +352,9 @@ export const delayMs = (attempts: number, options: PeerOptions, chance: number):
   const full = Math.min(options.dialMaxMs, options.dialMinMs * 2 ** Math.min(attempts - 2, 30))
   return full * (0.5 + chance / 2)
 }
+
+/** True if a DNS lookup has failed without an answer, as opposed to the answer that the name does not exist. */
+export const isTemporary = (error: unknown): boolean => (error as NodeJS.ErrnoException).code !== 'ENOTFOUND'
 
 export const resolveHost: Resolve = async (host) => {
   const found = await lookup(host, { all: true })

@@ -13,7 +13,7 @@ import { resolveAddresses } from '../../runtime/listening.js'
 import type { Tls } from '../../runtime/tls.js'
 import type { Backend, BackendOptions } from '../backend.js'
 import { protocols } from '../wire/versions.js'
-import { isNamed, resolveHost } from './dialer.js'
+import { isNamed, isTemporary, resolveHost } from './dialer.js'
 import type { PeerOptions } from './limits.js'
 import { Links } from './links.js'
 
@@ -36,8 +36,8 @@ export class Mesh implements Backend {
   readonly #dependencies: BackendOptions
   readonly #options: MeshOptions
   readonly #links: Links
-  /** The host names of `--join` or `--observe` whose last DNS lookup failed. */
-  readonly #unknownNames = new Set<string>()
+  /** The host names of `--join` or `--observe` whose last DNS lookup failed, each with its error. */
+  readonly #unknownNames = new Map<string, unknown>()
 
   constructor(options: MeshOptions, dependencies: BackendOptions) {
     this.#options = options
@@ -58,7 +58,7 @@ export class Mesh implements Backend {
   }
 
   get warnings(): readonly string[] {
-    return [...this.#unknownNames].map((name) => this.#warningFor(name))
+    return [...this.#unknownNames.keys()].map((name) => this.#warningFor(name))
   }
 
   get founds(): boolean {
@@ -136,7 +136,7 @@ export class Mesh implements Backend {
       return ips
     } catch (error) {
       const isNew = !this.#unknownNames.has(name)
-      this.#unknownNames.add(name)
+      this.#unknownNames.set(name, error)
       if (isNew) this.#dependencies.report({ event: 'dns_lookup_failed', detail: { reason: this.#warningFor(name) } })
       throw error
     }
@@ -146,6 +146,7 @@ export class Mesh implements Backend {
     const isKnown = (address: string): boolean => !this.#unknownNames.has(parseAddress(address)?.host ?? '')
     const isAlone = this.#links.peers.length === 0 && !this.#joinAddresses.some(isKnown)
     const option = this.#observes ? '--observe' : '--join'
-    return `${name} does not resolve${isAlone ? '; this node runs alone' : ''}: check ${option} and DNS`
+    const effect = isTemporary(this.#unknownNames.get(name)) ? 'waits for a DNS server' : 'runs alone'
+    return `${name} does not resolve${isAlone ? `; this node ${effect}` : ''}: check ${option} and DNS`
   }
 }

@@ -220,6 +220,7 @@ export class Subscriptions {
     const { request } = this.parent
     this.remove(subscription)
     request.context.counters.refuse(refusal, request.concerned)
+    this.parent.wasRefused ||= refusal.code === 'not_ready'
     this.parent.write(this.frames.one('error', subscription, refusal.body))
   }
 }

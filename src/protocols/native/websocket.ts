@@ -247,6 +247,7 @@ class WebSocketProtocol implements StreamTransport, FrameListener {
 
   notPublished(id: RequestId, response: ErrorResponse): void {
     this.#publishing--
+    this.stream.wasRefused ||= response.code === 'not_ready'
     this.#refuse(response, id)
   }
 

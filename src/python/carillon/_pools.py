@@ -64,6 +64,9 @@ class Pools:
             return None
         finally:
             _current_call.reset(previous)
+        # A node that is not ready closes the connection. Idle connections may lead to that node too, so drop them.
+        if response.status == 503 and response.headers.get('Connection') == 'close':
+            self._managers.pop(call.url, None)
         return call.finish(response.status, response.headers, response.data)
 
     def _open(self, url: str) -> urllib3.PoolManager:

@@ -35,6 +35,7 @@ test('it reloads by SIGHUP, has time to drain, and files for all connections', (
   t.equal(setting('Type'), 'exec')
   t.equal(setting('Environment'), `NODE_OPTIONS=${heapOption}`)
   t.equal(setting('Restart'), 'on-failure')
+  t.equal(setting('RestartForceExitStatus'), 'SIGHUP', 'a reload before Node.js has started')
   t.equal(setting('RestartPreventExitStatus'), '2', 'wrong usage')
   compare(t, Number(setting('TimeoutStopSec')), '>', defaults.drainTimeout)
   compare(t, Number(setting('LimitNOFILE')), '>', defaults.maxConnections + peerDefaults.linksMax)

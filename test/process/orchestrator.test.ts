@@ -1,0 +1,114 @@
+// What an orchestrator such as Kubernetes or systemd expects of a node.
+import dns from 'node:dns/promises'
+import { once } from 'node:events'
+import { syncBuiltinESMExports } from 'node:module'
+import { connect } from 'node:net'
+import { join } from 'node:path'
+import { type Test, test } from 'tap'
+import { WebSocket } from 'ws'
+import { secret as jwtSecret } from '../support/auth-server.js'
+import { Cli } from '../support/cli.js'
+import { host } from '../support/free-port.js'
+import { StartedNode } from '../support/started-node.js'
+import { agreed, poll, publish, secret, startNode } from '../support/test-nodes.js'
+import { until } from '../support/until.js'
+
+/** Opens a connection of each kind, as a client that never closes one. Returns a function that names the open ones. */
+const openConnections = async (t: Test, port: number): Promise<() => readonly string[]> => {
+  const open = new Set<string>()
+  for (const [name, path] of Object.entries({ idle: '/livez', sse: '/main/bus/events?channel=a' })) {
+    const socket = connect(port, host).on('close', () => open.delete(name))
+    t.teardown(() => socket.destroy())
+    socket.write(`GET ${path} HTTP/1.1\r\nHost: a\r\n\r\n`)
+    await once(socket.resume(), 'data')
+    open.add(name)
+  }
+  for (const name of ['publishing socket', 'subscribed socket']) {
+    const socket = new WebSocket(`ws://${host}:${port}/main/bus/socket`).on('close', () => open.delete(name))
+    t.teardown(() => socket.terminate())
+    await once(socket, 'open')
+    if (name === 'subscribed socket') socket.send('{"type":"subscribe","subscription":1,"channels":["a"]}')
+    open.add(name)
+  }
+  return () => [...open]
+}
+
+for (const workers of ['0', '1'])
+  test(`with ${workers} workers, a view change ends no connection, and a lost quorum ends all`, async (t) => {
+    const flags = ['--quorum', '2', '--workers', workers, '--balance', 'off', '--keep-alive-timeout', '3600']
+    const node = await StartedNode.start(t, [...flags, '--suspect-timeout', '30', '--max-observer-lag', '3600'])
+    const options = { quorum: 2, suspectTimeout: 30, join: [`${host}:${node.peerPort}`] }
+    await node.answers('/livez', 200)
+    const second = await startNode(t, options)
+    await node.answers('/readyz', 200)
+    const listOpen = await openConnections(t, node.port)
+    const readHeader = async () => (await fetch(`http://${host}:${node.port}/livez`)).headers.get('connection')
+
+    const third = await startNode(t, options)
+    await until('the third node has joined', () => third.ready, 60_000)
+    await third.close()
+    t.equal((await node.publish()).status, 200)
+    t.equal(listOpen().length, 4)
+    t.not(await readHeader(), 'close')
+
+    await second.close()
+    await node.answers('/readyz', 503)
+    await until('all connections are closed', () => listOpen().length === 0, 60_000)
+    t.equal(await readHeader(), 'close')
+  })
+
+test('a node founds no cluster while DNS fails temporarily', async (t) => {
+  const { lookup } = dns
+  let code = 'EAI_AGAIN'
+  let failures = 0
+  const failing = (name: string, options: object) => {
+    if (name !== 'peers.test' || code === '') return lookup(host, options)
+    failures++
+    return Promise.reject(Object.assign(new Error(code), { code }))
+  }
+  Object.assign(dns, { lookup: failing })
+  syncBuiltinESMExports()
+  const running = await startNode(t, { secret })
+  await publish(running, 'a', {})
+  const name = running.address.replace(host, 'peers.test')
+  const options = { secret, join: [name], limits: { core: { bootstrapMs: 0 }, peer: { resolveMs: 50 } } }
+
+  const node = await startNode(t, options)
+  await until('many lookups have failed', () => failures > 20)
+  t.match(node.status(), { ready: false, warnings: [/peers.test does not resolve; this node waits for a DNS server/] })
+  code = ''
+  await agreed([running, node])
+  t.equal((await poll(node, { channels: ['a'], cursor: 'earliest' })).messages.length, 1)
+
+  code = 'ENOTFOUND'
+  await t.resolves(agreed([await startNode(t, options)]), 'a name that does not exist has no nodes')
+
+  code = 'EAI_AGAIN'
+  const first = await startNode(t, options)
+  const second = await startNode(t, { ...options, join: [name, first.address] })
+  await t.resolves(agreed([first, second]), 'nodes that have found each other do not wait')
+})
+
+test('a node with authentication serves the demo only with --example', async (t) => {
+  const auth = { auth: 'jwt', jwtSecret }
+  for (const [options, status] of [
+    [{}, 200],
+    [auth, 404],
+    [{ ...auth, example: true }, 200],
+  ] as const)
+    t.equal((await fetch(`${(await startNode(t, options)).url}/example`)).status, status)
+})
+
+test('a node survives a reload while its modules are loading', async (t) => {
+  // The first package is loaded before any command runs.
+  const hook = `
+    const Module = require('node:module'), load = Module.prototype.require
+    Module.prototype.require = function (name) {
+      if (name === 'commander') process.kill(process.pid, 'SIGHUP')
+      return load.call(this, name)
+    }`
+  const env = { NODE_OPTIONS: `--require "${join(t.testdir({ 'hook.cjs': hook }), 'hook.cjs')}"` }
+  const cli = new Cli(['start', '--listen', `${host}:0`, '--peer-listen', `${host}:0`], env)
+  t.teardown(() => cli.kill())
+  await t.resolves(cli.shows(/"started"/, 'stderr'))
+})
