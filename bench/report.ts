@@ -50,7 +50,12 @@ const formatMedian = (steps: readonly Step[], figure: Figure): string => {
 export const describeMachine = ({ cpu, cores, memoryGiB, node, version, date }: MachineInfo): string =>
   `${cores} × ${cpu}, ${memoryGiB} GiB, Node.js ${node}, Carillon ${version}, ${date}`
 
-export const describeTitle = ({ workload, nodes }: Settings): string => `${workload} on ${formatCount(nodes, 'node')}`
+export const describeTitle = ({ workload, nodes, server }: Settings): string =>
+  `${workload} ${server.length > 0 ? `through ${formatCount(nodes, 'URL')}` : `on ${formatCount(nodes, 'node')}`}`
+
+/** True if messages had more replicas than `--server` has URLs, so that the cluster is larger than that list. */
+const hasUnlistedNodes = ({ server }: Settings, steps: readonly Step[]): boolean =>
+  server.length > 0 && steps.some(({ replicas }) => replicas.some((count) => count > server.length))
 
 /** Describes the machine, the nodes and the load, so that a reader can repeat the benchmark. */
 export const describeSetup = (settings: Settings, { machine, variables }: BenchReport): Table => {
@@ -240,6 +245,8 @@ export const listNotes = (result: Judged): readonly string[] => {
     shown.length > 0 &&
       tabulateNodes(result).length === 0 &&
       'Could not read /metrics. To see CPU, memory and load per node, set CARILLON_TOKEN to an admin API key.',
+    hasUnlistedNodes(settings, steps) &&
+      'CPU, memory and load cover only the nodes in --server, not the whole cluster.',
     shown.some(({ wasCapped }) => wasCapped) &&
       'The load generator reached its limit of pending operations, and throttled the load.',
     generatorShare && `The load generator used ${formatPercent(generatorShare)} of the benchmark's CPU time.`,
@@ -273,7 +280,10 @@ export const summarize = (result: BenchResult): string => {
     : ''
   const scope = result.runs.every(hasFailed) ? 'Every step' : 'Every step of the median run'
   const warning = hasFailed(run) ? `${scope} failed (${headline.overload}). In the last step, ` : ''
-  const sentence = `${warning}${formatCount(nodes, 'node')} ${did} per second at p50 ${p50} ms and p99 ${p99} ms${replicas}`
+  const subject = hasUnlistedNodes(result.settings, steps)
+    ? `${warning ? 'the' : 'The'} cluster`
+    : formatCount(nodes, 'node')
+  const sentence = `${warning}${subject} ${did} per second at p50 ${p50} ms and p99 ${p99} ms${replicas}`
   const failed = run.steps
     .filter((step) => step.overload && step.overload !== 'brief stall' && step.rate > (best?.rate ?? 0))
     .toSorted((a, b) => a.rate - b.rate)

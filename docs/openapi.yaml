@@ -238,6 +238,16 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
+  /cluster/nodes:
+    get:
+      summary: The reports of all nodes, collected by one node
+      responses:
+        '200':
+          description: '`nodes` has the `/cluster` report of each node, and `missing` names those that have not responded. Requires the admin permission.'
+          content: { application/json: { schema: { type: object } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
   /cluster/members:
     delete:
       summary: Make all nodes forget a node that has crashed

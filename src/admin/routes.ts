@@ -16,11 +16,14 @@ import { isLoopback } from '../runtime/address.js'
 import { version } from '../runtime/version.js'
 import { client, example, openapi, type PageView, page, trialExample } from './assets.js'
 import type { Inspection } from './inspect/routes.js'
+import type { Ask, Surveys } from './inspect/surveys.js'
 import { Metrics, type Snapshot } from './metrics.js'
 import type { Siblings } from './siblings.js'
 
 export interface AdminParts {
   readonly siblings?: Siblings | undefined
+  /** Enables `/cluster/nodes`. */
+  readonly surveys?: Surveys | undefined
   /** Makes all nodes forget the crashed node with this id. */
   readonly removeNode?: (id: NodeId) => void
 }
@@ -56,6 +59,7 @@ export class Admin {
   stopNode: ((name: string) => void) | undefined
   readonly metrics: Metrics
   readonly directory: Directory
+  readonly #askNodes: Ask<null, object | null> | undefined
 
   /**
    * Creates the admin routes. `context` holds the options and the authenticator of the port that serves clients.
@@ -69,6 +73,8 @@ export class Admin {
   ) {
     this.metrics = new Metrics(snapshot, parts.siblings?.collectMetrics)
     this.directory = new Directory(() => snapshot().status, context.options)
+    // A worker has no report of its own, because that of its main process covers the whole node.
+    this.#askNodes = parts.surveys?.define('status', () => (parts.siblings?.health ? null : this.#report()), true)
   }
 
   /**
@@ -112,12 +118,14 @@ export class Admin {
       }
     const statusPage = forAdmins(({ headers }) => page().answer(headers))
     const metrics = forAdmins(() => this.#metrics())
+    const nodes = forAdmins(() => this.#nodes())
     const remove = forAdmins((request) => this.#remove(request), true)
     const inspect = (answer: Inspection[string]) => forAdmins(async (request) => asJson(await answer(request)), true)
     return [
       route('/livez', () => this.#liveness()),
       route('/readyz', (request) => this.#readiness(request, showsReason(request))),
       route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
+      route('/cluster/nodes', nodes),
       route('/cluster/members', remove, ['DELETE']),
       ...Object.entries(this.inspection).map(([path, answer]) => route(path, inspect(answer))),
       route('/metrics', metrics),
@@ -175,6 +183,16 @@ export class Admin {
       const { withLoads, hidden } = this.directory.at()
       return { headers: json, body: isAdmin || this.directory.isShownTo(request) ? withLoads : hidden }
     }
+    return asJson(this.#report(), withoutPeerFields)
+  }
+
+  /** Collects every node's `/cluster` report over the peer links, for tools that can reach only one address. */
+  async #nodes(): Promise<PageView> {
+    const { values = [], ...coverage } = (await this.#askNodes?.(null)) ?? {}
+    return asJson({ ...coverage, nodes: values.filter((report) => report !== null) }, withoutPeerFields)
+  }
+
+  #report(): object {
     const { status } = this.snapshot()
     const { maxConnections, maxStreamingConnections } = this.context.options
     // Each worker enforces the limits separately, so the node's limits are multiplied by the number of workers.
@@ -186,7 +204,7 @@ export class Admin {
     // Compute the `ready` field of the status response in the same way as `/readyz`, so that the two never disagree.
     const unready = (this.parts.siblings?.unready ?? this.unready)?.reason
     const readiness = { ready: unready === undefined, unready, ...(this.isStopping && { state: 'draining' }) }
-    return asJson({ ...status, ...readiness, ...identify(status), version, limits }, withoutPeerFields)
+    return { ...status, ...readiness, ...identify(status), version, limits }
   }
 
   /**

@@ -1,16 +1,16 @@
 // `carillon doctor`: examines a running cluster from outside and changes nothing. It requests `/cluster` from every
-// given URL and from every node that a response lists, and compares the responses. It also opens an SSE connection, to
-// test any proxy in between. Each finding says what is wrong and what to do. Anything that could not be checked is
-// reported as unchecked, never as healthy.
+// given URL and from every node that a response lists, and compares the responses. `/cluster/nodes` supplies the
+// reports of nodes that it cannot reach itself. It also opens an SSE connection, to test any proxy in between. Each
+// finding says what is wrong and what to do. Anything that could not be checked is reported as unchecked.
 import type { Command } from 'commander'
-import { headersFor } from '../client/ask-node.js'
+import { askNode, headersFor } from '../client/ask-node.js'
 import { parseJson } from '../client/core/failure.js'
 import { CarillonError, UnreachableError } from '../client/index.js'
 import type { NodeStatus } from '../node/node.js'
 import { type DoctorFinding, examine, failure, NoAnswerError, ok, warning } from '../protocols/tryton/doctor.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
-import { clockLines, majorityLines } from './status.js'
+import { clockLines, countMembers, majorityLines } from './status.js'
 import { CommandError, print } from './terminal.js'
 
 /** A node's response to `/cluster`. Clients without the admin permission get only a few of these fields. */
@@ -93,6 +93,12 @@ const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Pro
   }
 }
 
+/** Returns the reports that the node at this URL collects from its cluster, or none if that fails. */
+const fetchRelayed = (url: string, timeoutMs: number): Promise<readonly DoctorReport[]> =>
+  askNode(url, { path: '/cluster/nodes', token: tokenOfUser(), timeoutMs })
+    .then(({ text }) => JSON.parse(text).nodes ?? [])
+    .catch(() => [])
+
 /** True if the node responds, but shows its state only to admins. */
 const isHidden = (answer: ClusterAnswer): boolean =>
   answer instanceof CarillonError
@@ -109,16 +115,20 @@ const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
 const hintAtOverload = (why: string): string =>
   /no (answer|response) within/.test(why) ? ' It may be overloaded: see docs/operations/sizing.md.' : ''
 
-const remedyFor = ({ message }: CarillonError, url: string): string =>
-  /certificate/i.test(message)
+/** Says that a running node's own URL was not checked. Behind a proxy that is normal, so it is not an error. */
+const describeUnreached = ({ name }: ReportedNode, error: CarillonError): DoctorFinding => {
+  const message = error instanceof UnreachableError ? error.reason : error.message
+  const advice = /certificate/i.test(message)
     ? 'If you use a private CA, set NODE_EXTRA_CA_CERTS to its certificate file.'
-    : `Make ${url} reachable, or fix the node's --url.${hintAtOverload(message)}`
+    : 'That is normal behind a proxy. If clients connect directly, check --url.'
+  return warning(`The URL of ${name} was not checked: ${message}. ${advice}`)
+}
 
 /**
  * Returns the findings about one node. `answer` is undefined if the node has no client URL, as with an embedded node.
  */
 const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): readonly DoctorFinding[] => {
-  const { name, url, state } = member
+  const { name, state } = member
   const cutOff = failure(`${name} is running, but disconnected from the cluster. Check its log.`)
   if (answer && isHidden(answer) && state === 'down') return [cutOff]
   if (!answer || !isReport(answer)) {
@@ -128,8 +138,7 @@ const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): r
       return [failure(`${name} is not responding. Check its process, host and network. ${remedy}`)]
     if (state === 'partitioned')
       return [failure(`${name} is partitioned from the cluster. Check the network and the peer ports.`)]
-    if (!answer || isHidden(answer)) return member.ready ? [] : [failure(`${name} is not ready. Check its log.`)]
-    return [failure(`${name} is running, but clients cannot reach it: ${answer.message}. ${remedyFor(answer, url)}`)]
+    return member.ready ? [] : [failure(`${name} is not ready. Check its log.`)]
   }
   const { refusals = [], warnings = [], unready } = answer
   const found = [
@@ -154,6 +163,23 @@ const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport):
     ...members.filter((member) => member.state !== 'left' && !(member.state === 'down' && isExplained(member))),
     ...observers.map((observer) => ({ ...observer, address: '', state: 'alive' as const })),
   ]
+}
+
+/** Reports a lost quorum or missing nodes, as seen by a ready member if there is one. */
+const checkQuorum = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const members = reports.filter(({ observer }) => !observer)
+  const report = members.find(({ ready }) => ready) ?? members[0]
+  if (!report) return []
+  const { name, ready, quorum = 1 } = report
+  const { known, active } = countMembers(report)
+  if (active < quorum)
+    return [
+      failure(
+        `No quorum: ${name} has ${active} of the ${quorum} nodes that it needs. Start the others, or repair the network.`,
+      ),
+    ]
+  if (ready && active < known) return [failure(`Only ${active} of ${known} nodes are serving.`)]
+  return quorum > 1 && active === quorum ? [warning(`With ${active} nodes, one failure loses the quorum.`)] : []
 }
 
 /** Checks the links between nodes, as reported by the responding node. */
@@ -230,6 +256,7 @@ const survey = async (given: readonly string[], timeoutMs: number): Promise<Clus
   const visit = async (url: string, namedBy: string, count: number): Promise<void> => {
     answers.set(url, [])
     const own = await Promise.all(Array.from({ length: count }, () => fetchReport(url, namedBy, timeoutMs)))
+    if (given.includes(url) && own.some(isReport)) own.push(...(await fetchRelayed(url, timeoutMs)))
     answers.set(url, own)
     const named = own.filter(isReport).flatMap(nodesNamedBy)
     await Promise.all(named.map((node) => node.url === '' || answers.has(node.url) || visit(node.url, url, 1)))
@@ -268,10 +295,8 @@ const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): 
   return nodes.flatMap((node) => {
     const answer = answers.get(node.url)?.[0]
     const own = reports.find(({ id }) => id === node.id)
-    // If the request to the node's client URL failed, report that failure even if a status report from the node is
-    // available. The report may have come from the admin port, which says nothing about whether clients can reach the
-    // node.
-    return checkMember(node, answer && !isReport(answer) && !isHidden(answer) ? answer : (own ?? answer))
+    const isUnreached = node.state === 'alive' && answer instanceof CarillonError && !isHidden(answer)
+    return [...checkMember(node, own ?? answer), ...(isUnreached ? [describeUnreached(node, answer)] : [])]
   })
 }
 
@@ -288,14 +313,19 @@ const checkReach = (
       ? `Cannot reach ${error.reason}. Start the node, or fix --server.${hintAtOverload(error.reason)}`
       : error.message
   const all = [...answers.values()].flat()
+  const isReported = (node: ReportedNode): boolean => reports.some(({ id }) => id === node.id)
+  const reportedUrls = reports.flatMap(nodesNamedBy).flatMap((node) => (isReported(node) ? node.url : []))
+  const unreported = [...answers].flatMap(([url, own]) => (reportedUrls.includes(url) ? [] : own))
   const hidden = 'Some nodes were not checked, because they show their status only to admins.'
   const advice = 'Set CARILLON_TOKEN to an admin token, or connect from the same machine without a proxy.'
   return [
     ...failures.flatMap((each) => (each instanceof CarillonError && !isHidden(each) ? failure(describe(each)) : [])),
     ...(all.includes(withheld) ? [warning(withheld.message)] : []),
-    ...(all.some((answer) => answer !== withheld && isHidden(answer)) ? [warning(`${hidden} ${advice}`)] : []),
+    ...(unreported.some((answer) => answer !== withheld && isHidden(answer)) ? [warning(`${hidden} ${advice}`)] : []),
   ]
 }
+
+const noEndpoints = 'a load balancer has no ready node after a lost quorum: connect to a node directly'
 
 /** Checks a running cluster from outside. Changes nothing. */
 export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): Promise<readonly DoctorFinding[]> => {
@@ -304,12 +334,16 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
   const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
   // If no URL has responded, repeat the request so that it throws the same "unreachable" error as in the other
   // commands.
-  if (answering.length === 0) await awaitOutcome(askCluster(server, timeoutMs))
+  if (answering.length === 0)
+    await awaitOutcome(askCluster(server, timeoutMs), ({ code }) =>
+      code === 'unreachable' && server !== localServers ? noEndpoints : undefined,
+    )
   const all = [...answers.values()].flat()
   const reports = [...new Map(all.filter(isReport).map((report) => [report.id, report])).values()]
   const separate = checkClusters(answers)
   const found = [
     ...separate,
+    ...checkQuorum(reports),
     ...checkNodes(reports, answers),
     ...reports.flatMap(checkLinks),
     ...reports.flatMap(majorityLines).map(warning),
@@ -329,7 +363,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
   const events = await Promise.all(answering.map((url) => checkEvents(url, tenant, timeoutMs)))
   const findings = [
     ...(isWell ? [ok(count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`)] : []),
-    ...found,
+    ...found.toSorted((a, b) => Number(b.state === 'error') - Number(a.state === 'error')),
     ...events.filter((finding) => finding !== undefined),
   ]
   return [...new Map(findings.map((finding) => [finding.text, finding])).values()]

@@ -103,8 +103,18 @@ const catchUpLines = ({ members, observers = [], id: self }: NodeStatus): readon
     ({ id, name, ready, catch_up }) => (catch_up && !ready && id !== self ? `${name} is ${catch_up}` : []),
   )
 
-const describeRole = ({ view, observer }: NodeStatus): string => {
-  if (!observer) return formatCount(view.members.length, 'node')
+const hasFailed = ({ state }: NodeStatus['members'][number]): boolean => state === 'down' || state === 'suspect'
+
+/** Counts the members that have not left the cluster, and those of them that work together with the reporting node. */
+export const countMembers = ({ members }: NodeStatus): { readonly known: number; readonly active: number } => {
+  const known = members.filter(({ state }) => state !== 'left')
+  return { known: known.length, active: known.filter((member) => member.in_view && !hasFailed(member)).length }
+}
+
+const describeRole = (status: NodeStatus): string => {
+  const { observer } = status
+  const { known, active } = countMembers(status)
+  if (!observer) return `${active < known ? `${active} of ` : ''}${formatCount(known, 'node')}`
   return observer.source === '' ? 'observer with no upstream node' : `observer following ${observer.source}`
 }
 
@@ -177,6 +187,7 @@ const status = async (flags: StatusFlags): Promise<void> => {
     const now = await ask(flags)
     await print(flags.json ? now.text.trim() : statusLines(now.status, now.server).join('\n'))
     if (!now.status.ready) throw new CommandError(3, `${now.status.name} is not ready`)
+    if (now.status.members.some(hasFailed)) throw new CommandError(1, 'a node has failed: run `carillon doctor`')
   } finally {
     release()
   }
@@ -187,7 +198,9 @@ export const command = (): Command =>
     createCommand('status', ['carillon status --watch', 'carillon status --json --server http://10.0.0.1:7400']),
     attemptSeconds,
   )
-    .description('Show the health and load of each node. Exits with 3 if the responding node is not ready.')
+    .description(
+      'Show the health and load of each node. Exits with 1 if a node has failed, and with 3 if the responding node is not ready.',
+    )
     .option('--json', 'print JSON', false)
     .option('--watch [seconds]', 'refresh every second, or every N seconds', secondsFrom(0.1, 3600))
     .action(status)

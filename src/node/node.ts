@@ -119,6 +119,7 @@ export class NodeRuntime implements NodeHandle {
     this.http = new ClientPort({
       bus: this,
       siblings,
+      surveys,
       removeNode: siblings?.removeNode ?? ((id) => this.monitor.remove(id)),
       inspected: { surveys, stores: () => this.#engine?.channels ?? [] },
       authenticator: this.#authenticator,

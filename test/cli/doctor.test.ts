@@ -36,7 +36,14 @@ const examine = async (t: Test, trouble: Trouble): Promise<string[]> => {
       else if (typeof changes === 'number') response.writeHead(changes).end(JSON.stringify({ error }))
       else response.end(JSON.stringify({ ...report, ...changes }))
     })
-    const member = { ...own, url: `http://${host}`, address: `${name}:7500`, state: 'alive', unheard: [] }
+    const member = {
+      ...own,
+      url: `http://${host}`,
+      address: `${name}:7500`,
+      state: 'alive',
+      in_view: true,
+      unheard: [],
+    }
     members.push({ ...member, ...(name === 'b' && listed) })
   }
   const findings = await examineCluster({ server: [members[0]?.url ?? ''], tenant: 'main', timeout: 60 })
@@ -57,26 +64,28 @@ test('a healthy cluster is called healthy', async (t) => {
 
 const hidden = 'warning Some nodes were not checked, because they show their status only to admins'
 const cutOff = 'error b is running, but disconnected from the cluster'
+const oneOfTwo = 'error Only 1 of 2 nodes are serving'
 const refusals = [{ address: 'b:7500', reason: 'another secret' }]
 const refused = 'error a cannot connect to the peer at b:7500: another secret'
 const respond = (status: number, body = ''): Trouble => ({ events: (response) => response.writeHead(status).end(body) })
 
 const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
-  'a dead node': [{ listed: { state: 'down', url: '' } }, 'error b is down'],
-  'a silent node': [{ listed: { state: 'suspect', url: '' } }, 'error b is not responding'],
+  'a dead node': [{ listed: { state: 'down', url: '' } }, oneOfTwo, 'error b is down'],
+  'a silent node': [{ listed: { state: 'suspect', url: '' } }, oneOfTwo, 'error b is not responding'],
   'a separated node': [{ listed: { state: 'partitioned', url: '' } }, 'error b is partitioned from the cluster'],
   'a node without a client port': [{ listed: { url: '' } }],
   'an unready node without a client port': [{ listed: { url: '', ready: false } }, 'error b is not ready'],
   'a node that refuses the token': [{ b: 401 }, hidden],
   'a node that forbids the token': [{ b: 403 }, hidden],
-  'a node that is thought dead': [{ listed: { state: 'down' } }, cutOff],
-  'a hidden node that is thought dead': [{ b: 403, listed: { state: 'down' } }, cutOff, hidden],
-  'a member that has become an observer': [{ b: { observer: {} }, listed: { state: 'down' } }],
-  'a warning that explains a cut': [{ b: { warnings: ['why'] }, listed: { state: 'down' } }, 'error b: why'],
+  'a node that is thought dead': [{ listed: { state: 'down' } }, oneOfTwo, cutOff],
+  'a hidden node that is thought dead': [{ b: 403, listed: { state: 'down' } }, oneOfTwo, cutOff, hidden],
+  'a member that has become an observer': [{ b: { observer: {} }, listed: { state: 'down' } }, oneOfTwo],
+  'a warning that explains a cut': [{ b: { warnings: ['why'] }, listed: { state: 'down' } }, oneOfTwo, 'error b: why'],
   'a refusal that explains all else': [
-    { a: { refusals, unready: 'alone', alone: true }, listed: { state: 'down' } },
+    { a: { refusals, ready: false, unready: 'alone', alone: true }, listed: { state: 'down' } },
     refused,
   ],
+  'a quorum without a spare node': [{ a: { quorum: 2 } }, 'warning With 2 nodes, one failure loses the quorum'],
   'a single node': [{ a: { alone: true } }, 'warning There is only one node'],
   'a joining node, which is no second cluster': [
     { b: { ready: false, oldest: 'b', unready: 'joining' } },

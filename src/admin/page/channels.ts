@@ -2,7 +2,7 @@
 import type { Top, TopRow } from '../../core/inspection.js'
 import { drawTable, el, elementById, setMessage, showChildren } from './dom.js'
 import { visible } from './format.js'
-import type { Poller } from './poller.js'
+import { type Poller, unreachable } from './poller.js'
 import { describeMissing, figuresOf, figureTitles, topTable } from './tables.js'
 import type { Followed } from './tail.js'
 
@@ -33,6 +33,8 @@ export class ChannelTable {
     const request = ++this.#requests
     const top = await this.poller.inspect<Top>('/top', { channel, sort: this.#sort.value })
     if (request !== this.#requests) return
+    // Behind a proxy, some requests may go to a node that hangs.
+    if (top === unreachable) return setMessage(this.#news, 'No response. These lists may be out of date.', 'bad')
     const isFailure = typeof top === 'string'
     const { channels = [] } = isFailure ? {} : top
     const problem = isFailure ? top : describeMissing(top)

@@ -119,7 +119,9 @@ export const sentence = (all: readonly NodeSummary[]): Sentence => {
     said.push(`${shown} ${names.length > 1 ? 'are' : 'is'} ${is}`)
     if (its === 'bad' || tone === 'good') tone = its
   }
-  if (said.length > 0) return { text: `${said.join('; ')}.`, tone }
+  const ready = nodes.filter(({ phase }) => phase === 'ready' || phase === 'changing').length
+  const lead = tone === 'bad' ? `${ready} of ${formatCount(nodes.length, 'node')} ready: ` : ''
+  if (said.length > 0) return { text: `${lead}${said.join('; ')}.`, tone }
   const observers = nodes.filter(({ isObserver }) => isObserver).length
   const members = nodes.length - observers === 1 ? 'The node' : `All ${nodes.length - observers} nodes`
   if (observers > 0) return { text: `${members} and ${formatCount(observers, 'observer')} are ready.`, tone }

@@ -69,7 +69,7 @@ const showSources = ({ nodes }: Model): void => {
   setMessage(elementById('jetstream'), jetstreamState(report.status), isAway ? 'bad' : '')
   const ready = nodes.filter(({ phase }) => phase === 'ready')
   const reached = ready.filter(({ own }) => own).length
-  const note = `Rates and latency cover ${reached} of ${ready.length} nodes. A proxy or CORS blocks access to the others.`
+  const note = `Rates and latency cover ${reached} of ${ready.length} nodes. The others have not reported.`
   setText(elementById('coverage'), reached > 0 && ready.some(({ isHidden }) => isHidden) ? note : '')
 }
 

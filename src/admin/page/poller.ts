@@ -93,6 +93,7 @@ export class Poller {
   /** The node whose view of the cluster the page shows. */
   listening: PolledNode
   #wakers = new Set<() => void>()
+  #isSurveying = false
 
   /**
    * Starts polling at `home`, the base URL of the node that served the page. `changed` is called after each response or
@@ -148,9 +149,13 @@ export class Poller {
    * Sends an admin query to the node from which the status page currently gets its data. Resolves with the response, or
    * with an error message.
    */
-  async inspect<Answer extends object>(path: string, query: Record<string, string>): Promise<Answer | string> {
+  async inspect<Answer extends object>(
+    path: string,
+    query: Record<string, string>,
+    limitMs = inspectMs,
+  ): Promise<Answer | string> {
     try {
-      const response = await this.request(`${this.listening.url}${path}?${new URLSearchParams(query)}`, inspectMs)
+      const response = await this.request(`${this.listening.url}${path}?${new URLSearchParams(query)}`, limitMs)
       const body = (await response.json()) as Answer & { readonly error: AccessRefusal }
       return response.ok ? body : `${response.status} ${body.error.code}: ${body.error.message}`
     } catch {
@@ -222,7 +227,21 @@ export class Poller {
     source.silence = undefined
     source.refused = undefined
     if (this.isDisconnected) this.listening = source
-    if (this.listening === source) this.#learn(source)
+    if (this.listening !== source) return
+    this.#learn(source)
+    if (!isPartial && this.responding.length < this.#sources.size) void this.#survey()
+  }
+
+  /** Gets the reports of all nodes through the current one, because the browser cannot reach some, as behind a proxy. */
+  async #survey(): Promise<void> {
+    if (this.#isSurveying) return
+    this.#isSurveying = true
+    // The timeout is short, because delayed counters would give wrong rates.
+    const answer = await this.inspect<{ readonly nodes: readonly Status[] }>('/cluster/nodes', {}, timeoutMs)
+    this.#isSurveying = false
+    if (typeof answer === 'string') return
+    for (const status of answer.nodes) this.#keep({ status, isPartial: false, atMs: this.ports.now() })
+    this.changed()
   }
 
   #keep(report: NodeReport): void {

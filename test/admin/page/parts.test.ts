@@ -88,8 +88,11 @@ test('how a node is, and how the cluster is', (t) => {
   t.equal(told('ready', 'ready', 'ready'), 'All 3 nodes are ready.')
   const observed = [false, false, true].map((isObserver) => ({ name: 'a', phase: 'ready', isObserver }) as const)
   t.equal(sentence(observed).text, 'All 2 nodes and 1 observer are ready.')
-  t.equal(told('ready', 'down', 'joining'), 'n3 is joining; n2 is down.')
-  t.equal(told('partitioned', 'ready', 'partitioned', 'partitioned'), 'n1, n3 and n4 are partitioned.')
+  t.equal(told('ready', 'down', 'joining'), '1 of 3 nodes ready: n3 is joining; n2 is down.')
+  t.equal(
+    told('partitioned', 'ready', 'partitioned', 'partitioned'),
+    '1 of 4 nodes ready: n1, n3 and n4 are partitioned.',
+  )
   t.equal(told(...Array<NodePhase>(9).fill('draining')), '9 nodes are stopping.')
   t.equal(jetstreamState({ log: { kind: 'mesh' } }), '')
   t.equal(jetstreamState({ log: { kind: 'jetstream', state: 'connected', streams: [] } }), 'on JetStream')

@@ -83,7 +83,7 @@ test('the worst node sets the tone', (t) => {
     { name: 'a', phase: 'joining' },
     { name: 'b', phase: 'down' },
   ] as const
-  t.strictSame(sentence(nodes), { text: 'a is joining; b is down.', tone: 'bad' })
+  t.strictSame(sentence(nodes), { text: '0 of 2 nodes ready: a is joining; b is down.', tone: 'bad' })
   t.equal(sentence([]).text, 'The node is reachable.')
   for (const ready of [true, false])
     t.equal(describePhase({ state: 'alive', ready, in_view: !ready }, 'ready'), 'joining')

@@ -106,7 +106,7 @@ test('the page shows warnings, workers, broken links and the loss of all nodes',
   const other = (name: string, more: object) => ({ ...own, id: name, name, url: '', self: false, ...more })
   const members = [own, other('node-2', { unheard: [own?.id] }), other('node-3', { state: 'down', heard_ms: 5000 })]
   await report({ members, warnings: ['it is full'] })
-  await view.shows('#sentence.bad', /^node-3 is down\.$/)
+  await view.shows('#sentence.bad', /^2 of 3 nodes ready: node-3 is down\.$/)
   t.equal(await page.textContent('#node-rows .bad'), 'down for 5 s')
   t.match(await page.textContent('#picture-title'), 'Broken links: 1.')
   t.strictSame(await page.locator('#picture .name').allTextContents(), ['node-1', 'node-2', 'node-3'])

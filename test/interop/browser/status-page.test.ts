@@ -46,7 +46,7 @@ test('it follows a channel, and goes on when the node that served it is killed',
 
   await node.kill()
   await view.draws('node-1', 'down')
-  await view.shows('#sentence', /^node-1 is down\.$/)
+  await view.shows('#sentence', /^2 of 3 nodes ready: node-1 is down\.$/)
   t.match(await view.page.title(), /^2\/3/)
   for (const colorScheme of ['light', 'dark'] as const) {
     await view.page.emulateMedia({ colorScheme })

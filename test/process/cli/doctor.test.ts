@@ -23,6 +23,7 @@ const textOf = (found: readonly DoctorFinding[]): string =>
 const serve = async (t: Test, report: DoctorReport, change: (url: string) => object): Promise<string> => {
   const server = createServer((request, response) => {
     if (request.url === '/cluster') response.end(JSON.stringify({ ...report, ...change(url) }))
+    if (request.url === '/cluster/nodes') response.writeHead(404).end()
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
@@ -64,7 +65,6 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
     /10\.0\.0\.9:7500.*secrets/,
     /90 s behind/,
     /c is down/,
-    /f .*clients/,
     /b .*from a/,
     /d .*partitioned/,
     /versions.*0\.2\.0/,
@@ -73,6 +73,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
     /proxy/,
   ])
     t.match(found, new RegExp(`^error: .*${text.source}`, 'm'))
+  t.match(found, /^warning: The URL of f was not checked/m)
   t.match(found, /secrets.*replace/)
   for (const text of ['e is down', 'b before is down']) t.notMatch(found, text)
 })
@@ -88,7 +89,7 @@ test('a node that is cut off is not called the only one', async (t) => {
   t.notMatch(found, 'only one')
 })
 
-test('the doctor needs an admin token to see more than the node that it asks', async (t) => {
+test('the doctor sees all nodes through one admin port, with or without a token', async (t) => {
   const key = (name: string): string => `the-key-of-${name}`
   const token = key('admins admin')
   const options = { auth: 'jwt', jwtSecret, apiKey: token, adminListen: `127.0.0.1:${await freePort()}` } as const
@@ -97,8 +98,7 @@ test('the doctor needs an admin token to see more than the node that it asks', a
   await agreed([first, second, third].filter((node) => node !== undefined))
   const doctor = (env: NodeJS.ProcessEnv) => run(['doctor', '--server', `http://${options.adminListen}`], '', env)
   const anonymous = await doctor({})
-  t.match(anonymous, { code: 0, stdout: /^ok .*\nok +Version .* on node-3\.\nwarning .*CARILLON_TOKEN/ })
-  t.equal(anonymous.stdout.split('\n').length, 4, anonymous.stdout)
+  t.match(anonymous, { code: 0, stdout: /^ok .*\nok +Version .* on node-1, node-2, node-3\.\n$/ })
   const admin = await doctor({ CARILLON_TOKEN: key('admins') })
   t.match(admin, { code: 0, stdout: /^ok .*3.*\nok +Version .* node-1, node-2, node-3\.\n$/ })
   const user = await doctor({ CARILLON_TOKEN: await mint({ subscribe: ['*'] }) })
