@@ -6,9 +6,10 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import { WebSocket } from 'ws'
+import { ProxyNetwork } from '../../src/verify/fault-network.js'
 import { secret as jwtSecret } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
-import { host } from '../support/free-port.js'
+import { freePort, host } from '../support/free-port.js'
 import { StartedNode } from '../support/started-node.js'
 import { agreed, poll, publish, secret, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
@@ -111,4 +112,31 @@ test('a node survives a reload while its modules are loading', async (t) => {
   const cli = new Cli(['start', '--listen', `${host}:0`, '--peer-listen', `${host}:0`], env)
   t.teardown(() => cli.kill())
   await t.resolves(cli.shows(/"started"/, 'stderr'))
+})
+
+test('a partition while a cluster grows from three nodes to five leaves one side serving', async (t) => {
+  const plans = await Promise.all([...'abcde'].map(async (name) => ({ name, peerPort: await freePort() })))
+  const network = new ProxyNetwork(plans)
+  await network.open()
+  t.teardown(() => network.close())
+  const join = plans.map(({ name }) => `${host}:${network.portOf(name)}`)
+  const nodes = await Promise.all(
+    plans.map(({ name, peerPort }, i) =>
+      startNode(t, {
+        name,
+        secret,
+        join,
+        peerListen: `${host}:${peerPort}`,
+        advertise: `${join[i]}`,
+        quorum: i < 2 ? 2 : 3,
+      }),
+    ),
+  )
+  await agreed(nodes)
+  for (const node of 'ab') network.cut({ kind: 'hold', node, others: [...'cde'], ms: 0 })
+  await agreed(nodes.slice(2))
+  await t.resolves(until('the nodes with the old quorum stop', () => nodes.slice(0, 2).every(({ ready }) => !ready)))
+  await network.heal()
+  await until('all nodes are ready', () => nodes.every(({ ready }) => ready), 60_000)
+  await agreed(nodes)
 })

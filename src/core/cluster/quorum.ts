@@ -8,6 +8,9 @@
 import type { NodeId } from '../log/node-id.js'
 import type { NamedNode, Roster, ViewId } from '../peer-messages.js'
 
+/** The position of the digest of `--quorum` in `NodeInfo.settings`. */
+export const quorumSetting = 12
+
 /** A node that would be a member of the proposed view. */
 export interface Voter extends NamedNode {
   /** The view that the voter installed last. Its ballot is 0 if the voter has never installed a view. */
@@ -22,6 +25,8 @@ export interface QuorumRules {
    * leaving. No newer view can then exist elsewhere.
    */
   readonly isHandedOver: boolean
+  /** True if the nodes disagree about `--quorum`, as during the rolling restart that resizes a cluster. */
+  readonly isResizing?: boolean
   /** True if the node with this id has left, was removed, or has been silent for `--dead-node-timeout`. */
   isGone(id: NodeId): boolean
   silentMs(id: NodeId): number
@@ -56,7 +61,7 @@ export const isForeignTo = ({ founder }: Roster, { view, roster }: Pick<Voter, '
  * first of `voters` must be the proposer, which is recorded as the cluster's founder if no voter has a roster yet.
  */
 export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: QuorumRules): Quorum => {
-  const { quorum, isHandedOver, isGone, silentMs } = rules
+  const { quorum, isHandedOver, isResizing, isGone, silentMs } = rules
   const rosters = voters.map(({ roster }) => roster)
   // Check whether some voting node knows of a data loss that has not been reported to subscribers yet.
   const owesGap = rosters.some(({ hasLoss }) => hasLoss)
@@ -76,5 +81,9 @@ export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: Quorum
   const isComplete = voters.length >= 2 * quorum - 1
   const hasLoss = !isSafe || owesGap || voters.some((voter) => isForeignTo(best, voter))
   const nodes = [...absent, ...voters].map(({ id, name }) => ({ id, name, silentMs: silentMs(id) }))
-  return { awaited: isSafe || isComplete ? [] : absent, roster: { founder: best.founder, nodes, hasLoss } }
+  const awaited = isSafe || isComplete ? [] : absent
+  // While the cluster is resized, `quorum` may be the majority of a smaller cluster. Two views could then each reach
+  // their own quorum, so a view also needs a majority of all nodes.
+  const lacksMajority = isResizing && !(isSafe && voters.length > absent.length)
+  return { awaited: lacksMajority ? absent : awaited, roster: { founder: best.founder, nodes, hasLoss } }
 }

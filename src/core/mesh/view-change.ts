@@ -9,7 +9,7 @@
 
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
-import { assessQuorum, isForeignTo, type Quorum } from '../cluster/quorum.js'
+import { assessQuorum, isForeignTo, type Quorum, quorumSetting } from '../cluster/quorum.js'
 import type { NodeId } from '../log/node-id.js'
 import {
   compareViews,
@@ -306,9 +306,14 @@ export class ViewChange {
       const latest = id === self ? this.#accepted.accepted : (states?.get(id)?.accepted ?? known?.view)
       return (known?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
+    const peers = [...detector.all()].filter(({ id, superseded }) => !superseded && !detector.isGone(id, this.#nowMs))
+    const quorums = [this.#mesh, ...peers.map(({ state }) => state)].flatMap(
+      ({ info }) => info.settings[quorumSetting] ?? [],
+    )
     return assessQuorum([{ id: self, name: options.name, view: view.id, roster }, ...others], {
       quorum: options.quorum,
       isHandedOver: view.members.length >= options.quorum && view.members.every(staysInView),
+      isResizing: new Set(quorums).size > 1,
       isGone: (id) => detector.isGone(id, this.#nowMs),
       silentMs: (id) => detector.silentMs(id, this.#nowMs),
     })

@@ -51,3 +51,13 @@ test('a gap is due if a voter has served in another cluster, or has accepted a v
   t.equal(withThird(voter('c', 'ab', 0, { hasLoss: true })), 'gap')
   t.end()
 })
+
+test('while quorums differ, a view needs a majority of all nodes, and new nodes replace no absent ones', (t) => {
+  const rules = { quorum: 2, isResizing: true, isHandedOver: false, isGone: () => false, silentMs: () => 0 }
+  const countAwaited = (...voters: [Voter, ...Voter[]]): number => assessQuorum(voters, rules).awaited.length
+  t.equal(countAwaited(voter('a', 'abc'), voter('b', 'abc')), 0)
+  t.equal(countAwaited(voter('a', 'abcd'), voter('b', 'abcd')), 2)
+  t.equal(countAwaited(voter('a', 'abcde'), voter('b', 'abcde'), voter('c', 'abcde')), 0)
+  t.equal(countAwaited(voter('c', 'abc'), voter('d'), voter('e')), 2)
+  t.end()
+})
