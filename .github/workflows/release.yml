@@ -50,6 +50,11 @@ jobs:
           docker build --tag "carillon:$version" --build-arg "SOURCE_COMMIT=$GITHUB_SHA" .
           docker run --rm "carillon:$version" --version
           docker save --output "artifacts/carillon-image-$version.tar" "carillon:$version"
+      - uses: azure/setup-helm@v4
+      - name: Package the Helm chart
+        run: |
+          helm package docs/deploy/helm --destination artifacts/chart
+          test -f "artifacts/chart/carillon-${GITHUB_REF_NAME#v}.tgz"
       - uses: actions/upload-artifact@v4
         with:
           name: carillon-${{ github.ref_name }}

@@ -1,133 +1,206 @@
-# Three nodes on Kubernetes. Build the image (see Dockerfile), push it to your registry, and set its name below. Then:
-#
-#   kubectl create secret generic carillon \
-#     --from-literal=peer-secret="$(openssl rand -base64 32)" --from-literal=jwt-secret="$(openssl rand -base64 48)" \
-#     --from-literal=api-keys="$(printf '%s name=backend publish=* subscribe=* patterns\n%s name=prometheus admin\n' $(openssl rand -hex 16) $(openssl rand -hex 16))"
-#   kubectl apply -f kubernetes.yaml
-#   kubectl rollout status statefulset/carillon
-#
-# Backends in the cluster use http://carillon:7400 with the first key in api-keys. Prometheus uses the second key to
-# scrape /metrics on each pod's http port (see docs/operations/monitoring.md). To print the keys:
-#
-#   kubectl get secret carillon -o jsonpath='{.data.api-keys}' | base64 -d
-#
-# For browsers, use an Ingress or a Gateway with TLS that routes /push on your site to the service and strips that
-# prefix. Turn off its buffering, and set its timeouts to more than 300 seconds. Web apps then use servers: ['/push'].
-# If the nodes get their own host name instead, set your web app's origin in CARILLON_CORS_ORIGIN below.
-
-# The service for clients, which routes only to nodes that are ready.
-apiVersion: v1
-kind: Service
-metadata:
-  name: carillon
-  labels: { app: carillon }
-spec:
-  selector: { app: carillon }
-  ports:
-    - { name: http, port: 7400, targetPort: http }
+# Three nodes on Kubernetes, generated from the Helm chart. Build the image and create the two Secrets as in
+# docs/operations/kubernetes.md, set the image below, and run: kubectl apply -f kubernetes.yaml
 ---
-# The headless service through which nodes discover each other. It must include nodes that are not ready, because a node
-# becomes ready only after it has found its peers.
-apiVersion: v1
-kind: Service
-metadata:
-  name: carillon-peers
-  labels: { app: carillon }
-spec:
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: { app: carillon }
-  ports:
-    - { name: peer, port: 7500, targetPort: peer }
----
-# Only Carillon's own pods may reach the peer port. This requires a network plugin that supports network policies.
+# Only the nodes may reach the peer port. This requires a network plugin that supports network policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: carillon
+  labels:
+    app.kubernetes.io/name: carillon
+    app.kubernetes.io/instance: "carillon"
+    app.kubernetes.io/version: "1.0.0-rc.1"
 spec:
   podSelector:
-    matchLabels: { app: carillon }
+    matchLabels:
+      app.kubernetes.io/name: carillon
+      app.kubernetes.io/instance: "carillon"
   policyTypes: [Ingress]
   ingress:
-    - ports: [{ port: http }]
+    - ports: [{ port: client }]
     - ports: [{ port: peer }]
       from:
         - podSelector:
-            matchLabels: { app: carillon }
+            matchLabels:
+              app.kubernetes.io/name: carillon
+              app.kubernetes.io/instance: "carillon"
 ---
-# Draining Kubernetes nodes evicts only one Carillon pod at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: carillon
+  labels:
+    app.kubernetes.io/name: carillon
+    app.kubernetes.io/instance: "carillon"
+    app.kubernetes.io/version: "1.0.0-rc.1"
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
-    matchLabels: { app: carillon }
+    matchLabels:
+      app.kubernetes.io/name: carillon
+      app.kubernetes.io/instance: "carillon"
+      app.kubernetes.io/component: member
+---
+# Lists all members in DNS, including unready ones, because a node becomes ready only after it has found its peers.
+apiVersion: v1
+kind: Service
+metadata:
+  name: carillon-peers
+  labels:
+    app.kubernetes.io/name: carillon
+    app.kubernetes.io/instance: "carillon"
+    app.kubernetes.io/version: "1.0.0-rc.1"
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: carillon
+    app.kubernetes.io/instance: "carillon"
+    app.kubernetes.io/component: member
+  ports:
+    - { name: peer, port: 7500, targetPort: peer }
+---
+# A fixed address at which a new node finds a member, even while DNS still lists only replaced pods.
+apiVersion: v1
+kind: Service
+metadata:
+  name: carillon-seed
+  labels:
+    app.kubernetes.io/name: carillon
+    app.kubernetes.io/instance: "carillon"
+    app.kubernetes.io/version: "1.0.0-rc.1"
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: carillon
+    app.kubernetes.io/instance: "carillon"
+    app.kubernetes.io/component: member
+  ports:
+    - { name: peer, port: 7500, targetPort: peer }
+---
+# The Service for clients, which routes only to nodes that are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: carillon
+  labels:
+    app.kubernetes.io/name: carillon
+    app.kubernetes.io/instance: "carillon"
+    app.kubernetes.io/version: "1.0.0-rc.1"
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: carillon
+    app.kubernetes.io/instance: "carillon"
+  ports:
+    - { name: https, port: 7400, targetPort: client }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: carillon
-  labels: { app: carillon }
+  labels:
+    app.kubernetes.io/name: carillon
+    app.kubernetes.io/instance: "carillon"
+    app.kubernetes.io/version: "1.0.0-rc.1"
 spec:
   serviceName: carillon-peers
   replicas: 3
   # Start all pods together, because a single pod lacks a quorum and would never become ready.
   podManagementPolicy: Parallel
   selector:
-    matchLabels: { app: carillon }
+    matchLabels:
+      app.kubernetes.io/name: carillon
+      app.kubernetes.io/instance: "carillon"
+      app.kubernetes.io/component: member
   template:
     metadata:
-      labels: { app: carillon }
+      labels:
+        app.kubernetes.io/name: carillon
+        app.kubernetes.io/instance: "carillon"
+        app.kubernetes.io/version: "1.0.0-rc.1"
+        app.kubernetes.io/component: member
     spec:
-      # Without this, Kubernetes sets variables such as CARILLON_PORT for the service.
+      # Otherwise Kubernetes sets variables such as CARILLON_PORT for the Service.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # Longer than the preStop sleep below plus --drain-timeout.
       terminationGracePeriodSeconds: 30
       securityContext:
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 1000
         runAsNonRoot: true
         runAsUser: 1000
-        runAsGroup: 1000
-        fsGroup: 1000
-        seccompProfile: { type: RuntimeDefault }
+        seccompProfile:
+          type: RuntimeDefault
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: { app: carillon }
+            matchLabels:
+              app.kubernetes.io/name: carillon
+              app.kubernetes.io/instance: "carillon"
+              app.kubernetes.io/component: member
       containers:
         - name: carillon
-          image: registry.example.org/carillon:1.0.0-rc.1
+          image: "registry.example.org/carillon:1.0.0-rc.1"
+          imagePullPolicy: IfNotPresent
+          args: [start]
           env:
             - name: POD_NAME
               valueFrom:
                 fieldRef: { fieldPath: metadata.name }
-            - { name: CARILLON_NAME, value: $(POD_NAME) }
-            - { name: CARILLON_LISTEN, value: 0.0.0.0:7400 }
-            - { name: CARILLON_ADMIN_LISTEN, value: 127.0.0.1:7401 }
-            - { name: CARILLON_URL, value: http://$(POD_NAME).carillon-peers:7400 }
-            - { name: CARILLON_PEER_LISTEN, value: 0.0.0.0:7500 }
-            - { name: CARILLON_ADVERTISE, value: $(POD_NAME).carillon-peers:7500 }
-            - { name: CARILLON_JOIN, value: carillon-peers:7500 }
-            - { name: CARILLON_QUORUM, value: '2' }
-            - { name: CARILLON_SECRET_FILE, value: /etc/carillon/peer-secret }
-            - { name: CARILLON_AUTH, value: jwt }
-            - { name: CARILLON_JWT_SECRET_FILE, value: /etc/carillon/jwt-secret }
-            - { name: CARILLON_API_KEY_FILE, value: /etc/carillon/api-keys }
-            # Allows web apps on localhost, through kubectl port-forward. Add your site if it has another origin.
-            - { name: CARILLON_CORS_ORIGIN, value: "http://localhost:*" }
-            # The Ingress has a private address. The nodes read each client's address from X-Forwarded-For.
-            - { name: CARILLON_TRUST_PROXY, value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16" }
+            - name: POD_NAMESPACE
+              valueFrom:
+                fieldRef: { fieldPath: metadata.namespace }
+            - name: POD_IP
+              valueFrom:
+                fieldRef: { fieldPath: status.podIP }
+            - name: CARILLON_ADMIN_LISTEN
+              value: "127.0.0.1:7401"
+            - name: CARILLON_ADVERTISE
+              value: "$(POD_IP):7500"
+            - name: CARILLON_API_KEY_FILE
+              value: "/etc/carillon/api-keys"
+            - name: CARILLON_AUTH
+              value: "jwt"
+            - name: CARILLON_CLUSTER
+              value: "carillon.$(POD_NAMESPACE)"
+            - name: CARILLON_JOIN
+              value: "carillon-peers:7500,carillon-seed:7500"
+            - name: CARILLON_JWT_SECRET_FILE
+              value: "/etc/carillon/jwt-secret"
+            - name: CARILLON_LISTEN
+              value: "0.0.0.0:7400"
+            - name: CARILLON_NAME
+              value: "$(POD_NAME)"
+            - name: CARILLON_PEER_CA
+              value: "/etc/carillon-tls/ca.crt"
+            - name: CARILLON_PEER_LISTEN
+              value: "0.0.0.0:7500"
+            - name: CARILLON_PUBLISH_RATE
+              value: "20"
+            - name: CARILLON_QUORUM
+              value: "2"
+            - name: CARILLON_SECRET_FILE
+              value: "/etc/carillon/peer-secret"
+            - name: CARILLON_STATE_FILE
+              value: "/var/lib/carillon/state"
+            - name: CARILLON_TLS_CERT
+              value: "/etc/carillon-tls/tls.crt"
+            - name: CARILLON_TLS_KEY
+              value: "/etc/carillon-tls/tls.key"
+            - name: CARILLON_TRUST_PROXY
+              value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"
+            - name: CARILLON_URL
+              value: "https://$(POD_IP):7400"
           ports:
-            - { name: http, containerPort: 7400 }
+            - { name: client, containerPort: 7400 }
             - { name: peer, containerPort: 7500 }
           startupProbe:
-            httpGet: { path: /livez, port: http }
+            httpGet: { path: /livez, port: client, scheme: HTTPS }
             periodSeconds: 1
             failureThreshold: 60
           # These two probes use the admin port, which also responds while a reconnect storm fills the client port.
@@ -137,22 +210,37 @@ spec:
             timeoutSeconds: 8
           readinessProbe:
             exec: { command: [carillon, health, --timeout, "3"] }
-            periodSeconds: 5
+            periodSeconds: 3
             timeoutSeconds: 5
             failureThreshold: 2
           lifecycle:
-            # Gives the service time to stop routing clients to this pod before the node stops.
+            # Gives the Service time to stop routing clients to this pod before the node stops.
             preStop:
               exec: { command: [sleep, "5"] }
           resources:
-            requests: { cpu: 250m, memory: 512Mi }
-            limits: { memory: 1Gi }
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 250m
+              memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: secrets, mountPath: /etc/carillon, readOnly: true }
+            - { name: tls, mountPath: /etc/carillon-tls, readOnly: true }
+            - { name: state, mountPath: /var/lib/carillon }
       volumes:
         - name: secrets
-          secret: { secretName: carillon, defaultMode: 288 } # 0440
+          secret: { secretName: "carillon", defaultMode: 288 } # 0440
+        - name: tls
+          secret: { secretName: "carillon-tls", defaultMode: 288 }
+  volumeClaimTemplates:
+    - metadata:
+        name: state
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 2Gi

@@ -162,7 +162,7 @@ test('no label can be chosen by a client', (t) => {
   t.end()
 })
 
-const file = (name: string): string => readText('docs/deploy', name)
+const file = (name: string): string => readText('docs/deploy/helm/files', name)
 
 const namesIn = (text: string): readonly string[] => [...new Set(text.match(/\bcarillon_[a-z_]+/g))]
 

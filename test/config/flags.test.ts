@@ -25,8 +25,9 @@ const others = {
   vite: '--ssr',
   nats: '--max-age',
   uwsgi: '--enable-threads',
-  docker: '--interval --start-period --retries --build --build-arg --detach --wait',
-  kubernetes: '--from-literal CARILLON_PORT',
+  docker: '--interval --start-period --retries --build --build-arg --detach --wait --tag',
+  kubernetes: '--from-file --previous CARILLON_PORT',
+  helm: '--values',
   tests: 'CARILLON_COMPARE',
 }
 

@@ -2,6 +2,7 @@
 # Installs what the process, interop and soak suites need: the Debian packages in the file `packages`, the programs
 # in `conda-packages`, and the npm packages of other people's clients. It needs root if a Debian package is missing,
 # and micromamba if one of those programs is missing. It fails if it can't install one.
+# With the argument `soak`, it also installs the Kubernetes API server.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 exec </dev/null
@@ -41,14 +42,17 @@ if [ ${#names[@]} -gt 0 ]; then
 fi
 
 # Debian 12 has an old Caddy, no Traefik and only one Python. The copy of the list tells which versions are installed.
-if ! cmp -s conda-packages conda/installed; then
+install_conda() {
+  if cmp -s conda-packages conda/installed; then return; fi
   mapfile -t names < <(grep '^[a-z]' conda-packages)
   command -v micromamba >/dev/null || fail "install micromamba, which fetches ${names[*]} from conda-forge"
   echo "installing ${names[*]}"
   rm -rf conda
   micromamba create --quiet --yes --prefix "$PWD/conda" --override-channels --channel conda-forge "${names[@]}"
   cp conda-packages conda/installed
-fi
+}
+install_conda
+if [ "${1:-}" = soak ]; then (cd ../soak && install_conda); fi
 
 # Debian has the web client of Tryton 6.0. The one of Tryton 8 comes from npm.
 for folder in client-programs tryton/sao8; do

@@ -52,7 +52,7 @@ test('Prometheus accepts its configuration', (t) => {
   const blocks = codeBlocks(read('docs/operations/monitoring.md')).filter(({ language }) => language === 'yaml')
   const cwd = t.testdir({
     'prometheus.yml': blocks.map(({ code }) => code.replaceAll('/etc/prometheus/', '')).join(''),
-    'carillon-alerts.yml': read('docs/deploy/alerts.yml'),
+    'carillon-alerts.yml': read('docs/deploy/helm/files/alerts.yml'),
     'carillon-token': 'a-token',
   })
   const { status, stdout, stderr } = spawnSync(requirePackage('prometheus'), ['check', 'config', 'prometheus.yml'], {
@@ -85,7 +85,7 @@ test('the alerts about room fire on the metrics of a full node, and not on those
   const expr = 'count by (instance) (ALERTS{alertstate="firing", alertname=~".*(NearLimit|Full|NoFailoverCapacity)"})'
   const promql_expr_test = [{ expr, eval_time: '9m', exp_samples: [{ labels: '{instance="full"}', value: 4 }] }]
   const cwd = t.testdir({
-    'alerts.yml': read('docs/deploy/alerts.yml'),
+    'alerts.yml': read('docs/deploy/helm/files/alerts.yml'),
     'test.yml': JSON.stringify({
       rule_files: ['alerts.yml'],
       tests: [{ interval: '1m', input_series, promql_expr_test }],

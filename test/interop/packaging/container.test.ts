@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
 import tap, { test } from 'tap'
-import { parse, parseAllDocuments } from 'yaml'
+import { parse } from 'yaml'
 import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { defaults, type Options } from '../../../src/config/options.js'
 import { startNode } from '../../../src/node/create-node.js'
@@ -243,70 +243,6 @@ test('compose.yaml: its nodes as they stand, on loopback, become one cluster tha
     const { headers } = await fetch(`http://${host}:${port}/main/bus/poll`, { method: 'OPTIONS', headers: { origin } })
     t.equal(headers.get('access-control-allow-origin'), origin)
   }
-})
-
-/** The parts of the Kubernetes objects that this test reads. */
-interface KubernetesObject {
-  readonly kind: string
-  readonly metadata: { readonly name: string }
-  readonly spec: {
-    readonly serviceName: string
-    readonly publishNotReadyAddresses?: boolean
-    readonly template: { readonly metadata: { readonly labels: object }; readonly spec: Pod }
-  }
-}
-
-interface Pod {
-  readonly terminationGracePeriodSeconds: number
-  readonly containers: readonly {
-    readonly env: readonly { readonly name: string; readonly value?: string }[]
-    readonly ports: readonly { readonly containerPort: number }[]
-    readonly startupProbe: { readonly httpGet: { readonly path: string } }
-    readonly livenessProbe: Probe
-    readonly readinessProbe: Probe
-    readonly lifecycle: { readonly preStop: { readonly exec: { readonly command: readonly string[] } } }
-  }[]
-}
-
-interface Probe {
-  readonly exec: { readonly command: readonly string[] }
-}
-
-test('kubernetes.yaml: its options hold, and its nodes find each other by the headless service', (t) => {
-  const documents = parseAllDocuments(textOf('docs/deploy/kubernetes.yaml'))
-  for (const { errors, warnings } of documents) t.strictSame([...errors, ...warnings], [])
-  const objects = documents.map((document): KubernetesObject => document.toJS())
-  const set = objects.find(({ kind }) => kind === 'StatefulSet')
-  const [container] = set?.spec.template.spec.containers ?? []
-  if (!set || !container) throw new Error('there must be a StatefulSet with a container')
-  const env = container.env.flatMap(({ name, value }) =>
-    value === undefined ? [] : [[name, value.replace('$(POD_NAME)', 'carillon-0')]],
-  )
-  const options = optionsOf(one('CMD'), Object.fromEntries(env))
-  const peers = objects.find(({ metadata }) => metadata.name === set.spec.serviceName)
-  t.equal(peers?.spec.publishNotReadyAddresses, true, 'else the first nodes would not find each other')
-  t.match(options, { name: 'carillon-0', join: [`${set.spec.serviceName}:7500`], auth: 'jwt', insecure: false })
-  t.equal(options.advertise, `carillon-0.${set.spec.serviceName}:7500`)
-  t.strictSame(
-    container.ports.map(({ containerPort }) => containerPort),
-    [options.listen, options.peerListen].map((address) => Number(address.split(':')[1])),
-  )
-  t.equal(options.apiKeyFile, '/etc/carillon/api-keys', 'keys for backends and Prometheus')
-  t.ok(options.trustProxy.includes('10.0.0.0/8'), 'clients behind the Ingress have their own addresses')
-  const policy = objects.find(({ kind }) => kind === 'NetworkPolicy')
-  const labels = { podSelector: { matchLabels: set.spec.template.metadata.labels } }
-  t.match(policy?.spec, {
-    ...labels,
-    ingress: [{ ports: [{ port: 'http' }] }, { ports: [{ port: 'peer' }], from: [labels] }],
-  })
-  const { startupProbe, livenessProbe, readinessProbe, lifecycle } = container
-  t.equal(startupProbe.httpGet.path, '/livez')
-  t.strictSame(readinessProbe.exec.command.slice(0, 3), ['carillon', 'health', '--timeout'])
-  t.strictSame(livenessProbe.exec.command.slice(0, 3), ['carillon', 'health', '--live'])
-  t.match(options.adminListen, /^127\.0\.0\.1:/, 'the probes have an accept queue of their own')
-  const pause = Number(lifecycle.preStop.exec.command[1])
-  compare(t, set.spec.template.spec.terminationGracePeriodSeconds, '>', pause + options.drainTimeout)
-  t.end()
 })
 
 test('docker compose reads it', (t) => {

@@ -1,0 +1,39 @@
+{{/* A long poll may wait for 300 seconds, and SSE must not be buffered. The nodes limit the size of requests. */}}
+{{- define "carillon.ingressAnnotations" -}}
+nginx.ingress.kubernetes.io/backend-protocol: {{ include "carillon.scheme" . | upper }}
+nginx.ingress.kubernetes.io/proxy-connect-timeout: "1"
+nginx.ingress.kubernetes.io/proxy-read-timeout: "330"
+nginx.ingress.kubernetes.io/proxy-send-timeout: "330"
+nginx.ingress.kubernetes.io/proxy-buffering: "off"
+nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
+nginx.ingress.kubernetes.io/proxy-body-size: "0"
+{{- end }}
+{{- if .Values.ingress.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: {{ include "carillon.fullname" . }}
+  labels:
+    {{- include "carillon.labels" . | nindent 4 }}
+  annotations:
+    {{- mergeOverwrite (include "carillon.ingressAnnotations" . | fromYaml) .Values.ingress.annotations | toYaml | nindent 4 }}
+spec:
+  {{- with .Values.ingress.className }}
+  ingressClassName: {{ . | quote }}
+  {{- end }}
+  {{- with .Values.ingress.tlsSecret }}
+  tls:
+    - hosts: [{{ $.Values.ingress.host | quote }}]
+      secretName: {{ . | quote }}
+  {{- end }}
+  rules:
+    - host: {{ required "set ingress.host, such as push.example.org" .Values.ingress.host | quote }}
+      http:
+        paths:
+          - path: /
+            pathType: Prefix
+            backend:
+              service:
+                name: {{ include "carillon.fullname" . }}
+                port: { number: 7400 }
+{{- end }}

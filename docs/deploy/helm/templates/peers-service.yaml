@@ -1,0 +1,14 @@
+# Lists all members in DNS, including unready ones, because a node becomes ready only after it has found its peers.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "carillon.fullname" . }}-peers
+  labels:
+    {{- include "carillon.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "carillon.memberLabels" . | nindent 4 }}
+  ports:
+    - { name: peer, port: 7500, targetPort: peer }

@@ -1,0 +1,15 @@
+{{- if .Values.prometheusRule.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ include "carillon.fullname" . }}
+  labels:
+    {{- include "carillon.labels" . | nindent 4 }}
+    {{- with .Values.prometheusRule.labels }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+spec:
+  {{- /* Limit the rules to this release, so that two releases do not alert for each other. */}}
+  {{- $scope := printf "namespace=%q, service=%q" .Release.Namespace (include "carillon.fullname" .) }}
+  {{- .Files.Get "files/alerts.yml" | replace `job="carillon"` $scope | fromYaml | toYaml | nindent 2 }}
+{{- end }}
