@@ -60,6 +60,7 @@ const findNeededModules = (checkout: string): readonly string[] => {
 }
 
 const program = `
+import 'carillon/opentelemetry'
 import { createNode, defaults } from 'carillon'
 import { connect, RefusedError } from 'carillon/client'
 const node = await createNode({ listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'silent' })

@@ -1,0 +1,99 @@
+// Traces through two nodes, as the exporters of the real OpenTelemetry SDKs see them.
+import { SpanKind, SpanStatusCode, trace } from '@opentelemetry/api'
+import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-node'
+import { type Test, test } from 'tap'
+import { connect } from '../../../src/client/index.js'
+import '../../../src/client/opentelemetry.js'
+import { createNode } from '../../../src/index.js'
+import { fromRoot } from '../../support/paths.js'
+import { startNodes } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { requireConda } from '../debian.js'
+import { clients, run, source } from './python.js'
+
+const exporter = new InMemorySpanExporter()
+new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register()
+const tracer = trace.getTracer('test')
+const unsampled = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-00`
+
+const inRequest = <T>(work: () => Promise<T>): Promise<T> =>
+  tracer.startActiveSpan('request', (span) => work().finally(() => span.end()))
+
+const findSpan = (name: string) => until(name, () => exporter.getFinishedSpans().find((span) => span.name === name))
+
+const connectToTwoNodes = async (t: Test) => {
+  exporter.reset()
+  const nodes = await startNodes(t, 2)
+  const open = (i: number) => {
+    const bus = connect({ servers: [nodes[i]?.url ?? ''], discover: false, onError: () => {} })
+    t.teardown(() => bus.close())
+    return bus
+  }
+  return [open(0), open(1)] as const
+}
+
+test('a handler runs in a consumer span that is linked to the producer span', async (t) => {
+  const [publisher, subscriber] = await connectToTwoNodes(t)
+  await subscriber.subscribe('orders', async () => {
+    await new Promise(setImmediate)
+    tracer.startSpan('query').end()
+    throw new RangeError('no stock')
+  }).ready
+  const { id } = await inRequest(() => publisher.publish('orders', {}, { key: 'k' }))
+  const [producer, consumer] = [await findSpan('send orders'), await findSpan('process orders')]
+  const { traceId, spanId } = producer.spanContext()
+  const common = { 'messaging.system': 'carillon', 'messaging.destination.name': 'orders', 'messaging.message.id': id }
+  t.strictSame([producer.kind, consumer.kind], [SpanKind.PRODUCER, SpanKind.CONSUMER])
+  t.has(producer.attributes, { ...common, 'messaging.operation.type': 'send' })
+  t.has(consumer.attributes, { ...common, 'messaging.operation.type': 'process', 'error.type': 'RangeError' })
+  t.has(consumer.links, [{ context: { traceId, spanId } }])
+  t.has(consumer.parentSpanContext, { traceId, spanId })
+  t.strictSame(producer.parentSpanContext, (await findSpan('request')).spanContext())
+  t.strictSame((await findSpan('query')).parentSpanContext, consumer.spanContext())
+
+  t.has(
+    await inRequest(() => publisher.publish('orders', {}, { key: 'k' })),
+    { duplicate: true },
+    'a retry in a new span',
+  )
+  await t.rejects(inRequest(() => publisher.publishText(['a', ''], '{}')))
+  const { status, attributes } = await findSpan('send')
+  t.strictSame([status.code, attributes['error.type']], [SpanStatusCode.ERROR, 'bad_channel'])
+})
+
+test('an embedded node propagates only sampled spans', async (t) => {
+  const node = await createNode({ logLevel: 'silent' })
+  t.teardown(() => node.close())
+  await inRequest(() => node.subscribe('orders', () => node.publish('replies', {})).ready)
+  await node.publish('orders', {})
+  await inRequest(() => node.publish('orders', {}, { traceparent: unsampled }))
+  await inRequest(() => node.publish('orders', {}))
+  const traced: boolean[] = []
+  for await (const event of node.subscribe('replies', { from: 'earliest' }))
+    if (traced.push('traceparent' in event) === 3) break
+  t.strictSame(traced, [false, false, true])
+})
+
+for (const client of clients)
+  test(`a trace passes from JavaScript to the ${client} client of Python, and back`, async (t) => {
+    const [bus, other] = await connectToTwoNodes(t)
+    await bus.publish('orders', {}, { traceparent: unsampled })
+    await bus.publish('orders', {})
+    await inRequest(() => bus.publish('orders', { last: true }))
+    const { traceId, spanId } = (await findSpan('send orders')).spanContext()
+    const env = { PYTHONPATH: source, SERVERS: other.servers.join(), CLIENT: client }
+    const { stdout, stderr } = await run(requireConda('python'), ['-B', fromRoot('test/interop/python/traced.py')], {
+      env,
+    })
+    t.equal(stderr, '')
+    const [reply, refused, consumer, ...others] = JSON.parse(stdout)
+    t.strictSame(others, [])
+    const links = [{ context: { trace_id: `0x${traceId}`, span_id: `0x${spanId}` } }]
+    t.has(consumer, { name: 'process orders', kind: 'SpanKind.CONSUMER', parent_id: `0x${spanId}`, links })
+    t.has(reply, { name: 'send replies', kind: 'SpanKind.PRODUCER', parent_id: consumer.context.span_id })
+    t.has(refused, { name: 'send', attributes: { 'error.type': 'bad_channel', 'messaging.batch.message_count': 2 } })
+    t.strictSame(
+      (await bus.history('replies')).messages.map(({ traceparent }) => traceparent),
+      [undefined, undefined, `00-${traceId}-${reply.context.span_id.slice(2)}-01`, undefined],
+    )
+  })
