@@ -6,62 +6,128 @@ export interface Report {
   readonly detail?: { readonly [field: string]: string | number | boolean | readonly string[] | undefined }
 }
 
-/** The log level of each event. */
+/** The log level of each event. docs/reference/log-events.md is generated from this table and its comments. */
 export const reportLevels = {
+  /** A request was allowed or denied. Logged only with authentication. */
   access: 'debug',
+  /** This node has proposed a change of membership. */
   view_proposed: 'debug',
+  /** A user's ban was lifted. */
   ban_lifted: 'info',
+  /** A client has sent a bad request, or was disconnected. Repeats are counted in `unreported`. */
   http_client_error: 'info',
+  /** `--jwks-url` responds again. */
   keys_available: 'info',
+  /** Some limits were lowered to fit the available memory. */
   limits_exceed_memory: 'info',
+  /** A connection to a peer was established. */
   linked: 'info',
+  /** The node has connected to NATS. */
   log_connected: 'info',
+  /** A reload has removed a cluster secret or CA, so peers must authenticate again. */
   peer_trust_removed: 'info',
+  /** The configuration was reloaded. The level is `warn` if `needs_restart` lists an option. */
+  reloaded: 'info',
+  /** The node has opened its ports. It may not be ready yet. */
+  started: 'info',
+  /** The state file can be written again. */
   state_saved: 'info',
+  /** The node has shut down. */
+  stopped: 'info',
+  /** The node receives the notifications of a Tryton database. */
   tryton_listening: 'info',
+  /** trytond checks sessions again. */
   trytond_available: 'info',
+  /** A connection to a peer was closed. */
   unlinked: 'info',
+  /** A user's tokens were revoked, or the user was banned. */
   user_revoked: 'info',
+  /** A change of membership was given up, because some nodes did not respond. */
   view_abandoned: 'info',
+  /** The membership has changed. */
   view_installed: 'info',
+  /** A certificate has expired, or expires within 14 days. */
   certificate_expiring: 'warn',
+  /** This node's clock differs from that of most other nodes. */
   clock_skew: 'warn',
+  /** The last member has stopped before a joining node had copied its messages. */
   handover_incomplete: 'warn',
+  /** NATS is unreachable. */
   jetstream_disconnected: 'warn',
+  /** Idempotency keys were evicted early, so a late retry may be stored twice. */
   keys_evicted: 'warn',
+  /** `--jwks-url` has failed. The node keeps using the keys that it has. */
   keys_not_refreshed: 'warn',
+  /** `--jwks-url` has failed, and tokens cannot be verified. */
   keys_unavailable: 'warn',
+  /** Another node has crashed or stopped responding. */
   member_lost: 'warn',
+  /** A member acknowledges messages too slowly, and is excluded. */
   member_stalled: 'warn',
+  /** Messages were evicted early, because memory is full. */
   messages_evicted: 'warn',
+  /** A name in `--join` or `--observe` does not resolve. */
   dns_lookup_failed: 'warn',
+  /** The node has stopped serving clients. */
   not_ready: 'warn',
+  /** Notifications of Tryton could not be published, and are lost. */
   notifications_dropped: 'warn',
+  /** A browser's origin is not in `--cors-origin`. */
   origin_refused: 'warn',
+  /** The node has begun to shed requests. */
   overloaded: 'warn',
+  /** A peer connection was refused, or closed after a protocol error. */
   peer_rejected: 'warn',
+  /** The peer port has no authentication. */
   peer_secret_missing: 'warn',
+  /** A peer does not read fast enough, and its send buffer is full. */
   peer_too_slow: 'warn',
+  /** Records of producers were evicted early, so a late retry may be stored twice. */
   producers_evicted: 'warn',
+  /** Requests of Tryton clients come through a proxy that is not in `--trust-proxy`. */
   proxy_not_trusted: 'warn',
+  /** A setting that must be equal on all nodes differs. */
   config_mismatch: 'warn',
+  /** The last member has stopped without a state file, so bans and last values are lost. */
   state_discarded: 'warn',
+  /** A JetStream stream cannot be read. */
   stream_lost: 'warn',
+  /** A JetStream stream was deleted or replaced. Its subscribers receive a gap. */
   stream_replaced: 'warn',
+  /** This node could not respond to a cluster-wide admin query. */
   survey_failed: 'warn',
+  /** The connection to a Tryton database has failed. */
   tryton_lost: 'warn',
+  /** A notification of Tryton was invalid. */
   tryton_refused: 'warn',
+  /** trytond does not respond, so sessions cannot be checked. */
   trytond_unavailable: 'warn',
+  /** The `authenticate` function of an embedded node has failed. */
   authenticate_failed: 'error',
+  /** The process has no free file descriptors, and cannot accept connections. */
   descriptors_exhausted: 'error',
+  /** Another node has the same `--name`, so this one stops. */
   duplicate_node_name: 'error',
+  /** An unexpected error has occurred on the client port. Please report it. */
   http_internal_error: 'error',
+  /** The node has found its state inconsistent, and stops. Please report this bug. */
   invariant_broken: 'error',
+  /** Acknowledged messages may be lost, as after a majority has crashed. Every subscriber receives a gap. */
   memory_lost: 'error',
+  /** The node stops because of a bug. Please report it. */
+  node_failed: 'error',
+  /** A frame for a peer exceeds the size limit. */
   peer_frame_too_large: 'error',
+  /** The new configuration is invalid, so the old one stays in effect. */
   reload_failed: 'error',
+  /** One request has failed because of a bug. Please report it. */
   request_failed: 'error',
+  /** A response could not be sent because of a bug. Please report it. */
+  response_failed: 'error',
+  /** The state file cannot be written. */
   state_not_saved: 'error',
+  /** A worker process has ended, and is restarted. */
   worker_exited: 'error',
+  /** A worker process hangs, and is replaced. */
   worker_unresponsive: 'error',
 } as const

@@ -338,7 +338,7 @@ export class NodeRuntime implements NodeHandle {
     await this.#backend.close()
     this.#loop.close()
     await this.stateFile?.close(!this.hasFailed)
-    this.#log.info('stopped')
+    this.report({ event: 'stopped' })
   }
 
   /**
@@ -365,7 +365,7 @@ export class NodeRuntime implements NodeHandle {
     this.#engine = engine
     this.#self.id = engine.id
     this.#authenticator?.enforce(engine.revocations)
-    this.#log.info({ id: engine.id, pid: process.pid, url, address }, 'started')
+    this.report({ event: 'started', detail: { id: engine.id, pid: process.pid, url, address } })
     if (report) this.report(report)
     this.#reportCertificates()
     this.#backend.begin()

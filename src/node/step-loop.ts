@@ -12,7 +12,7 @@ import { messageOf } from '../runtime/error-message.js'
 interface LoopContext {
   readonly backend: Backend
   report(report: Report): void
-  logError(detail: object, event: string): void
+  logError(detail: object, event: Report['event']): void
   defer(work: () => void): void
   /** Called when all queued inputs have been handled. */
   afterSteps(engine: Engine): void

@@ -92,6 +92,8 @@ serviceMonitor:
 prometheusRule:
   # enabled installs the alerts for the metrics that the ServiceMonitor collects.
   enabled: false
+  # runbookUrl is the address of your copy of the runbooks, to which each alert links.
+  runbookUrl: docs/operations/runbooks.md
   labels: {}
 
 grafanaDashboard:

@@ -4,6 +4,7 @@ import tap, { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
 import { freePort, host } from '../../support/free-port.js'
 import { ask } from '../../support/request.js'
+import { StartedNode } from '../../support/started-node.js'
 import { secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
@@ -70,7 +71,7 @@ test('the alerts about room fire on the metrics of a full node, and not on those
   const scrape = async (instance: string): Promise<readonly object[]> => {
     const { text } = await ask(nodes[0]?.url ?? '', 'GET', '/metrics', undefined, 30_000)
     return Array.from(text.matchAll(/^(carillon_\w+)(?:\{(.*)\})? ([\d.]+)$/gm), ([, name, labels = '', value]) => ({
-      series: `${name}{job="carillon",instance="${instance}",${labels}}`,
+      series: `${name}{job="push",instance="${instance}",${labels}}`,
       values: `${value}+0x10`,
     }))
   }
@@ -93,4 +94,39 @@ test('the alerts about room fire on the metrics of a full node, and not on those
   })
   const { status, stderr } = spawnSync(requirePackage('prometheus'), ['test', 'rules', 'test.yml'], { cwd })
   t.equal(status, 0, `${stderr}`)
+})
+
+test('the alerts about outages tell clusters apart, and ignore other programs', (t) => {
+  const input_series = Object.entries({
+    'up{job="a",instance="1"}': '1 0x9',
+    'carillon_ready{job="a",instance="1"}': '1 stale',
+    'up{job="b",instance="2"}': '1x10',
+    'carillon_ready{job="b",instance="2"}': '1x10',
+    'up{job="b",instance="postgres"}': '0x10',
+  }).map(([series, values]) => ({ series, values }))
+  const expr = 'count by (alertname, job) (ALERTS{alertstate="firing"})'
+  const expect = (...all: string[]) => [
+    { expr, eval_time: '9m', exp_samples: all.map((labels) => ({ labels, value: 1 })) },
+  ]
+  const outage = expect('{alertname="CarillonNodeDown",job="a"}', '{alertname="CarillonAllDown",job="a"}')
+  const tests = [
+    { input_series, promql_expr_test: outage },
+    { input_series: input_series.slice(0, 2), promql_expr_test: outage },
+    { input_series: input_series.slice(4), promql_expr_test: expect('{alertname="CarillonAllDown"}') },
+  ].map((each) => ({ ...each, interval: '1m' }))
+  const cwd = t.testdir({
+    'alerts.yml': read('docs/deploy/helm/files/alerts.yml'),
+    'test.yml': JSON.stringify({ rule_files: ['alerts.yml'], tests }),
+  })
+  const { status, stderr } = spawnSync(requirePackage('prometheus'), ['test', 'rules', 'test.yml'], { cwd })
+  t.equal(status, 0, `${stderr}`)
+  t.end()
+})
+
+test('promtool accepts the metrics, with and without workers', async (t) => {
+  for (const workers of ['0', '1']) {
+    const { text: input } = await (await StartedNode.start(t, ['--workers', workers])).answers('/metrics', 200)
+    const { status, stderr } = spawnSync(requirePackage('prometheus'), ['check', 'metrics'], { input })
+    t.equal(status, 0, `${stderr}`)
+  }
 })

@@ -11,5 +11,6 @@ metadata:
 spec:
   {{- /* Limit the rules to this release, so that two releases do not alert for each other. */}}
   {{- $scope := printf "namespace=%q, service=%q" .Release.Namespace (include "carillon.fullname" .) }}
-  {{- .Files.Get "files/alerts.yml" | replace `job="carillon"` $scope | fromYaml | toYaml | nindent 2 }}
+  {{- $rules := .Files.Get "files/alerts.yml" | replace `job!=""` $scope }}
+  {{- $rules | replace "docs/operations/runbooks.md" .Values.prometheusRule.runbookUrl | fromYaml | toYaml | nindent 2 }}
 {{- end }}
