@@ -29,7 +29,9 @@ const allowed = [
   /^src\/python\/pyproject\.toml$/,
   /^src\/python\/carillon\/\w+\.py$/,
   /^src\/python\/carillon\/py\.typed$/,
-  /^docs\/deploy\/(alerts\.yml|carillon\.service|grafana\.json|kubernetes\.yaml)$/,
+  /^docs\/deploy\/(carillon\.service|kubernetes\.yaml)$/,
+  /^docs\/deploy\/helm\/(Chart\.yaml|values\.yaml|values\.schema\.json|files\/(alerts\.yml|grafana\.json))$/,
+  /^docs\/deploy\/helm\/templates\/[\w-]+\.(yaml|tpl|txt)$/,
   /^docs\/deploy\/((tryton-)?(nginx\.conf|haproxy\.cfg)|Caddyfile|traefik(-routes)?\.yml)$/,
   /^(README|ARCHITECTURE|CONTRIBUTING|CHANGELOG|SECURITY)\.md$/,
   /^(src|bench)\/([\w-]+\/)*README\.md$/,
@@ -59,6 +61,7 @@ const findNeededModules = (checkout: string): readonly string[] => {
 }
 
 const program = `
+import 'carillon/opentelemetry'
 import { createNode, defaults } from 'carillon'
 import { connect, RefusedError } from 'carillon/client'
 const node = await createNode({ listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'silent' })
