@@ -1,3 +1,4 @@
+import { pauseLimits } from '../../src/core/results.js'
 import { keptByAll, stillKept, unsettled } from './final-checks.js'
 import { askEveryNode } from './final-publishes.js'
 import { vectorOf } from './model.js'
@@ -64,6 +65,10 @@ const unfold = (run: Run): void => {
   settle(run, healMs + afterHealMs + settleMs)
   if (run.occupants) schedule.run(schedule.nowMs + (run.scenario.core.presenceTimeoutMs ?? 0))
   run.occupants?.finish()
+  // A node refuses publishes for a moment after a pause, and a suspended machine may resume after the other faults end.
+  const resumedMs = Math.max(...run.world.hosts.map(({ pausedUntilMs }) => pausedUntilMs))
+  if (schedule.nowMs < resumedMs + pauseLimits.backlogMs + stepMs)
+    schedule.run(resumedMs + pauseLimits.backlogMs + stepMs)
   const agree = askEveryNode(run)
   settle(run, schedule.nowMs + settleMs)
   agree()
