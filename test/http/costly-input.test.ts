@@ -192,7 +192,7 @@ test('streams whose tokens expire together end in several turns', async (t) => {
   for (let i = 0; i < 100; i++) {
     const end = (): void => streams.remove(Object.assign(stream, { isClosed: true }))
     const identity = { ...anonymous, untilMs: 0 }
-    const request = { tenant: 'main', identity, reportAccess() {} }
+    const request = { tenant: 'main', identity, reportAccess() {}, occupy() {} }
     const fields = {
       transport: { counts },
       end,

@@ -19,7 +19,14 @@ const open = (t: Test, from: From) => {
   const workQueue = { defer: (work: () => void) => deferred.push(work) }
   const context = { bus, options: httpDefaults, connections, workQueue, counters: { events: { add() {} } } }
   const streams = new Streams(context as never)
-  const request = { context, tenant: 'main', identity: {}, connection: { socket, countUnsent() {} }, reportGap() {} }
+  const request = {
+    context,
+    tenant: 'main',
+    identity: {},
+    connection: { socket, countUnsent() {} },
+    reportGap() {},
+    occupy() {},
+  }
   const stream = new Stream(streams, request as never, {
     counts: streams.countsOf('test'),
     format: {
