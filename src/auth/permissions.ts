@@ -119,7 +119,12 @@ export class Permissions implements Identity {
    */
   admit({ permission, tenant }: AuthRequest): this {
     if (!this.#has(permission)) {
-      const action = permission === 'connect' ? 'subscribe' : permission === 'occupancy' ? 'see occupancy' : permission
+      const action =
+        permission === 'connect'
+          ? 'subscribe'
+          : permission === 'occupancy'
+            ? 'see occupancy: grant it "occupancy"'
+            : permission
       throw refusing(this, insufficient(`the token has no permission to ${action}`))
     }
     // An admin may revoke in every tenant. For others, only the pattern `*` matches the name `*` of all tenants.

@@ -127,7 +127,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     const { request, terms } = this
     try {
       part.authorized ??= this.authorize(part.wanted)
-      if (terms.waitMs > 0) part.occupied ??= request.occupy(part.authorized.channels, true)
+      if (terms.waitMs > 0) part.occupied ??= request.occupy(part.authorized.channels, part === this.#parts[0])
     } catch (error) {
       this.#finish(part, request.toRefusal(error))
       return

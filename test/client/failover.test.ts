@@ -169,3 +169,17 @@ test('a revocation that fails says whether it may have been carried out', (t) =>
   }
   t.end()
 })
+
+test('only the first attempt of a query has a short timeout, and only if another node exists', (t) => {
+  const timeoutsWith = (servers: string[]): number[] => {
+    const script = new Script({ servers })
+    const request = { route: '/occupancy', fields: {}, expects: 'users', waitMs: 0, timeoutMs: 30_000 }
+    script.step({ type: 'call', request: { ...request, resolve() {}, reject() {} } })
+    const first = script.awaitEnd()
+    script.awaitRetry()
+    return [first, script.awaitEnd()]
+  }
+  t.strictSame(timeoutsWith([a, b, 'http://c']), [1000, 5000])
+  t.strictSame(timeoutsWith([a]), [5000, 5000])
+  t.end()
+})

@@ -74,6 +74,15 @@ test('a check ends the back-off of subscriptions, publishes and the token functi
   t.end()
 })
 
+test('a check respects the Retry-After of an overloaded node', (t) => {
+  const script = new Script({ servers: [a], transport: 'sse' })
+  script.subscribe()
+  script.last.reply({ status: 503, text: '{"error":{"code":"overloaded","message":"busy"}}', retryAfter: '2' })
+  script.step({ type: 'check' })
+  t.equal(script.awaitRetry(), 3000)
+  t.end()
+})
+
 test('after a healthy period, a dead connection is noticed as fast as the first one', (t) => {
   const noticeAfter = (frame: object, everyMs: number): number => {
     const { script } = start('ws')

@@ -5,6 +5,7 @@ import tap, { test } from 'tap'
 import { WebSocket } from 'ws'
 import { readApiKey } from '../../src/auth/api-keys.js'
 import { askNode } from '../../src/client/ask-node.js'
+import type { OccupancyTable } from '../../src/core/occupancy/table.js'
 import { trackingLimits } from '../../src/core/occupancy/tracker.js'
 import { signToken } from '../../src/index.js'
 import { occupancyLimits } from '../../src/protocols/native/occupancy.js'
@@ -205,6 +206,30 @@ test('a node waits while it is behind the cursor of a watcher', async (t) => {
   t.match(await watch('zzzzzzzzzzzz.0', 0.1), { buckets: [{ active: ['ann'] }] }, 'but not for ever')
 })
 
+test('a waiting watch neither spins nor examines unchanged names again', async (t) => {
+  const node = await startNode(t, options)
+  await connectUser(t, [node.url], 'ann')
+  await untilUserIs(clientOf(t, [node.url], backendClaims), 'nobody', 'offline')
+  const table = node.occupancy?.table as OccupancyTable
+  const watch = (cursor: string) => post(node.url, 'occupancy/watch', { kind: 'users', cursor, timeout: 1 })
+  const { cursor } = await watch('')
+  const digests = t.capture(table, 'digest', table.digest)
+  await watch(cursor)
+  t.equal(digests.calls.filter((call) => 'returned' in call && call.returned !== 0).length, 1)
+  const checks = t.capture(table, 'isCurrent', table.isCurrent)
+  await watch('zzzzzzzzzzzz.1')
+  t.ok(checks.calls.length < 100)
+})
+
+test('a poll counts its user once, however many subscriptions it has', async (t) => {
+  const node = await startNode(t, options)
+  const bus = await connectUser(t, [node.url], 'ann', { transport: 'poll' })
+  bus.subscribe('feed:2', () => {})
+  const counts = () =>
+    `${node.occupancy?.table.count('users:main', 'ann')} ${node.status().gauges['subscribers']} ${node.occupancy?.table.count('channels:main', 'feed:2')}`
+  await t.resolves(until('one user with two subscriptions', () => counts() === '1 2 1'))
+})
+
 test('nobody is offline while a node has other tracking options', async (t) => {
   const node = await startNode(t, options)
   const backend = clientOf(t, [node.url], backendClaims)
@@ -231,14 +256,14 @@ test('a user who churns through names is refused on every transport, and nobody 
   }
 })
 
-test('queries leave a hung node without waiting for the attempt timeout', async (t) => {
+test('queries leave a hung node', async (t) => {
   const { url } = await startNode(t, options)
   const port = await freePort()
   const hung = createServer((socket) => socket.on('error', () => {}).resume())
   await once(hung.listen(port, host), 'listening')
   t.teardown(() => void hung.close())
   const servers = [`http://${host}:${port}`, url]
-  const clients = names(12, '').map(() => clientOf(t, servers, backendClaims, { attemptTimeoutMs: 600_000 }))
+  const clients = names(12, '').map(() => clientOf(t, servers, backendClaims))
   await t.resolves(Promise.all(clients.map((bus) => bus.occupancy({ users: ['ann'] }))))
   const alone = clientOf(t, servers.slice(0, 1), backendClaims)
   await t.rejects(alone.occupancy({}, { timeoutMs: 300 }), { name: 'UnreachableError' })

@@ -244,6 +244,8 @@ test('a user is charged for the names that it leaves behind, and for no others',
   t.throws(() => enter(a, 'eve', ['feed:new']), { code: 'too_many_requests' })
   t.doesNotThrow(() => enter(a, 'eve', all)(true), 'it can poll again')
   const leaves = enter(a, 'ann', all)
+  enter(a, 'bo', ['feed:left'])(true)
+  t.throws(() => enter(a, 'ann', ['feed:left']), { code: 'too_many_requests' }, 'also for names that it takes over')
   enter(a, 'eve', all)()
   t.doesNotThrow(() => enter(a, 'eve', feeds(all.length - 1, 'eve'))())
   leaves()

@@ -144,9 +144,10 @@ export class Mesh implements Backend {
 
   #warningFor(name: string): string {
     const isKnown = (address: string): boolean => !this.#unknownNames.has(parseAddress(address)?.host ?? '')
-    const isAlone = this.#links.peers.length === 0 && !this.#joinAddresses.some(isKnown)
+    const waits = isTemporary(this.#unknownNames.get(name))
+    const isAlone = this.#links.peers.length === 0 && (waits || !this.#joinAddresses.some(isKnown))
     const option = this.#observes ? '--observe' : '--join'
-    const effect = isTemporary(this.#unknownNames.get(name)) ? 'waits for a DNS server' : 'runs alone'
+    const effect = waits ? 'waits for a DNS server' : 'runs alone'
     return `${name} does not resolve${isAlone ? `; this node ${effect}` : ''}: check ${option} and DNS`
   }
 }

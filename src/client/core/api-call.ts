@@ -22,7 +22,7 @@ export interface ApiRequest {
   reject(error: CarillonError): void
 }
 
-/** How long the first round of attempts waits for a request that nodes respond to from memory. */
+/** How long the first attempt waits for a response that a node has in memory, if there is another node to try. */
 const immediateMs = 1000
 
 export class ApiCall {
@@ -65,15 +65,15 @@ export class ApiCall {
     const attempt = isNext && !this.#exchange ? this.#failover.next() : undefined
     if (!attempt) return
     const path = network.path + route
+    const hasSpare = network.pool.hasHealthy(network.now.ms, new Set([attempt.server]))
     const failed = (failure: Failure): void => {
       this.#exchange = undefined
       this.#inDoubt ||= failure.inDoubt === true
       // Leaving a hung node for a healthy one does not draw on the retry budget, however many calls it has blocked.
-      const isFree = network.pool.hasHealthy(network.now.ms, new Set([attempt.server]))
-      const refusal = this.#failover.failed(attempt, isFree ? { ...failure, isTimeout: false } : failure, this.#endMs)
+      const refusal = this.#failover.failed(attempt, hasSpare ? { ...failure, isTimeout: false } : failure, this.#endMs)
       if (refusal) this.cancel(refusal)
     }
-    const isImmediate = waitMs === 0 && this.#failover.rounds === 0
+    const isImmediate = waitMs === 0 && hasSpare && !this.#inDoubt
     const limitMs = isImmediate ? immediateMs : network.options.attemptTimeoutMs + waitMs
     this.#exchange = network.fetch(attempt, { path, body: this.#body }, limitMs, {
       failed,

@@ -95,12 +95,17 @@ export class Failover {
    */
   next(): Attempt | undefined {
     const { network } = this
-    if (this.#pageReturns !== network.pageReturns) Object.assign(this, { retryMs: 0, rounds: 0 })
+    if (this.#pageReturns !== network.pageReturns) Object.assign(this, { retryMs: this.#firstFreeMs, rounds: 0 })
     this.#pageReturns = network.pageReturns
     const token = network.isDue(this.retryMs) ? this.tokens.get() : undefined
     if (token === undefined || this.tokens.settled < this.#awaitedCall) return undefined
     const besides = new Set(network.pool.urls.filter((url) => this.#isExcluded(url)))
     return { server: network.pool.pick(network.now.ms, besides), token }
+  }
+
+  /** The earliest time at which the `Retry-After` of some server has passed. */
+  get #firstFreeMs(): number {
+    return Math.min(...this.network.pool.urls.map((url) => this.#retryAfterMs.get(url) ?? 0))
   }
 
   /**
@@ -186,9 +191,8 @@ export class Failover {
     // the deadline interrupted that attempt, the client would not know whether the request was executed.
     const leftMs = endMs - now.ms
     this.retryMs = leftMs < attemptMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
-    const firstFreeMs = Math.min(...pool.urls.map((url) => this.#retryAfterMs.get(url) ?? 0))
     this.isOverloaded = code === 'overloaded' || failure.isTimeout === true
-    this.retryMs = Math.max(this.retryMs, firstFreeMs, this.isOverloaded ? network.reserveRetry() : 0)
+    this.retryMs = Math.max(this.retryMs, this.#firstFreeMs, this.isOverloaded ? network.reserveRetry() : 0)
     return undefined
   }
 

@@ -30,6 +30,8 @@ interface Listing {
 
 interface Bucket {
   readonly names: Map<string, readonly Listing[]>
+  /** The table's `revision` at the bucket's last change. */
+  revision: number
   /** The cached results of `digest`. */
   digests?: Map<string, number> | undefined
 }
@@ -39,9 +41,11 @@ export class OccupancyTable {
   version = 0
   /** The number of names that `list` has examined. The caller may reset it. */
   work = 0
+  /** Increases with every change of a bucket. */
+  revision = 0
   readonly #reporters = new Map<string, Reporter>()
   readonly #scopes = new Map<Scope, Map<number, Bucket>>()
-  /** Increases whenever a reporter's `countMax` changes, which invalidates all cached digests. */
+  /** The revision at which a reporter's `countMax` last changed, which may have changed any bucket. */
   #generation = 0
 
   constructor(
@@ -118,9 +122,10 @@ export class OccupancyTable {
   #update({ scope, name }: Listing, change: (all: readonly Listing[]) => readonly Listing[]): void {
     const index = hash(name) % bucketCount
     const buckets = this.#scopes.get(scope) ?? new Map<number, Bucket>()
-    const bucket = buckets.get(index) ?? { names: new Map(), digests: undefined }
+    const bucket = buckets.get(index) ?? { names: new Map(), revision: 0, digests: undefined }
     const listings = change(bucket.names.get(name) ?? [])
     bucket.digests = undefined
+    bucket.revision = ++this.revision
     keepIf(listings.length > 0, bucket.names, name, listings)
     keepIf(bucket.names.size > 0, buckets, index, bucket)
     keepIf(buckets.size > 0, this.#scopes, scope, buckets)
@@ -146,7 +151,7 @@ export class OccupancyTable {
     const isGone =
       heartbeat === 'stopped' || this.#isSilent(reporter, Math.max(this.echoMs, nowMs - this.times.renewMs))
     const countMax = isLeaving ? absent.returning : isGone ? absent.inGrace : Number.POSITIVE_INFINITY
-    if (countMax !== reporter.countMax) this.#generation++
+    if (countMax !== reporter.countMax) this.#generation = ++this.revision
     reporter.countMax = countMax
   }
 
@@ -180,6 +185,12 @@ export class OccupancyTable {
       if (glob.matches(name)) (listings.some(isActive) ? active : pending).push(name)
     }
     return { active, pending }
+  }
+
+  /** True if a bucket exists, and has not changed since the table had this revision. */
+  isUnchanged(scope: Scope, index: number, revision: number): boolean {
+    const bucket = this.#scopes.get(scope)?.get(index)
+    return bucket !== undefined && Math.max(bucket.revision, this.#generation) <= revision
   }
 
   /** Returns a hash of the result of `list`: an even 32-bit integer, which is 0 if no name matches. */

@@ -81,13 +81,15 @@ export class OccupancyTracker {
 
   /**
    * Counts a subscriber of these channels, and a connection of this user. Returns the names to pass to `leave`. Throws
-   * BusError and counts nothing if a new name would exceed a limit.
+   * BusError and counts nothing if that would exceed a limit.
    */
   enter(tenant: string, channels: readonly string[], user?: string, principal?: string): readonly TrackedName[] {
     const keys = channels.filter((channel) => this.tracks(channel)).map((channel) => `channels:${tenant}\0${channel}`)
     if (this.tracksUsers && user !== undefined) keys.push(`users:${tenant}\0${user}`)
     const added = keys.filter((key) => !this.#names.has(key)).length
-    if (added > 0) this.#checkCapacity(tenant, added, principal)
+    // A name that this principal has left behind is charged to it already.
+    const charged = keys.filter((key) => this.#names.get(key)?.departure?.principal !== principal).length
+    this.#checkCapacity(tenant, added, principal, charged)
     this.#quota.add(tenant, added, principal, keys.length)
     return keys.map((key) => {
       const tracked = this.#names.get(key) ?? this.#addName(tenant, detachString(key))
@@ -99,13 +101,13 @@ export class OccupancyTracker {
     })
   }
 
-  #checkCapacity(tenant: string, added: number, principal: string | undefined): void {
+  #checkCapacity(tenant: string, added: number, principal: string | undefined, charged: number): void {
     const { perPrincipal } = trackingLimits
-    if (principal !== undefined && this.#quota.heldBy(principal) + added > perPrincipal) {
-      const reason = `a user has at most ${perPrincipal} tracked subscriptions at a node: ended ones soon expire`
+    if (principal !== undefined && this.#quota.heldBy(principal) + charged > perPrincipal) {
+      const reason = `a user has at most ${perPrincipal} tracked subscriptions at a node: give each user a sub, or use fewer channels`
       throw new BusError('too_many_requests', reason, { limit: 'user_quota' })
     }
-    if (!this.#quota.admits(tenant, added, principal))
+    if (added > 0 && !this.#quota.admits(tenant, added, principal))
       throw new BusError('overloaded', 'the memory for tracked channels and users is full', { limit: 'memory' })
   }
 

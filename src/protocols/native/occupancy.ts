@@ -125,6 +125,8 @@ class Watch {
   #timer: NodeJS.Timeout | undefined
   /** True if the watcher waits for the first response, or for the rest of a long one. */
   readonly #isCatchingUp: boolean
+  /** The table's revision at the start of the previous pass over all buckets, and of the current pass. */
+  #revisions = { previous: -1, current: -1 }
 
   constructor(
     private readonly request: HttpRequest,
@@ -142,17 +144,18 @@ class Watch {
     const { request, table, cursor } = this
     const { ms } = clock.now()
     const isDue = ms >= this.untilMs
+    // Wait while this node lags behind the watcher's previous node, because it would undo that node's changes.
+    const mayCompare = table.isCurrent(ms) && (isDue || table.version >= cursor.version)
     try {
       checkReady(request.context.bus)
-      // Wait while this node lags behind the watcher's previous node, because it would undo that node's changes.
-      if (table.isCurrent(ms) && (isDue || table.version >= cursor.version)) this.#compare(ms, isDue)
+      if (mayCompare) this.#compare(ms, isDue)
       else if (isDue) throw new BusError('not_ready', "this node's occupancy is not up to date")
     } catch (error) {
       request.fail(error)
     }
     if (request.answered) return
     const again = (): void => request.context.workQueue.defer(() => this.check(), request.principal)
-    this.#timer = setTimeout(again, cursor.next > 0 ? 0 : occupancyLimits.checkMs)
+    this.#timer = setTimeout(again, mayCompare && cursor.next > 0 ? 0 : occupancyLimits.checkMs)
   }
 
   #compare(nowMs: number, isDue: boolean): void {
@@ -160,11 +163,14 @@ class Watch {
     const complete = table.isSettled(nowMs) && !request.context.bus.health?.hasTrackingMismatch
     const buckets: object[] = []
     table.work = 0
+    if (cursor.next === 0) this.#revisions = { previous: this.#revisions.current, current: table.revision }
     do {
       const id = cursor.next
+      cursor.next = (id + 1) % bucketCount
+      const wasComplete = (cursor.digests[id] ?? 0) % 2 === 0
+      if (wasComplete && table.isUnchanged(scope, id, this.#revisions.previous)) continue
       const digest = table.digest(scope, id, pattern)
       const marked = complete ? digest : digest + 1
-      cursor.next = (id + 1) % bucketCount
       if (cursor.digests[id] === digest || cursor.digests[id] === marked) continue
       cursor.digests[id] = marked
       buckets.push({ id, ...table.list(scope, id, pattern) })
