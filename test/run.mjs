@@ -80,7 +80,8 @@ const scriptFor = (files) => {
   const built = files.map((file) => posix.join('dist', file.replace(/ts$/, 'js')))
   if (built.length === 1) return built[0]
   const script = posix.join(posix.dirname(built[0]), 'all.mjs')
-  writeFileSync(script, built.map((file) => `await import('./${posix.basename(file)}')\n`).join(''))
+  // All files load before the first test runs. Loading blocks the process, which a running node would take for a pause.
+  writeFileSync(script, built.map((file) => `import './${posix.basename(file)}'\n`).join(''))
   return script
 }
 

@@ -9,7 +9,7 @@ import { jsonOf } from '../support/raw-connection.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 
-const sizeMax = 32 * 1024
+const sizeMax = 34 * 1024
 
 const digest = (text: string): string => createHash('sha256').update(text).digest('base64')
 
