@@ -10,7 +10,7 @@ import type { NodeStatus } from '../node/node.js'
 import { type DoctorFinding, examine, failure, NoAnswerError, ok, warning } from '../protocols/tryton/doctor.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
-import { clockLines, countMembers, majorityLines } from './status.js'
+import { clockLines, countMembers, hintAtLostQuorum, majorityLines } from './status.js'
 import { CommandError, print } from './terminal.js'
 
 /** A node's response to `/cluster`. Clients without the admin permission get only a few of these fields. */
@@ -108,12 +108,14 @@ const isHidden = (answer: ClusterAnswer): boolean =>
 const isReport = (answer: ClusterAnswer): answer is DoctorReport =>
   !(answer instanceof CarillonError) && !isHidden(answer)
 
+const isTimeout = (why: string): boolean => /no (answer|response) within/.test(why)
+
 /**
  * Returns a hint that the node may be overloaded, if the request failed with a timeout. A node that is flooded with
  * connections can be running and still not respond on its client port.
  */
 const hintAtOverload = (why: string): string =>
-  /no (answer|response) within/.test(why) ? ' It may be overloaded: see docs/operations/sizing.md.' : ''
+  isTimeout(why) ? ' It may be overloaded: see docs/operations/sizing.md.' : ''
 
 /** Says that a running node's own URL was not checked. Behind a proxy that is normal, so it is not an error. */
 const describeUnreached = ({ name }: ReportedNode, error: CarillonError): DoctorFinding => {
@@ -266,19 +268,28 @@ const survey = async (given: readonly string[], timeoutMs: number): Promise<Clus
 }
 
 /**
- * Reports ready nodes that disagree about the cluster's membership. Such nodes form separate clusters, and do not see
- * each other's messages.
+ * Reports ready nodes whose views have no member in common. Such nodes form separate clusters, and do not see each
+ * other's messages. Views that overlap belong to one cluster, before and after a view change.
  */
 const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
-  const clusters = new Map<string, string>()
+  const clusters = new Set<{ url: string; ids: readonly string[]; names: readonly string[] }>()
   for (const [url, own] of answers)
     for (const answer of own) {
       if (answer instanceof CarillonError || !answer.ready || !answer.oldest) continue
-      if (answer.view || !clusters.has(answer.oldest))
-        clusters.set(answer.oldest, answer.view?.members.toSorted().join(', ') ?? `nodes at ${url}`)
+      // Compare ids, because separate clusters may use the same node names.
+      const ids = [answer.oldest, ...answer.members.flatMap(({ id, in_view }) => (in_view ? id : []))]
+      const names = [...(answer.view?.members ?? [])]
+      for (const other of clusters) {
+        if (!other.ids.some((id) => ids.includes(id))) continue
+        ids.push(...other.ids)
+        names.push(...other.names)
+        clusters.delete(other)
+      }
+      clusters.add({ url, ids, names: [...new Set(names)].sort() })
     }
   if (clusters.size < 2) return []
-  const list = [...clusters.values()].map((names) => `(${names})`).join(' ')
+  const labels = [...clusters].map(({ url, names }) => `(${names.join(', ') || `nodes at ${url}`})`)
+  const list = labels.sort().join(' ')
   const advice = 'List the peer addresses of all nodes in --join, and check the network between them.'
   return [failure(`These are ${clusters.size} separate clusters, which do not share messages: ${list}. ${advice}`)]
 }
@@ -300,18 +311,25 @@ const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): 
   })
 }
 
-/** Reports the given URLs that neither respond nor belong to a known node, and lists what could not be checked. */
+/** Reports the failed requests to one URL. If other requests to it got a response, the URL itself is correct. */
+const checkRequests = (own: readonly ClusterAnswer[]): readonly DoctorFinding[] =>
+  own.flatMap((error) => {
+    if (!(error instanceof CarillonError) || isHidden(error)) return []
+    if (!(error instanceof UnreachableError)) return failure(error.message)
+    const { reason } = error
+    if (own.every((each) => each instanceof UnreachableError))
+      return failure(`Cannot reach ${reason}. Start the node, or fix --server.${hintAtOverload(reason)}`)
+    const advice = 'Others got a response, so a node behind this address may be hung, down or overloaded.'
+    return failure(`A request ${isTimeout(reason) ? 'timed out' : 'failed'} through ${reason}. ${advice}`)
+  })
+
+/** Reports failed requests to the given URLs that belong to no known node, and lists what could not be checked. */
 const checkReach = (
   given: readonly string[],
   reports: readonly DoctorReport[],
   answers: ClusterAnswers,
 ): readonly DoctorFinding[] => {
   const known = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
-  const failures = given.flatMap((url) => (known.has(url) ? [] : (answers.get(url) ?? [])))
-  const describe = (error: CarillonError): string =>
-    error instanceof UnreachableError
-      ? `Cannot reach ${error.reason}. Start the node, or fix --server.${hintAtOverload(error.reason)}`
-      : error.message
   const all = [...answers.values()].flat()
   const isReported = (node: ReportedNode): boolean => reports.some(({ id }) => id === node.id)
   const reportedUrls = reports.flatMap(nodesNamedBy).flatMap((node) => (isReported(node) ? node.url : []))
@@ -319,13 +337,11 @@ const checkReach = (
   const hidden = 'Some nodes were not checked, because they show their status only to admins.'
   const advice = 'Set CARILLON_TOKEN to an admin token, or connect from the same machine without a proxy.'
   return [
-    ...failures.flatMap((each) => (each instanceof CarillonError && !isHidden(each) ? failure(describe(each)) : [])),
+    ...given.flatMap((url) => (known.has(url) ? [] : checkRequests(answers.get(url) ?? []))),
     ...(all.includes(withheld) ? [warning(withheld.message)] : []),
     ...(unreported.some((answer) => answer !== withheld && isHidden(answer)) ? [warning(`${hidden} ${advice}`)] : []),
   ]
 }
-
-const noEndpoints = 'a load balancer has no ready node after a lost quorum: connect to a node directly'
 
 /** Checks a running cluster from outside. Changes nothing. */
 export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): Promise<readonly DoctorFinding[]> => {
@@ -335,9 +351,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
   // If no URL has responded, repeat the request so that it throws the same "unreachable" error as in the other
   // commands.
   if (answering.length === 0)
-    await awaitOutcome(askCluster(server, timeoutMs), ({ code }) =>
-      code === 'unreachable' && server !== localServers ? noEndpoints : undefined,
-    )
+    await awaitOutcome(askCluster(server, timeoutMs), (error) => hintAtLostQuorum(error, server))
   const all = [...answers.values()].flat()
   const reports = [...new Map(all.filter(isReport).map((report) => [report.id, report])).values()]
   const separate = checkClusters(answers)

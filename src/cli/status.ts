@@ -3,10 +3,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
 import { duration, formatCount, whole } from '../admin/page/format.js'
+import type { CarillonError } from '../client/index.js'
 import type { NodeInfo } from '../core/peer-messages.js'
 import type { NodeStatus } from '../node/node.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
-import { addServerFlags, createCommand, type ServerFlags, secondsFrom } from './flags.js'
+import { addServerFlags, createCommand, localServers, type ServerFlags, secondsFrom } from './flags.js'
 import {
   bold,
   type Cells,
@@ -148,10 +149,18 @@ const attemptSeconds = 2
 
 const adminAdvice = 'set CARILLON_TOKEN to an API key with the admin permission, or point --server at --admin-listen'
 
+/** Returns a possible cause if no node has responded at the URLs that the user gave. */
+export const hintAtLostQuorum = ({ code }: CarillonError, servers: readonly string[]): string | undefined =>
+  code === 'unreachable' && servers !== localServers
+    ? 'a load balancer has no ready node after a lost quorum: connect to a node directly'
+    : undefined
+
 /** Returns the first response to `/cluster`, both as text and parsed, and the server that sent it. */
 const ask = async (flags: ServerFlags) => {
   const asked = askCluster(flags.server, flags.timeout * 1000)
-  const { server, text } = await awaitOutcome(asked, ({ code }) => (code === 'unauthorized' ? adminAdvice : undefined))
+  const { server, text } = await awaitOutcome(asked, (error) =>
+    error.code === 'unauthorized' ? adminAdvice : hintAtLostQuorum(error, flags.server),
+  )
   const status: NodeStatus = JSON.parse(text)
   // A response without `counters` means that the client lacks the admin permission. A node sends such a client only a
   // list of node URLs.

@@ -62,6 +62,24 @@ test('a healthy cluster is called healthy', async (t) => {
   t.notMatch((await examine(t, { b: { unready: 'why' } })).join(), /are ready/)
 })
 
+test('an address that responds to some requests is not called unreachable', async (t) => {
+  let requests = 0
+  const { host } = await serve(t, (_request, response) => {
+    if (++requests === 1) return
+    response.writeHead(requests === 2 ? 502 : 200).end('{"members":[]}')
+  })
+  const findings = await examineCluster({
+    server: [`http://${host}`, 'http://127.0.0.1:2'],
+    tenant: 'main',
+    timeout: 3,
+  })
+  const text = findings.map(({ text }) => text.replace(`http://${host}`, 'URL')).join('\n')
+  t.match(text, 'A request timed out through URL')
+  t.match(text, 'A request failed through URL: status 502')
+  t.notMatch(text, 'Cannot reach URL')
+  t.match(text, 'Cannot reach http://127.0.0.1:2:')
+})
+
 const hidden = 'warning Some nodes were not checked, because they show their status only to admins'
 const cutOff = 'error b is running, but disconnected from the cluster'
 const oneOfTwo = 'error Only 1 of 2 nodes are serving'
@@ -92,9 +110,14 @@ const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
     'error b is not ready: joining',
   ],
   'two clusters': [
-    { b: { oldest: 'b', alone: true, view: { members: ['b'] } } },
-    'error These are 2 separate clusters, which do not share messages: (a, b) (b)',
+    { b: { oldest: 'c', alone: true, members: [], view: { members: ['c'] } } },
+    'error These are 2 separate clusters, which do not share messages: (a, b) (c)',
   ],
+  'two clusters with the same node names': [
+    { b: { oldest: 'c', members: [] } },
+    'error These are 2 separate clusters, which do not share messages: (a, b) (a, b)',
+  ],
+  'views from before and after a view change': [{ b: { oldest: 'b', members: [], view: { members: ['b'] } } }],
   'a node that names no oldest member': [{ b: { oldest: undefined } }],
   'a slow clock': [{ b: { clock_ahead_seconds: -9 } }, 'error The clock of b is 9 s behind'],
   'a link that works one way': [{ listed: { unheard: ['a'] } }, 'error b receives no heartbeats from a'],

@@ -45,6 +45,12 @@ test('commands say that something else answers', async (t) => {
   t.match(await run(notify), { code: 1, stderr: /not from a node/ })
 })
 
+test('status and doctor explain a load balancer without a ready node', async (t) => {
+  const { url } = await serve(t, () => ({ status: 503, body: page }))
+  for (const command of ['status', 'doctor'])
+    t.match(await run([command, '--server', url]), { code: 3, stderr: /lost quorum/ })
+})
+
 test('a redirect from HTTP to HTTPS works; one to another URL is named', async (t) => {
   const authority = new Authority(t.testdir(), 'authority')
   const { key, cert } = authority.issue('node')
