@@ -11,7 +11,8 @@ imagePullSecrets: []
 # fullnameOverride replaces the name of the Service, which is also the prefix of all other names.
 fullnameOverride: ""
 
-# replicaCount is the number of cluster members. The quorum is a majority of them.
+# replicaCount is the number of cluster members. The quorum is a majority of them, so 2 is rejected
+# unless you use JetStream.
 replicaCount: 3
 
 # existingSecret names a Secret with the keys peer-secret, jwt-secret and api-keys. It is mounted at /etc/carillon.

@@ -42,6 +42,9 @@ test('wrong values are refused', (t) => {
     [{ image: {} }, /image.repository/],
     [{ replicas: 5 }, /replicas/],
     [{ replicaCount: 0 }, /replicaCount/],
+    [{ replicaCount: 2 }, /use 3 or more/],
+    [{ replicaCount: 4, config: { quorum: 2 } }, /below the majority of 3/],
+    [{ config: { quorum: null } }, /below the majority of 2/],
     [{ config: { corsOrigin: '*' } }, /corsOrigin/],
     [{ config: { 'jwt-secret': 'x' } }, /put it into existingSecret/],
     [{ jetstream: { servers: 'nats://user:password@nats' } }, /jetstream.servers/],
@@ -60,7 +63,8 @@ test('the values become valid options', (t) => {
   )
   t.strictSame(readOptions({}).corsOrigin, [])
   t.equal(readOptions({ ipv6: true }, 'fd00::1').advertise, '[fd00::1]:7500')
-  t.has(readOptions({ jetstream }), { jetstream: jetstream.servers, stateFile: '' })
+  t.equal(readOptions({ config: { quorum: 2 } }).quorum, 2)
+  t.has(readOptions({ jetstream, replicaCount: 2 }), { jetstream: jetstream.servers, stateFile: '' })
   t.has(readOptions({ tls: { enabled: false }, persistence: { enabled: false } }), { tlsCert: '', stateFile: '' })
   const config = {
     'retention-bytes': 100_000_000,

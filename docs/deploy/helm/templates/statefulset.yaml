@@ -1,3 +1,12 @@
+{{- if not .Values.jetstream.servers }}
+{{- if eq (int .Values.replicaCount) 2 }}
+{{- fail "replicaCount 2 loses the quorum whenever one pod restarts: use 3 or more, or 1 for development" }}
+{{- end }}
+{{- $majority := div .Values.replicaCount 2 | add1 }}
+{{- if and (hasKey .Values.config "quorum") (lt (int .Values.config.quorum) $majority) }}
+{{- fail (printf "config.quorum is below the majority of %d, which allows split brain: remove it" $majority) }}
+{{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
