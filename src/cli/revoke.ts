@@ -64,7 +64,7 @@ export const command = (): Command =>
     createCommand('revoke', ['carillon revoke 42', 'carillon revoke 42 --ban 24h', 'carillon revoke --list']),
     surveySeconds,
   )
-    .description("Disconnect a user and revoke the user's tokens. Requires the revoke or admin permission.")
+    .description("Disconnect or ban a user, and revoke the user's tokens. Requires the revoke or admin permission.")
     .argument('[user]', 'user ID (the sub claim)')
     .option('--ban <until>', 'also refuse new tokens: forever, for a duration, or until a time', parseBan)
     .addOption(new Option('--lift', 'lift the ban; revoked tokens stay revoked').conflicts('ban'))
