@@ -141,7 +141,7 @@ test('only a limited number of refused connections linger', async (t) => {
 
 test('a node that is full or outvoted ends a connection after a 503, so that a balancer may choose another', async (t) => {
   const { bus, connect } = openPort(t)
-  bus.outcome = () => ({ ok: false, code: 'overloaded', reason: 'no memory' })
+  bus.outcome = () => ({ ok: false, unknown: false, code: 'overloaded', reason: 'no memory' })
   t.equal((await connect().send(publish())).state, 'open')
   for (const health of [{ isFull: true }, { hasAuthMismatch: true }]) {
     bus.health = health
