@@ -108,8 +108,8 @@ const drain = (run: Run): void => {
   for (;;) {
     // Dead origins may be forgotten meanwhile.
     const { vector: tip } = vectorOf(run.tip(incarnation))
-    // The heartbeats of occupancy move the end of the log for ever. All messages lie before its first position here.
-    const vector = run.occupants ? new Map([...first].filter(([origin]) => tip.has(origin))) : tip
+    // Leases of presence and occupancy move the end of the log for ever. All messages lie before `first`.
+    const vector = (run.occupants ?? run.presence) ? new Map([...first].filter(([origin]) => tip.has(origin))) : tip
     const kept = stillKept(run)
     const behind = subscribers.find((subscriber) => !subscriber.hasReached(vector, kept))
     if (!behind && (run.features?.hasEnded ?? true)) return
