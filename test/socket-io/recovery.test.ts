@@ -216,8 +216,8 @@ test('a server outlasts a bus that refuses it for a while', async (t) => {
   const visitor = await new Visitor(t).visit(a)
   const refuse = async (): Promise<void> => {
     isRefusing = true
-    b.io.emit('e', 'ends the poll')
-    await visitor.upTo('ends the poll')
+    // This event does not arrive yet if the client is between two polls.
+    b.io.emit('ends the poll')
     a.errors.length = 0
     await until('a refusal', () => a.errors.length > 1)
   }
