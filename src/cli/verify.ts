@@ -84,6 +84,7 @@ const aboutLoad = ({ counts }: Verdict): readonly string[] => {
     `Publish attempts: ${count('tries')} (${count('unknown')} with unknown outcome, ${count('duplicates')} deduplicated)`,
     `Delivered: ${count('deliveries')} messages (${count('late')} late, ${count('gaps')} gaps reported)`,
     `Subscribers: ${count('subscribers')} (${count('byPattern')} with a pattern, ${count('hops')} node changes)`,
+    `Centrifugo protocol: ${count('centrifugoDeliveries')} messages in ${count('centrifugoReads')} subscriptions (${count('notRecovered')} not recovered)`,
     counts['lists']
       ? `Presence: ${count('lists')} member lists, ${count('memberConnections')} connections, ${count('leaves')} leaves`
       : 'Presence: not checked, because the options of the nodes are unknown',
@@ -127,7 +128,8 @@ const summary = ({ rows }: Verdict): string =>
     .map(({ kind, found }) => `${found} × ${kind}`)
     .join(', ')
 
-export interface VerifyFlags extends Omit<VerifyOptions, 'nodes' | 'token' | 'seed' | 'durationMs' | 'signal'> {
+export interface VerifyFlags
+  extends Omit<VerifyOptions, 'nodes' | 'token' | 'seed' | 'durationMs' | 'signal' | 'guests'> {
   readonly server?: readonly string[]
   readonly nodes: number
   readonly observers?: number

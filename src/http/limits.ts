@@ -81,7 +81,7 @@ export const httpDefaults = {
   maxUrlBytes: 8 * 1024,
   /**
    * The time limit for receiving a request's headers. It starts with the request's first byte, or when a new connection
-   * opens. A slower client gets status 408.
+   * opens. A slower client gets status 408. A Centrifugo client has the same time again to authenticate.
    */
   headerTimeoutMs: 10_000,
   /**
@@ -209,6 +209,15 @@ export const httpDefaults = {
    * closes the socket with code 1009.
    */
   frameBytes: 8 * 2 ** 20,
+  /**
+   * The maximum size in bytes of a message from a Centrifugo client that has not authenticated yet. After that, a
+   * message may be larger by `maxMessageBytes`. A larger one closes the socket with code 1009.
+   */
+  connectBytes: 64 * 1024,
+  /** The most messages that a Centrifugo client can recover. One that has missed more is told `recovered: false`. */
+  recoveryMessages: 1000,
+  /** The same limit in bytes. The reply is one WebSocket message, which some SDKs limit to 1 MiB. */
+  recoveryBytes: 512 * 1024,
   /** The maximum number of fragments of one WebSocket message. A message with more closes the socket with code 1008. */
   fragmentsMax: 4096,
   /**

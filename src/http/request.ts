@@ -34,6 +34,8 @@ export interface Route extends Routable {
    * is not ready. A route without one must do its own access checks in its handler.
    */
   readonly permission?: Permission
+  /** True if the client sends its credentials after a WebSocket upgrade, so that the handler must authenticate it. */
+  readonly authenticatesLater?: true
   /**
    * The name of the option that limits the size of this route's POST body. Undefined if the route takes no JSON body.
    */
@@ -229,7 +231,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
   #admit(permission: Permission, { route, query }: RouteMatch<Route>, before: Identity): void {
     const { bus, authenticator } = this.context
     checkReady(bus)
-    if (!authenticator) return
+    if (!authenticator || route.authenticatesLater) return
     if (before !== anonymous && authenticator.isUnchanged?.(before)) {
       this.identity = before
       return

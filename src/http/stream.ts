@@ -104,8 +104,8 @@ export class Stream implements ResultHandler {
   /** The presence rooms (channels with a member list) that the client has joined through this stream, if any. */
   memberships: readonly Membership[] | undefined
   /**
-   * When the node last checked that the client is still connected. Set only for room members, whose presence must be
-   * accurate. A successful write does not prove that the client is still there.
+   * When the node last checked that the client is still connected. Set only if writes must not postpone that
+   * check: for room members, whose presence must be accurate, and for clients that expect regular pings.
    */
   probedMs: number | undefined
   checkedMs: number
@@ -121,11 +121,11 @@ export class Stream implements ResultHandler {
   watch: DirectoryWatch | undefined
   readonly request: HttpRequest
   /**
-   * The principal (user or IP address) whose quota this stream counts against. It is saved when the stream opens,
+   * The principal (user or IP address) whose quota this stream counts against. `Streams.add` saves it,
    * because a token refresh or a configuration reload may change the request's principal, and the quota must be
    * returned to the original one.
    */
-  readonly principal: string | undefined
+  principal: string | undefined
   readonly transport: StreamTransport
   /**
    * The parent stream, which represents the whole connection, if this stream is one of several subscriptions on that
@@ -157,7 +157,6 @@ export class Stream implements ResultHandler {
     this.#counts = transport.counts
     this.#streams = streams
     this.request = request
-    this.principal = request.memoryPrincipal
     this.transport = transport
     this.parent = parent
     if (parent) {
@@ -316,7 +315,7 @@ export class Stream implements ResultHandler {
     const { socket } = this
     if (this.isClosed) return
     this.writtenMs = this.#streams.nowMs
-    socket.write(plain(body), 'latin1')
+    if (body.length > 0) socket.write(plain(body), 'latin1')
     if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength)
   }
 
@@ -497,6 +496,7 @@ export class Streams {
 
   /** Registers a stream. Throws BusError if its tenant or user already has too many streams. */
   add(stream: Stream): void {
+    stream.principal = stream.request.memoryPrincipal
     if (!stream.parent) {
       this.checkCapacity(stream.request)
       stream.occupied = stream.request.occupy([], true)
@@ -690,3 +690,9 @@ export const formatFrom = (from: From): string => {
   if ('last' in from) return from.last === 1 ? 'last' : `last:${from.last}`
   return 'cursor' in from ? from.cursor : `last:${from.recentMs / 1000}s`
 }
+
+/**
+ * True if the query string has `resumes=1`. With that parameter, a client promises to reconnect whenever its streaming
+ * connection ends, so the node may close the connection for load balancing.
+ */
+export const promisesToResume = ({ query }: HttpRequest): boolean => query.split('&').includes('resumes=1')

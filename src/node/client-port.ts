@@ -3,12 +3,15 @@ import { createInspection, type Inspected } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'
 import { revokeRoute } from '../admin/revoke.js'
 import { Admin, type AdminParts } from '../admin/routes.js'
+import { RetentionRules } from '../core/channels/retention.js'
 import { capacityMargin } from '../core/channels/usage.js'
+import { type CoreOptions, coreDefaults } from '../core/options.js'
 import type { Authenticator } from '../http/access/authenticator.js'
 import type { NodeHandle } from '../http/bus.js'
 import type { HttpOptions } from '../http/limits.js'
 import { HttpServer } from '../http/server.js'
 import type { TransportCounts } from '../http/stream.js'
+import { centrifugoRoute } from '../protocols/centrifugo/route.js'
 import { occupancyRoutes } from '../protocols/native/occupancy.js'
 import { nativeRoutes } from '../protocols/native/routes.js'
 import { trytonRoutes } from '../protocols/tryton/routes.js'
@@ -20,6 +23,8 @@ import { version } from '../runtime/version.js'
 export interface ClientPortOptions extends AdminParts {
   readonly bus: NodeHandle
   readonly options: HttpOptions
+  /** The options of the node's core, which say how long each channel retains its messages. */
+  readonly core?: CoreOptions
   readonly authenticator?: Authenticator | undefined
   readonly adminListen?: Address | undefined
   readonly tls?: Tls | undefined
@@ -47,7 +52,16 @@ export class ClientPort {
   isReachable = false
   readonly #adminPort: { readonly server: HttpServer; readonly address: Address } | undefined
 
-  constructor({ bus, options, authenticator, adminListen, tls, inspected, ...parts }: ClientPortOptions) {
+  constructor({
+    bus,
+    options,
+    core = coreDefaults,
+    authenticator,
+    adminListen,
+    tls,
+    inspected,
+    ...parts
+  }: ClientPortOptions) {
     this.#siblings = parts.siblings
     this.server = new HttpServer({ bus, options, authenticator, tls })
     const { context, streams } = this.server
@@ -55,6 +69,7 @@ export class ClientPort {
     context.router.add([
       ...nativeRoutes(streams, this.admin.directory),
       ...occupancyRoutes(authenticator !== undefined),
+      centrifugoRoute(streams, new RetentionRules(core)),
       ...trytonRoutes,
       ...(inspected ? [revokeRoute(this.server, inspected.surveys)] : []),
       ...this.admin.clientPortRoutes,

@@ -109,7 +109,7 @@ export class NodeRuntime implements NodeHandle {
       ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, { ...options, ...limits.auth }, report))
       : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
     this.#budget = fitToMemory(limits, processMemory(role?.processes))
-    const { http } = this.#budget.limits
+    const { http, core } = this.#budget.limits
     const surveys = new Surveys({
       self: this,
       status: () => this.http.state().status,
@@ -118,6 +118,7 @@ export class NodeRuntime implements NodeHandle {
     })
     this.http = new ClientPort({
       bus: this,
+      core,
       siblings,
       surveys,
       removeNode: siblings?.removeNode ?? ((id) => this.monitor.remove(id)),

@@ -58,8 +58,8 @@ export class RunClients {
     this.#hasPatterns = hasPatterns
     for (let i = 0; i < subscribers; i++) {
       const own = random.fork(`subscriber ${i}`)
-      // The first subscriber reads all channels, and each other subscriber reads a random subset.
-      const channels = i === 0 ? names : own.some(names, 1, names.length)
+      // The first subscriber reads all channels, the third reads only one, and each other reads a random subset.
+      const channels = i === 0 ? names : own.some(names, 1, i === 2 ? 1 : names.length)
       this.#read(`s${i + 1}`, channels, own)
     }
     const based = Promise.all(this.#subscribers.map((subscriber) => subscriber.based))

@@ -45,6 +45,8 @@ export interface VerifyOptions {
   readonly history?: string
   /** Interrupts the run. The result then covers only the events before the interruption. */
   readonly signal: AbortSignal
+  /** Further clients that a test runs against the same nodes, from before the first message until after the last. */
+  readonly guests?: { start(context: RunContext): Promise<void>; end(): Promise<void> }
   onProgress?(progress: RunProgress): void
 }
 
@@ -186,6 +188,7 @@ class Verification {
    */
   async #runLoad(): Promise<string | undefined> {
     const { signal, durationMs } = this.options
+    await this.options.guests?.start(this.#context)
     await this.#load.start(signal, await this.#allowsPatterns())
     this.#room?.start(durationMs)
     this.#phase = 'running'
@@ -201,6 +204,7 @@ class Verification {
     if (signal.aborted) return undefined
     const apart = await this.#viewMonitor.waitForOneView(this.#cluster ? formMs : durationMs, signal)
     const unread = await this.#load.end(signal)
+    await this.options.guests?.end()
     await this.#room?.converge(signal)
     return this.#faults?.stuck ?? apart ?? unread
   }

@@ -38,6 +38,8 @@ const publishedText = ({ id, text = '' }: Message): string => text.replace(`"mes
 export class CheckedSubscriber {
   readonly #patterns: readonly string[]
   #cursor: string
+  /** True if the cursor is the id of the last message. */
+  #isAtMessage = false
   #node: VerifiedNode
   readonly #missing: Set<string>
   #stopped = false
@@ -80,7 +82,9 @@ export class CheckedSubscriber {
   async #visit(): Promise<void> {
     const { context, random, onlyNode, channels, name: subscriber } = this.options
     if (!onlyNode && random.chance(0.8)) this.#node = random.pick(context.targets)
-    const transport = random.pick(['poll', 'sse', 'ws'] as const)
+    // A subscription in Centrifugo's protocol has exactly one channel.
+    const isSingle = channels.length === 1 && this.#patterns.length === 0
+    const transport = isSingle && random.chance(0.5) ? 'centrifugo' : random.pick(['poll', 'sse', 'ws'] as const)
     let left = random.pick([1, 1, 1, 2, 5, 20, 100])
     const current = new AbortController()
     this.#current = current
@@ -90,7 +94,7 @@ export class CheckedSubscriber {
     const route = { server: this.#node.url, path: context.path, token: context.token, signal: current.signal }
     const wanted = { channels, patterns: this.#patterns, from: this.#cursor, limit: random.pick([1, 3, 10, 500]) }
     try {
-      for await (const entries of transports[transport]({ ...route, ...wanted })) {
+      for await (const entries of transports[transport]({ ...route, ...wanted, isMessageId: this.#isAtMessage })) {
         if (!this.#handle(entries, at) || --left === 0 || this.#missing.size === 0) return
       }
     } catch (error) {
@@ -124,6 +128,7 @@ export class CheckedSubscriber {
     else if (cursor !== undefined && cursor !== this.#cursor) recorder.add({ type: 'position', ...at, cursor })
     if (cursor === undefined) return
     this.#cursor = cursor
+    this.#isAtMessage = event?.type === 'message'
     this.#isBased()
   }
 

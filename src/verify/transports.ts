@@ -1,4 +1,4 @@
-// Minimal clients for the three transports. Each reads from one cursor at one node and never retries, so that every
+// Minimal clients for the transports. Each reads from one cursor at one node and never retries, so that every
 // response of a node is recorded as it is. The client library would hide faults by recovering from them.
 
 import { on } from 'node:events'
@@ -8,6 +8,8 @@ import { askNode, headersFor } from '../client/ask-node.js'
 import { type BusEvent, createEvent, extractElements, type Frame } from '../client/core/event.js'
 import type { TransportName } from '../client/core/options.js'
 import { subprotocol } from '../client/io.js'
+import { computeOffset } from '../protocols/centrifugo/recovery.js'
+import { notRecovered } from './checker/history.js'
 import { attemptTimeoutMs, type RunContext } from './context.js'
 
 /**
@@ -24,6 +26,8 @@ export interface Reading extends Pick<RunContext, 'path' | 'token'> {
   readonly channels: readonly string[]
   readonly patterns: readonly string[]
   readonly from: string
+  /** True if `from` is the id of a message that the subscriber has received. */
+  readonly isMessageId: boolean
   /** The maximum number of messages in the response to a poll. */
   readonly limit: number
   /** Aborts the read, even if the node never responds. */
@@ -67,16 +71,50 @@ const sse: CheckedTransport = async function* ({ server, path, token, channels, 
 export const openSocket = (server: string, { path, token }: Pick<RunContext, 'path' | 'token'>): WebSocket =>
   new WebSocket(`${server.replace(/^http/, 'ws')}${path}/socket`, subprotocol, { headers: headersFor(token) })
 
-const ws: CheckedTransport = async function* (reading) {
-  const { server, channels, patterns, from, signal } = reading
-  const socket = openSocket(server, reading)
-  socket.on('open', () => socket.send(JSON.stringify({ type: 'subscribe', subscription: 1, channels, patterns, from })))
+/** Sends the text when the socket has opened, and yields all messages until the connection fails. */
+async function* converse(socket: WebSocket, text: string, signal: AbortSignal): AsyncGenerator<string> {
+  socket.on('open', () => socket.send(text))
   socket.on('close', (code) => socket.emit('error', new Error(`closed with ${code}`))).on('error', () => {})
   try {
-    for await (const [data] of on(socket, 'message', { signal })) yield [parseEntry(undefined, String(data))]
+    for await (const [data] of on(socket, 'message', { signal })) yield String(data)
   } finally {
     socket.terminate()
   }
 }
 
-export const transports: { readonly [name in TransportName]: CheckedTransport } = { poll, sse, ws }
+const ws: CheckedTransport = async function* (reading) {
+  const { server, channels, patterns, from, signal } = reading
+  const request = JSON.stringify({ type: 'subscribe', subscription: 1, channels, patterns, from })
+  for await (const text of converse(openSocket(server, reading), request, signal)) yield [parseEntry(undefined, text)]
+}
+
+/** Reads one channel by Centrifugo's protocol. It resumes by offset or by epoch, as an SDK in the same state would. */
+const centrifugo: CheckedTransport = async function* ({ server, path, token, channels, from, isMessageId, signal }) {
+  const [channel] = channels
+  const position = isMessageId ? { offset: computeOffset(from) } : { epoch: from }
+  const subscribe = { channel, recover: from !== 'now', ...position }
+  const commands = `${JSON.stringify({ id: 1, connect: { token } })}\n${JSON.stringify({ id: 2, subscribe })}`
+  const socket = new WebSocket(server.replace(/^http/, 'ws') + path.replace(/bus$/, 'connection/websocket'))
+  // The payload's text lies between its field name and the offset, which follows it in every publication.
+  const toEntry = (text: string): ReceivedEntry => {
+    const payload = text.slice(text.indexOf('"data":') + '"data":'.length, text.lastIndexOf(',"offset":'))
+    const late = text.slice(text.lastIndexOf(',"offset":')).includes('"late"') ? '"late":true,' : ''
+    return parseEntry('message', `{"channel":${JSON.stringify(channel)},${late}"message":${payload}}`)
+  }
+  for await (const text of converse(socket, commands, signal)) {
+    const { error, subscribe: result, push } = JSON.parse(text)
+    if (error || push?.unsubscribe) throw new Error(error?.message ?? push.unsubscribe.reason)
+    if (result?.was_recovering && !result.recovered) throw new Error(notRecovered)
+    if (push) yield [toEntry(text)]
+    else if (result?.publications?.length)
+      yield extractElements(text.slice(text.indexOf('{', 1), -1), 'publications').map(toEntry)
+    else if (result) yield [{ cursor: result.epoch }]
+  }
+}
+
+export const transports: { readonly [name in TransportName | 'centrifugo']: CheckedTransport } = {
+  poll,
+  sse,
+  ws,
+  centrifugo,
+}

@@ -10,7 +10,11 @@ export type Subject = typeof import('./subject.js')
 
 const readCore = (): Map<string, string> => {
   const names = readdirSync(fromRoot('src/core'), { recursive: true, encoding: 'utf8' })
-  const sources = [...names.filter((name) => name.endsWith('.ts')), '../node/state-journal.ts']
+  const sources = [
+    ...names.filter((name) => name.endsWith('.ts')),
+    '../node/state-journal.ts',
+    '../protocols/centrifugo/recovery.ts',
+  ]
   return new Map(sources.map((name) => [fromRoot('src/core', name), readText('src/core', name)]))
 }
 

@@ -6,7 +6,7 @@ type ScenarioName = { [Name in keyof Scenarios]: Scenarios[Name] extends Scenari
 
 /** A core without one of its rules. It shows that the rule is needed, and that a test would notice its loss. */
 export interface Mutant {
-  /** Each replaces a text that occurs exactly once in `src/core` and `src/node/state-journal.ts`. */
+  /** Each replaces a text that occurs exactly once in the files that `load-subject.ts` reads, mainly `src/core`. */
   readonly edits: readonly (readonly [from: string, to: string])[]
   /** What fails with the mutant and passes without it: a scenario, or this check of the simulator at this seed. */
   readonly caughtBy: ScenarioName | readonly [profile: string, seed: number, rule: string]
@@ -1089,5 +1089,23 @@ export const mutants = {
   skipLateLists: {
     edits: [['entry.time >= this.time || !isPresenceName(entry.channel)', 'true']],
     caughtBy: ['presencesplits', 4, 'presence'],
+  },
+
+  // Centrifugo's protocol
+
+  /** A recovery that meets a gap fails. */
+  recoveryGap: {
+    edits: [['page && !page.gap;', 'page;']],
+    caughtBy: ['centrifugo', 1, 'recovered'],
+  },
+  /** An offset names one message. The newest message is no substitute for it. */
+  recoveryOffset: {
+    edits: [['computeOffset(id) === offset', 'id !== ""']],
+    caughtBy: ['centrifugosplits', 1, 'C2'],
+  },
+  /** The search covers as many messages as a reply may carry. */
+  recoverySearch: {
+    edits: [['findId(offset, recoveryMessages + 1, true)', 'findId(offset, 1, true)']],
+    caughtBy: ['centrifugocalm', 1, 'needless'],
   },
 } as const satisfies Record<string, Mutant>

@@ -5,6 +5,7 @@ import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Delivery, Effect, From } from '../../src/core/step.js'
 import { Prng } from '../../src/verify/prng.js'
 import { differs } from './both-ways.js'
+import { CentrifugoClient } from './centrifugo.js'
 import type { Given, Issued, RunFacts } from './chain.js'
 import { Crowding } from './crowding.js'
 import { Features } from './features.js'
@@ -57,7 +58,7 @@ export class Run {
   contested: Key | undefined
   readonly publishers: readonly Publisher[]
   readonly subscribers: readonly Subscriber[]
-  readonly followers: readonly Follower[]
+  readonly followers: readonly (Follower | CentrifugoClient)[]
   readonly features: Features | undefined
   readonly presence: Presence | undefined
   readonly occupants: Occupants | undefined
@@ -142,7 +143,9 @@ export class Run {
     this.publishers = Array.from({ length: scenario.load.publishers }, (_, i) => new Publisher(this, i))
     this.subscribers = Array.from({ length: scenario.load.subscribers }, (_, i) => new Subscriber(this, i))
     const followers = scenario.load.subscribers > 0 ? this.prng.fork('followers').whole(1, 2) : 0
-    this.followers = Array.from({ length: followers }, (_, i) => new Follower(this, i))
+    this.followers = scenario.load.hasCentrifugo
+      ? Array.from({ length: 4 }, (_, i) => new CentrifugoClient(this, i))
+      : Array.from({ length: followers }, (_, i) => new Follower(this, i))
     if (scenario.load.hasCrowding) new Crowding(this, this.prng.fork('crowding'))
     const { hasFeatures, hasPresence } = scenario.load
     this.features = hasFeatures && new Features(this, this.prng.fork('features'))

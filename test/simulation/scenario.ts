@@ -52,6 +52,8 @@ export interface Load {
   readonly hasLastValues?: true
   /** Members save their last values, and restore them. See `StateFiles`. */
   readonly hasStateFiles?: true
+  /** Further clients resume by the positions of Centrifugo's protocol. See `CentrifugoClient`. */
+  readonly hasCentrifugo?: true
   /** Further clients use channels with this age. See `LongLived`. */
   readonly ageSeconds?: number
 }
@@ -159,6 +161,17 @@ const withObservers: Tuning = {
     ...(prng.chance(0.4) ? { frameBytes: prng.whole(300, 3000) } : {}),
   }),
   load: (prng) => ({ subscribers: 4, publishers: 2, publishEveryMs: prng.scaled(30, 200) }),
+}
+
+const withCentrifugo: Tuning = {
+  ...withObservers,
+  hosts: (prng) => prng.pick([2, 3, 3, 5]),
+  observers: (prng) => prng.pick([0, 0, 1]),
+  core: (prng) => ({
+    ...(prng.chance(0.2) ? tinyRings(prng) : {}),
+    ...(prng.chance(0.2) ? shortRetention(prng) : {}),
+  }),
+  load: (prng) => ({ subscribers: 0, publishers: 2, publishEveryMs: prng.scaled(10, 400), hasCentrifugo: true }),
 }
 
 const withOccupancy: Tuning = {
@@ -433,6 +446,10 @@ export const profiles: { readonly [name: string]: Tuning } = {
     }),
     load: () => ({ publishers: 1, subscribers: 0, publishEveryMs: 1000, paddingMost: 0, hasCrowding: true }),
   },
+  centrifugo: withCentrifugo,
+  centrifugocalm: { ...withCentrifugo, kinds: () => [] },
+  centrifugosplits: { ...withCentrifugo, kinds: () => ['partition', 'crash'] },
+  centrifugomajority: { ...withCentrifugo, hosts: () => 3, hasMajority: true },
   occupancy: withOccupancy,
   occupancymajority: { ...withOccupancy, hosts: () => 3, hasMajority: true },
   presence: withPresence,

@@ -1,5 +1,5 @@
 // Parses a publish request of the native API, which holds one message or a batch. A member of a presence room may send
-// a state update or a leave instead of a message: see member-updates.ts.
+// a state update or a leave instead of a message: see ../member-updates.ts.
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, namesIn } from '../../core/channels/names.js'
 import { BusError, type MessageError } from '../../core/errors.js'
@@ -7,6 +7,7 @@ import type { NewMessage } from '../../core/log/record.js'
 import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
 import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
+import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '../member-updates.js'
 import {
   createDedupKey,
   createDedupKeySource,
@@ -20,7 +21,6 @@ import {
   toNewMessage,
 } from '../publishing.js'
 import { parseTraceparent } from '../traceparent.js'
-import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from './member-updates.js'
 
 const nativeReaders = { ...itemReaders, ...memberReaders }
 

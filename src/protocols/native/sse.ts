@@ -6,12 +6,12 @@ import type { HttpOptions } from '../../http/limits.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { headerList, LastResult } from '../../http/response.js'
 import { type ResponseFormat, ResponseStream, streamHead } from '../../http/response-stream.js'
-import { parseFrom, type Streams } from '../../http/stream.js'
+import { parseFrom, promisesToResume, type Streams } from '../../http/stream.js'
 import { Fields, refuse } from '../../json/fields.js'
 import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText } from '../subscribing.js'
 import { readQuery } from './query.js'
-import { Frames, promisesToResume, readSubscriptions, Subscriptions } from './subscriptions.js'
+import { Frames, readSubscriptions, Subscriptions } from './subscriptions.js'
 
 const newline = /\r\n|\r|\n/g
 

@@ -3,19 +3,26 @@
 // only that subscription.
 import { BusError } from '../../core/errors.js'
 import type { Delivery, From } from '../../core/step.js'
-import { type Authorized, checkAccess } from '../../http/bus-request.js'
+import type { Authorized } from '../../http/bus-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { LongPoll } from '../../http/long-poll.js'
-import { checkChannel } from '../../http/names.js'
 import type { HttpRequest } from '../../http/request.js'
 import { json } from '../../http/response.js'
-import { type Format, formatFrom, parseFrom, Stream, type Streams, type StreamTransport } from '../../http/stream.js'
+import {
+  type Format,
+  formatFrom,
+  parseFrom,
+  type Stream,
+  type Streams,
+  type StreamTransport,
+} from '../../http/stream.js'
 import { Fields, isNull, readInteger, readString, refuse } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
 import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
-import { authorize, endText, headText, type Interest, interestReaders, readList } from '../subscribing.js'
+import { endText, headText, interestReaders, readList } from '../subscribing.js'
+import { Allowance, type Requested, SubscriptionSet, tooMany } from '../subscription-set.js'
 import { compactHead, type Previous } from './compact.js'
 
 // Reads the position from which a subscription starts: a cursor, or a keyword such as `earliest`. `null` means `now`.
@@ -30,19 +37,10 @@ export const readFrom = (reader: JsonReader): From => {
 export const readSubscriptionId = (reader: JsonReader): number =>
   readInteger(reader, 'subscription', { min: 0, max: Number.MAX_SAFE_INTEGER })
 
-export interface Wanted extends Interest {
+/** One numbered subscription of a request. */
+export interface Wanted extends Requested {
   readonly subscription: number
-  /**
-   * The channel names that one subscription requests, not validated yet. Validation happens after parsing, so that an
-   * invalid name fails only this subscription and not the whole request.
-   */
-  readonly channels: readonly string[]
   readonly from: From
-  /**
-   * The error from parsing this subscription's fields, if any. Only this subscription is then refused, not the whole
-   * request.
-   */
-  readonly fault?: unknown
 }
 
 export const wantedFields = new Fields({
@@ -147,16 +145,13 @@ export class Frames {
  * The subscriptions of one WebSocket or SSE connection, indexed by the numbers that the client has given them. Each
  * subscription is a `Stream` object, and all of them write to the connection's one socket.
  */
-export class Subscriptions {
-  readonly #all = new Map<number, Stream>()
-  readonly #allowance: Allowance
-
+export class Subscriptions extends SubscriptionSet<number> {
   constructor(
-    private readonly streams: Streams,
-    private readonly parent: Stream,
+    streams: Streams,
+    parent: Stream,
     private readonly frames: Frames,
   ) {
-    this.#allowance = new Allowance(parent.request)
+    super(streams, parent)
   }
 
   /**
@@ -164,44 +159,13 @@ export class Subscriptions {
    * frame.
    */
   add(wanted: Wanted): void {
-    const { streams, parent } = this
     const { subscription } = wanted
-    if (parent.isClosed) return
-    this.remove(subscription)
+    if (this.parent.isClosed) return
     try {
-      const authorized = this.#allowance.take(wanted)
-      const stream = new Stream(streams, parent.request, this.#createTransport(subscription), parent)
-      this.#all.set(subscription, stream)
-      streams.add(stream)
+      const { stream, authorized } = this.open(subscription, wanted, this.#createTransport(subscription))
       stream.follow(authorized, wanted.from)
     } catch (error) {
-      this.#refuse(subscription, parent.request.toRefusal(error))
-    }
-  }
-
-  remove(subscription: number): void {
-    const stream = this.#all.get(subscription)
-    if (!stream) return
-    this.#all.delete(subscription)
-    this.#allowance.giveBack(stream.channels)
-    stream.close()
-  }
-
-  /**
-   * Ends the subscriptions that the connection's new token does not permit. The check yields to other work, because
-   * there may be 10,000 channels to check.
-   */
-  async authorize(): Promise<void> {
-    const { request } = this.parent
-    for (const [subscription, stream] of this.#all) {
-      await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.principal))
-      if (stream.isClosed) continue
-      try {
-        checkAccess(request.identity, stream)
-      } catch (error) {
-        request.reportAccess('connected', stream.channels, error)
-        this.#refuse(subscription, request.toRefusal(error))
-      }
+      this.#refuse(subscription, this.parent.request.toRefusal(error))
     }
   }
 
@@ -269,12 +233,6 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
   }
 }
 
-/**
- * True if the query string has `resumes=1`. With that parameter, a client promises to reconnect whenever its streaming
- * connection ends, so the node may close the connection for load balancing.
- */
-export const promisesToResume = ({ query }: HttpRequest): boolean => query.split('&').includes('resumes=1')
-
 const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Partial<Wanted>): Wanted =>
   subscription === undefined
     ? refuse('each item of subscriptions needs a number in the field subscription')
@@ -290,12 +248,6 @@ export const readWanted = (reader: JsonReader): Wanted =>
     (fault) => ({ ...toWanted(numberField.read(reader, 'a subscription', undefined)), fault }),
   )
 
-const tooMany = ({ subscriptionsPerConnection: count, channelsPerConnection: channels }: HttpOptions): BusError =>
-  new BusError(
-    'bad_request',
-    `a connection allows at most ${count} subscriptions with ${channels} channels in total: use a second client`,
-  )
-
 /** Parses the list `subscriptions` in the body of a long poll or an SSE request. */
 export const readSubscriptions = (reader: JsonReader, options: HttpOptions): readonly Wanted[] => {
   const all = readList(reader, 'subscriptions', () => readWanted(reader))
@@ -303,38 +255,6 @@ export const readSubscriptions = (reader: JsonReader, options: HttpOptions): rea
   // request if it has more than twice the allowed number.
   if (all.length > 2 * options.subscriptionsPerConnection) throw tooMany(options)
   return all.length > 0 ? all : refuse('subscriptions must not be empty')
-}
-
-/** Enforces the limits on the number of subscriptions and channels of one connection. */
-class Allowance {
-  #subscriptions = 0
-  #channels = 0
-
-  constructor(private readonly request: HttpRequest) {}
-
-  /**
-   * Counts a subscription against the connection's limits, and returns the channels that the client may read. Throws
-   * BusError if the client lacks a permission or exceeds a limit.
-   */
-  take(wanted: Wanted): Authorized {
-    const { channels: names, patterns = [] } = wanted
-    const { options } = this.request.context
-    if (wanted.fault) throw wanted.fault
-    if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
-    const isFull = this.#subscriptions >= options.subscriptionsPerConnection
-    if (isFull || this.#channels + names.length + patterns.length > options.channelsPerConnection)
-      throw tooMany(options)
-    const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
-    const authorized = authorize(this.request, { ...wanted, channels })
-    this.#subscriptions++
-    this.#channels += authorized.channels.length
-    return authorized
-  }
-
-  giveBack(channels: readonly string[]): void {
-    this.#subscriptions--
-    this.#channels -= channels.length
-  }
 }
 
 /**

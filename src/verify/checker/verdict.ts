@@ -2,7 +2,7 @@
 // the delivery delays.
 import type { ExcusedShares, Span } from './connected-periods.js'
 import { alterations, doubles, identities, phantoms } from './delivery.js'
-import type { FaultName, HistoryRecord } from './history.js'
+import { type FaultName, type HistoryRecord, notRecovered } from './history.js'
 import { type CheckedMessage, HistoryIndex } from './history-index.js'
 import { deafness, losses } from './loss.js'
 import { oneOrder, publishersOrder } from './order.js'
@@ -148,6 +148,15 @@ const countEvents = ({ messages, subscribers, deliveries, presenceLines }: Histo
   }
 }
 
+const countCentrifugo = (lines: readonly HistoryRecord[]): Verdict['counts'] => {
+  const own = lines.filter((line) => 'transport' in line && line.transport === 'centrifugo')
+  return {
+    centrifugoDeliveries: own.filter(({ type }) => type === 'deliver').length,
+    centrifugoReads: own.filter(({ type }) => type === 'read').length,
+    notRecovered: own.filter((line) => line.type === 'failed' && line.why === notRecovered).length,
+  }
+}
+
 const tally = (names: readonly string[]): { readonly [name: string]: number } => {
   const counts: { [name: string]: number } = {}
   for (const name of names) counts[name] = (counts[name] ?? 0) + 1
@@ -171,7 +180,7 @@ export const judge = (lines: readonly HistoryRecord[]): Verdict => {
     seed: index.start.seed,
     seconds: (lines.at(-1)?.at ?? 0) / 1000,
     rows: (Object.keys(meanings) as ViolationKind[]).map((kind) => createRow(index, kind, violations)),
-    counts: { ...countEvents(index), checks: sum(findings.map(({ checked }) => checked)) },
+    counts: { ...countEvents(index), ...countCentrifugo(lines), checks: sum(findings.map(({ checked }) => checked)) },
     excused,
     excusedShares: index.periods.measureExcused({ from: publishes[0]?.at ?? 0, to: publishes.at(-1)?.at ?? 0 }),
     faults: tally(index.periods.faults.map(({ begin }) => begin.fault)),

@@ -1,16 +1,16 @@
 // Handles the two presence requests of a room member: updating its state, and leaving the room. Both arrive as
 // publishes, so the same permissions, quotas and retries apply as for messages. They are stored in the hidden tenant
 // that records who is present.
-import { isPresenceName, joinPresenceName, leaseTenantOf } from '../../core/channels/names.js'
-import { parseCursor } from '../../core/log/cursor.js'
-import type { NewMessage } from '../../core/log/record.js'
-import { computeVersion } from '../../core/presence/states.js'
-import type { PublishFormat } from '../../http/bus-request.js'
-import { readInteger, refuse } from '../../json/fields.js'
-import { toByteString } from '../../json/latin1.js'
-import type { JsonReader } from '../../json/reader.js'
-import { type DedupKeySource, type Defaults, type PublishItem, toNewMessage } from '../publishing.js'
-import { checkMember, interestReaders, readObjectText } from '../subscribing.js'
+import { isPresenceName, joinPresenceName, leaseTenantOf } from '../core/channels/names.js'
+import { parseCursor } from '../core/log/cursor.js'
+import type { NewMessage } from '../core/log/record.js'
+import { computeVersion } from '../core/presence/states.js'
+import type { PublishFormat } from '../http/bus-request.js'
+import { readInteger, refuse } from '../json/fields.js'
+import { toByteString } from '../json/latin1.js'
+import type { JsonReader } from '../json/reader.js'
+import { type DedupKeySource, type Defaults, type PublishItem, toNewMessage } from './publishing.js'
+import { checkMember, interestReaders, readObjectText } from './subscribing.js'
 
 /** The parsers for the fields that a presence request (a state update or a leave) has instead of `message`. */
 export const memberReaders = {

@@ -11,39 +11,31 @@ import { Duplex } from 'node:stream'
 import type { WebSocket, WebSocketServer } from 'ws'
 import { BusError } from '../../core/errors.js'
 import { missing } from '../../core/log/missing.js'
-import type { ConnectionHandler } from '../../http/connections/connection.js'
-import { chargedHeadBytes, type HttpRequest } from '../../http/request.js'
-import type { Stream } from '../../http/stream.js'
-import { toByteString } from '../../json/latin1.js'
-import { Frames } from './subscriptions.js'
+import type { ConnectionHandler } from '../connections/connection.js'
+import { chargedHeadBytes, type HttpRequest } from '../request.js'
+import type { Stream } from '../stream.js'
 
-/** The first header byte of a text frame and of a pong frame, with the FIN bit set and no extension bits. */
-const [wholeText, wholePong] = [0x81, 0x8a]
+/** The first header byte of a text, a binary and a pong frame, with the FIN bit set and no extension bits. */
+const [wholeText, wholeBinary, wholePong] = [0x81, 0x82, 0x8a]
 const shortMax = 125
 const mediumMax = 0xffff
+const maskBytes = 4
 
 /**
- * Returns the header of a text frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section
- * 5.2).
+ * Returns the header of a frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section 5.2).
  */
-const encodeFrameHead = (bytes: number): string => {
-  if (bytes <= shortMax) return String.fromCharCode(0x81, bytes)
-  if (bytes <= mediumMax) return String.fromCharCode(0x81, 126, bytes >> 8, bytes & 0xff)
+export const encodeFrameHead = (bytes: number, isBinary = false): string => {
+  const first = isBinary ? wholeBinary : wholeText
+  if (bytes <= shortMax) return String.fromCharCode(first, bytes)
+  if (bytes <= mediumMax) return String.fromCharCode(first, 126, bytes >> 8, bytes & 0xff)
   const head = Buffer.alloc(10)
-  head.set([0x81, 127])
+  head.set([first, 127])
   head.writeBigUInt64BE(BigInt(bytes), 2)
   return head.toString('latin1')
 }
 
-/** Encodes messages for subscribers as WebSocket text frames. */
-export const frames = new Frames({
-  add(builder, before, middle, after) {
-    builder.add(encodeFrameHead(before.length + middle.length + after.length) + before)
-    builder.add(middle)
-    builder.add(after)
-  },
-  wrap: (body) => body,
-})
+/** Wraps latin1 text, with one character for each byte, in a WebSocket frame. */
+export const encodeFrame = (text: string, isBinary = false): string => encodeFrameHead(text.length, isBinary) + text
 
 /**
  * The heap memory that one Buffer object takes, whatever its length. `ws` keeps a Buffer for each part of an incomplete
@@ -55,18 +47,26 @@ const bufferBytes = 256
  * memory quota. The fixed memory budget of each WebSocket covers this many.
  */
 const freeBuffers = 4
+/** While a message is being handled, this many bytes are not charged to the client's memory quota. */
+const freeBusyBytes = 2048
 
-/** The callbacks through which a `FrameReader` reports to its `WebSocketProtocol`. */
+/** The callbacks through which a `FrameReader` reports to the protocol that runs on its WebSocket. */
 export interface FrameListener {
   /**
    * Receives a complete WebSocket message. `isLate` is true if the node is so overloaded that the message was queued
-   * for too long and should be refused.
+   * for too long and should be refused. If it returns a promise, which must not reject, later messages wait for it.
    */
-  received(data: Buffer, isBinary: boolean, isLate?: boolean): void
+  received(data: Buffer, isBinary: boolean, isLate: boolean): Promise<void> | undefined
   ponged(): void
+  /** Called when a socket whose send buffer was full has sent everything. */
+  drained(): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
   overrun(error: unknown): void
   readonly stream: Stream
+  /** The time of `performance.now()` at which the connection times out, such as before it has authenticated. */
+  readonly deadlineMs?: number | undefined
+  /** The current size limit of a message in bytes, if it is below the port's `frameBytes`. */
+  readonly maxBytes?: number
 }
 
 /**
@@ -128,7 +128,7 @@ export class FrameReader implements ConnectionHandler {
   readonly isBusy = false
   readonly isIdle = false
   /** The deadline by which the incomplete message must have arrived in full. */
-  deadlineMs: number | undefined
+  #deadlineMs: number | undefined
   /** The header bytes of the current frame, collected until its length is known. */
   #head: number[] = []
   /** How many bytes of the current frame are still to come. Undefined until its length is known. */
@@ -137,11 +137,15 @@ export class FrameReader implements ConnectionHandler {
   #isFragmented = false
   /** The number of bytes of the incomplete message that the `ws` library is buffering. */
   #keptBytes = 0
+  /** The size that the headers of the incomplete message's frames have announced. */
+  #payloadBytes = 0
   /** The number of buffers in which the `ws` library holds the incomplete message. */
   #keptParts = 0
   #hold: ((bytes: number) => void) | undefined
   /** The size in bytes of the received WebSocket message that is queued for processing, or 0 if none is queued. */
   #waitingBytes = 0
+  /** The size in bytes of the message that the listener is still handling. Undefined if there is none. */
+  #busyBytes: number | undefined
   #link: WebSocketLink | undefined
 
   constructor(
@@ -156,8 +160,14 @@ export class FrameReader implements ConnectionHandler {
     return !this.request.connection.ended && (!ws || ws.readyState === ws.OPEN)
   }
 
+  get deadlineMs(): number | undefined {
+    return this.listener.deadlineMs ?? this.#deadlineMs
+  }
+
   close(code: number, reason: string): void {
     if (!this.request.connection.ended) this.#openLink().ws?.close(code, reason)
+    // Stop waiting for the listener, so that the client's close frame is read.
+    this.#finish()
   }
 
   /** Hands the parsing of this socket's incoming frames over to the `ws` library, for the rest of the connection. */
@@ -175,21 +185,23 @@ export class FrameReader implements ConnectionHandler {
   }
 
   /**
-   * The fast path for incoming frames. Handles a complete, valid, unfragmented text or pong frame below 64 KiB, and
-   * returns the frame's length in bytes. Returns undefined for any other input.
+   * The fast path for incoming frames. Handles a complete, valid, unfragmented message or pong below 64 KiB, and returns
+   * the frame's length in bytes. Returns undefined for any other input.
    */
   #readPlain(input: Buffer): number | undefined {
     const [first, second = 0] = input
-    const isMedium = first === wholeText && second === 0xfe
+    const isMessage = first === wholeText || first === wholeBinary
+    const isMedium = isMessage && second === 0xfe
     const start = isMedium ? 8 : 6
     const length = isMedium && input.length >= start ? input.readUInt16BE(2) : second - 0x80
-    const lengthMax = Math.min(isMedium ? mediumMax : shortMax, this.request.context.options.frameBytes)
-    if ((first !== wholeText && first !== wholePong) || length < 0 || length > lengthMax) return undefined
+    const { maxBytes = this.request.context.options.frameBytes } = this.listener
+    const lengthMax = Math.min(isMedium ? mediumMax : shortMax, maxBytes)
+    if ((!isMessage && first !== wholePong) || length < 0 || length > lengthMax) return undefined
     if (start + length > input.length) return undefined
     const data = Buffer.allocUnsafe(length)
     for (let i = 0; i < length; i++) data[i] = (input[start + i] as number) ^ (input[start - 4 + (i & 3)] as number)
     if (first === wholePong) this.listener.ponged()
-    else if (isUtf8(data)) this.#pass(data, false)
+    else if (first === wholeBinary || isUtf8(data)) this.#pass(data, first === wholeBinary)
     else return undefined
     return start + length
   }
@@ -210,15 +222,22 @@ export class FrameReader implements ConnectionHandler {
     while (this.#missing === undefined && end < size) {
       this.#head.push(bytes[end++] ?? missing())
       this.#missing = parseRemainingLength(this.#head)
+      this.#payloadBytes += Math.max(0, (this.#missing ?? 0) - maskBytes)
+    }
+    const { maxBytes = Number.POSITIVE_INFINITY } = this.listener
+    if (this.#payloadBytes > maxBytes) {
+      this.#stop(new BusError('too_large', `a message is at most ${maxBytes} bytes`))
+      return size
     }
     const taken = Math.min(this.#missing ?? 0, size - end)
     end += taken
     if (this.#missing !== undefined) this.#missing -= taken
     if (this.#missing === 0) this.#endFrame()
     const isComplete = !this.#isFragmented && this.#head.length === 0
+    if (isComplete) this.#payloadBytes = 0
     this.#keptBytes = isComplete ? 0 : this.#keptBytes + end - at
     this.#keptParts = isComplete ? 0 : this.#keptParts + 1
-    this.deadlineMs = isComplete ? undefined : (this.deadlineMs ?? this.#timeLimit())
+    this.#deadlineMs = isComplete ? undefined : (this.#deadlineMs ?? this.#timeLimit())
     this.#openLink().emit('data', Buffer.from(bytes.subarray(at, end)))
     return end
   }
@@ -238,13 +257,13 @@ export class FrameReader implements ConnectionHandler {
   #pass(data: Buffer, isBinary: boolean): void {
     const { request } = this
     const { connection, context } = request
-    if (request.tryNow(() => this.listener.received(data, isBinary))) return
+    if (request.tryNow(() => this.#handle(data, isBinary, false))) return
     this.#waitingBytes = Math.max(1, data.length)
     connection.pause()
     const pass = (isLate = false): void => {
       // Pass the queued WebSocket message to the listener. Skip it if the client has exceeded a limit in the meantime,
       // which resets `#waitingBytes` to 0.
-      if (this.#waitingBytes > 0) this.listener.received(data, isBinary, isLate)
+      if (this.#waitingBytes > 0) this.#handle(data, isBinary, isLate)
       this.#waitingBytes = 0
       this.#count()
       connection.resume()
@@ -254,10 +273,34 @@ export class FrameReader implements ConnectionHandler {
     context.workQueue.defer(pass, request.principal, { isAbandoned: false, shed: () => pass(true) })
   }
 
-  /** Charges the client's memory quota for a message that is incomplete or waiting in the work queue. */
-  #count(): void {
+  #handle(data: Buffer, isBinary: boolean, isLate: boolean): void {
+    const pending = this.listener.received(data, isBinary, isLate)
+    if (!pending || !this.isOpen) return
+    this.#busyBytes = data.length
+    this.request.connection.pause()
+    void pending.then(() => this.#finish())
+  }
+
+  #finish(): void {
+    if (this.#busyBytes === undefined) return
+    this.#busyBytes = undefined
+    this.#count()
+    this.request.connection.resume()
+  }
+
+  /**
+   * Charges the client's memory quota for the bytes of a response that the listener is building, in place of those of
+   * the previous call. The charge ends when the listener has handled the current message.
+   */
+  charge(responseBytes: number): void {
+    this.#count(responseBytes)
+  }
+
+  /** Charges the client's memory quota for a message that is incomplete, queued, or being handled. */
+  #count(responseBytes = 0): void {
     const { request } = this
-    const bytes = this.#keptBytes + this.#waitingBytes
+    const busyBytes = Math.max(0, (this.#busyBytes ?? 0) + responseBytes - freeBusyBytes)
+    const bytes = this.#keptBytes + this.#waitingBytes + busyBytes
     if (request.connection.ended || (bytes === 0 && !this.#hold)) return
     try {
       this.#hold ??= request.context.inbound.openAccount(request, (error) => this.#stop(error))
@@ -292,7 +335,7 @@ export class FrameReader implements ConnectionHandler {
   }
 
   drained(): void {
-    this.listener.stream.drained()
+    this.listener.drained()
   }
 
   closed(): void {
@@ -301,12 +344,6 @@ export class FrameReader implements ConnectionHandler {
     this.listener.stream.close()
   }
 }
-
-/** Wraps latin1 text, with one character for each byte, in a WebSocket text frame. */
-export const encodeFrame = (text: string): string => encodeFrameHead(text.length) + text
-
-/** Returns a WebSocket text frame that contains the object as JSON. */
-export const jsonFrame = (members: object): string => encodeFrame(toByteString(JSON.stringify(members)))
 
 /**
  * Returns how many bytes of a frame follow its length field (RFC 6455, section 5.2), or undefined if that field is
@@ -319,5 +356,5 @@ const parseRemainingLength = (head: readonly number[]): number | undefined => {
   const lengthBytes = short === 127 ? 8 : short === 126 ? 2 : 0
   if (head.length < 2 + lengthBytes) return undefined
   const length = lengthBytes === 0 ? short : head.slice(2).reduce((sum, byte) => sum * 256 + byte)
-  return length + (second & 0x80 ? 4 : 0)
+  return length + (second & 0x80 ? maskBytes : 0)
 }

@@ -1,0 +1,128 @@
+// A subscription to the messages of one channel. It recovers what the client has missed, and then tracks the position
+// that the client's SDK remembers, so that it can renew that position before it becomes useless.
+import type { Retention } from '../../core/channels/retention.js'
+import { BusError } from '../../core/errors.js'
+import type { Delivery, Effect } from '../../core/step.js'
+import type { Authorized } from '../../http/bus-request.js'
+import type { Stream } from '../../http/stream.js'
+import type { Output } from '../../runtime/rope.js'
+import type { Params } from './codec.js'
+import { unsubscribeCodes } from './codes.js'
+import { toPublication } from './encoder.js'
+import { type Read, type Reads, readBacklog, recover, type StreamPosition } from './recovery.js'
+import { Subscription, type SubscriptionOwner } from './subscription.js'
+
+/** A position is renewed when the client's last message has reached this fraction of the channel's retention age. */
+export const renewalShare = 1 / 3
+
+/** The bit of a subscribe command's `flag` that asks for an error instead of `recovered: false`. */
+const rejectUnrecovered = 2
+
+/** An invalid cursor, from which no recovery succeeds. */
+const lost = 'lost'
+
+export class ChannelSubscription extends Subscription {
+  #epoch = ''
+  #offset = 0
+  /** When the position must be renewed. That is immediately after a recovery, whose messages have an unknown age. */
+  #renewMs = 0
+  /** Once the client has been told to subscribe again: its exact cursor, or `lost` after a gap. */
+  #resumesAt: string | undefined
+  /** The fields of the subscribe reply that concern recovery, until that reply is written. */
+  #recovery: object | undefined
+
+  constructor(
+    owner: SubscriptionOwner,
+    channel: string,
+    private readonly retention: Retention,
+  ) {
+    super(owner, channel)
+  }
+
+  async start(stream: Stream, authorized: Authorized, params: Params, earlier: unknown): Promise<void> {
+    if (!params.recover) return stream.follow(authorized, 'now')
+    const { context, concerned } = this.owner.request
+    const { epoch = '', offset = 0, flag = 0 } = params
+    const position = earlier instanceof ChannelSubscription ? earlier.#refine({ epoch, offset }) : { epoch, offset }
+    const missed = await this.#run(recover(position, context.options))
+    if (!missed) context.counters.events.add('gap', `not recovered: ${this.channel}`, concerned)
+    if (!missed && flag & rejectUnrecovered) throw new BusError('bad_cursor', 'unrecoverable position')
+    // On a channel that retains only its newest message, that message may have replaced the client's last one.
+    const backlog = missed ?? (this.retention.isState ? await this.#run(readBacklog('last', context.options)) : missed)
+    await this.owner.inTurn(() => {
+      const publications = backlog?.messages.map(toPublication) ?? []
+      this.counts.delivered += publications.length
+      this.#epoch = backlog?.epoch ?? ''
+      this.#offset = publications.at(-1)?.offset ?? 0
+      this.#recovery = { was_recovering: true, recovered: missed !== undefined, publications }
+      stream.follow(authorized, backlog ? { cursor: backlog.cursor } : 'now')
+    })
+  }
+
+  /** Replaces the position at which this subscription has ended by its exact cursor, which needs no search. */
+  #refine(position: StreamPosition): StreamPosition {
+    const isOwn = position.epoch === this.#epoch && position.offset === this.#offset
+    return isOwn && this.#resumesAt ? { epoch: this.#resumesAt, offset: 0 } : position
+  }
+
+  /** Executes the reads of a recovery. Other clients are served between two pages. */
+  async #run<Result>(reads: Reads<Result>): Promise<Result> {
+    const { owner } = this
+    let step = reads.next()
+    while (!step.done) {
+      const read = step.value
+      owner.reader.charge(read.heldBytes ?? 0)
+      const page = await owner.inTurn(() => this.#read(read))
+      step = await owner.inTurn(() => reads.next(page))
+    }
+    return step.value
+  }
+
+  /** Resolves with one page, or with undefined if its cursor is invalid. Rejects with a BusError. */
+  #read({ from, needsBarrier = false }: Read): Promise<Delivery | undefined> {
+    const { tenant, memoryPrincipal: principal, context } = this.owner.request
+    const { pollLimitMax: limit, pageBytes: bytes } = context.options
+    return new Promise((resolve, reject) => {
+      const settle = (effect: Effect): void => {
+        if (effect.type === 'answer') resolve(effect.delivery)
+        else if (effect.type === 'deferred') this.owner.inTurn(poll).catch(reject)
+        else if (effect.type === 'refuse' && effect.code === 'bad_cursor') resolve(undefined)
+        else if (effect.type === 'refuse') reject(new BusError(effect.code, effect.reason, effect))
+      }
+      const subscriber = { needsBarrier, principal, settle }
+      const poll = (): void =>
+        context.bus.step({ type: 'poll', subscriber, tenant, channels: [this.channel], from, limit, bytes, waitMs: 0 })
+      poll()
+    })
+  }
+
+  started(cursor: string): void {
+    this.#epoch ||= cursor
+    if (this.#offset === 0) this.#renewMs = this.owner.streams.nowMs + this.retention.ageMs
+    this.reply({ result: { recoverable: true, positioned: true, epoch: this.#epoch, ...this.#recovery } })
+    this.#recovery = undefined
+  }
+
+  caughtUp(): void {}
+
+  answer(delivery: Delivery): Output {
+    if (delivery.gap) return this.#resubscribe(lost, 'insufficient state')
+    const { encoder, streams } = this.owner
+    const { frames, offset } = encoder.encodePublications(delivery)
+    this.#offset = offset
+    this.#renewMs = streams.nowMs + Math.floor(this.retention.ageMs * renewalShare)
+    return frames
+  }
+
+  /** The protocol has no heartbeat with a position. Only a new subscribe reply can bring the client a fresh cursor. */
+  heartbeat(cursor: string): Output {
+    const isCurrent = this.#offset === 0 && this.#epoch === cursor
+    return isCurrent || this.owner.streams.nowMs < this.#renewMs ? '' : this.#resubscribe(cursor, 'position renewal')
+  }
+
+  #resubscribe(cursor: string, reason: string): Output {
+    this.#resumesAt = cursor
+    this.owner.pushUnsubscribe(this.channel, unsubscribeCodes.insufficient, reason)
+    return ''
+  }
+}

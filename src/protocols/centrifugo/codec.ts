@@ -1,0 +1,108 @@
+// The commands and replies of Centrifugo's client protocol, and their JSON encoding. `protobuf.ts` has the other one.
+// The names of all fields are those of the protocol (`client.proto` in the repository centrifugal/protocol).
+import type { HttpOptions } from '../../http/limits.js'
+import { Fields, isNull, readInteger, readString, wrongType } from '../../json/fields.js'
+import { toByteString } from '../../json/latin1.js'
+import { JsonReader } from '../../json/reader.js'
+
+/** The parameters of all supported commands. Each command uses some of them. */
+export interface Params {
+  readonly token?: string | undefined
+  readonly channel?: string | undefined
+  /** The payload of a publish. */
+  readonly data?: Buffer | undefined
+  readonly recover?: boolean | undefined
+  readonly epoch?: string | undefined
+  readonly offset?: number | undefined
+  readonly join_leave?: boolean | undefined
+  /** A filter by tags. */
+  readonly tf?: Buffer | undefined
+  /** A set of bits that turn on features of a subscription. */
+  readonly flag?: number | undefined
+  /** The kind of a subscription or publish. Only 0, a stream of messages, is supported. */
+  readonly type?: number | undefined
+}
+
+export const methods = [
+  'connect',
+  'refresh',
+  'subscribe',
+  'unsubscribe',
+  'publish',
+  'presence',
+  'presence_stats',
+] as const
+
+export type Method = (typeof methods)[number]
+
+/** A command has the parameters of one method. It has none if its method is not supported, or if it is a pong. */
+export type Command = { readonly id?: number | undefined } & { readonly [method in Method]?: Params | undefined }
+
+export interface Codec {
+  readonly isBinary: boolean
+  /** Yields the commands of one WebSocket message, parsing each on demand. Throws BusError at a malformed one. */
+  decode(data: Buffer, options: HttpOptions): Iterator<Command, void>
+  /** Returns a reply as latin1 text, with one character for each byte. A Buffer in the reply must hold JSON. */
+  encode(reply: object): string
+}
+
+/** Makes a field's reader treat `null` as a missing field, as the JSON mapping of Protobuf does. */
+const optional =
+  <Value>(read: (reader: JsonReader) => Value) =>
+  (reader: JsonReader): Value | undefined =>
+    isNull(reader) ? undefined : read(reader)
+
+const readRaw = (reader: JsonReader): Buffer => {
+  const { at } = reader
+  reader.skip()
+  return Buffer.from(reader.own(at, reader.at), 'latin1')
+}
+
+const text = (name: string) => optional((reader) => readString(reader, name))
+const integer = (name: string, max = 2 ** 32 - 1) => optional((reader) => readInteger(reader, name, { min: 0, max }))
+const boolean = (name: string) =>
+  optional((reader) =>
+    reader.kind === 'boolean' ? readRaw(reader).includes('true') : wrongType(reader, `${name} must be true or false`),
+  )
+
+const paramFields = new Fields<Params, undefined>({
+  token: text('token'),
+  channel: text('channel'),
+  data: optional(readRaw),
+  recover: boolean('recover'),
+  epoch: text('epoch'),
+  offset: integer('offset', Number.MAX_SAFE_INTEGER),
+  join_leave: boolean('join_leave'),
+  tf: optional(readRaw),
+  flag: integer('flag'),
+  type: integer('type'),
+})
+
+const commandFields = new Fields<Command, undefined>({
+  id: integer('id'),
+  ...Object.fromEntries(methods.map((name) => [name, optional((reader) => paramFields.read(reader, name, undefined))])),
+})
+
+const lineFeed = 0x0a
+
+const encodeJson = (value: unknown): string => {
+  // The SDKs split a frame at line feeds. In valid JSON, those can only be white space.
+  if (value instanceof Buffer) return value.toString('latin1').replace(/[\n\r]/g, ' ')
+  if (Array.isArray(value)) return `[${value.map(encodeJson)}]`
+  if (typeof value !== 'object' || value === null) return toByteString(JSON.stringify(value))
+  const given = Object.entries(value).filter(([, each]) => each !== undefined)
+  return `{${given.map(([name, each]) => `${encodeJson(name)}:${encodeJson(each)}`)}}`
+}
+
+/** One JSON object on each line. */
+export const jsonCodec: Codec = {
+  isBinary: false,
+  *decode(data, options) {
+    for (let at = 0, end = 0; at < data.length; at = end + 1) {
+      end = data.indexOf(lineFeed, at)
+      if (end < 0) end = data.length
+      yield commandFields.readBody(new JsonReader(data, options, at, end), undefined)
+    }
+  },
+  encode: encodeJson,
+}

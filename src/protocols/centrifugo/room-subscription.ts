@@ -1,0 +1,61 @@
+// A subscription to a presence room. It makes the client a member, and turns the room's lists into joins and leaves.
+import { randomUUID } from 'node:crypto'
+import type { Delivery } from '../../core/step.js'
+import { type Authorized, isUnnamed } from '../../http/bus-request.js'
+import type { HttpRequest } from '../../http/request.js'
+import type { Stream } from '../../http/stream.js'
+import type { Output } from '../../runtime/rope.js'
+import type { Interest } from '../subscribing.js'
+import type { Params } from './codec.js'
+import type { MemberList } from './encoder.js'
+import { Subscription } from './subscription.js'
+
+const nobody = new Map<string, never>()
+const emptyRoom: MemberList = { count: 0, members: nobody }
+
+export class RoomSubscription extends Subscription {
+  list = emptyRoom
+  /** The members in the latest list that had more than a count. */
+  #known: NonNullable<MemberList['members']> = nobody
+  #wantsChanges = false
+
+  start(stream: Stream, authorized: Authorized, params: Params): Promise<void> {
+    this.#wantsChanges = params.join_leave === true
+    stream.follow(authorized, { last: 1 })
+    return Promise.resolve()
+  }
+
+  started(): void {}
+
+  /** Confirms the subscription once it has the current list, whose members are not announced as joins. */
+  caughtUp(): void {
+    this.reply({ result: {} })
+  }
+
+  /** Every list is complete, so a gap matters only if no list follows it. The room is then empty. */
+  answer({ messages }: Delivery): Output {
+    const { encoder } = this.owner
+    const [message, before] = [messages.at(-1), this.#known]
+    this.list = message ? encoder.parseList(message) : emptyRoom
+    this.#known = this.list.members ?? before
+    return this.#wantsChanges && !this.confirm ? encoder.encodeChanges(this.channel, before, this.#known) : ''
+  }
+
+  heartbeat(): Output {
+    return ''
+  }
+}
+
+/**
+ * Returns how a client joins a room: as the user of its token, or else under the id of its connection. A client that
+ * may not join only watches.
+ */
+export const chooseMembership = ({ identity }: HttpRequest, channel: string, client: string): Interest => {
+  const member = isUnnamed(identity) ? client : identity.user
+  try {
+    identity.checkPublish?.(channel)
+  } catch {
+    return {}
+  }
+  return member === undefined ? {} : { member, presence_session: randomUUID() }
+}

@@ -1,0 +1,295 @@
+// The WebSocket of one Centrifugo client. It handles commands one at a time, in order, and only while the client reads
+// the replies. So a connection holds at most one recovery and one large reply in memory.
+import { randomUUID } from 'node:crypto'
+import { isPresenceName } from '../../core/channels/names.js'
+import type { RetentionRules } from '../../core/channels/retention.js'
+import { BusError } from '../../core/errors.js'
+import type { NewMessage } from '../../core/log/record.js'
+import { isForwarded } from '../../http/access/client-address.js'
+import type { BusRequest } from '../../http/bus-request.js'
+import { checkReady, type ErrorResponse, shedding } from '../../http/errors.js'
+import { checkChannel } from '../../http/names.js'
+import type { HttpRequest } from '../../http/request.js'
+import { type Format, promisesToResume, type StreamEnd } from '../../http/stream.js'
+import { refuse } from '../../json/fields.js'
+import { JsonReader } from '../../json/reader.js'
+import { version } from '../../runtime/version.js'
+import { ClientSocket, type PublishListener, type SocketContext } from '../client-socket.js'
+import { toMemberUpdate } from '../member-updates.js'
+import { createDedupKeySource, type DedupKeySource, readMessage, toNewMessage } from '../publishing.js'
+import { SubscriptionSet } from '../subscription-set.js'
+import { ChannelSubscription } from './channel-subscription.js'
+import { type Command, type Method, methods, type Params } from './codec.js'
+import { closeCodeOf, closeCodes, refuseUnavailable, toReplyError, unsubscribeCodes } from './codes.js'
+import type { Encoder } from './encoder.js'
+import { chooseMembership, RoomSubscription } from './room-subscription.js'
+import type { SubscriptionOwner } from './subscription.js'
+
+export interface CentrifugoContext extends SocketContext {
+  readonly retention: RetentionRules
+  /** Resolves with the encoder of the subprotocol that the client has chosen. */
+  loadEncoder(request: HttpRequest): Promise<Encoder>
+}
+
+/**
+ * A client is told to refresh its token when the fraction `share` of its remaining lifetime has passed, but at most
+ * `earlyMs` before it expires. `maxSeconds` keeps the delay within the range of every SDK's timers.
+ */
+export const refreshLimits = { share: 0.75, earlyMs: 30_000, maxSeconds: 7 * 86_400 }
+
+/** The stream of the connection itself follows no channel. */
+const noFormat: Format = { answer: () => '', heartbeat: () => '' }
+
+/** A command's handler replies itself, or throws BusError for an error reply. The next command waits for its promise. */
+type Handled = Promise<void> | void
+
+export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> implements SubscriptionOwner {
+  protected override readonly subscriptions = new SubscriptionSet<string>(this.streams, this.stream)
+  /** Set before the first command is parsed. */
+  declare encoder: Encoder
+  /** The deadline for a successful connect command. Undefined after it. */
+  deadlineMs: number | undefined
+  /** `refused` follows an error reply to connect. The SDK then closes the socket, and its other commands are ignored. */
+  #state: 'new' | 'connecting' | 'refused' | 'connected' = 'new'
+  #client = ''
+  /** The next step of the current command, while it waits for the client to read. */
+  #whenDrained: (() => void) | undefined
+
+  constructor(
+    request: HttpRequest,
+    private readonly context: CentrifugoContext,
+  ) {
+    // An SDK always reconnects to the same address, so only a load balancer can take it to another node.
+    super(request, context, noFormat, isForwarded(request.headers) || promisesToResume(request))
+    this.deadlineMs = Math.ceil(performance.now()) + request.context.options.headerTimeoutMs
+  }
+
+  get maxBytes(): number {
+    const { connectBytes, maxMessageBytes } = this.request.context.options
+    return this.#state === 'connected' ? connectBytes + maxMessageBytes : connectBytes
+  }
+
+  async received(data: Buffer, _isBinary: boolean, isLate: boolean): Promise<void> {
+    this.ponged()
+    try {
+      this.encoder ??= await this.context.loadEncoder(this.request)
+      const commands = this.encoder.codec.decode(data, this.request.context.options)
+      const next = (): Promise<boolean> | false => {
+        const { value } = commands.next()
+        return value ? this.#handle(value, isLate).then(() => true) : false
+      }
+      while (await this.inTurn(next));
+    } catch (error) {
+      this.overrun(error)
+    }
+  }
+
+  inTurn<Result>(work: () => Result | Promise<Result>): Promise<Result> {
+    const { request } = this
+    return new Promise((resolve, reject) => {
+      const schedule = (): void => {
+        if (!request.tryNow(run)) request.context.workQueue.defer(run, request.principal)
+      }
+      const run = (): void => {
+        try {
+          if (request.connection.socket.writableNeedDrain) this.#whenDrained = schedule
+          else if (this.reader.isOpen) resolve(work())
+        } catch (error) {
+          reject(error)
+        }
+      }
+      schedule()
+    })
+  }
+
+  override drained(): void {
+    const waiting = this.#whenDrained
+    this.#whenDrained = undefined
+    waiting?.()
+    super.drained()
+  }
+
+  /** Rejects if the command breaks the protocol, or if the connection has lost its permissions. */
+  async #handle(command: Command, isLate: boolean): Promise<void> {
+    const { id = 0 } = command
+    const method = methods.find((name) => command[name])
+    if (this.#state === 'refused') return
+    if ((this.#state === 'new') !== (method === 'connect')) refuse('the first command, and no other, must be connect')
+    // A command without an id expects no reply. It is a pong, or a message for an application's handler.
+    if (id === 0) return method && refuse(`${method} needs an id`)
+    if (isLate && method === 'connect') return this.end(shedding)
+    if (this.mustCheckSession && (method === 'subscribe' || method === 'publish')) await this.checkSession()
+    try {
+      if (isLate && method === 'publish') this.#refuse(id, shedding)
+      else if (method) await this.#run(method, id, command[method] as Params)
+      else refuseUnavailable('Carillon does not support this command')
+    } catch (error) {
+      this.#refuse(id, this.request.toRefusal(error))
+    }
+  }
+
+  #run(method: Method, id: number, params: Params): Handled {
+    const { channel = '' } = params
+    if (method === 'connect') return this.#connect(id, params)
+    if (method === 'refresh') return this.#refresh(id, params)
+    if (method === 'subscribe') return this.#subscribe(id, channel, params)
+    if (method === 'publish') return this.#publish(id, channel, params)
+    if (method === 'unsubscribe') return this.#unsubscribe(id, channel)
+    const room = this.subscriptions.get(channel)?.transport
+    if (!(room instanceof RoomSubscription))
+      return refuseUnavailable('presence needs a subscription to a channel that begins with presence:')
+    const { count, members } = room.list
+    if (method === 'presence_stats') this.#write({ id, presence_stats: { num_clients: count, num_users: count } })
+    else if (members) this.#write({ id, presence: { presence: Object.fromEntries(members) } })
+    else throw new BusError('too_large', 'the room has more members than --max-presence-members: use presence stats')
+  }
+
+  /** Authenticates the client by the command's token, or else by the headers of its upgrade request. */
+  async #connect(id: number, { token }: Params): Promise<void> {
+    const { request, stream, streams } = this
+    this.#state = 'connecting'
+    try {
+      checkReady(request.context.bus)
+      if (token) request.headers = { ...request.headers, authorization: `Bearer ${token}` }
+      await request.authenticate('connect')
+      if (!this.reader.isOpen) return
+      streams.add(stream)
+    } catch (error) {
+      const refusal = request.toRefusal(error)
+      this.#state = 'refused'
+      if (refusal.code !== 'unauthorized') this.end(refusal)
+      else if (token) this.#refuse(id, refusal)
+      else this.end(refusal, closeCodes.invalidToken)
+      return
+    }
+    this.#state = 'connected'
+    this.deadlineMs = undefined
+    this.#client = randomUUID()
+    request.dropHead()
+    // Some SDKs give up on a connection without pings, even if it carries messages.
+    stream.probedMs = streams.nowMs
+    const ping = Math.ceil(streams.options.heartbeatIntervalMs / 1000)
+    this.#write({ id, connect: { ...this.#describeSession(), ping, pong: true } })
+  }
+
+  async #refresh(id: number, { token }: Params): Promise<void> {
+    try {
+      await this.request.readmit('connect', token || undefined, this.stream)
+    } catch (error) {
+      const refusal = this.request.toRefusal(error)
+      // An SDK disconnects for good after a permanent error reply. A reconnect lets it start over with its new token.
+      return toReplyError(refusal).temporary ? this.#refuse(id, refusal) : this.end(refusal, closeCodes.expired)
+    }
+    this.#write({ id, refresh: this.#describeSession() })
+    await this.subscriptions.authorize()
+  }
+
+  #describeSession(): object {
+    const { share, earlyMs, maxSeconds } = refreshLimits
+    const leftMs = (this.request.identity.untilMs ?? Number.POSITIVE_INFINITY) - performance.now()
+    const seconds = Math.floor(Math.max(leftMs * share, leftMs - earlyMs) / 1000)
+    const expiry = Number.isFinite(leftMs) && { expires: true, ttl: Math.max(1, Math.min(seconds, maxSeconds)) }
+    return { client: this.#client, version, ...expiry }
+  }
+
+  /** Resolves when the reply is written. A subscription to the same channel is replaced. */
+  #subscribe(id: number, channel: string, params: Params): Promise<void> {
+    const { request, subscriptions } = this
+    if (params.token) refuseUnavailable("subscription tokens; put the permission into the connection's token")
+    if (params.type || params.tf?.length) refuseUnavailable('map subscriptions, shared polls and filters')
+    const earlier = subscriptions.get(channel)?.transport
+    const isRoom = isPresenceName(checkChannel(channel, request.context.options))
+    const subscription = isRoom
+      ? new RoomSubscription(this, channel)
+      : new ChannelSubscription(this, channel, this.context.retention.of(request.tenant, channel))
+    const wanted = { ...(isRoom && chooseMembership(request, channel, this.#client)), channels: [channel] }
+    const { stream, authorized } = subscriptions.open(channel, wanted, subscription)
+    if (String(authorized.channels) !== channel) {
+      subscriptions.remove(channel)
+      refuseUnavailable("with --auth tryton, only the user's own channel")
+    }
+    return new Promise((resolve) => {
+      subscription.confirm = (outcome) => {
+        resolve()
+        if ('result' in outcome) return this.#write({ id, subscribe: outcome.result })
+        subscriptions.remove(channel)
+        this.#refuse(id, outcome)
+      }
+      subscription.start(stream, authorized, params, earlier).catch((error) => stream.end(request.toRefusal(error)))
+    })
+  }
+
+  /** Ends a subscription. A member of a room leaves it immediately, without the grace period of a lost connection. */
+  #unsubscribe(id: number, channel: string): void {
+    const [membership] = this.subscriptions.get(channel)?.memberships ?? []
+    this.subscriptions.remove(channel)
+    if (membership) {
+      const leave = {
+        channel,
+        member: membership.id,
+        presence_session: membership.presenceSession,
+        leave: true,
+      } as const
+      this.#send(0, (source) => toMemberUpdate(leave, source, {}), ignore)
+    }
+    this.#write({ id, unsubscribe: {} })
+  }
+
+  /** A subscription that is to be renewed keeps its slot, and with it the cursor from which the client will resume. */
+  pushUnsubscribe(channel: string, code: number, reason: string): void {
+    if (code === unsubscribeCodes.insufficient) this.subscriptions.get(channel)?.close()
+    else this.subscriptions.remove(channel)
+    this.#write({ push: { channel, unsubscribe: { code, reason } } })
+  }
+
+  #publish(id: number, channel: string, { data = Buffer.alloc(0), type }: Params): void {
+    if (type) refuseUnavailable('map subscriptions')
+    const toMessage = (source: DedupKeySource): NewMessage => {
+      const reader = new JsonReader(data, source.options)
+      const message = readMessage(reader, source.options.maxMessageBytes)
+      reader.end()
+      return toNewMessage({ channel: checkChannel(channel, source.options), message }, source)
+    }
+    this.#send(data.length, toMessage, (result) =>
+      typeof result === 'string' ? this.#write({ id, publish: {} }) : this.#refuse(id, result),
+    )
+  }
+
+  #send(bytes: number, toMessage: (source: DedupKeySource) => NewMessage, done: PublishListener): void {
+    const send = (request: BusRequest): void => {
+      const messages = [toMessage(createDedupKeySource(request))]
+      request.publish({ messages, ack: 'all', minReplicas: 1, format: () => '' })
+    }
+    this.publish(bytes, send, done)
+  }
+
+  protected ping(): void {
+    this.#write({})
+  }
+
+  started(): void {}
+
+  caughtUp(): void {}
+
+  end(why: StreamEnd, code?: number): void {
+    if (why === 'slow') {
+      this.close(closeCodes.slow, 'slow')
+      return
+    }
+    this.countRefusal(why)
+    // An SDK ignores the meaning of a close code that has no reason.
+    const isStale = why.code === 'timeout' && this.#state === 'new'
+    this.close(code ?? (isStale ? closeCodes.stale : closeCodeOf(why)), why.message || why.code)
+  }
+
+  #refuse(id: number, refusal: ErrorResponse): void {
+    this.countRefusal(refusal)
+    this.#write({ id, error: toReplyError(refusal) })
+  }
+
+  #write(reply: object): void {
+    this.stream.write(this.encoder.encode([reply]))
+  }
+}
+
+const ignore = (): void => {}

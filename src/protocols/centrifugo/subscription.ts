@@ -1,0 +1,67 @@
+// What the two kinds of subscription share: one to the messages of a channel, and one to the members of a presence room.
+// Each is the transport of a `Stream`, so backpressure and slow clients are handled as on the native transports.
+import type { Delivery } from '../../core/step.js'
+import type { Authorized } from '../../http/bus-request.js'
+import type { ErrorResponse } from '../../http/errors.js'
+import type { HttpRequest } from '../../http/request.js'
+import type { Format, Stream, StreamEnd, Streams, StreamTransport, TransportCounts } from '../../http/stream.js'
+import type { FrameReader } from '../../http/websocket/frames.js'
+import type { Output } from '../../runtime/rope.js'
+import type { Params } from './codec.js'
+import { toReplyError, unsubscribeCodes } from './codes.js'
+import type { Encoder } from './encoder.js'
+
+/** What a subscription needs of its connection. */
+export interface SubscriptionOwner {
+  readonly request: HttpRequest
+  readonly reader: FrameReader
+  readonly streams: Streams
+  readonly counts: TransportCounts
+  readonly encoder: Encoder
+  readonly stream: Stream
+  /** Runs `work` when it is the client's turn and it has read its replies. Never settles if the socket closes first. */
+  inTurn<Result>(work: () => Result | Promise<Result>): Promise<Result>
+  /** Stops the messages of a subscription, and pushes `unsubscribe` with this code. */
+  pushUnsubscribe(channel: string, code: number, reason: string): void
+}
+
+/** The outcome of a subscribe command: a refusal, or the fields of the protocol's `SubscribeResult`. */
+type Outcome = ErrorResponse | { readonly result: object }
+
+export abstract class Subscription implements StreamTransport, Format {
+  readonly format = this
+  /** Writes the reply to the subscribe command, which must precede all pushes. Undefined after that. */
+  confirm: ((outcome: Outcome) => void) | undefined
+
+  constructor(
+    protected readonly owner: SubscriptionOwner,
+    readonly channel: string,
+  ) {}
+
+  get counts(): TransportCounts {
+    return this.owner.counts
+  }
+
+  /** Starts the stream. `earlier` is the subscription that this one replaces, if any. Rejects with a BusError. */
+  abstract start(stream: Stream, authorized: Authorized, params: Params, earlier: unknown): Promise<void>
+  abstract answer(delivery: Delivery): Output
+  abstract heartbeat(cursor: string): Output
+  abstract started(cursor: string): void
+  abstract caughtUp(): void
+
+  end(why: StreamEnd): void {
+    // An SDK would subscribe again on the same connection, where a node that is stopping or not ready cannot serve it.
+    if (why === 'slow' || why.code === 'draining' || why.code === 'not_ready') this.owner.stream.end(why)
+    else if (this.confirm) this.reply(why)
+    else {
+      const { temporary, message } = toReplyError(why)
+      this.owner.pushUnsubscribe(this.channel, unsubscribeCodes[temporary ? 'insufficient' : 'server'], message)
+    }
+  }
+
+  protected reply(outcome: Outcome): void {
+    const { confirm } = this
+    this.confirm = undefined
+    confirm?.(outcome)
+  }
+}

@@ -1,0 +1,198 @@
+// What every protocol on a client's WebSocket shares: pings, publishes in flight, checks of a login session, the
+// accounting of refusals, and closing. A front end extends `ClientSocket` with the format of its frames.
+import type { WebSocketServer } from 'ws'
+import { BusError } from '../core/errors.js'
+import { BusRequest } from '../http/bus-request.js'
+import type { ErrorResponse } from '../http/errors.js'
+import type { HttpRequest } from '../http/request.js'
+import {
+  type Format,
+  Stream,
+  type StreamEnd,
+  type Streams,
+  type StreamTransport,
+  type TransportCounts,
+} from '../http/stream.js'
+import { type FrameListener, FrameReader } from '../http/websocket/frames.js'
+import { createFrameParser } from '../http/websocket/upgrade.js'
+
+/** What all WebSockets of one route share. */
+export interface SocketContext {
+  readonly streams: Streams
+  readonly counts: TransportCounts
+  readonly parser: WebSocketServer
+}
+
+/** `transport` names the route's connections in the metrics and in `carillon clients`. */
+export const createSocketContext = (streams: Streams, transport: string): SocketContext => ({
+  streams,
+  counts: streams.countsOf(transport),
+  parser: createFrameParser(streams.options),
+})
+
+/** Receives the body of the response to a successful publish, or the refusal. */
+export type PublishListener = (result: string | ErrorResponse) => void
+
+/** A publish request that arrived as a frame on a WebSocket. */
+class SocketPublish extends BusRequest {
+  constructor(
+    { context, connection, headers, tenant, identity }: HttpRequest,
+    private readonly done: PublishListener,
+  ) {
+    super(context, connection, headers, tenant)
+    this.identity = identity
+  }
+
+  protected succeed(body: string): void {
+    this.done(body)
+  }
+
+  refuse(response: ErrorResponse): void {
+    this.done(response)
+  }
+}
+
+/** One client's WebSocket. Its `stream` represents the whole connection. */
+export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<void> }>
+  implements StreamTransport, FrameListener
+{
+  readonly streams: Streams
+  readonly counts: TransportCounts
+  readonly stream: Stream
+  readonly reader: FrameReader
+  protected subscriptions: Subscriptions | undefined
+  /** The number of publishes on this socket to which the node has not responded yet. */
+  #publishing = 0
+  /** True if the client has sent anything since the node last pinged it. */
+  #isResponsive = true
+  /**
+   * How many bytes the socket had received when the client's login session was last verified. Frames within those bytes
+   * are handled without verifying the session again.
+   */
+  #checkedBytes = -1
+  /** True once two consecutive checks of the client's login session have returned the same claims. */
+  #hasStableSession = false
+
+  /**
+   * Takes over the connection of the upgrade request. `reconnects` is true if the client is known to reconnect, and can
+   * then reach another node.
+   */
+  constructor(
+    readonly request: HttpRequest,
+    { streams, counts, parser }: SocketContext,
+    readonly format: Format,
+    private readonly reconnects: boolean,
+  ) {
+    this.streams = streams
+    this.counts = counts
+    this.stream = new Stream(streams, request, this)
+    this.reader = new FrameReader(request, parser, this)
+    request.connection.protocol = this.reader
+  }
+
+  abstract received(data: Buffer, isBinary: boolean, isLate: boolean): Promise<void> | undefined
+  abstract started(cursor: string, channels: readonly string[]): void
+  abstract caughtUp(cursor: string): void
+  abstract end(why: StreamEnd): void
+  protected abstract ping(): void
+
+  /**
+   * True if the node may close this WebSocket to move the client to a less loaded node. That requires a client that
+   * reconnects, and that has no publish in progress, whose response would be lost.
+   */
+  get resumes(): boolean {
+    return this.reconnects && this.#publishing === 0
+  }
+
+  ponged(): void {
+    this.#isResponsive = true
+  }
+
+  /** Closes the WebSocket if nothing has arrived since the last ping, and otherwise sends another ping. */
+  checkClient(): void {
+    if (!this.#isResponsive) this.request.connection.destroy()
+    this.#isResponsive = false
+    this.ping()
+  }
+
+  drained(): void {
+    this.stream.drained()
+  }
+
+  overrun(error: unknown): void {
+    this.end(this.request.toRefusal(error))
+  }
+
+  /**
+   * True if `checkSession` must precede a subscribe or publish. Unlike the permissions in a token, those of a login
+   * session can change at any time. One check covers all frames that had arrived when the check began.
+   */
+  protected get mustCheckSession(): boolean {
+    const { identity, connection } = this.request
+    return identity.sessionText !== undefined && connection.socket.bytesRead > this.#checkedBytes
+  }
+
+  /**
+   * Checks the client's login session again, and ends the subscriptions that it no longer permits. Rejects with a
+   * BusError if the connection must end.
+   */
+  protected async checkSession(): Promise<void> {
+    const { request } = this
+    const { sessionText } = request.identity
+    this.#checkedBytes = request.connection.socket.bytesRead
+    try {
+      await request.readmit('connect', undefined, this.stream)
+    } catch (error) {
+      // The code `forbidden` usually means that the session's user or profile (`info`) has changed, so the client must
+      // reconnect. But some sessions differ on every check, for example by a random guest id, and their clients would
+      // reconnect forever. So if no two consecutive checks have ever agreed, keep the session's old claims.
+      if (!(error instanceof BusError && error.code === 'forbidden')) throw error
+      if (this.#hasStableSession) throw new BusError('unauthorized', 'the permissions of the session have changed')
+      return
+    }
+    if (request.identity.sessionText === sessionText) this.#hasStableSession = true
+    else await this.subscriptions?.authorize()
+  }
+
+  /**
+   * Checks the client's credentials for a publish of `bytes` bytes, and calls `send`, which parses the messages and
+   * passes them to `BusRequest.publish`. Throws BusError if too many publishes are in flight.
+   */
+  protected publish(bytes: number, send: (request: BusRequest) => void, done: PublishListener): void {
+    const { context, identity } = this.request
+    if (this.#publishing >= context.options.pipelineMax) {
+      const message = 'too many publishes are in flight on this WebSocket'
+      throw new BusError('too_many_requests', message, { limit: 'pipeline' })
+    }
+    this.#publishing++
+    context.counters.requests++
+    const request = new SocketPublish(this.request, (result) => {
+      this.#publishing--
+      this.stream.wasRefused ||= typeof result !== 'string' && result.code === 'not_ready'
+      done(result)
+    })
+    try {
+      const pending = request.authenticate('publish', { known: identity })
+      if (pending) pending.then(() => send(request)).catch((error) => request.failPublish(error, bytes))
+      else send(request)
+    } catch (error) {
+      request.failPublish(error, bytes)
+    }
+  }
+
+  /** Counts and logs a refusal, and pauses a client that has exceeded its publish rate. */
+  protected countRefusal(refusal: ErrorResponse): void {
+    const { context, connection, concerned } = this.request
+    context.counters.refuse(refusal, concerned)
+    const pauseMs = context.publishRate.pauseMs(refusal, connection.address)
+    if (pauseMs === 0) return
+    connection.pause()
+    setTimeout(() => connection.resume(), pauseMs).unref()
+  }
+
+  /** Closes the WebSocket. The reason is shortened to fit into a close frame (RFC 6455, section 5.5). */
+  protected close(code: number, reason = ''): void {
+    this.stream.close()
+    this.reader.close(code, reason.replace(/[^ -~]/g, '?').slice(0, 100))
+  }
+}

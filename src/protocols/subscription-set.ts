@@ -1,0 +1,126 @@
+// The subscriptions that share one connection: their limits, and the check of their permissions when the connection's
+// token changes. An error in one subscription ends only that subscription.
+import { BusError } from '../core/errors.js'
+import { type Authorized, checkAccess } from '../http/bus-request.js'
+import type { HttpOptions } from '../http/limits.js'
+import { checkChannel } from '../http/names.js'
+import type { HttpRequest } from '../http/request.js'
+import { Stream, type Streams, type StreamTransport } from '../http/stream.js'
+import { refuse } from '../json/fields.js'
+import { authorize, type Interest } from './subscribing.js'
+
+/** What a client requests for one subscription. */
+export interface Requested extends Interest {
+  /**
+   * The channel names that one subscription requests, not validated yet. Validation happens after parsing, so that an
+   * invalid name fails only this subscription and not the whole request.
+   */
+  readonly channels: readonly string[]
+  /**
+   * The error from parsing this subscription's fields, if any. Only this subscription is then refused, not the whole
+   * request.
+   */
+  readonly fault?: unknown
+}
+
+/**
+ * The subscriptions of one streaming connection, by the key under which the client knows them. Each subscription is a
+ * `Stream` object, and all of them write to the socket of `parent`.
+ */
+export class SubscriptionSet<Key> {
+  readonly #all = new Map<Key, Stream>()
+  readonly #allowance: Allowance
+
+  constructor(
+    private readonly streams: Streams,
+    protected readonly parent: Stream,
+  ) {
+    this.#allowance = new Allowance(parent.request)
+  }
+
+  get(key: Key): Stream | undefined {
+    return this.#all.get(key)
+  }
+
+  /**
+   * Replaces the subscription with this key by a new one, which the caller starts with `Stream.follow`. Throws BusError
+   * if the client lacks a permission or exceeds a limit.
+   */
+  open(key: Key, wanted: Requested, transport: StreamTransport): { stream: Stream; authorized: Authorized } {
+    const { streams, parent } = this
+    this.remove(key)
+    const authorized = this.#allowance.take(wanted)
+    const stream = new Stream(streams, parent.request, transport, parent)
+    stream.channels = authorized.channels
+    this.#all.set(key, stream)
+    streams.add(stream)
+    return { stream, authorized }
+  }
+
+  remove(key: Key): void {
+    const stream = this.#all.get(key)
+    if (!stream) return
+    this.#all.delete(key)
+    this.#allowance.giveBack(stream.channels)
+    stream.close()
+  }
+
+  /**
+   * Ends the subscriptions that the connection's new token does not permit. The check yields to other work, because
+   * there may be 10,000 channels to check.
+   */
+  async authorize(): Promise<void> {
+    const { request } = this.parent
+    for (const stream of this.#all.values()) {
+      await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.principal))
+      if (stream.isClosed) continue
+      try {
+        checkAccess(request.identity, stream)
+      } catch (error) {
+        request.reportAccess('connected', stream.channels, error)
+        stream.end(request.toRefusal(error))
+      }
+    }
+  }
+}
+
+export const tooMany = ({
+  subscriptionsPerConnection: count,
+  channelsPerConnection: channels,
+}: HttpOptions): BusError =>
+  new BusError(
+    'bad_request',
+    `a connection allows at most ${count} subscriptions with ${channels} channels in total: use a second client`,
+  )
+
+/** Enforces the limits on the number of subscriptions and channels of one connection. */
+export class Allowance {
+  #subscriptions = 0
+  #channels = 0
+
+  constructor(private readonly request: HttpRequest) {}
+
+  /**
+   * Counts a subscription against the connection's limits, and returns the channels that the client may read. Throws
+   * BusError if the client lacks a permission or exceeds a limit.
+   */
+  take(wanted: Requested): Authorized {
+    const { channels: names, patterns = [] } = wanted
+    const { options } = this.request.context
+    if (wanted.fault) throw wanted.fault
+    if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
+    const isFull = this.#subscriptions >= options.subscriptionsPerConnection
+    if (isFull || this.#channels + names.length + patterns.length > options.channelsPerConnection)
+      throw tooMany(options)
+    const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
+    const authorized = authorize(this.request, { ...wanted, channels })
+    this.#subscriptions++
+    this.#channels += authorized.channels.length
+    return authorized
+  }
+
+  giveBack(channels: readonly string[]): void {
+    this.#subscriptions--
+    this.#channels -= channels.length
+  }
+}
