@@ -184,8 +184,8 @@ const checkServers = async (urls: readonly string[]): Promise<void> => {
     await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: answerMs }))
     // Check that the given nodes form one cluster: they must all report the same oldest member. Skip the check if a
     // proxy blocks `/cluster`; the benchmark report then still shows how many replicas each message had.
-    const { oldest } = JSON.parse((await askCluster([url], answerMs).catch(() => ({ text: '{}' }))).text)
-    if (oldest) clusters.set(oldest, url)
+    const { view_ids: ids } = JSON.parse((await askCluster([url], answerMs).catch(() => ({ text: '{}' }))).text)
+    if (ids?.[0]) clusters.set(ids[0], url)
   }
   if (clusters.size > 1)
     refuse(`${[...clusters.values()].join(', ')} are separate clusters. Run carillon doctor to find out why.`)

@@ -16,11 +16,8 @@ import { CommandError, print } from './terminal.js'
 /** A node's response to `/cluster`. Clients without the admin permission get only a few of these fields. */
 export interface DoctorReport extends NodeStatus {
   readonly version?: string
-  /**
-   * The id of the cluster's oldest active member. All nodes of one cluster report the same id, so it identifies the
-   * cluster.
-   */
-  readonly oldest?: string
+  /** The ids of the members in the node's view. */
+  readonly view_ids?: readonly string[]
   readonly alone?: boolean
 }
 
@@ -275,9 +272,9 @@ const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
   const clusters = new Set<{ url: string; ids: readonly string[]; names: readonly string[] }>()
   for (const [url, own] of answers)
     for (const answer of own) {
-      if (answer instanceof CarillonError || !answer.ready || !answer.oldest) continue
+      if (answer instanceof CarillonError || !answer.ready || !answer.view_ids?.length) continue
       // Compare ids, because separate clusters may use the same node names.
-      const ids = [answer.oldest, ...answer.members.flatMap(({ id, in_view }) => (in_view ? id : []))]
+      const ids = [...answer.view_ids]
       const names = [...(answer.view?.members ?? [])]
       for (const other of clusters) {
         if (!other.ids.some((id) => ids.includes(id))) continue

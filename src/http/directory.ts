@@ -49,7 +49,7 @@ export class Directory {
     this.#listing = {
       builtMs: nowMs,
       urls: [...members, ...observers].flatMap(({ url }) => sameUrl(url) || []),
-      withLoads: toByteString(JSON.stringify(list, [...publicFields, 'in_view', 'subscribers', 'oldest', 'alone'])),
+      withLoads: toByteString(JSON.stringify(list, [...publicFields, 'in_view', 'subscribers', 'view_ids', 'alone'])),
       // If the list of nodes is unchanged, keep the previous string object. Every stream compares the list with the one
       // it last sent, and that is fast for identical objects.
       withoutLoads: withoutLoads === this.#listing?.withoutLoads ? this.#listing.withoutLoads : withoutLoads,
@@ -137,10 +137,10 @@ const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.
 
 /**
  * Returns response fields that identify this cluster without revealing any node's address. `carillon doctor` compares
- * them to detect separate clusters behind one proxy. They include a node id, which clients can already see in every
- * cursor.
+ * them to detect separate clusters behind one proxy. They include node ids, which clients can already see in
+ * cursors.
  */
 export const identify = ({ members, log, observer }: Status): object => {
   const ids = members.filter(({ in_view: inView }) => inView).map(({ id }) => id)
-  return { oldest: ids.sort()[0], alone: members.length === 1 && log.kind === 'mesh' && !observer }
+  return { view_ids: ids.sort(), alone: members.length === 1 && log.kind === 'mesh' && !observer }
 }

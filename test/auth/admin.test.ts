@@ -29,7 +29,11 @@ test('with access control, the state of the node is for admins only, also on its
     t.match([refused.status, codeOf(refused)], [403, 'forbidden'], view)
   }
   const some = jsonOf(await server.ask('GET', '/cluster', undefined, [proxied, bearer(user)]))
-  t.strictSame(Object.keys(some), ['ready', 'observers', 'members', 'alone'], 'where the nodes are, and no more')
+  t.strictSame(
+    Object.keys(some),
+    ['ready', 'observers', 'members', 'view_ids', 'alone'],
+    'where the nodes are, and no more',
+  )
   for (const view of ['/livez', '/readyz']) {
     t.equal((await server.ask('GET', view, undefined, [proxied])).status, 200, `${view} is for everyone`)
   }
@@ -44,6 +48,7 @@ test('where nobody asks for tokens, others see where the nodes are', async (t) =
     'ready',
     'observers',
     'members',
+    'view_ids',
     'alone',
   ])
   t.equal(codeOf(await server.post('/main/bus/ticket', '')), 'not_found')

@@ -25,7 +25,7 @@ const examine = async (t: Test, trouble: Trouble): Promise<string[]> => {
       const report = {
         ...own,
         version: '1',
-        oldest: 'a',
+        view_ids: ['a', 'b'],
         view: { members: ['a', 'b'] },
         members,
         counters: {},
@@ -106,19 +106,19 @@ const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
   'a quorum without a spare node': [{ a: { quorum: 2 } }, 'warning With 2 nodes, one failure loses the quorum'],
   'a single node': [{ a: { alone: true } }, 'warning There is only one node'],
   'a joining node, which is no second cluster': [
-    { b: { ready: false, oldest: 'b', unready: 'joining' } },
+    { b: { ready: false, view_ids: ['c'], unready: 'joining' } },
     'error b is not ready: joining',
   ],
   'two clusters': [
-    { b: { oldest: 'c', alone: true, members: [], view: { members: ['c'] } } },
+    { b: { view_ids: ['c'], alone: true, members: [], view: { members: ['c'] } } },
     'error These are 2 separate clusters, which do not share messages: (a, b) (c)',
   ],
   'two clusters with the same node names': [
-    { b: { oldest: 'c', members: [] } },
+    { b: { view_ids: ['c'], members: [] } },
     'error These are 2 separate clusters, which do not share messages: (a, b) (a, b)',
   ],
-  'views from before and after a view change': [{ b: { oldest: 'b', members: [], view: { members: ['b'] } } }],
-  'a node that names no oldest member': [{ b: { oldest: undefined } }],
+  'views from before and after a view change': [{ b: { view_ids: ['b'], members: [], view: { members: ['b'] } } }],
+  'a node that has no view': [{ b: { view_ids: [] } }],
   'a slow clock': [{ b: { clock_ahead_seconds: -9 } }, 'error The clock of b is 9 s behind'],
   'a link that works one way': [{ listed: { unheard: ['a'] } }, 'error b receives no heartbeats from a'],
   'an unfinished upgrade': [{ b: { version: '2' } }, 'error The nodes run different versions (a 1, b 2)'],

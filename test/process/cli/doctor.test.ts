@@ -183,6 +183,24 @@ test('the doctor notices separate clusters behind a proxy, which hides their sta
   t.match(await run(['doctor', '--server', host]), { code: 1, stdout: /2 separate clusters/ })
 })
 
+test('without the admin permission, the views before and after a restart are not called two clusters', async (t) => {
+  const a = await startNode(t, { name: 'a', secret })
+  const b = await startNode(t, { name: 'b', secret, join: [a.address] })
+  const askHidden = async ({ url }: typeof a) =>
+    (await fetch(`${url}/cluster`, { headers: { 'x-forwarded-for': '192.0.2.1' } })).text()
+  const [older, younger] = a.status().id < b.status().id ? [a, b] : [b, a]
+  await agreed([a, b])
+  const before = await askHidden(older)
+  await older.close()
+  await agreed([younger])
+  const reports = [before, await askHidden(younger)]
+  let turn = 0
+  const { host } = await serveProgram(t, (_request, response) => response.end(reports[turn++ % reports.length]))
+  const { stdout } = await run(['doctor', '--server', host])
+  t.match(stdout, 'only to admins')
+  t.notMatch(stdout, 'separate clusters')
+})
+
 test('status and the doctor give the reason of /readyz', async (t) => {
   const node = await startNode(t, { quorum: 2 })
   const { message } = JSON.parse((await ask(node.url, 'GET', '/readyz')).text).error
