@@ -2,6 +2,11 @@
 
 http:
   routers:
+    status:
+      priority: 6
+      rule: Method(`GET`) && !PathRegexp(`/bus(/|$)`)
+      middlewares: [compress, shed, repeat]
+      service: status
     event-source:
       priority: 5
       rule: Method(`GET`) && PathRegexp(`/bus/events$`)
@@ -70,7 +75,7 @@ http:
       middlewares: [as-stream]
       weighted: { services: [{ name: noop@internal }] }
     carillon:
-      loadBalancer:
+      loadBalancer: &nodes
         # Picks the less busy of two random nodes.
         strategy: p2c
         servers:
@@ -81,6 +86,13 @@ http:
         serversTransport: nodes
         # Without this setting, a 503 can reach the client as 200. SSE events are still flushed immediately.
         responseForwarding: { flushInterval: 1h }
+    # When no node is ready, as after a lost quorum, any running node tells the doctor and the status page why.
+    status:
+      failover: { service: carillon, fallback: running }
+    running:
+      loadBalancer:
+        <<: *nodes
+        healthCheck: { path: /livez, interval: 1s }
 
   serversTransports:
     nodes:
