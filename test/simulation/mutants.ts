@@ -519,6 +519,11 @@ export const mutants = {
     edits: [['remembers || isHandedOver', 'remembers']],
     caughtBy: 'plannedRestartWhileOneIsDown',
   },
+  /** R11: while the quorums of the nodes differ, a view needs a majority of all nodes. */
+  resizeMajority: {
+    edits: [['isResizing: new Set(quorums).size > 1', 'isResizing: false']],
+    caughtBy: 'partitionWhileGrowing',
+  },
   /** R11: in a cluster of 2 of 2 or 3 of 4, fewer votes suffice. */
   smallCluster: {
     edits: [['votes + quorum > known.size && keepsSize', 'false']],

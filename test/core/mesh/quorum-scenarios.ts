@@ -1,4 +1,5 @@
 // Two faults at once under `--quorum` (rule R11). Each scenario returns what went wrong, or undefined.
+import { quorumSetting } from '../../../src/core/cluster/quorum.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { noInfo } from '../../../src/core/status.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
@@ -189,4 +190,21 @@ export const droppedRecordMeetsOldView: Scenario = () => {
       .join(),
   )
   return new Set(ids).size === 1 ? undefined : `the message has different ids: ${ids.join(' ')}`
+}
+
+/** The cluster grows from three nodes to five. A partition separates the two nodes that still have the old quorum. */
+export const partitionWhileGrowing: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const old = net.start(['a', 'b'], majority)
+  const grown = [...'cde'].map((name) => net.add(name, { quorum: 3, founder: false }))
+  for (const node of net.nodes) {
+    const settings = Array(quorumSetting + 1).fill(old.includes(node) ? 2 : 3)
+    net.step(node, { type: 'info', info: { ...noInfo, settings } })
+    for (const other of net.nodes) net.link(node, other)
+  }
+  net.until(() => net.nodes.every((node) => node.engine.ready && node.view === 'abcde'))
+  for (const node of old) for (const other of grown) net.cut(node, other)
+  net.pass(20_000)
+  const serving = net.nodes.flatMap(({ name, engine }) => (engine.ready ? name : [])).join('')
+  return serving === 'cde' ? undefined : `the nodes that serve are ${serving}`
 }
