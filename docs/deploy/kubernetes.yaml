@@ -59,6 +59,8 @@ spec:
     app.kubernetes.io/instance: "carillon"
     app.kubernetes.io/component: member
   ports:
+    # ingress-nginx uses the first port when no pod is ready.
+    - { name: client, port: 7400, targetPort: client }
     - { name: peer, port: 7500, targetPort: peer }
 ---
 # A fixed address at which a new node finds a member, even while DNS still lists only replaced pods.

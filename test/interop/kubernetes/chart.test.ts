@@ -1,10 +1,10 @@
-// What the Helm chart renders. CARILLON_RECORD_DOCS=1 writes docs/deploy/kubernetes.yaml again.
+// What the Helm chart renders. CARILLON_RECORD_DOCS=1 writes the generated files again.
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
-import { test } from 'tap'
+import { type Test, test } from 'tap'
 import { parse } from 'yaml'
-import { optionNames } from '../../../src/config/options.js'
-import { toVariableName } from '../../../src/config/sources.js'
+import { optionNames, specOf } from '../../../src/config/options.js'
+import { kebab, toVariableName } from '../../../src/config/sources.js'
 import { compare } from '../../support/compare.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { requirePackage } from '../debian.js'
@@ -17,6 +17,19 @@ const readOptions = (values: object, ip = '10.0.0.1') =>
 const jetstream = { servers: 'nats://nats:4222' }
 const observers = { replicaCount: 2 }
 
+const checkGenerated = (t: Test, path: string, text: string): void => {
+  if (process.env['CARILLON_RECORD_DOCS']) writeFileSync(fromRoot(path), text)
+  t.equal(readText(path), text, 'CARILLON_RECORD_DOCS=1 records an intended change')
+}
+
+test('the chart knows every option, and accepts no secret as a value', (t) => {
+  const names = optionNames.map((name) => `${kebab(name)}\n`).sort()
+  checkGenerated(t, 'docs/deploy/helm/files/options.txt', names.join(''))
+  for (const name of optionNames.filter((name) => specOf(name).secret))
+    t.throws(() => render({ config: { [kebab(name)]: 'x' } }), /put it into existingSecret/, name)
+  t.end()
+})
+
 test('helm lint accepts the chart, which has the version of the package', (t) => {
   for (const values of [{}, { ...guideValues, observers }, { jetstream, tls: { enabled: false } }])
     t.match(runHelm(['lint', '--strict', chart], values), '0 chart(s) failed')
@@ -26,14 +39,12 @@ test('helm lint accepts the chart, which has the version of the package', (t) =>
 })
 
 test('kubernetes.yaml is the chart with its defaults', (t) => {
-  const path = 'docs/deploy/kubernetes.yaml'
   const head = `# Three nodes on Kubernetes, generated from the Helm chart. Build the image and create the two Secrets as in
 # docs/operations/kubernetes.md, set the image below, and run: kubectl apply -f kubernetes.yaml
 `
   const text =
     head + runHelm(['template', 'carillon', chart]).replace(/^(.*(# Source:|managed-by:|helm\.sh\/chart:).*)?\n/gm, '')
-  if (process.env['CARILLON_RECORD_DOCS']) writeFileSync(fromRoot(path), text)
-  t.equal(readText(path), text, 'CARILLON_RECORD_DOCS=1 records an intended change')
+  checkGenerated(t, 'docs/deploy/kubernetes.yaml', text)
   t.end()
 })
 
@@ -46,7 +57,10 @@ test('wrong values are refused', (t) => {
     [{ replicaCount: 4, config: { quorum: 2 } }, /below the majority of 3/],
     [{ config: { quorum: null } }, /below the majority of 2/],
     [{ config: { corsOrigin: '*' } }, /corsOrigin/],
-    [{ config: { 'jwt-secret': 'x' } }, /put it into existingSecret/],
+    [{ config: { 'cors-orign': '*' } }, /config.cors-orign is not an option/],
+    [{ config: { listen: '0.0.0.0:80' } }, /config.listen is set by the chart/],
+    [{ config: null }, /an empty config/],
+    [{ config: { quorum: 4 } }, /above replicaCount/],
     [{ jetstream: { servers: 'nats://user:password@nats' } }, /jetstream.servers/],
     [{ jetstream, observers }, /JetStream has no observers/],
     [{ ingress: { enabled: true } }, /set ingress.host/],
@@ -108,6 +122,10 @@ test('the optional objects belong to their release', (t) => {
     '>',
     readOptions({}).longPollTimeout,
   )
+  t.has(objects[`Service/${annotations['nginx.ingress.kubernetes.io/default-backend']}`].spec, {
+    publishNotReadyAddresses: true,
+    ports: [{ targetPort: 'client' }],
+  })
   t.has(find('HTTPRoute').spec.rules, [{ backendRefs: [{ name: 'shop-carillon' }], timeouts: { request: '0s' } }])
   t.equal(find('BackendTLSPolicy').spec.validation.hostname, 'shop-carillon')
   t.equal(find('ServiceMonitor').spec.endpoints[0].port, find('Service').spec.ports[0].name)

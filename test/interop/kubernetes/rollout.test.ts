@@ -91,12 +91,13 @@ test('the nodes of the chart roll from 3 to 5 and back under load, with stale DN
   const port = await openService(t, () => pods.flatMap(({ ip, isReady }) => (isReady ? { host: ip, port: 7400 } : [])))
   const scale = async (replicaCount: number): Promise<void> => {
     const set = render({ replicaCount })['StatefulSet/carillon']
-    await Promise.all(pods.splice(set.spec.replicas).map((pod) => pod.stop()))
+    // The controller waits for new pods, but it stops the surplus ones together with the first outdated one.
+    const surplus = pods.splice(set.spec.replicas)
     const outdated = [...pods.entries()].reverse()
     while (pods.length < set.spec.replicas) pods.push(new Pod(t, set, `carillon-${pods.length}`))
     await Promise.all(pods.map((pod) => pod.whenReady()))
     for (const [i, old] of outdated) {
-      await old.stop()
+      await Promise.all([old, ...surplus.splice(0)].map((pod) => pod.stop()))
       t.notMatch(old.cli.stderr, 'memory_lost')
       pods[i] = new Pod(t, set, old.name)
       await pods[i].whenReady()
@@ -134,7 +135,10 @@ test('the nodes of the chart roll from 3 to 5 and back under load, with stale DN
   let isRolling = true
   const load = async (): Promise<void> => {
     for (let n = 0; isRolling; n++) {
+      const startMs = performance.now()
       await Promise.all([atService.bus.publish('a', { n }), sleep(50)])
+      const tookMs = Math.round(performance.now() - startMs)
+      if (tookMs > 500) t.comment(`with ${pods.length} pods, a publish took ${tookMs} ms`)
       sent.push(n)
     }
   }

@@ -47,9 +47,16 @@ spec:
         - name: POD_IP
           valueFrom:
             fieldRef: { fieldPath: status.podIP }
+        {{- range $option, $_ := pick (.Values.config | default dict) "name" "listen" "peer-listen" }}
+        {{- fail (printf "config.%s is set by the chart, whose Services and probes depend on it: remove it" $option) }}
+        {{- end }}
+        {{- $knownOptions := regexSplit `\s+` (.Files.Get "files/options.txt") -1 }}
         {{- range $option, $value := mergeOverwrite (include "carillon.options" . | fromYaml) .Values.config }}
         {{- if has $option (list "secret" "jwt-secret" "api-key") }}
         {{- fail (printf "config.%s would be stored in plain text: put it into existingSecret" $option) }}
+        {{- end }}
+        {{- if not (has $option $knownOptions) }}
+        {{- fail (printf "config.%s is not an option: see docs/reference/configuration.md" $option) }}
         {{- end }}
         {{- if not (kindIs "invalid" $value) }}
         - name: CARILLON_{{ $option | upper | replace "-" "_" }}

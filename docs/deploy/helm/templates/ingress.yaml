@@ -7,6 +7,8 @@ nginx.ingress.kubernetes.io/proxy-send-timeout: "330"
 nginx.ingress.kubernetes.io/proxy-buffering: "off"
 nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
 nginx.ingress.kubernetes.io/proxy-body-size: "0"
+{{/* When no pod is ready, as after a lost quorum, any member tells the doctor and the status page why. */ -}}
+nginx.ingress.kubernetes.io/default-backend: {{ include "carillon.fullname" . }}-peers
 {{- end }}
 {{- if .Values.ingress.enabled }}
 apiVersion: networking.k8s.io/v1

@@ -11,4 +11,6 @@ spec:
   selector:
     {{- include "carillon.memberLabels" . | nindent 4 }}
   ports:
+    # ingress-nginx uses the first port when no pod is ready.
+    - { name: client, port: 7400, targetPort: client }
     - { name: peer, port: 7500, targetPort: peer }

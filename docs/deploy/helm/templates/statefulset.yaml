@@ -1,3 +1,6 @@
+{{- if not .Values.config }}
+{{- fail "an empty config removes the chart's defaults, including authentication: delete the key, or write config: {}" }}
+{{- end }}
 {{- if not .Values.jetstream.servers }}
 {{- if eq (int .Values.replicaCount) 2 }}
 {{- fail "replicaCount 2 loses the quorum whenever one pod restarts: use 3 or more, or 1 for development" }}
@@ -5,6 +8,9 @@
 {{- $majority := div .Values.replicaCount 2 | add1 }}
 {{- if and (hasKey .Values.config "quorum") (lt (int .Values.config.quorum) $majority) }}
 {{- fail (printf "config.quorum is below the majority of %d, which allows split brain: remove it" $majority) }}
+{{- end }}
+{{- if gt (int .Values.config.quorum) (int .Values.replicaCount) }}
+{{- fail "config.quorum is above replicaCount, so no pod would become ready: remove it" }}
 {{- end }}
 {{- end }}
 apiVersion: apps/v1
