@@ -1,4 +1,5 @@
-# Builds the files of a release from a tag. It publishes nothing: see "Make a release" in CONTRIBUTING.md.
+# Builds the files of a release from a tag, and publishes the image and the Helm chart. See "Make a release" in
+# CONTRIBUTING.md.
 name: Release
 
 on:
@@ -7,6 +8,9 @@ on:
 
 permissions:
   contents: read
+
+env:
+  REGISTRY: ${{ vars.REGISTRY }}
 
 jobs:
   build:
@@ -53,6 +57,7 @@ jobs:
       - uses: azure/setup-helm@v4
       - name: Package the Helm chart
         run: |
+          sed -i "s|^  repository: .*|  repository: \"${REGISTRY:+$REGISTRY/carillon}\"|" docs/deploy/helm/values.yaml
           helm package docs/deploy/helm --destination artifacts/chart
           test -f "artifacts/chart/carillon-${GITHUB_REF_NAME#v}.tgz"
       - uses: actions/upload-artifact@v4
@@ -60,3 +65,29 @@ jobs:
           name: carillon-${{ github.ref_name }}
           path: artifacts
           if-no-files-found: error
+
+  # A separate job, so that the build tools never run beside the registry's password.
+  publish:
+    needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: carillon-${{ github.ref_name }}
+          path: artifacts
+      - uses: azure/setup-helm@v4
+      # The image goes first, because the chart refers to it. The chart has the same name and tag, and so needs its own path.
+      - name: Push the image and the Helm chart
+        env:
+          REGISTRY_USER: ${{ vars.REGISTRY_USER }}
+          REGISTRY_PASSWORD: ${{ secrets.REGISTRY_PASSWORD }}
+        run: |
+          : "${REGISTRY:?set this repository variable: see CONTRIBUTING.md}"
+          version=${GITHUB_REF_NAME#v}
+          docker login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<< "$REGISTRY_PASSWORD"
+          helm registry login "${REGISTRY%%/*}" --username "$REGISTRY_USER" --password-stdin <<< "$REGISTRY_PASSWORD"
+          docker load --input "artifacts/carillon-image-$version.tar"
+          docker tag "carillon:$version" "$REGISTRY/carillon:$version"
+          docker push "$REGISTRY/carillon:$version"
+          helm push "artifacts/chart/carillon-$version.tgz" "oci://$REGISTRY/charts"
