@@ -119,6 +119,21 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
+  /{tenant}/connection/websocket:
+    get:
+      summary: Connect with an SDK of Centrifugo
+      security: []
+      parameters:
+        - $ref: '#/components/parameters/tenant'
+        - $ref: '#/components/parameters/resumes'
+      responses:
+        '101':
+          description: >-
+            A WebSocket with Centrifugo's client protocol, in JSON or, with the subprotocol `centrifuge-protobuf`, in
+            Protobuf. The client sends its token in the first command.
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
   /{tenant}/bus/ticket:
     post:
       summary: Exchange a token for a short-lived ticket that is safe to put in a URL
@@ -867,7 +882,7 @@ components:
         user: { type: string }
         address: { type: string }
         tenant: { type: string }
-        transport: { enum: [ws, sse, poll, embedded] }
+        transport: { enum: [ws, sse, poll, centrifugo, embedded] }
         channels: { type: array, items: { type: string }, maxItems: 20 }
         channel_count: { type: integer }
         since: { type: string, description: An ISO 8601 timestamp. }

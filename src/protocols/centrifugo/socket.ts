@@ -206,7 +206,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const { stream, authorized } = subscriptions.open(channel, wanted, subscription)
     if (String(authorized.channels) !== channel) {
       subscriptions.remove(channel)
-      refuseUnavailable("with --auth tryton, only the user's own channel")
+      refuseUnavailable("with a Tryton session, only the user's own channel")
     }
     return new Promise((resolve) => {
       subscription.confirm = (outcome) => {
