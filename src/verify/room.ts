@@ -152,7 +152,16 @@ export class CheckedRoom {
 
   #connect(servers: readonly string[], transport: TransportName): Client {
     const backoff = { firstMs: 50, maxMs: 500 }
-    const client = connect({ servers, tenant: this.tenant, transport, discover: false, attemptTimeoutMs, backoff })
+    const { tenant, context } = this
+    const client = connect({
+      servers,
+      tenant,
+      token: context.token,
+      transport,
+      discover: false,
+      attemptTimeoutMs,
+      backoff,
+    })
     this.#clients.add(client)
     return client
   }

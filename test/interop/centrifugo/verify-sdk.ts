@@ -1,0 +1,184 @@
+// Runs `carillon verify` with all faults, and beside it centrifuge-js in both encodings: unmodified, behind HAProxy, and
+// with tokens that expire. The checker of `verify` judges what the SDK has told its application.
+import { randomBytes } from 'node:crypto'
+import type { Test } from 'tap'
+import { WebSocket } from 'ws'
+import { placementsFor, plansFor } from '../../../src/cli/local-nodes.js'
+import { verdictLines } from '../../../src/cli/verify.js'
+import { signToken } from '../../../src/index.js'
+import type { HistoryRecord } from '../../../src/verify/checker/history.js'
+import { HistoryIndex } from '../../../src/verify/checker/history-index.js'
+import { judge } from '../../../src/verify/checker/verdict.js'
+import { computeChecksum, lastOf, type RunContext } from '../../../src/verify/context.js'
+import { ProxyNetwork } from '../../../src/verify/fault-network.js'
+import { faultKinds } from '../../../src/verify/faults.js'
+import { verify } from '../../../src/verify/run.js'
+import { type Encoding, encodings, Sdk, textOf } from '../../support/centrifugo.js'
+import { compare } from '../../support/compare.js'
+import { until } from '../../support/until.js'
+import { startProxy } from '../proxies/proxy.js'
+import { Site } from '../tryton/site.js'
+
+interface Plan {
+  readonly seconds: number
+  readonly retentionSeconds: number
+  readonly tokenSeconds: number
+  readonly quorum: number
+}
+
+const [jwtSecret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(24).toString('hex')]
+
+/** A `recovered: false`, and when the client had last received a position before it. */
+interface Failure {
+  readonly subscriber: string
+  readonly sinceMs: number
+  readonly atMs: number
+}
+
+/**
+ * One SDK with a busy and a silent channel. The checker sees a new subscriber after each `recovered: false`, because
+ * the application starts over then. Within one subscriber, nothing is excused by a gap that comes before it.
+ */
+class Guest {
+  readonly lines: HistoryRecord[] = []
+  readonly failures: Failure[] = []
+  readonly counts = { tokens: 0, connections: 0, recoveries: 0, renewals: 0 }
+  readonly ready: Promise<unknown>
+  /** True once it has the last message, or has been told of a loss after that message was published. */
+  isDone = false
+  #node = ''
+  #starts = 0
+
+  constructor(
+    t: Test,
+    url: string,
+    private readonly encoding: Encoding,
+    private readonly channel: string,
+    private readonly context: RunContext,
+    tokenSeconds: number,
+  ) {
+    const noteNode = (node: unknown): void => {
+      this.#node = String(node)
+    }
+    const websocket = class extends WebSocket {
+      constructor(...given: ConstructorParameters<typeof WebSocket>) {
+        super(...given)
+        this.on('upgrade', ({ headers }) => noteNode(headers['x-node']))
+      }
+    }
+    const getToken = async () => {
+      this.counts.tokens++
+      return await signToken({ sub: `${encoding} ${channel}`, subscribe: '*' }, jwtSecret, { expiresIn: tokenSeconds })
+    }
+    const timing = { minReconnectDelay: 100, maxReconnectDelay: 2000, timeout: 5000 }
+    const sdk = new Sdk(t, url, encoding, { websocket, getToken, ...timing })
+    sdk.client.on('connected', () => this.counts.connections++)
+    sdk.client.on(
+      'disconnected',
+      ({ code, reason }) => code === 0 || t.fail(`disconnected for good: ${code} ${reason}`),
+    )
+    this.ready = Promise.all([channel, `${context.room}-silent`].map((name) => this.#subscribe(sdk, name)))
+  }
+
+  get #at() {
+    const subscriber = `${this.encoding} ${this.channel} #${this.#starts}`
+    return { at: this.context.recorder.now, subscriber, node: this.#node, transport: 'centrifuge-js' }
+  }
+
+  #subscribe(sdk: Sdk, channel: string): Promise<unknown> {
+    const subscription = sdk.client.newSubscription(channel)
+    let sinceMs = 0
+    subscription.on('subscribing', ({ reason }) => reason === 'position renewal' && this.counts.renewals++)
+    subscription.on('subscribed', ({ wasRecovering, recovered, streamPosition }) => {
+      const { at, subscriber } = this.#at
+      if (recovered) this.counts.recoveries++
+      else if (wasRecovering) this.failures.push({ subscriber: `${subscriber} on ${channel}`, sinceMs, atMs: at })
+      if (!recovered && channel === this.channel) this.#startOver(wasRecovering, streamPosition?.epoch ?? '')
+      sinceMs = at
+    })
+    subscription.on('publication', ({ data, tags }) => {
+      const text = textOf(data)
+      const { message_id: id, n: message } = JSON.parse(text)
+      const sum = computeChecksum(text.replace(`"message_id":"${id}",`, ''))
+      // The JSON build of the SDK parses the payload, so its exact bytes cannot be checked.
+      const exactSum = this.encoding === 'json' ? computeChecksum(this.context.texts.get(message) ?? '') : sum
+      const late = tags?.['late'] === 'true'
+      this.lines.push({ type: 'deliver', ...this.#at, message, id, channel, sum: exactSum, ...(late && { late }) })
+      sinceMs = this.#at.at
+      if (message !== lastOf(channel)) return
+      this.isDone = true
+      this.lines.push({ type: 'done', ...this.#at, complete: true })
+    })
+    subscription.subscribe()
+    return subscription.ready()
+  }
+
+  #startOver(hasGap: boolean, cursor: string): void {
+    if (hasGap) this.lines.push({ type: 'gap', ...this.#at, reason: 'recovered: false' })
+    this.isDone ||= this.context.texts.has(lastOf(this.channel))
+    this.#starts++
+    this.lines.push({ type: 'subscribe', ...this.#at, channels: [this.channel], from: 'now' })
+    this.lines.push({ type: 'position', ...this.#at, cursor })
+  }
+}
+
+export const verifySdk = async (t: Test, { seconds, retentionSeconds, tokenSeconds, quorum }: Plan): Promise<void> => {
+  const placements = await placementsFor({ nodes: 3 })
+  const network = new ProxyNetwork(placements)
+  await network.open()
+  const access = { auth: 'jwt', jwtSecret, jwtLeeway: 0, apiKey, trustProxy: ['127.0.0.1'] } as const
+  const retention = { retentionSeconds, retentionCount: 100_000, heartbeatInterval: 2 }
+  const options = { logLevel: 'warn', trackChannels: ['verify-*:*'], quorum, ...access, ...retention } as const
+  const plans = plansFor(placements, options, { proxyPortOf: (name) => network.portOf(name) })
+  const namingNodes = (text: string) =>
+    text.replace(
+      'backend carillon\n    #',
+      'backend carillon\n    http-after-response set-header X-Node %[srv_name]\n    #',
+    )
+  const url = await startProxy(
+    Site.bare(t),
+    'haproxy',
+    plans.map(({ url }) => url),
+    namingNodes,
+  )
+  const guests: Guest[] = []
+  let history: readonly HistoryRecord[] = []
+  const start = async (context: RunContext): Promise<void> => {
+    history = context.recorder.lines
+    for (const encoding of encodings)
+      for (const channel of context.channels) guests.push(new Guest(t, url, encoding, channel, context, tokenSeconds))
+    await Promise.all(guests.map(({ ready }) => ready))
+  }
+  const end = async () => void (await until('each SDK is done', () => guests.every(({ isDone }) => isDone), 120_000))
+  const load = { rate: 40, channels: 3, subscribers: 3, publishers: 2, durationMs: 1000 * seconds }
+  const seed = String(Date.now())
+  const run = { tenant: 'main', token: apiKey, seed, faults: faultKinds, quorum, signal: new AbortController().signal }
+  const own = await verify({ nodes: { plans, network }, ...load, ...run, guests: { start, end } })
+  t.ok(own.ok, 'the clients of verify find no violation', { report: verdictLines(own) })
+
+  const lines = [...history, ...guests.flatMap((guest) => guest.lines)].sort((a, b) => a.at - b.at)
+  const verdict = judge(lines)
+  const failures = guests.flatMap((guest) => guest.failures)
+  // A subscriber that ends with `recovered: false` is not stuck. `end` has checked that each SDK has got to the end.
+  const found = verdict.rows.filter(({ kind, found }) => found > 0 && kind !== 'stuck')
+  t.strictSame(found, [], 'the SDK has lost, repeated and reordered nothing')
+  const { periods } = new HistoryIndex(lines)
+  const hasCause = ({ sinceMs, atMs }: Failure): boolean =>
+    !periods.isConnected(sinceMs, atMs) || periods.wipes.some(({ from, to }) => from <= atMs && to >= sinceMs)
+  t.strictSame(
+    failures.filter((each) => !hasCause(each)),
+    [],
+    'each recovered: false has a cause',
+  )
+  const sum = (name: keyof Guest['counts']): number => guests.reduce((total, { counts }) => total + counts[name], 0)
+  compare(t, sum('tokens'), '>=', 2 * guests.length, 'tokens were refreshed')
+  compare(t, sum('renewals'), '>', 0, 'positions were renewed')
+  const deliveries = guests.flatMap((guest) => guest.lines).filter(({ type }) => type === 'deliver').length
+  const figures = {
+    deliveries,
+    connections: sum('connections'),
+    recoveries: sum('recoveries'),
+    renewals: sum('renewals'),
+  }
+  t.comment(JSON.stringify({ seed, ...figures, notRecovered: failures.length, faults: own.faults }))
+}
