@@ -7,7 +7,7 @@ import { BusError } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { isForwarded } from '../../http/access/client-address.js'
 import type { BusRequest } from '../../http/bus-request.js'
-import { checkReady, type ErrorResponse, shedding } from '../../http/errors.js'
+import { checkReady, createErrorResponse, type ErrorResponse, shedding } from '../../http/errors.js'
 import { checkChannel } from '../../http/names.js'
 import type { HttpRequest } from '../../http/request.js'
 import { type Format, promisesToResume, type StreamEnd } from '../../http/stream.js'
@@ -36,6 +36,8 @@ export interface CentrifugoContext extends SocketContext {
  * `earlyMs` before it expires. `maxSeconds` keeps the delay within the range of every SDK's timers.
  */
 export const refreshLimits = { share: 0.75, earlyMs: 30_000, maxSeconds: 7 * 86_400 }
+
+const notResubscribed = createErrorResponse('moved', 'reconnect to renew a subscription')
 
 /** The stream of the connection itself follows no channel. */
 const noFormat: Format = { answer: () => '', heartbeat: () => '' }
@@ -235,10 +237,18 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     this.#write({ id, unsubscribe: {} })
   }
 
-  /** A subscription that is to be renewed keeps its slot, and with it the cursor from which the client will resume. */
+  /**
+   * A subscription that is to be renewed keeps its slot, and with it the cursor from which the client will resume. Some
+   * SDKs, such as centrifuge-dart 0.16, subscribe again only on a new connection, so such a client is disconnected.
+   */
   pushUnsubscribe(channel: string, code: number, reason: string): void {
-    if (code === unsubscribeCodes.insufficient) this.subscriptions.get(channel)?.close()
-    else this.subscriptions.remove(channel)
+    const { subscriptions, stream } = this
+    const ended = subscriptions.get(channel)
+    if (code === unsubscribeCodes.insufficient) {
+      ended?.close()
+      const check = () => subscriptions.get(channel) === ended && !stream.isClosed && stream.end(notResubscribed)
+      setTimeout(check, this.streams.options.resubscribeMs).unref()
+    } else subscriptions.remove(channel)
     this.#write({ push: { channel, unsubscribe: { code, reason } } })
   }
 

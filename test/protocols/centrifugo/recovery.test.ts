@@ -203,3 +203,16 @@ test('a position is not renewed before it is due, nor if nothing has happened', 
   await server.publish('other', {})
   t.match(await client.replies.find(({ push }) => push?.unsubscribe), { push: { channel: 'idle' } })
 })
+
+test('a client that ignores the request to subscribe again is made to reconnect, and others are not', async (t) => {
+  const server = await StreamingNode.set(t, { retentionCount: 2, limits: { http: { resubscribeMs: 2000 } } })
+  const obeying = await PlainClient.connect(t, server.url)
+  const ignoring = await PlainClient.connect(t, server.url)
+  const subscribe = { channel: 'a' }
+  for (const client of [obeying, ignoring]) await client.call({ subscribe })
+  await publishAll(server, range(0, 5))
+  await obeying.replies.find(({ push }) => push?.unsubscribe)
+  await obeying.call({ subscribe })
+  t.match(await ignoring.closed, { code: 3011 })
+  t.match(await obeying.call({ subscribe }), { subscribe: Object })
+})
