@@ -35,6 +35,7 @@ paths:
       summary: Wait for messages after a cursor
       parameters:
         - $ref: '#/components/parameters/tenant'
+        - $ref: '#/components/parameters/compact'
         - { name: Prefer, in: header, schema: { type: string }, description: '`wait=N` is the same as `timeout`.' }
       requestBody:
         required: true
@@ -385,7 +386,7 @@ components:
       name: compact
       in: query
       schema: { const: '1' }
-      description: Allows compact message frames, which are not JSON. The HTTP API reference defines them.
+      description: Allows compact message frames, which these schemas do not describe. The HTTP API reference defines them.
     resumes:
       name: resumes
       in: query

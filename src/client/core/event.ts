@@ -91,14 +91,15 @@ export const parseFrame = (text: string): Frame | undefined => {
 }
 
 /**
- * Turns a compact frame into the plain frame that it stands for, and returns any other text unchanged. `previousOf`
- * returns the channel and id of a subscription's previous message. docs/reference/http-api.md defines the format.
+ * Turns a compact frame of a stream or a poll into the plain frame that it stands for, and returns any other text
+ * unchanged. `previousOf` returns the channel and id of a subscription's previous message. docs/reference/http-api.md
+ * defines the format.
  */
 export const expandFrame = (
   text: string,
   previousOf: (subscription: number) => readonly string[] | undefined,
 ): string =>
-  text.replace(/^(\d+) (\S+) /, (_, subscription: string, changes: string) => {
+  text.replace(/^(?:\{")?(\d+) ([^ "]+)(?: |":\{)/, (_, subscription: string, changes: string) => {
     const [channel = '', id = ''] = previousOf(Number(subscription)) ?? []
     const ends = changes.split('.')
     const parts = id.split('.').map((part, i) => part.slice(0, part.length - (ends[i] ?? '').length) + ends[i])

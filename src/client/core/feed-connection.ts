@@ -63,7 +63,7 @@ export class FeedConnection implements Attempt {
     )
     const ms = isKnown && isCurrent ? options.pollTimeoutMs : 0
     const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: ms / 1000 })
-    return this.network.fetch(this, { path: `${path}/poll`, body }, ms + options.attemptTimeoutMs, listener)
+    return this.network.fetch(this, { path: `${path}/poll?compact=1`, body }, ms + options.attemptTimeoutMs, listener)
   }
 
   /**

@@ -28,3 +28,13 @@ export const compactHead = (
   }
   return `${subscription} ${changes} `
 }
+
+/**
+ * Does the same for the messages of one subscription in the response to a poll. That response stays JSON, so the name
+ * of a compact frame's first property says what the start of the frame says on a stream.
+ */
+export const compactPollHeads = (subscription: number, messages: readonly DeliveredMessage[]): (string | undefined)[] =>
+  messages.map((message, i) => {
+    const head = compactHead(subscription, message, messages[i - 1])
+    return head && `{"${head.trimEnd()}":{`
+  })

@@ -1,5 +1,6 @@
 // The long poll of the native API: parses the body of `POST /{tenant}/bus/poll`, and formats the response.
 import type { Delivery } from '../../core/step.js'
+import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
 import type { Route } from '../../http/request.js'
@@ -7,7 +8,8 @@ import { Fields, readInteger, readSeconds, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText, interestReaders, readChannels, waitWithin } from '../subscribing.js'
-import { PollOfMany, readFrom, readSubscriptions } from './subscriptions.js'
+import { compactPollHeads } from './compact.js'
+import { PollOfMany, readFrom, readSubscriptions, type Wanted } from './subscriptions.js'
 
 export const pollFields = new Fields({
   channels: readChannels,
@@ -26,21 +28,37 @@ const preferredWait = (prefer: string | string[] | undefined): number | undefine
   return digits === undefined ? undefined : Number(digits)
 }
 
-const pageBody = ({ messages, cursor, gap, more }: Delivery): Output => {
+const pageBody = ({ messages, cursor, gap, more }: Delivery, heads?: readonly (string | undefined)[]): Output => {
   const body = new RopeBuilder()
   body.add('{"messages":[')
-  let separator = '{'
-  for (const message of messages) {
-    body.add(separator + headText(message))
+  for (const [i, message] of messages.entries()) {
+    body.add((i > 0 ? ',' : '') + (heads?.[i] ?? `{${headText(message)}`))
     body.add(message.tail)
     body.add(endText(message))
-    separator = ',{'
   }
   body.add(`],"cursor":"${cursor}"`)
   if (gap) body.add(`,"gap":true,"reason":"${gap.reason}"`)
   if (gap?.oldest !== undefined) body.add(`,"oldest":"${gap.oldest}"`)
   body.add(more ? ',"more":true}' : '}')
   return body.end()
+}
+
+const compactPageBody = (delivery: Delivery): Output => pageBody(delivery, compactPollHeads(0, delivery.messages))
+
+/** A long poll for several subscriptions, whose messages are compact frames where possible. */
+class CompactPollOfMany extends PollOfMany {
+  /** The compact starts of the messages that `take` is about to add, in reverse order. */
+  #heads: (string | undefined)[] = []
+
+  protected override take(wanted: Wanted, result: Delivery | ErrorResponse): boolean {
+    if ('messages' in result) this.#heads = compactPollHeads(wanted.subscription, result.messages).reverse()
+    return super.take(wanted, result)
+  }
+
+  override add(builder: RopeBuilder, before: string, payload: string, after: string): void {
+    // Of all frames, only messages have a payload.
+    super.add(builder, (payload && this.#heads.pop()) || before, payload, after)
+  }
 }
 
 /** Handles the long poll at `POST /{tenant}/bus/poll`, for one list of channels or for many subscriptions. */
@@ -55,11 +73,14 @@ export const poll: Route['handle'] = (request, body) => {
   const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)
   const waitMaxMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
   const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), waitMaxMs), identity)
+  const isCompact = request.query.split('&').includes('compact=1')
   if (subscriptions) {
     if (fields.channels || fields.patterns || fields.member !== undefined || cursor)
       refuse('give either subscriptions, or channels and cursor')
-    new PollOfMany(request, subscriptions, { limit, waitMs, bytes: context.options.pageBytes }).begin()
+    const Poll = isCompact ? CompactPollOfMany : PollOfMany
+    new Poll(request, subscriptions, { limit, waitMs, bytes: context.options.pageBytes }).begin()
     return
   }
-  new PollOfOne(request, authorize(request, fields), cursor ?? 'now', { limit, waitMs }, pageBody).begin()
+  const format = isCompact ? compactPageBody : pageBody
+  new PollOfOne(request, authorize(request, fields), cursor ?? 'now', { limit, waitMs }, format).begin()
 }

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Callable, Iterable, Mapping, Sequence
 from urllib.parse import SplitResult, urlsplit
 
-from ._json import JsonObject, decode
+from ._json import JsonObject, decode, expand_frames
 from ._tokens import Tokens, read_expiry
 from ._types import CarillonError, RefusedError, UnknownOutcomeError, UnreachableError
 
@@ -139,6 +139,7 @@ class Call:
             self._servers.avoid_until[self.url] = -math.inf
             self._servers.budget_at -= _BUDGET_PER_SUCCESS
             self._tokens.was_accepted = True
+            expand_frames(body.get('frames') or body.get('messages') or [])
             return body
         details = body['error'] if isinstance(body.get('error'), dict) else {}
         code, delay = str(details.get('code', '')), headers.get('Retry-After', '')

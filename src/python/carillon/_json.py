@@ -36,5 +36,16 @@ def decode(data: bytes) -> JsonObject:
     return {}
 
 
+def expand_frames(frames: list[JsonObject]) -> None:
+    """Replace each compact frame of a poll by the plain one. docs/reference/http-api.md defines the format."""
+    for i, frame in enumerate(frames):
+        name = next(iter(frame), '')
+        if name[:1].isdigit():
+            previous, content = frames[i - 1], frame.pop(name)
+            pairs = zip(previous['message']['message_id'].split('.'), name.partition(' ')[2].split('.'))
+            frame['message'] = {'message_id': '.'.join(part[:len(part) - len(end)] + end for part, end in pairs), **content}
+            frame.update((field, previous[field]) for field in ('type', 'subscription', 'channel') if field in previous)
+
+
 def omit_none(**members: object) -> JsonObject:
     return {name: value for name, value in members.items() if value is not None}

@@ -1,11 +1,12 @@
 // Compact frames must mean exactly what plain frames mean.
 import { deepStrictEqual } from 'node:assert'
 import { test } from 'tap'
-import { expandFrame } from '../../../src/client/core/event.js'
+import { createEvent, expandFrame, extractElements } from '../../../src/client/core/event.js'
 import { type BusEvent, connect } from '../../../src/client/index.js'
 import type { DeliveredMessage, Delivery } from '../../../src/core/step.js'
 import { Frames } from '../../../src/protocols/native/subscriptions.js'
 import { Prng } from '../../../src/verify/prng.js'
+import { Script } from '../../client/script.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
@@ -85,7 +86,7 @@ test('a broadcast is encoded at most twice, whatever its subscribers have receiv
   t.end()
 })
 
-test('applications see the same events as by long polling, with gaps, patterns, backlogs and reconnects', async (t) => {
+test('applications see the events of plain frames on every transport, with gaps, patterns, backlogs and reconnects', async (t) => {
   const prng = new Prng('events')
   const nodes = await startNodes(t, 2, { channelRetention: ['a:short=2'] })
   const proxy = await TcpProxy.open(t)
@@ -96,8 +97,9 @@ test('applications see the same events as by long polling, with gaps, patterns, 
   const options = { servers: [`http://127.0.0.1:${proxy.port}`], discover: false, backoff: { firstMs: 1, maxMs: 5 } }
   const clients = (['poll', 'ws', 'sse'] as const).map((transport) => connect({ ...options, transport }))
   t.teardown(() => Promise.all([...publishers, ...clients].map((bus) => bus.close())))
+  const selections = [{ patterns: ['a:*'] }, { channels: ['a:1', 'b'] }, { channels: ['a:1'] }]
   const seen = clients.map((bus) =>
-    [{ patterns: 'a:*' }, { channels: ['a:1', 'b'] }, { channels: 'a:1' }].map((selection) => {
+    selections.map((selection) => {
       const events: BusEvent[] = []
       bus.subscribe(selection, (event) => events.push(event) && new Promise(setImmediate), {
         from,
@@ -116,6 +118,27 @@ test('applications see the same events as by long polling, with gaps, patterns, 
     const { id } = await prng.pick(publishers).publish('a:1', { round })
     await until('all have the round', () => seen.flat().every((events) => events.at(-1)?.id === id), 60_000)
   }
-  t.equal(seen[0]?.[0]?.[0]?.type, 'gap')
-  for (const events of seen.slice(1)) t.doesNotThrow(() => deepStrictEqual(events, seen[0]))
+  const subscriptions = selections.map((selection, subscription) => ({ ...selection, subscription, from }))
+  const headers = { 'content-type': 'application/json' }
+  const request = { method: 'POST', headers, body: JSON.stringify({ subscriptions, limit: 1000 }) }
+  const poll = async (query: string) => (await fetch(`${nodes[0]?.url}/main/bus/poll${query}`, request)).text()
+  const [plain, compact] = [await poll(''), await poll('?compact=1')]
+  const expected = selections.map((_, i) =>
+    extractElements(plain, 'frames').flatMap((text) => {
+      const frame = JSON.parse(text)
+      return (frame.subscription === i && createEvent(frame, text)) || []
+    }),
+  )
+  t.equal(expected[0]?.[0]?.type, 'gap')
+  t.ok(compact.length < plain.length)
+  for (const events of seen) t.doesNotThrow(() => deepStrictEqual(events, expected))
+})
+
+test('the client asks for compact frames on every transport', (t) => {
+  for (const transport of ['ws', 'sse', 'poll'] as const) {
+    const script = new Script({ transport })
+    script.subscribe()
+    t.match(script.calls.find(({ route }) => route !== 'cluster')?.effect.url, /[?&]compact=1\b/)
+  }
+  t.end()
 })
