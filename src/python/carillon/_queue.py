@@ -3,14 +3,22 @@ from __future__ import annotations
 
 import contextvars
 import threading
-from typing import Any, Callable
+from typing import Any, Callable, List, Optional, Tuple, Union
 
 from ._base import BatchItem, Names
 from ._json import Dumps, Encoded, encode
 
-# The limits of the batch that waits. They keep a request below the 1 MiB that many proxies accept by default.
+# The limits of the batch that waits. They keep a request below the 1 MiB that many proxies accept by default. A message
+# counts once for each of its channels, as it does in a node's limit for a batch.
 _QUEUED_MESSAGES = 100
 _QUEUED_BYTES = 256 * 1024
+
+Queued = Tuple[Union[str, List[str]], Encoded, Optional[str]]
+
+
+def copy_item(channel: Names, message: object, key: str | None, dumps: Dumps) -> Queued:
+    """Return a message as it is queued, so that the application may change its objects afterwards."""
+    return channel if isinstance(channel, str) else list(channel), Encoded(encode(message, dumps)), key
 
 
 class Batch:
@@ -18,18 +26,23 @@ class Batch:
 
     def __init__(self) -> None:
         self._items: list[BatchItem] = []
-        self._size = 0
+        self._count = self._size = 0
 
-    def fits(self, data: Encoded) -> bool:
+    def _totals_with(self, item: Queued) -> tuple[int, int]:
+        channel, data, _ = item
+        return self._count + (1 if isinstance(channel, str) else len(channel)), self._size + len(data)
+
+    def fits(self, item: Queued) -> bool:
         """True if the message is within the limits. An empty batch takes a message of any size."""
-        return not self._items or len(self._items) < _QUEUED_MESSAGES and self._size + len(data) <= _QUEUED_BYTES
+        count, size = self._totals_with(item)
+        return not self._items or count <= _QUEUED_MESSAGES and size <= _QUEUED_BYTES
 
-    def add(self, channel: Names, data: Encoded, key: str | None) -> None:
-        self._items.append((channel if isinstance(channel, str) else list(channel), data, key))
-        self._size += len(data)
+    def add(self, item: Queued) -> None:
+        self._items.append(item)
+        self._count, self._size = self._totals_with(item)
 
     def take(self) -> list[BatchItem]:
-        items, self._items, self._size = self._items, [], 0
+        items, self._items, self._count, self._size = self._items, [], 0, 0
         return items
 
 
@@ -47,17 +60,18 @@ class PublishQueue:
     def publish(self, channel: Names, message: object, key: str | None = None) -> None:
         """Queue a copy of a message. Blocks only while 100 messages or 256 KiB are waiting.
 
-        Raises the error of an earlier message, or TypeError or ValueError if this one is not a JSON object.
+        A message counts once for each of its channels. Raises the error of an earlier message, or TypeError or
+        ValueError if this one is not a JSON object.
         """
-        data = Encoded(encode(message, self._dumps))
+        item = copy_item(channel, message, key, self._dumps)
         with self._changed:
-            self._wait_for(lambda: self._batch.fits(data))
+            self._wait_for(lambda: self._batch.fits(item))
             if not self._is_sending:
                 # The thread inherits the caller's context variables, such as the active trace.
                 context = contextvars.copy_context()
                 threading.Thread(target=context.run, args=[self._send], name='carillon-publish', daemon=False).start()
                 self._is_sending = True
-            self._batch.add(channel, data, key)
+            self._batch.add(item)
 
     def flush(self) -> None:
         """Wait until all queued messages are stored. Raises the first error, which is one of Client.publish_batch()."""

@@ -12,8 +12,8 @@ import aiohttp
 
 from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels, refuse_renamed
 from ._failover import Call
-from ._json import Dumps, Encoded, JsonObject, encode
-from ._queue import Batch
+from ._json import Dumps, JsonObject, encode
+from ._queue import Batch, copy_item
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
 from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Revoked
 
@@ -144,11 +144,11 @@ class AsyncPublishQueue:
         self._sender = asyncio.create_task(self._send())
 
     async def publish(self, channel: Names, message: object, key: str | None = None) -> None:
-        data = Encoded(encode(message, self._dumps))
+        item = copy_item(channel, message, key, self._dumps)
         async with self._turn:
-            if self._sender.done() or not self._batch.fits(data):
+            if self._sender.done() or not self._batch.fits(item):
                 await asyncio.shield(self._sender)
-            self._batch.add(channel, data, key)
+            self._batch.add(item)
             if self._sender.done():
                 self._sender = asyncio.create_task(self._send())
 
@@ -510,7 +510,7 @@ class _Feed:
             self._has_changed, wait = False, client._poll_timeout if self._is_waiting else 0
             wanted = [{**each._interest, 'subscription': i, 'from': each._position} for i, each in enumerate(readers)]
             body = encode({'subscriptions': wanted, 'timeout': wait, 'limit': PAGE_MESSAGES})
-            call = client._call('/poll', body, ['frames'], math.inf, wait=wait)
+            call = client._call('/poll?compact=1', body, ['frames'], math.inf, wait=wait)
             # With a semaphore of its own, the shared poll waits for no other request.
             self._poll = self._loop_state.spawn(self._loop_state.run(call, asyncio.Semaphore()))
             await asyncio.wait([self._poll])

@@ -8,10 +8,12 @@ import json
 import logging
 import os
 import pickle
+import random
 import signal
 import threading
 import time
 import unittest
+import urllib.request
 import uuid
 import warnings
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +21,8 @@ from itertools import islice
 from unittest import mock
 
 import carillon
+from carillon._json import expand_frames
+from carillon._readers import read_messages
 from carillon.aio import AsyncClient
 from either import Client, only
 
@@ -166,6 +170,48 @@ class Publish(unittest.TestCase):
         self.assertEqual(os.waitpid(child, 0)[1], 0)
 
 
+class CompactFrames(unittest.TestCase):
+    def read_plain(self, selection, cursor):
+        """Returns the messages of a poll that does not ask for compact frames."""
+        body = json.dumps({**selection, 'cursor': cursor, 'timeout': 0}).encode()
+        headers = {'Authorization': f'Bearer {sign(patterns=True)}', 'Content-Type': 'application/json'}
+        request = urllib.request.Request(f'{SERVERS[0]}/main/bus/poll', body, headers)
+        with urllib.request.urlopen(request) as response:
+            return read_messages(json.load(response))
+
+    def test_random_messages_equal_those_of_plain_frames(self):
+        def count_and_expand(frames):
+            compact.extend(name for frame in frames for name in frame if name[0].isdigit())
+            expand_frames(frames)
+
+        chance, compact = random.Random(1), []
+        publishers = [client, Client(SERVERS, token=sign(sub='ann', sender=True))]
+        targets = ['compact:a'] * 4 + ['compact:"é 1', ['compact:a', 'compact:b']]
+        contents = [{}, {'n': 1}, {'0 .a': {'é': '0 . '}}, {'n': 2, 'message_id': None}, {'message': [1e30]}]
+        selections = [{'patterns': ['compact:*']}, {'channels': ['compact:a', 'compact:b']}, {'channels': ['compact:a']}]
+        reader = Client(SERVERS, token=sign(patterns=True))
+        subscriptions = [reader.subscribe(**selection) for selection in selections]
+        cursor = client.publish('end', {}).id
+        with mock.patch('carillon._failover.expand_frames', count_and_expand):
+            for _ in range(30):
+                batch = [(chance.choice(targets), chance.choice(contents)) for _ in range(chance.randint(1, 4))]
+                traceparent = chance.choice([None, None, f'00-{"a" * 32}-{"b" * 16}-01'])
+                published = chance.choice(publishers).publish_batch(batch, traceparent=traceparent)
+                for selection, subscription in zip(selections, subscriptions):
+                    expected = self.read_plain(selection, cursor)
+                    # The text also shows the order of a message's properties.
+                    self.assertEqual(repr([subscription.get(60) for _ in expected]), repr(expected))
+                cursor = published[-1].id
+            self.assertGreater(len(compact), 10)
+            compact.clear()
+            client.publish_batch([('compact:a', {'n': n}) for n in range(8)])
+            history = client.history('compact:a', cursor)
+        self.assertEqual((history.gap.reason, history.messages), ('evicted', self.read_plain(selections[2], cursor)))
+        self.assertTrue(compact)
+        for subscription in subscriptions:
+            subscription.close()
+
+
 class Queues(unittest.TestCase):
     def test_messages_are_copied_and_keep_their_order_across_nodes(self):
         queue, message, channels = client.publish_queue(), {}, [f'queued:{n}' for n in range(300)]
@@ -176,6 +222,13 @@ class Queues(unittest.TestCase):
             queue.publish(channel, message)
         queue.flush()
         self.assertEqual(numbers(client.history(channels).messages, 301), list(range(300)))
+
+    def test_messages_with_many_channels_do_not_exceed_the_limit_of_a_batch(self):
+        queue, channels = client.publish_queue(), [f'fanned:{n}' for n in range(400)]
+        for n in range(10):
+            queue.publish(channels, {'n': n})
+        queue.flush()
+        self.assertEqual(numbers(client.history(channels[-1], 'last').messages, 2), [9])
 
     @only('asyncio')
     def test_concurrent_calls_keep_their_order_and_a_cancelled_flush_loses_nothing(self):
