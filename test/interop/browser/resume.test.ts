@@ -1,5 +1,5 @@
-// A tab whose connections go silent while it is away. Its timeouts are infinite, so only the check can revive it.
-// Neither browser can be told to hide a tab without a driver, so the page dispatches the events itself.
+// A tab whose connections go silent while it is hidden behind another tab, or while the network changes. Its timeouts
+// are infinite, so only the check can revive it. The browser fires `visibilitychange`; the page must fake `online`.
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { type AddressInfo, connect as connectTcp, createServer as createRelay, type Socket } from 'node:net'
@@ -7,7 +7,7 @@ import { type Test, test } from 'tap'
 import { host } from '../../support/free-port.js'
 import { publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { launch, showInFirefox } from './view.js'
+import { launchPlain, showInFirefox } from './view.js'
 
 const transports = ['ws', 'sse', 'poll']
 
@@ -29,42 +29,73 @@ const pageFor = (node: string, relays: readonly string[]): string => `<!doctype 
   import { connect } from '${node}/carillon.js'
   const never = { idleTimeoutMs: Infinity, pollTimeoutMs: 300000, discover: false }
   const control = connect({ servers: ['${node}'] })
-  await control.subscribe('signal', ({ message: { type } }) => (type === 'online' ? window : document).dispatchEvent(new Event(type))).ready
+  let cover
+  const actions = { hide: () => (cover = open('/cover')), show: () => cover.close(), online: () => dispatchEvent(new Event('online')) }
+  await control.subscribe('actions', ({ message }) => actions[message.action]()).ready
+  document.addEventListener('visibilitychange', () => fetch('/state/' + document.visibilityState))
   for (const [i, transport] of ${JSON.stringify(transports)}.entries())
     connect({ ...never, transport, servers: [${JSON.stringify(relays)}[i]] })
       .subscribe('news', ({ message }) => fetch('/seen/' + transport + message.n), { from: 'earliest' })
 </script>`
 
-for (const browser of ['Chromium', 'Firefox'])
+type Open = (
+  t: Test,
+  url: string,
+  tell: (action: string) => Promise<unknown>,
+) => Promise<Record<'hide' | 'show', () => Promise<unknown>>>
+
+const browsers: Record<string, Open> = {
+  async Chromium(t, url) {
+    const context = await launchPlain(t)
+    const page = await context.newPage()
+    await page.goto(url)
+    return { hide: async () => (await context.newPage()).bringToFront(), show: () => page.bringToFront() }
+  },
+  // Firefox has no driver, so the page itself opens and closes the other tab.
+  Firefox(t, url, tell) {
+    showInFirefox(t, url)
+    return Promise.resolve({ hide: () => tell('hide'), show: () => tell('show') })
+  },
+}
+
+for (const [browser, open] of Object.entries(browsers))
   test(`${browser} gets the missed messages when it returns, on every transport`, async (t) => {
     const node = await startNode(t, { corsOrigin: ['*'] })
     const relays = await Promise.all(transports.map(() => openRelay(t, Number(new URL(node.url).port))))
     const seen: string[] = []
+    const page = pageFor(
+      node.url,
+      relays.map(({ url }) => url),
+    )
+    let state = 'visible'
     const server = createServer(({ url = '' }, response) => {
       if (url.startsWith('/seen/')) seen.push(url.slice(6))
-      response.setHeader('Content-Type', 'text/html').end(
-        pageFor(
-          node.url,
-          relays.map(({ url }) => url),
-        ),
-      )
+      if (url.startsWith('/state/')) state = url.slice(7)
+      response.setHeader('Content-Type', 'text/html').end(url === '/' ? page : '')
     })
     await once(server.listen(0, host), 'listening')
     t.teardown(() => void server.close())
     const url = `http://${host}:${(server.address() as AddressInfo).port}`
-    if (browser === 'Firefox') showInFirefox(t, url)
-    else await (await (await launch(t)).newPage()).goto(url)
-    const haveAll = (n: number) =>
-      until(`message ${n}`, () => transports.every((each) => seen.includes(each + n)), 80_000)
+    const tell = (action: string) => publish(node, 'actions', { action })
+    const tab = await open(t, url, tell)
+    const receives = (transport: string, n: number) =>
+      until(`message ${n} by ${transport}`, () => seen.includes(transport + n), 80_000)
     await publish(node, 'news', { n: 0 })
-    await haveAll(0)
-    for (const [i, type] of ['visibilitychange', 'online'].entries()) {
+    for (const transport of transports) await receives(transport, 0)
+    await tab.hide()
+    await until('the tab is hidden', () => state === 'hidden', 80_000)
+    for (const [i, action] of ['show', 'online'].entries()) {
       for (const { silence } of relays) silence()
       await publish(node, 'news', { n: i + 1 })
       const sinceMs = performance.now()
-      await publish(node, 'signal', { type })
-      await haveAll(i + 1)
-      t.comment(`${Math.round(performance.now() - sinceMs)} ms after ${type}`)
+      await (action === 'show' ? tab.show() : tell(action))
+      await Promise.all(
+        transports.map(async (transport) => {
+          await receives(transport, i + 1)
+          t.comment(`${transport}: ${Math.round(performance.now() - sinceMs)} ms after ${action}`)
+        }),
+      )
     }
+    t.equal(state, 'visible')
     t.equal(seen.length, 9, 'each once')
   })

@@ -65,8 +65,9 @@ export const launchPlain = async (t: Pick<Test, 'teardown'>): Promise<BrowserCon
 /** Shows a page in Firefox until the test ends. Playwright cannot drive Debian's build, so the page must report by itself. */
 export const showInFirefox = (t: Pick<Test, 'teardown'>, url: string): void => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-browser-'))
-  // Firefox's own requests go nowhere without DNS.
-  writeFileSync(join(folder, 'user.js'), 'user_pref("network.dns.disabled", true);\n')
+  // Firefox's own requests go nowhere without DNS. The page may open other tabs.
+  const settings = 'user_pref("network.dns.disabled", true);\nuser_pref("dom.disable_open_during_load", false);\n'
+  writeFileSync(join(folder, 'user.js'), settings)
   const args = ['--headless', '--no-remote', '--profile', folder, url]
   const env = { HOME: folder, MOZ_CRASHREPORTER_DISABLE: '1' }
   const child = spawn(requirePackage('firefox-esr'), args, { stdio: 'ignore', env })
