@@ -232,10 +232,12 @@ export class DatabaseBridge {
     if (socket !== this.#socket) return
     this.#hangUp()
     const { first, max } = this.#dependencies.options.reconnectMs
+    // Log an outage once, and again if it turns out to need the operator, as when a pooler starts after the node.
+    const isNews = this.#failures === 0 || (why === probeLost && this.#lastLoss !== why)
     this.#state = 'waiting'
     this.#lastLoss = why
     this.#losses++
-    if (this.#failures === 0) {
+    if (isNews) {
       this.#dependencies.report({ event: 'tryton_lost', detail: { database: this.database, reason: why } })
     }
     const ms = Math.min(max, first * 2 ** this.#failures++)

@@ -45,13 +45,24 @@ const listen = (t: Test, url: string, options: Partial<DatabaseBridgeOptions> = 
     await until('a notification is published', notify, waitMs)
   }
   const loses = (reason: RegExp) => until(`${reason}`, () => reason.test(bridge.status.last_loss ?? ''), waitMs)
-  return { events, receivesFrom, loses }
+  return { bridge, events, receivesFrom, loses }
 }
 
 test('behind PgBouncer in transaction mode, it says what to do and never claims to listen', async (t) => {
   const { events, loses } = listen(t, await site.pgbouncer('transaction'), { answerMs: 1000 })
   await loses(/pooler in session mode/)
   t.strictSame(events, ['tryton_lost'])
+})
+
+test('it also says what to do if that pooler starts after the node, but only once', async (t) => {
+  const [pooler, proxy] = [await site.pgbouncer('transaction'), await TcpProxy.open(t)]
+  const { bridge, events, loses } = listen(t, `postgresql://postgres@127.0.0.1:${proxy.port}`, { answerMs: 500 })
+  await loses(/./)
+  proxy.lay(Number(new URL(pooler).port))
+  await loses(/pooler in session mode/)
+  const { losses } = bridge.status
+  await until('another attempt', () => bridge.status.losses > losses, waitMs)
+  t.strictSame(events, ['tryton_lost', 'tryton_lost'])
 })
 
 test('behind PgBouncer in session mode, it listens', async (t) => {
