@@ -110,12 +110,16 @@ const responseTo = async ({ url, method, headers, body }: FetchEffect, signal: A
   return fetch(response.url, request)
 }
 
-/** Passes each chunk of a response's body to `take` as text, until the body ends or `take` returns false. */
-const readParts = async ({ body }: Response, take: (part: string) => boolean): Promise<void> => {
-  const reader = body?.getReader()
+/**
+ * Passes each chunk of a response's body to `take` as text, until the body ends or `take` returns false. The `fetch` of
+ * React Native or node-fetch has no web streams. The body is then one chunk, so SSE times out and the client polls.
+ */
+const readParts = async (response: Response, take: (part: string) => boolean): Promise<void> => {
+  const reader = response.body?.getReader?.()
+  if (!reader) return void take(await response.text())
   const decoder = new TextDecoder()
-  let chunk = await reader?.read()
-  while (chunk?.value && take(decoder.decode(chunk.value, { stream: true }))) chunk = await reader?.read()
+  let chunk = await reader.read()
+  while (chunk.value && take(decoder.decode(chunk.value, { stream: true }))) chunk = await reader.read()
 }
 
 export const createReply = (response: Response, text: string): HttpReply => ({

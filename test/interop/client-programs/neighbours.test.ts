@@ -15,12 +15,12 @@ import { projectWith } from '../docs/project.js'
 const nowhere = 'http://127.0.0.1:2'
 
 /** Runs `setUp` before the client is imported. Returns the transport on which the program received its own message. */
-const run = async (t: Test, server: string, setUp: string): Promise<string> => {
+const run = async (t: Test, server: string, setUp: string, attemptTimeoutMs = 30_000): Promise<string> => {
   const cwd = projectWith(t, {
     'set-up.js': setUp,
     'main.js': `import './set-up.js'
       import { connect } from 'carillon/client'
-      const bus = connect({ servers: ['${server}'], discover: false, attemptTimeoutMs: 30_000 })
+      const bus = connect({ servers: ['${server}'], discover: false, attemptTimeoutMs: ${attemptTimeoutMs} })
       let transport
       const onStatus = (status) => { transport = status.transport ?? transport }
       const subscription = bus.subscribe('a', { onStatus, connectTimeoutMs: 30_000 })
@@ -60,6 +60,17 @@ test('a replaced fetch carries publishes and subscriptions', async (t) => {
   const setUp = `const old = fetch; globalThis.fetch = (url, init) => old(url.replace('${nowhere}', '${url}'), init)`
   t.equal(await run(t, nowhere, setUp), 'sse')
 })
+
+for (const [name, body] of Object.entries({ 'React Native': 'undefined', 'node-fetch': '{}' }))
+  test(`a fetch without web streams, as in ${name}, carries publishes and polls`, async (t) => {
+    const { url } = await startNode(t)
+    const setUp = `const old = fetch
+      globalThis.fetch = async (url, init) => {
+        const response = await old(url.replace('${nowhere}', '${url}'), init)
+        return { ok: response.ok, status: response.status, headers: response.headers, text: () => response.text(), body: ${body} }
+      }`
+    t.equal(await run(t, nowhere, setUp, 2000), 'poll')
+  })
 
 test('nock does not disturb the requests that it does not mock', async (t) => {
   const { url } = await startNode(t)
