@@ -35,7 +35,6 @@ paths:
       summary: Wait for messages after a cursor
       parameters:
         - $ref: '#/components/parameters/tenant'
-        - $ref: '#/components/parameters/compact'
         - { name: Prefer, in: header, schema: { type: string }, description: '`wait=N` is the same as `timeout`.' }
       requestBody:
         required: true
@@ -386,7 +385,7 @@ components:
       name: compact
       in: query
       schema: { const: '1' }
-      description: Allows compact message frames, which these schemas do not describe. The HTTP API reference defines them.
+      description: Allows compact message frames, which are not JSON. The HTTP API reference defines them.
     resumes:
       name: resumes
       in: query
@@ -581,6 +580,7 @@ components:
         cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
         limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
         timeout: { type: number, minimum: 0, default: 30, description: How long to wait for messages in seconds. The node waits at most 300 seconds. }
+        compact: { type: integer, minimum: 0, maximum: 1, default: 0, description: Allows compact frames. Only the HTTP API reference describes them. }
     Page:
       type: object
       additionalProperties: false

@@ -62,8 +62,8 @@ export class FeedConnection implements Attempt {
       ({ subscriber, awaitsState }) => subscriber.backlog.hasReachedPresent && !awaitsState,
     )
     const ms = isKnown && isCurrent ? options.pollTimeoutMs : 0
-    const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: ms / 1000 })
-    return this.network.fetch(this, { path: `${path}/poll?compact=1`, body }, ms + options.attemptTimeoutMs, listener)
+    const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: ms / 1000, compact: 1 })
+    return this.network.fetch(this, { path: `${path}/poll`, body }, ms + options.attemptTimeoutMs, listener)
   }
 
   /**

@@ -18,6 +18,8 @@ export const pollFields = new Fields({
   limit: (reader: JsonReader, { pollLimitMax }: HttpOptions) =>
     readInteger(reader, 'limit', { min: 1, max: pollLimitMax }),
   timeout: (reader: JsonReader) => readSeconds(reader, 'timeout'),
+  // This is a field, because a query would take the poll off the fast path.
+  compact: (reader: JsonReader) => readInteger(reader, 'compact', { min: 0, max: 1 }),
   ...interestReaders,
 })
 
@@ -66,21 +68,20 @@ export const poll: Route['handle'] = (request, body) => {
   const { context, headers, identity } = request
   const { pollLimit, pollLimitMax, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
   const fields = pollFields.readBody(body, context.options)
-  const { cursor, subscriptions, limit = Math.min(pollLimit, pollLimitMax), timeout } = fields
+  const { cursor, subscriptions, limit = Math.min(pollLimit, pollLimitMax), timeout, compact } = fields
   const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
   // Shorten the long poll's wait if the client has joined a presence room. The client is listed as present for as long
   // as its poll is open, so a long wait would hide a lost network connection.
   const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)
   const waitMaxMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
   const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), waitMaxMs), identity)
-  const isCompact = request.query.split('&').includes('compact=1')
   if (subscriptions) {
     if (fields.channels || fields.patterns || fields.member !== undefined || cursor)
       refuse('give either subscriptions, or channels and cursor')
-    const Poll = isCompact ? CompactPollOfMany : PollOfMany
+    const Poll = compact ? CompactPollOfMany : PollOfMany
     new Poll(request, subscriptions, { limit, waitMs, bytes: context.options.pageBytes }).begin()
     return
   }
-  const format = isCompact ? compactPageBody : pageBody
+  const format = compact ? compactPageBody : pageBody
   new PollOfOne(request, authorize(request, fields), cursor ?? 'now', { limit, waitMs }, format).begin()
 }

@@ -99,8 +99,8 @@ class BaseClient:
         # certain to have this client's latest publish.
         if wait:
             self._servers.rotate()
-        body = encode({**interest, 'cursor': cursor, 'timeout': wait, 'limit': PAGE_MESSAGES})
-        return self._call('/poll?compact=1', body, ['messages', 'cursor'], timeout, wait=wait, **terms)
+        body = encode({**interest, 'cursor': cursor, 'timeout': wait, 'limit': PAGE_MESSAGES, 'compact': 1})
+        return self._call('/poll', body, ['messages', 'cursor'], timeout, wait=wait, **terms)
 
     def _prepare_presence(self, room: JsonObject, field: bytes, value: object, timeout: float, version: int | None) -> Any:
         if 'member' not in room:

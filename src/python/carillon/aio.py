@@ -509,8 +509,8 @@ class _Feed:
             self._is_waiting = not self._has_changed and not any(each._is_behind for each in readers)
             self._has_changed, wait = False, client._poll_timeout if self._is_waiting else 0
             wanted = [{**each._interest, 'subscription': i, 'from': each._position} for i, each in enumerate(readers)]
-            body = encode({'subscriptions': wanted, 'timeout': wait, 'limit': PAGE_MESSAGES})
-            call = client._call('/poll?compact=1', body, ['frames'], math.inf, wait=wait)
+            body = encode({'subscriptions': wanted, 'timeout': wait, 'limit': PAGE_MESSAGES, 'compact': 1})
+            call = client._call('/poll', body, ['frames'], math.inf, wait=wait)
             # With a semaphore of its own, the shared poll waits for no other request.
             self._poll = self._loop_state.spawn(self._loop_state.run(call, asyncio.Semaphore()))
             await asyncio.wait([self._poll])

@@ -15,7 +15,6 @@ export type PollCommand = Poll & { readonly format: PollFormat }
 class KeptRequest extends BusRequest {
   command: PollCommand | PublishCommand | undefined
   readonly session = {}
-  readonly query = ''
 
   override get principal(): string {
     return ''

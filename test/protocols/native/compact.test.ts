@@ -120,9 +120,11 @@ test('applications see the events of plain frames on every transport, with gaps,
   }
   const subscriptions = selections.map((selection, subscription) => ({ ...selection, subscription, from }))
   const headers = { 'content-type': 'application/json' }
-  const request = { method: 'POST', headers, body: JSON.stringify({ subscriptions, limit: 1000 }) }
-  const poll = async (query: string) => (await fetch(`${nodes[0]?.url}/main/bus/poll${query}`, request)).text()
-  const [plain, compact] = [await poll(''), await poll('?compact=1')]
+  const poll = async (compact?: number): Promise<string> => {
+    const body = JSON.stringify({ subscriptions, limit: 1000, compact })
+    return (await fetch(`${nodes[0]?.url}/main/bus/poll`, { method: 'POST', headers, body })).text()
+  }
+  const [plain, compact] = [await poll(), await poll(1)]
   const expected = selections.map((_, i) =>
     extractElements(plain, 'frames').flatMap((text) => {
       const frame = JSON.parse(text)
@@ -135,10 +137,13 @@ test('applications see the events of plain frames on every transport, with gaps,
 })
 
 test('the client asks for compact frames on every transport', (t) => {
-  for (const transport of ['ws', 'sse', 'poll'] as const) {
-    const script = new Script({ transport })
+  const requestOf = (transport: 'ws' | 'sse' | 'poll') => {
+    const script = new Script({ transport, discover: false })
     script.subscribe()
-    t.match(script.calls.find(({ route }) => route !== 'cluster')?.effect.url, /[?&]compact=1\b/)
+    return script.last
   }
+  for (const transport of ['ws', 'sse'] as const) t.match(requestOf(transport).effect.url, /[?&]compact=1\b/)
+  t.equal(requestOf('poll').body.compact, 1)
+  t.match(requestOf('poll').effect.url, /\/poll$/, 'a query would take a poll off the fast path of a node')
   t.end()
 })

@@ -152,6 +152,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     ['/poll', { subscriptions: [{ subscription: 0, channels: ['old'], from: first }] }, 200],
     ['/poll', { subscriptions: [] }, 400],
     ['/poll', { channels: [] }, 400],
+    ['/poll', { channels: ['a'], compact: 2 }, 400],
     ['/poll', { channels: ['a'], limit: 0 }, 400],
     ['/poll', { channels: ['a'], timeout: -1 }, 400],
     ['', { channels: ['a'], last_message: null }, 200],
