@@ -595,6 +595,7 @@ components:
         cursor: { anyOf: [{ $ref: '#/components/schemas/From' }, { type: 'null' }], default: now }
         limit: { type: integer, minimum: 1, maximum: 1000, default: 100 }
         timeout: { type: number, minimum: 0, default: 30, description: How long to wait for messages in seconds. The node waits at most 300 seconds. }
+        compact: { type: integer, minimum: 0, maximum: 1, default: 0, description: Allows compact frames. Only the HTTP API reference describes them. }
     Page:
       type: object
       additionalProperties: false

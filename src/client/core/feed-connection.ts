@@ -62,7 +62,7 @@ export class FeedConnection implements Attempt {
       ({ subscriber, awaitsState }) => subscriber.backlog.hasReachedPresent && !awaitsState,
     )
     const ms = isKnown && isCurrent ? options.pollTimeoutMs : 0
-    const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: ms / 1000 })
+    const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: ms / 1000, compact: 1 })
     return this.network.fetch(this, { path: `${path}/poll`, body }, ms + options.attemptTimeoutMs, listener)
   }
 
