@@ -1101,7 +1101,7 @@ export const mutants = {
   /** A recovery that meets a gap fails. */
   recoveryGap: {
     edits: [['page && !page.gap;', 'page;']],
-    caughtBy: ['centrifugo', 1, 'recovered'],
+    caughtBy: ['centrifugo', 2, 'recovered'],
   },
   /** An offset names one message. The newest message is no substitute for it. */
   recoveryOffset: {
@@ -1111,6 +1111,6 @@ export const mutants = {
   /** The search covers as many messages as a reply may carry. */
   recoverySearch: {
     edits: [['findId(offset, recoveryMessages + 1, true)', 'findId(offset, 1, true)']],
-    caughtBy: ['centrifugocalm', 1, 'needless'],
+    caughtBy: ['centrifugocalm', 8, 'needless'],
   },
 } as const satisfies Record<string, Mutant>
