@@ -1,6 +1,6 @@
 // The adapter between the core and NATS JetStream. It carries out the core's requests (see `LogRequest`) with the
-// NATS client, and passes each result back to the core as an event. It makes no decisions, and
-// retries only the connection itself. `create-node.ts` loads it if `--jetstream` is given.
+// NATS client, and passes each result back to the core as an event. It makes no decisions, and retries only the
+// connection itself and a save that has met another one. `create-node.ts` loads it if `--jetstream` is given.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { Engine } from '../../core/engine.js'
