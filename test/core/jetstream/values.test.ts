@@ -316,3 +316,46 @@ test('channels without an age have --jetstream-retention-seconds', (t) => {
   t.strictSame(read(node, before, ['a']), ['gap'])
   t.end()
 })
+
+test('a read of the stream merges values by their position, and reports one gap over all its pages', (t) => {
+  const { site, stream, node, start, send } = begin({ retentionCount: 1 })
+  const before = now(node)
+  for (const n of range(4)) send(message(`v:${n}`, n))
+  const deleted = stream.last
+  site.pass(2000)
+  for (const n of [4, 5, 6]) send(message('long', n))
+  send(message('v:7', 7))
+  stream.purge(deleted)
+  const late = start()
+  const channels = [...values, 'long']
+  t.strictSame(read(late, 'earliest', channels, 1), range(8))
+  t.strictSame(read(late, before, channels, 1), ['gap', ...range(8)])
+  t.strictSame(read(late, { recentMs: 1000 }, channels, 2), [4, 5, 6, 7])
+  t.end()
+})
+
+test('messages that have passed their age cause one gap, and none for a read of the last messages', (t) => {
+  const { site, node, send } = begin()
+  const before = now(node)
+  for (const n of range(3)) send([message('short', 'old'), message('long', n)])
+  site.pass(1.5 * minuteMs, 3000)
+  t.strictSame(read(node, before, everything, 1), ['gap', 0, 1, 2])
+  t.strictSame(read(node, { last: 5 }, everything, 1), [0, 1, 2])
+  t.end()
+})
+
+test('revocations do not count for readiness, and a value expires no earlier than the one that it replaces', (t) => {
+  const { site, node, send } = begin({ hasUsers: true })
+  send(message('v:1', 1))
+  const other = site.start('other', { channelRetention: ['v:*=newest:1s'] })
+  send(message('v:1', 2), other)
+  site.log.leaderless.add(revocationTenant)
+  site.pass(30_000, 500)
+  t.ok(node.engine.ready)
+  t.strictSame(read(other, { last: 1 }, values), [2])
+  site.log.leaderless.clear()
+  site.log.leaderless.add('main')
+  site.pass(30_000, 500)
+  t.notOk(node.engine.ready, 'the revocations are no tenant that it serves')
+  t.end()
+})
