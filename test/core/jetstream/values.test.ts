@@ -323,14 +323,17 @@ test('a read of the stream merges values by their position, and reports one gap 
   for (const n of range(4)) send(message(`v:${n}`, n))
   const deleted = stream.last
   site.pass(2000)
-  for (const n of [4, 5, 6]) send(message('long', n))
+  for (const n of [4, 5, 6]) send(message('a', n))
   send(message('v:7', 7))
   stream.purge(deleted)
   const late = start()
-  const channels = [...values, 'long']
+  const channels = [...values, 'a']
   t.strictSame(read(late, 'earliest', channels, 1), range(8))
   t.strictSame(read(late, before, channels, 1), ['gap', ...range(8)])
   t.strictSame(read(late, { recentMs: 1000 }, channels, 2), [4, 5, 6, 7])
+  for (const n of [8, 9]) send(message('b', n, { ttlMs: 100 }), late)
+  site.pass(200)
+  t.strictSame(read(late, 'earliest', [...values, 'b']), [0, 1, 2, 3, 7], 'the stream has nothing else')
   t.end()
 })
 
