@@ -108,6 +108,8 @@ export class Stream implements ResultHandler {
    * check: for room members, whose presence must be accurate, and for clients that expect regular pings.
    */
   probedMs: number | undefined
+  /** True if the client has joined a presence room with one of this connection's subscriptions. */
+  hasMember = false
   checkedMs: number
   readonly openedMs: number
   /** Since when the socket has had unsent bytes. Infinity if it has none. */
@@ -201,11 +203,6 @@ export class Stream implements ResultHandler {
     return this.request.identity
   }
 
-  /** True if the client has joined a presence room with one of this connection's subscriptions. */
-  get hasMember(): boolean {
-    return this.probedMs !== undefined
-  }
-
   /** This stream, plus its child streams: one for each further subscription that shares its connection. */
   get family(): readonly Stream[] {
     return [this, ...(this.#children ?? [])]
@@ -235,7 +232,11 @@ export class Stream implements ResultHandler {
       return
     }
     this.memberships = memberships
-    if (memberships) (this.parent ?? this).probedMs ??= this.#streams.nowMs
+    if (memberships) {
+      const connection = this.parent ?? this
+      connection.hasMember = true
+      connection.probedMs ??= this.#streams.nowMs
+    }
     if (typeof from === 'object' && 'cursor' in from) this.#cursor = from.cursor
     else this.#from = from
     // A stream that resumes gets each message as soon as it is committed, so a reconnect storm need not wait.

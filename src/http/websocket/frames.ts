@@ -63,7 +63,7 @@ export interface FrameListener {
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
   overrun(error: unknown): void
   readonly stream: Stream
-  /** The time of `performance.now()` at which the connection times out, such as before it has authenticated. */
+  /** The time of `performance.now()` by which the client must authenticate. Undefined once it has. */
   readonly deadlineMs?: number | undefined
   /** The current size limit of a message in bytes, if it is below the port's `frameBytes`. */
   readonly maxBytes?: number
@@ -126,7 +126,6 @@ const upgrade = {
  */
 export class FrameReader implements ConnectionHandler {
   readonly isBusy = false
-  readonly isIdle = false
   /** The deadline by which the incomplete message must have arrived in full. */
   #deadlineMs: number | undefined
   /** The header bytes of the current frame, collected until its length is known. */
@@ -158,6 +157,11 @@ export class FrameReader implements ConnectionHandler {
   get isOpen(): boolean {
     const ws = this.#link?.ws
     return !this.request.connection.ended && (!ws || ws.readyState === ws.OPEN)
+  }
+
+  /** True until the client has authenticated. Only then does it have a stream, which a stopping node ends. */
+  get isIdle(): boolean {
+    return this.listener.deadlineMs !== undefined
   }
 
   get deadlineMs(): number | undefined {
@@ -296,6 +300,12 @@ export class FrameReader implements ConnectionHandler {
     this.#count(responseBytes)
   }
 
+  /** Releases the charged memory. Later charges go to the client's identity at that time, such as its user. */
+  closeAccount(): void {
+    this.#hold?.(0)
+    this.#hold = undefined
+  }
+
   /** Charges the client's memory quota for a message that is incomplete, queued, or being handled. */
   #count(responseBytes = 0): void {
     const { request } = this
@@ -339,7 +349,7 @@ export class FrameReader implements ConnectionHandler {
   }
 
   closed(): void {
-    this.#hold?.(0)
+    this.closeAccount()
     this.#link?.destroy()
     this.listener.stream.close()
   }

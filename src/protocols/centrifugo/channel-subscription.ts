@@ -50,6 +50,7 @@ export class ChannelSubscription extends Subscription {
     // On a channel that retains only its newest message, that message may have replaced the client's last one.
     const backlog = missed ?? (this.retention.isState ? await this.#run(readBacklog('last', context.options)) : missed)
     await this.owner.inTurn(() => {
+      this.owner.checkBacklog()
       const publications = backlog?.messages.map(toPublication) ?? []
       this.counts.delivered += publications.length
       this.#epoch = backlog?.epoch ?? ''

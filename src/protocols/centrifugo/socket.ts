@@ -104,6 +104,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     })
   }
 
+  checkBacklog(): void {
+    if (this.streams.isBacklogged(this.stream))
+      throw new BusError('overloaded', 'the client has too many unread responses', { limit: 'outbound_total_bytes' })
+  }
+
   override drained(): void {
     const waiting = this.#whenDrained
     this.#whenDrained = undefined
@@ -119,6 +124,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     if ((this.#state === 'new') !== (method === 'connect')) refuse('the first command, and no other, must be connect')
     // A command without an id expects no reply. It is a pong, or a message for an application's handler.
     if (id === 0) return method && refuse(`${method} needs an id`)
+    // A token is kept like a request's header, so it has the same limit.
+    const { maxHeaderBytes } = this.request.context.options
+    const { token = '' } = command.connect ?? command.refresh ?? {}
+    if (Buffer.byteLength(token) > maxHeaderBytes) refuse(`a token is at most ${maxHeaderBytes} bytes`)
     if (isLate && method === 'connect') return this.end(shedding)
     if (this.mustCheckSession && (method === 'subscribe' || method === 'publish')) await this.checkSession()
     try {
@@ -140,6 +149,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const room = this.subscriptions.get(channel)?.transport
     if (!(room instanceof RoomSubscription))
       return refuseUnavailable('presence needs a subscription to a channel that begins with presence:')
+    this.checkBacklog()
     const { count, members } = room.list
     if (method === 'presence_stats') this.#write({ id, presence_stats: { num_clients: count, num_users: count } })
     else if (members) this.#write({ id, presence: { presence: Object.fromEntries(members) } })
@@ -151,12 +161,13 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const { request, stream, streams } = this
     this.#state = 'connecting'
     try {
-      checkReady(request.context.bus)
       if (token) request.headers = { ...request.headers, authorization: `Bearer ${token}` }
       await request.authenticate('connect')
       if (!this.reader.isOpen) return
+      checkReady(request.context.bus)
       streams.add(stream)
     } catch (error) {
+      request.dropHead()
       const refusal = request.toRefusal(error)
       this.#state = 'refused'
       if (refusal.code !== 'unauthorized') this.end(refusal)
@@ -168,6 +179,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     this.deadlineMs = undefined
     this.#client = randomUUID()
     request.dropHead()
+    this.reader.closeAccount()
     // Some SDKs give up on a connection without pings, even if it carries messages.
     stream.probedMs = streams.nowMs
     const ping = Math.ceil(streams.options.heartbeatIntervalMs / 1000)

@@ -21,6 +21,8 @@ export interface SubscriptionOwner {
   readonly stream: Stream
   /** Runs `work` when it is the client's turn and it has read its replies. Never settles if the socket closes first. */
   inTurn<Result>(work: () => Result | Promise<Result>): Promise<Result>
+  /** Throws BusError if the client's user has left too much unread, on all of its connections together. */
+  checkBacklog(): void
   /** Stops the messages of a subscription, and pushes `unsubscribe` with this code. */
   pushUnsubscribe(channel: string, code: number, reason: string): void
 }

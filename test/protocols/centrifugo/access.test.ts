@@ -178,7 +178,7 @@ test("an embedded node's login session is checked again before each subscribe", 
   t.teardown(() => node.close())
   const client = await PlainClient.connect(t, node.url, undefined, { headers: { cookie: 'session=1' } })
   t.match(await client.call({ subscribe: { channel: 'a' } }), { subscribe: Object })
-  claims = { ...ann, subscribe: ['a'] }
+  claims = { ...ann, subscribe: ['a'], info: { name: 'changed' } }
   t.match(await client.call({ subscribe: { channel: 'b' } }), { error: { code: 103 } })
   claims = undefined
   await client.send('{"id":9,"subscribe":{"channel":"a"}}')
@@ -195,4 +195,35 @@ test("a Tryton session reads only its user's own channel", async (t) => {
   })
   t.match(await client.call({ subscribe: { channel: 'user:7' } }), { error: { code: 108 } })
   t.match(await client.call({ subscribe: { channel: 'user:5' } }), { subscribe: Object })
+})
+
+test('a token has the size limit of a header, and a refused one is not kept', async (t) => {
+  const server = await start(t)
+  const [refused, long] = [new PlainClient(t, server.url), new PlainClient(t, server.url)]
+  t.match(await refused.call({ connect: { token: 'a'.repeat(16_384) } }), { error: { code: 109 } })
+  for (const { protocol } of server.node.http.server.connections)
+    t.equal(Object(protocol.request).headers?.authorization, undefined)
+  await long.send(JSON.stringify({ id: 1, connect: { token: 'a'.repeat(16_385) } }))
+  t.match(await long.closed, { code: 3501, reason: /at most 16384 bytes/ })
+})
+
+test('a new info claim keeps a connection that is in no room', async (t) => {
+  const client = await PlainClient.connect(t, (await start(t)).url, await tokenOf(ann))
+  t.match(await client.call({ refresh: { token: await tokenOf({ ...ann, info: { a: 1 } }) } }), { refresh: Object })
+})
+
+test('after the connect command, memory is charged to the user instead of the address', async (t) => {
+  const server = await start(t)
+  const { inbound } = server.node.http.server.context
+  const open = inbound.openAccount.bind(inbound)
+  const users: unknown[] = []
+  inbound.openAccount = (sender, stop) => {
+    users.push(sender.identity.user)
+    return open(sender, stop)
+  }
+  const client = new PlainClient(t, server.url)
+  const padding = 'x'.repeat(5000)
+  await client.call({ connect: { token: await tokenOf(ann) }, padding })
+  await client.call({ subscribe: { channel: 'a' }, padding })
+  t.equal(users.at(-1), 'ann')
 })

@@ -127,3 +127,25 @@ test('a subscriber that reads too slowly is told to reconnect', async (t) => {
   client.socket.resume()
   t.match(await client.closed, { code: 3008 })
 })
+
+test('a stopping node does not wait for a socket that has not authenticated', async (t) => {
+  const server = await StreamingNode.set(t)
+  await PlainClient.connect(t, server.url)
+  const silent = new PlainClient(t, server.url)
+  await until('the socket is open', () => silent.socket.readyState === 1)
+  t.strictSame(
+    [...server.node.http.server.connections].map(({ protocol }) => protocol.isIdle),
+    [false, true],
+  )
+})
+
+test('a user with too much unread output gets no further recovery or member list', async (t) => {
+  const server = await StreamingNode.set(t)
+  const client = await PlainClient.connect(t, server.url)
+  await client.call({ subscribe: { channel: 'presence:a' } })
+  const { connections, streams } = server.node.http.server
+  connections.unsent.add(streams.all[0]?.request.principal ?? '', 2 ** 30)
+  const refused = { error: { code: 111, temporary: true } }
+  t.match(await client.call({ subscribe: { channel: 'a', recover: true } }), refused)
+  t.match(await client.call({ presence: { channel: 'presence:a' } }), refused)
+})
