@@ -67,8 +67,8 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.match(after.confirmations.items, [{ recovered: true }])
     await bus.publish(at('a'), { n: 101 })
     t.strictSame(await after.numbers(101), numbers(101, 1))
-    const { subscription } = await second.subscribe(room)
-    await t.resolves(until('the member is listed', async () => at('ann') in (await subscription.presence()).clients))
+    const { events } = await second.subscribe(room, { joinLeave: true })
+    t.match(await events.nth(1), { type: 'join', info: { user: at('ann') } })
   },
 
   'a retry with the same key is stored once': async (t, { bus, at, client, elsewhere }) => {

@@ -1,10 +1,10 @@
 // Runs each row of `features.ts` at a member of the mesh, an observer, workers and a node on JetStream.
 import tap from 'tap'
 import type { TokenClaims } from '../../../src/index.js'
-import { startNats, urlsOf } from '../../interop/jetstream/nats.js'
 import { clientAt, jwtSecret, startWays, type Way } from '../../support/kinds-of-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
+import { startNats, urlsOf } from '../jetstream/nats.js'
 import { features, options } from './features.js'
 
 tap.setTimeout(600_000)
@@ -26,6 +26,7 @@ const onJetStream = (['ws', 'sse', 'poll'] as const).map((transport, i): Way => 
   return { name: `${transport} on JetStream`, url: (i % 2 ? two : one).url, transport }
 })
 
+tap.jobs = 4
 for (const [row, [feature, check]] of Object.entries(features).entries())
   tap.test(feature, (t) => {
     t.jobs = mesh.length + onJetStream.length
