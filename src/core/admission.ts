@@ -169,13 +169,8 @@ export class PendingPublishes {
 /** The log to which accepted publishes are appended: the node's own log in a mesh, or a stream on JetStream. */
 export interface PublishLog {
   readonly pending: PendingPublishes
-  /** True if `append` must also be called for a publish that has only duplicates. */
-  readonly settlesRepeats?: true
-  /**
-   * Appends `blocks`, the messages of a publish that are not duplicates. `all` includes the duplicates. The payloads are
-   * valid only during this call.
-   */
-  append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack'], all: readonly Block[]): void
+  /** Appends the messages of a publish that are not duplicates. Their payloads are valid only during this call. */
+  append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack']): void
 }
 
 interface PublishingContext {
@@ -335,7 +330,7 @@ export class Publishing {
     const pending = new PendingPublish(publish, sinceMs, repeats)
     if (publish.messages[0]?.tenant !== occupancyTenant) results.counters.published += pending.fresh.length
     const fresh = repeats.some(Boolean) ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
-    if (fresh.length > 0 || log.settlesRepeats) log.append(pending, fresh, publish.ack, publish.messages)
+    if (fresh.length > 0) log.append(pending, fresh, publish.ack)
     else results.published(publish.publisher, pending.outcome(this.#context.replicas()), sinceMs)
   }
 
