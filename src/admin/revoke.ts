@@ -176,8 +176,6 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   }
   const handle = (request: HttpRequest, body: JsonReader): void => {
     if (!authenticator) refuse('this node runs without --auth, so it has no users')
-    if (bus.status().log.kind === 'jetstream')
-      refuse('nodes on JetStream do not store revocations: use --revoked-tokens')
     const { user = '', ban, key } = fields.readBody(body, undefined)
     const call =
       key === undefined

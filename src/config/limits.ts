@@ -91,6 +91,7 @@ const coreLimitsFor = (options: Options): CoreOptions => ({
   trackChannels: options.trackChannels,
   trackUsers: options.trackUsers,
   retentionMs: toMs(options.retentionSeconds),
+  streamRetentionMs: toMs(options.jetstreamRetentionSeconds),
   retentionBytes: options.retentionBytes,
   maxMemory: options.maxMemory,
   maxChannels: options.maxChannels,

@@ -1,7 +1,7 @@
 // Parses and checks the values of options, alone and in combination. `createNode` and the commands call
 // `resolveOptions`, which either returns a complete and consistent set of options or throws an error that names the
 // option and the rule. Combinations that would open a node to everyone by accident are refused.
-import { hasRuleWith, parseRetentionRule } from '../core/channels/retention.js'
+import { parseRetentionRule } from '../core/channels/retention.js'
 import { BusError } from '../core/errors.js'
 import { missing } from '../core/log/missing.js'
 import { isOrigin } from '../http/access/cors.js'
@@ -300,11 +300,6 @@ const refuseContradictions = (options: Options): void => {
     refuse('workers', 'has no effect with jetstream (--jetstream): start more nodes on other ports instead')
   if (options.stateFile !== '' && (jetstream !== '' || observe.length > 0))
     refuse('stateFile', 'has no effect with --jetstream or --observe: only members save bans and last values')
-  if ((['ageMs', 'lastsMs'] as const).some((age) => hasRuleWith(options.channelRetention, age)) && jetstream !== '')
-    refuse(
-      'channelRetention',
-      'cannot have an age with jetstream (--jetstream): a stream has one age for all its channels',
-    )
   if (keptSeconds > 0 && keptSeconds < retentionSeconds)
     refuse(
       'jetstreamRetentionSeconds',

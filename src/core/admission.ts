@@ -169,8 +169,13 @@ export class PendingPublishes {
 /** The log to which accepted publishes are appended: the node's own log in a mesh, or a stream on JetStream. */
 export interface PublishLog {
   readonly pending: PendingPublishes
-  /** Appends the messages of a publish that are not duplicates. Their payloads are valid only during this call. */
-  append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack']): void
+  /** True if `append` must also be called for a publish that has only duplicates. */
+  readonly settlesRepeats?: true
+  /**
+   * Appends `blocks`, the messages of a publish that are not duplicates. `all` includes the duplicates. The payloads are
+   * valid only during this call.
+   */
+  append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack'], all: readonly Block[]): void
 }
 
 interface PublishingContext {
@@ -330,7 +335,7 @@ export class Publishing {
     const pending = new PendingPublish(publish, sinceMs, repeats)
     if (publish.messages[0]?.tenant !== occupancyTenant) results.counters.published += pending.fresh.length
     const fresh = repeats.some(Boolean) ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
-    if (fresh.length > 0) log.append(pending, fresh, publish.ack)
+    if (fresh.length > 0 || log.settlesRepeats) log.append(pending, fresh, publish.ack, publish.messages)
     else results.published(publish.publisher, pending.outcome(this.#context.replicas()), sinceMs)
   }
 

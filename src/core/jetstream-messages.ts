@@ -29,6 +29,14 @@ export interface StreamMessage {
   readonly batch: StreamBatch | undefined
 }
 
+/** A last value as it is saved outside the tenant's stream, with the place and the time that it had in that stream. */
+export interface SavedValue {
+  readonly stream: NodeId
+  readonly offset: number
+  readonly storedMs: number
+  readonly message: Owned
+}
+
 /** A message that a node receives while it follows the stream. */
 export interface Delivery extends StreamMessage {
   /**
@@ -158,6 +166,10 @@ export type LogRequest =
     }
   /** Fetches one page of old messages. The response is `fetched` or `fetch_failed`. */
   | ({ readonly type: 'fetch'; readonly tenant: string; readonly fetch: number } & PageRange)
+  /** Saves each of these last values, unless one is saved that it does not replace. The response is `saved`. */
+  | { readonly type: 'save'; readonly tenant: string; readonly ticket: number; readonly values: readonly SavedValue[] }
+  /** Fetches one page of the saved values. `from` is 1 for the first page. The response is `restored` or `broken`. */
+  | { readonly type: 'restore'; readonly tenant: string; readonly epoch: number; readonly from: number }
   | { readonly type: 'announce'; readonly announcement: Announcement }
 
 /** Events from JetStream. */
@@ -206,7 +218,27 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
     }
   | { readonly type: 'fetched'; readonly fetch: number; readonly page: StreamPage }
   | { readonly type: 'fetch_failed'; readonly fetch: number; readonly reason: string }
+  | { readonly type: 'saved'; readonly ticket: number; readonly failure?: string }
+  /** `next` is where the next page begins, and is absent from the last page. */
+  | {
+      readonly type: 'restored'
+      readonly epoch: number
+      readonly values: readonly SavedValue[]
+      readonly next?: number
+    }
 )
+
+/** How far the clocks of the NATS servers may differ. */
+const serverSkewMs = 5000
+
+/**
+ * True if `value` is later than the saved value of its channel. A lower offset is later if it was stored much later,
+ * because a single NATS server reuses the sequence numbers that it has lost in a power failure.
+ */
+export const replaces = (value: SavedValue, saved: SavedValue): boolean =>
+  value.stream === saved.stream
+    ? value.offset > saved.offset || value.storedMs > saved.storedMs + serverSkewMs
+    : value.stream > saved.stream
 
 // A NATS replica may serve a consumer before the replica has received all messages of the stream. So a message that a
 // consumer does not deliver may be delayed rather than deleted. See

@@ -25,6 +25,8 @@ export const coreDefaults = {
    * would, but is not listed as a node.
    */
   isWorker: false,
+  /** True if the node authenticates clients. On JetStream, only such a node reads the revocations. */
+  hasUsers: false,
   /** The minimum size of the cluster. A node that can reach fewer members than this serves no clients. */
   quorum: 1,
   bootstrapMs: 2000,
@@ -63,6 +65,8 @@ export const coreDefaults = {
   /** Rules that override `retentionCount` for matching channels. See `parseRetentionRule`. */
   channelRetention: [] as readonly string[],
   retentionMs: 300_000,
+  /** `--jetstream-retention-seconds`: how long JetStream retains the messages of a channel without an age, or 0. */
+  streamRetentionMs: 0,
   retentionBytes: 256 * 2 ** 20,
   /**
    * Publishes are refused while more than this many bytes of messages wait for acknowledgement by the other members.

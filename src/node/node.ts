@@ -361,7 +361,8 @@ export class NodeRuntime implements NodeHandle {
     const { name, address, url } = this
     const isWorker = this.#parts.role?.part === 'worker'
     const { limits, report } = this.#budget
-    const engine = this.#backend.engine({ ...limits.core, name, address, url, founder: this.#backend.founds, isWorker })
+    const role = { founder: this.#backend.founds, isWorker, hasUsers: this.#authenticator !== undefined }
+    const engine = this.#backend.engine({ ...limits.core, name, address, url, ...role })
     if (engine.durable) this.stateFile?.start(engine.durable, this.config.options.cluster)
     this.#engine = engine
     this.#self.id = engine.id

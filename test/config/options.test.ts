@@ -312,7 +312,6 @@ test('options that contradict each other are refused together, and accepted alon
     [{ jetstream }, { observe: peers }, /every node follows the streams/],
     [{ jetstream }, { quorum: 2 }, /replicas of its streams/],
     [{ jetstream }, { workers: 2 }, /start more nodes/],
-    [{ jetstream }, { channelRetention: ['a=newest:1d'] }, /cannot have an age/],
     [{ jetstream, jetstreamRetentionSeconds: 4000 }, { retentionSeconds: 5000 }, /must be 0, or at least/],
     [{ observe: peers }, { join: peers }, /are mutually exclusive/],
     [{ proxyHops: 1 }, { trustProxy: ['10.0.0.0/8'] }, /are mutually exclusive/],

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
 import { examineCluster } from '../../src/cli/doctor.js'
 import { connect } from '../../src/client/index.js'
-import { createNode, signToken } from '../../src/index.js'
+import { signToken } from '../../src/index.js'
 import { embed } from '../support/embedded.js'
 import { clientAt, startWays, type Way } from '../support/kinds-of-nodes.js'
 import { rollProcesses } from '../support/last-value-processes.js'
@@ -127,10 +127,6 @@ test('a full quota refuses only the values that do not fit, and the doctor warns
     await socket.send({ type: 'publish', id: channel, channel, message: {} })
   t.match(await socket.frames.find(({ id }) => id === 'sensor:new'), { error: { code: 'quota_exceeded' } })
   t.match(await socket.frames.find(({ id }) => id === 'chat'), { type: 'published' })
-})
-
-test('a node on JetStream refuses the rule', async (t) => {
-  await t.rejects(createNode({ ...options, jetstream: 'nats://127.0.0.1:1' }), /a stream has one age/)
 })
 
 test('values survive the replacement of every node', { timeout }, (t) => rollProcesses(t, 2000, 1))

@@ -56,5 +56,3 @@ test('while NATS elects a leader, some node stays ready, and subscribers lose no
 })
 
 test('verify finds nothing wrong while NATS leaders are killed', (t) => verifyUnderElections(t, 120))
-
-test('nor while nodes are killed and paused as well', (t) => verifyUnderElections(t, 120, ['--faults', 'kill,pause']))

@@ -8,19 +8,20 @@ import { secret, startNode } from './test-nodes.js'
 import { unhurried } from './unhurried.js'
 import { until } from './until.js'
 
-const jwtSecret = 'k'.repeat(32)
+export const jwtSecret = 'k'.repeat(32)
 
 /** One way to reach the cluster. */
 export interface Way {
   readonly name: string
   readonly url: string
   readonly transport: TransportName
+  readonly tenant?: string
 }
 
 /** Returns a client with a token of these claims. It stays at its node, and closes when the test ends. */
-export const clientAt = (t: Test, { url, transport }: Way, claims: TokenClaims): Client => {
+export const clientAt = (t: Test, { url, transport, tenant }: Way, claims: TokenClaims): Client => {
   const token = () => signToken(claims, jwtSecret)
-  const bus = connect({ ...unhurried, servers: [url], transport, token, discover: false, onError: () => {} })
+  const bus = connect({ ...unhurried, servers: [url], transport, tenant, token, discover: false, onError: () => {} })
   t.teardown(() => bus.close())
   return bus
 }

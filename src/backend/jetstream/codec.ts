@@ -1,5 +1,11 @@
 // Encodes batches and node announcements as the payloads of NATS messages, and decodes them.
-import { type Announcement, messagesMax, type OpenTenant, type StreamBatch } from '../../core/jetstream-messages.js'
+import {
+  type Announcement,
+  messagesMax,
+  type OpenTenant,
+  type SavedValue,
+  type StreamBatch,
+} from '../../core/jetstream-messages.js'
 import type { Block } from '../../core/log/record.js'
 import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
 import { array, count, type Field, flag, list, nodeId, struct, text } from '../wire/fields.js'
@@ -13,6 +19,13 @@ import { messageList, tenantName } from '../wire/records.js'
 const version = 1
 
 const batch = struct<StreamBatch>({ token: text(64, 1), seen: count, messages: messageList(messagesMax) })
+
+const savedValue = struct<Omit<SavedValue, 'message'> & Pick<StreamBatch, 'messages'>>({
+  stream: nodeId,
+  offset: count,
+  storedMs: count,
+  messages: messageList(1),
+})
 
 const announcement = struct<Announcement>({
   id: nodeId,
@@ -42,6 +55,14 @@ export const encodeBatch = (value: StreamBatch): Uint8Array => pack(batch, value
 export const decodeBatch = (bytes: Uint8Array, tenant: string): StreamBatch | undefined => {
   const read = parse(batch, bytes)
   return read?.messages.every((message: Block) => message.tenant === tenant && !message.columns) ? read : undefined
+}
+
+export const encodeValue = (value: SavedValue): Uint8Array => pack(savedValue, { ...value, messages: [value.message] })
+
+export const decodeValue = (bytes: Uint8Array, tenant: string): SavedValue | undefined => {
+  const read = parse(savedValue, bytes)
+  const message = read?.messages[0]
+  return read && message?.tenant === tenant && message.lastValue ? { ...read, message } : undefined
 }
 
 export const encodeAnnouncement = (value: Announcement): Uint8Array => pack(announcement, value)

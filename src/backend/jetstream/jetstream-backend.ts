@@ -1,6 +1,6 @@
-// The adapter between the core and NATS JetStream. It carries out the core's requests (open, read, store, fetch,
-// announce) with the NATS client, and passes each result back to the core as an event. It makes no decisions, and
-// retries only the connection itself. `create-node.ts` loads it if `--jetstream` is given.
+// The adapter between the core and NATS JetStream. It carries out the core's requests (see `LogRequest`) with the
+// NATS client, and passes each result back to the core as an event. It makes no decisions, and retries only the
+// connection itself and a save that has met another one. `create-node.ts` loads it if `--jetstream` is given.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { Engine } from '../../core/engine.js'
@@ -28,6 +28,7 @@ import {
 } from './nats.js'
 import { fetchPage } from './pages.js'
 import { formatAnnouncementSubject, formatSurveySubject, openStream, store, type TenantResult } from './streams.js'
+import { restoreValues, saveValues } from './values.js'
 
 /** The delay before the next attempt if the initial connection to NATS fails. */
 const retryMs = 1000
@@ -222,6 +223,10 @@ class JetStreamBackend implements Backend {
       }
       case 'store':
         return await store(access, prefix, request)
+      case 'save':
+        return await saveValues(access, options, request)
+      case 'restore':
+        return await restoreValues(access, options, request)
       case 'fetch': {
         const bytes = Math.min(options.pageBytes, request.bytes ?? options.pageBytes)
         const page = await fetchPage({ ...access, ...request, prefix, bytes })
@@ -237,7 +242,8 @@ class JetStreamBackend implements Backend {
 
 const createFailure = (request: Question, reason: string): TenantResult => {
   if (request.type === 'open') return { type: 'open_failed', reason }
-  if (request.type === 'read') return { type: 'broken', epoch: request.epoch, reason }
+  if (request.type === 'read' || request.type === 'restore') return { type: 'broken', epoch: request.epoch, reason }
+  if (request.type === 'save') return { type: 'saved', ticket: request.ticket, failure: reason }
   if (request.type === 'fetch') return { type: 'fetch_failed', fetch: request.fetch, reason }
   // The failure is definite (`sure`), because `store` rejects only if the request was never sent, so NATS cannot have
   // stored the message.

@@ -53,6 +53,7 @@ export type JetStreamLimits = Readonly<typeof jetStreamDefaults>
 export interface JetStreamOptions extends JetStreamLimits {
   readonly name: string
   readonly retentionSeconds: number
+  readonly channelRetention: readonly string[]
   readonly presenceTimeout: number
   readonly jetstream: string
   readonly jetstreamPrefix: string

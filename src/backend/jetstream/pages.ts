@@ -9,10 +9,11 @@ import {
   type PageRange,
   type StreamMessage,
   type StreamPage,
+  type StreamStart,
   unseenFrom,
 } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
-import { createStartConfig, parseReplySubject } from './consumer.js'
+import { createStartConfig, type Delivered, parseReplySubject } from './consumer.js'
 import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 import { formatStreamName, formatSubject, streamFrom } from './streams.js'
 
@@ -116,6 +117,22 @@ const lookUp = async (
 const scan = async (options: PageOptions): Promise<StreamPage> => {
   const { manager, prefix, tenant, from, until, bytes } = options
   const stream = formatStreamName(prefix, tenant)
+  const batch = Math.max(1, Math.min(pageLimits.scanned, until + 1 - (typeof from === 'number' ? from : 0)))
+  const scanned = await scanRaw(options, stream, from, { batch, max_bytes: bytes })
+  const messages = scanned.map(({ data, ...delivered }) => ({ ...delivered, batch: decodeBatch(data, tenant) }))
+  return toPage(messages, from, streamFrom(await manager.streams.info(stream)))
+}
+
+type RawMessage = Delivered & { readonly data: Uint8Array }
+
+interface PullLimits {
+  readonly batch: number
+  readonly max_bytes?: number
+}
+
+/** Returns the next messages of a stream, within `limits`. One message is returned even if it exceeds them. */
+export const scanRaw = async (access: NatsAccess, stream: string, from: StreamStart, limits: PullLimits) => {
+  const { manager } = access
   const { name } = await manager.consumers.add(stream, {
     ...createStartConfig(from),
     ack_policy: 'none',
@@ -125,10 +142,8 @@ const scan = async (options: PageOptions): Promise<StreamPage> => {
     num_replicas: 1,
   })
   try {
-    const batch = Math.max(1, Math.min(pageLimits.scanned, until + 1 - (typeof from === 'number' ? from : 0)))
-    let messages = await pull(options, `${stream}.${name}`, { batch, max_bytes: bytes })
-    if (messages.length === 0) messages = await pull(options, `${stream}.${name}`, { batch: 1 })
-    return toPage(messages, from, streamFrom(await manager.streams.info(stream)))
+    const messages = await pull(access, `${stream}.${name}`, limits)
+    return messages.length > 0 ? messages : await pull(access, `${stream}.${name}`, { batch: 1 })
   } finally {
     manager.consumers.delete(stream, name).catch(() => {})
   }
@@ -156,14 +171,10 @@ export const toPage = (
 /**
  * Fetches the messages that a NATS pull consumer has ready. `consumer` has the form `<stream name>.<consumer name>`.
  */
-const pull = (
-  { nats, connection, tenant }: PageOptions,
-  consumer: string,
-  limits: { batch: number; max_bytes?: number },
-): Promise<readonly StreamMessage[]> =>
+const pull = ({ nats, connection }: NatsAccess, consumer: string, limits: PullLimits): Promise<readonly RawMessage[]> =>
   new Promise((resolve, reject) => {
     const inbox = nats.transport.createInbox()
-    const messages: StreamMessage[] = []
+    const messages: RawMessage[] = []
     let bytesLeft = limits.max_bytes ?? Number.POSITIVE_INFINITY
     const timer = setTimeout(() => end(new Error('the page took too long')), requestMs)
     const end = (error?: Error | null): void => {
@@ -178,7 +189,7 @@ const pull = (
         // `max_bytes` is reached.
         if (error || message.headers?.code) return end(error)
         const delivered = parseReplySubject(message.reply)
-        if (delivered) messages.push({ ...delivered, batch: decodeBatch(message.data, tenant) })
+        if (delivered) messages.push({ ...delivered, data: message.data })
         // Count the received bytes as NATS does, including subjects and headers, to detect the end of the pull request.
         // NATS 2.9 sends no final status if the messages add up to exactly `max_bytes`.
         const { subject, reply = '', headers, data } = message

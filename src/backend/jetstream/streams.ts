@@ -1,8 +1,10 @@
 // How tenants and channels map to NATS streams and subjects, and the requests that find, create and write to a
 // stream.
 import { createHash } from 'node:crypto'
-import type { StreamInfo } from '@nats-io/jetstream'
-import { isJoined, isLeaseTenant } from '../../core/channels/names.js'
+import type { StreamConfig, StreamInfo } from '@nats-io/jetstream'
+import { isJoined, isLeaseTenant, isValueTenant, valueTenantOf } from '../../core/channels/names.js'
+import { longestAgeMs } from '../../core/channels/retention.js'
+import { revocationLimits, revocationTenant } from '../../core/channels/revocations.js'
 import type { LogRequest, StreamBatch, StreamDescription, TenantEvent } from '../../core/jetstream-messages.js'
 import { makeStreamId, type NodeId } from '../../core/log/node-id.js'
 import { messageOf } from '../../runtime/error-message.js'
@@ -35,7 +37,7 @@ export const formatStreamName = (prefix: string, tenant: string): string => `${p
 export const formatSubject = (prefix: string, tenant: string, channel?: string): string =>
   `${prefix}.db.${encodeToken(tenant)}.${channel === undefined ? '_' : encodeToken(channel)}`
 
-const formatSubjectFilter = (prefix: string, tenant: string): string => `${prefix}.db.${encodeToken(tenant)}.*`
+export const formatSubjectFilter = (prefix: string, tenant: string): string => `${prefix}.db.${encodeToken(tenant)}.*`
 
 /**
  * Returns the channel of a batch if all of its messages have the same one, and otherwise undefined. Also returns
@@ -72,14 +74,25 @@ const repeatMs = 200
 export const openStream = async (
   access: NatsAccess,
   options: JetStreamOptions,
-  { tenant, creates }: Extract<LogRequest, { type: 'open' }>,
+  { tenant, creates }: { readonly tenant: string; readonly creates: boolean },
 ): Promise<StreamDescription | undefined> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
   const subjects = formatSubjectFilter(options.jetstreamPrefix, tenant)
   const info = (await askLeader(access, name)) ?? (creates ? await create(access, options, tenant) : undefined)
   if (info && info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
+  // Raise the stream's age if a rule needs more. If that fails, the next check of the stream tries again.
+  const neededAge = ruleAgeMsOf(options, tenant) * nanosPerMs
+  if (info?.config.max_age && info.config.max_age < neededAge)
+    access.manager.streams.update(name, { max_age: neededAge }).catch(() => {})
   return info && streamFrom(info)
+}
+
+/** Returns for how long a stream must retain messages because of `--channel-retention` or of bans, or 0. */
+const ruleAgeMsOf = ({ channelRetention }: JetStreamOptions, tenant: string): number => {
+  if (tenant === valueTenantOf(revocationTenant)) return revocationLimits.keptMs.ban
+  if (isLeaseTenant(tenant) || tenant === revocationTenant) return 0
+  return longestAgeMs(channelRetention, isValueTenant(tenant) ? 'lastsMs' : 'ageMs')
 }
 
 /**
@@ -110,10 +123,24 @@ const askLeader = async ({ nats, manager }: NatsAccess, name: string): Promise<S
 const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_replicas === 1 || Boolean(cluster?.leader)
 
 /**
- * The size limit of a tenant's stream of presence leases, as a fraction of the limit of its message stream. It can be
- * small, because only the latest lease of each room member matters.
+ * The size limit of a stream of presence leases or of revocations, as a fraction of the limit of a message stream. It
+ * can be small, because only the latest lease of each room member matters, and revocations are saved as last values.
  */
 const leaseShare = 1 / 8
+
+/** Returns the retention limits of a new stream. Saved values need no size limit, because nodes have a quota for them. */
+const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConfig> => {
+  const ruleAgeMs = ruleAgeMsOf(options, tenant)
+  if (isValueTenant(tenant)) return { max_age: ruleAgeMs * nanosPerMs, max_msgs_per_subject: 1 }
+  const keptSeconds = options.jetstreamRetentionSeconds || options.retentionSeconds
+  const maxAgeMs = Math.ceil((isLeaseTenant(tenant) ? 2 * options.presenceTimeout : keptSeconds) * 1000)
+  const share = isLeaseTenant(tenant) || tenant === revocationTenant ? leaseShare : 1
+  return {
+    max_age: Math.max(maxAgeMs, ruleAgeMs) * nanosPerMs,
+    max_bytes: Math.ceil(options.jetstreamRetentionBytes * share),
+    duplicate_window: Math.min(maxAgeMs, options.duplicateWindowMs) * nanosPerMs,
+  }
+}
 
 /**
  * Creates a stream, and then fetches its info from the stream's leader. The response to the create request is not used:
@@ -122,8 +149,6 @@ const leaseShare = 1 / 8
  */
 const create = async (access: NatsAccess, options: JetStreamOptions, tenant: string): Promise<StreamInfo> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
-  const keptSeconds = options.jetstreamRetentionSeconds || options.retentionSeconds
-  const maxAgeMs = Math.ceil((isLeaseTenant(tenant) ? 2 * options.presenceTimeout : keptSeconds) * 1000)
   let failure: unknown = new Error(`the stream ${name} is missing after it was created`)
   try {
     await access.manager.streams.add({
@@ -134,9 +159,7 @@ const create = async (access: NatsAccess, options: JetStreamOptions, tenant: str
       discard: 'old',
       storage: options.jetstreamStorage,
       num_replicas: options.jetstreamReplicas,
-      max_age: maxAgeMs * nanosPerMs,
-      max_bytes: Math.ceil(options.jetstreamRetentionBytes * (isLeaseTenant(tenant) ? leaseShare : 1)),
-      duplicate_window: Math.min(maxAgeMs, options.duplicateWindowMs) * nanosPerMs,
+      ...limitsOf(options, tenant),
     })
   } catch (error) {
     failure = error

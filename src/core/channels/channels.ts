@@ -98,6 +98,9 @@ export class Channels extends ChannelRegistry {
   close(): void {
     for (const origin of this.orderedLog.origins) this.dedupKeys.forget(origin, Number.POSITIVE_INFINITY)
     for (const channel of this.all()) {
+      const { value } = channel
+      if (value) this.lastValues.charge(value, -1)
+      if (value?.tenant === revocationTenant) this.usage.revocations.update(value, -1)
       if (channel.isCounted) this.usage.channels.add(channel.tenant, -1)
       if (channel.retention.pinnedMs !== undefined) this.onPresence?.(channel, false)
       this.accounts.assign(channel, undefined)
@@ -470,6 +473,12 @@ export class Channels extends ChannelRegistry {
       channel.markOldValue(atMs - options.retentionMs, into)
       this.dropIfUnused(channel)
     }
+  }
+
+  /** Gives a gap to cursors before this channel's value if the value is old, without waiting for the next sweep. */
+  markOldValue({ tenant, channel }: Pick<Entry, 'tenant' | 'channel'>): void {
+    const atMs = this.nowMs - (floorRetentions + 1) * this.options.retentionMs
+    this.find(tenant, channel)?.markOldValue(atMs, this.rules.ordinaryFloor)
   }
 
   /**

@@ -16,7 +16,7 @@ import type { ChannelMap } from './channel-map.js'
 import { NameIndex } from './name-index.js'
 import { isJoined, namesIn } from './names.js'
 import { Quota, shareLimits } from './quota.js'
-import { hasRuleWith } from './retention.js'
+import { longestAgeMs } from './retention.js'
 import { revocationTenant } from './revocations.js'
 import { costs, type Usage } from './usage.js'
 
@@ -61,9 +61,10 @@ export class LastValues {
   constructor(channels: ChannelMap, options: CoreOptions, usage: Usage) {
     const channelBytes = Math.min(usage.memory.max, options.maxChannels * costs.channel)
     this.#channels = channels
-    this.#hasRules = hasRuleWith(options.channelRetention, 'lastsMs')
+    this.#hasRules = longestAgeMs(options.channelRetention, 'lastsMs') > 0
     const bytesMax = Math.min(options.retentionBytes, channelBytes * lastValueLimits.share)
-    this.#quota = new Quota(bytesMax, options, undefined, shareLimits.wideReserve)
+    usage.lastValues ??= new Quota(bytesMax, options, undefined, shareLimits.wideReserve)
+    this.#quota = usage.lastValues
   }
 
   get isInUse(): boolean {
@@ -120,6 +121,18 @@ export class LastValues {
 
   #isLastValue(tenant: string, name: string): boolean {
     return this.#channels.find(tenant, name)?.isLastValue ?? 'lastsMs' in this.#channels.rules.of(tenant, name)
+  }
+
+  /**
+   * Returns the message marked as a last value that is accepted at `clockMs`, or unchanged if its channel keeps none.
+   * This is for JetStream, where a message becomes a record only when it is committed.
+   */
+  mark<Message extends NewMessage>(message: Message, clockMs: number): Message {
+    const { tenant, channel } = message
+    if (!this.#isLastValue(tenant, channel)) return message
+    const replacedMs = this.#channels.find(tenant, channel)?.value?.lastValue?.untilMs ?? 0
+    const untilMs = Math.ceil(clockMs) + (this.#channels.rules.of(tenant, channel).lastsMs ?? 0)
+    return { ...message, lastValue: { untilMs: Math.max(untilMs, replacedMs) } }
   }
 
   /** Marks a newly accepted record as a last value, and reserves memory for the record until it is committed. */

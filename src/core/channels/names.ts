@@ -1,6 +1,7 @@
 // The internal forms of channel names: for patterns, for messages on several channels, and for presence. Clients cannot
 // put control characters into names, so the node uses them as separators.
 import type { Membership } from '../step.js'
+import { revocationTenant } from './revocations.js'
 
 const patternMark = '\u0003'
 
@@ -57,8 +58,19 @@ export const isLeaseTenant = (tenant: string): boolean => tenant.endsWith('\u000
  * Returns a tenant's name as it is shown in the status and in log output. The name of an internal presence tenant
  * contains a control character, which is replaced by " (presence)".
  */
-export const describeTenant = (tenant: string): string =>
-  tenant === occupancyTenant ? '(occupancy)' : isLeaseTenant(tenant) ? `${publicTenantOf(tenant)} (presence)` : tenant
+export const describeTenant = (tenant: string): string => {
+  if (tenant === revocationTenant) return '(revocations)'
+  return tenant === occupancyTenant
+    ? '(occupancy)'
+    : isLeaseTenant(tenant)
+      ? `${publicTenantOf(tenant)} (presence)`
+      : tenant
+}
+
+/** Returns the name under which JetStream has the stream with a tenant's saved last values. */
+export const valueTenantOf = (tenant: string): string => `${tenant}\u0006`
+
+export const isValueTenant = (tenant: string): boolean => tenant.endsWith('\u0006')
 
 /**
  * Returns the public name of a tenant. For the internal tenant that stores another tenant's presence leases, that is

@@ -27,6 +27,8 @@ export interface Retention {
    * channel. It applies to the messages that this node accepts from publishers.
    */
   readonly lastsMs?: number
+  /** On JetStream, the age from which a message is no longer read from the stream. Undefined if there is no limit. */
+  readonly streamAgeMs?: number | undefined
 }
 
 type RetentionRule = Omit<Retention, 'ageMs'> & { readonly glob: Glob; readonly ageMs?: number }
@@ -42,9 +44,9 @@ export const parseRetentionRule = (text: string): RetentionRule | undefined => {
   return age ? { ...rule, [count ? 'ageMs' : 'lastsMs']: Number(age) * (unitMs[unit] ?? missing()) } : rule
 }
 
-/** Returns true if any of these rules sets an age of this kind: for a channel's messages, or for its last value. */
-export const hasRuleWith = (rules: readonly string[], age: 'ageMs' | 'lastsMs'): boolean =>
-  rules.some((text) => parseRetentionRule(text)?.[age] !== undefined)
+/** Returns the longest age of this kind that these rules set, for a channel's messages or for its last value, or 0. */
+export const longestAgeMs = (rules: readonly string[], age: 'ageMs' | 'lastsMs'): number =>
+  Math.max(0, ...rules.map((text) => parseRetentionRule(text)?.[age] ?? 0))
 
 /**
  * Finds the retention rule of each channel. A channel is *long-lived* if its messages may get older than
@@ -60,9 +62,15 @@ export class RetentionRules {
   readonly #lease: Retention
   readonly #list: Retention
 
-  constructor({ channelRetention, retentionCount, retentionMs: ageMs, presenceTimeoutMs }: CoreOptions) {
-    this.#rules = channelRetention.flatMap((text) => parseRetentionRule(text) ?? []).map((rule) => ({ ageMs, ...rule }))
-    this.#usual = { count: retentionCount, ageMs, isState: false }
+  constructor(options: CoreOptions) {
+    const { channelRetention, retentionCount, retentionMs: ageMs, presenceTimeoutMs } = options
+    // Channels without an age get all that the stream has, unless it keeps messages longer for the sake of a rule.
+    const keptMs = options.streamRetentionMs || ageMs
+    const streamAgeMs = longestAgeMs(channelRetention, 'ageMs') > keptMs ? keptMs : undefined
+    this.#rules = channelRetention
+      .flatMap((text) => parseRetentionRule(text) ?? [])
+      .map((rule) => ({ ageMs, streamAgeMs: rule.ageMs ?? streamAgeMs, ...rule }))
+    this.#usual = { count: retentionCount, ageMs, streamAgeMs, isState: false }
     // Retain presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough.
     // A proxy may keep the user's old connection open for that long, and the node must not renew the membership for
     // that connection.
@@ -91,18 +99,23 @@ export class RetentionRules {
   of(tenant: string, name: string): Retention {
     if (isLeaseTenant(tenant)) return this.#lease
     if (tenant === revocationTenant) return { ...this.#usual, count: 1, isState: true, lastsMs: keptMsOf(name) }
-    if (isPatternName(name)) return { count: 0, ageMs: this.#shortestAgeMs(plainName(name)), isState: false }
+    if (isPatternName(name))
+      return { count: 0, ageMs: Math.min(...this.allOf(tenant, name).map(({ ageMs }) => ageMs)), isState: false }
     return isPresenceName(name) ? this.#list : (this.#rules.find(({ glob }) => glob.matches(name)) ?? this.#usual)
   }
 
-  #shortestAgeMs(pattern: string): number {
+  /** Returns the rule of a channel, or the rules of all channels that a pattern may match. */
+  allOf(tenant: string, name: string): readonly Retention[] {
+    if (!isPatternName(name)) return [this.of(tenant, name)]
+    const pattern = plainName(name)
     const { prefix } = new Glob(pattern)
-    let shortestMs = Number.POSITIVE_INFINITY
-    for (const { glob, ageMs } of this.#rules) {
-      if (prefix.startsWith(glob.prefix) || glob.prefix.startsWith(prefix)) shortestMs = Math.min(shortestMs, ageMs)
+    const rules: Retention[] = []
+    for (const rule of this.#rules) {
+      const { glob } = rule
+      if (prefix.startsWith(glob.prefix) || glob.prefix.startsWith(prefix)) rules.push(rule)
       // A rule that matches the pattern's own text matches all the pattern's channels, so later rules do not apply.
-      if (glob.matches(pattern)) return shortestMs
+      if (glob.matches(pattern)) return rules
     }
-    return Math.min(shortestMs, this.#usual.ageMs)
+    return [...rules, this.#usual]
   }
 }

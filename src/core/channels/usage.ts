@@ -75,6 +75,8 @@ export class Usage {
   readonly memory: Quota<Holding>
   readonly eviction: Eviction
   readonly revocations: Revocations
+  /** The quota for last values, which the first `LastValues` creates. */
+  lastValues: Quota<never> | undefined
   readonly subscribers: Quota<Holding>
   readonly holdings = new Holdings<Holding>()
   /**

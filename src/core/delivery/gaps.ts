@@ -13,6 +13,7 @@
 import type { Channel } from '../channels/channel.js'
 import type { Channels } from '../channels/channels.js'
 import { missing } from '../log/missing.js'
+import { isStreamId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { GapReason } from '../step.js'
@@ -123,7 +124,8 @@ export const excusedLosses = (
 ): Position => {
   const { origins, horizon, lastTime } = reading.orderedLog
   const { ages } = store.rules
-  const hasValues = store.lastValues.count > 0
+  // JetStream discards no logs, and its cursors use this time for a `last:N` read that is unfinished.
+  const hasValues = store.lastValues.count > 0 && !origins.some(({ id }) => isStreamId(id))
   // Ignore the old messages of other channels that have a longer age than any of these.
   const own = ages.length > 1 ? new Set(listed(channels).map(({ retention }) => retention.ageMs)) : undefined
   const ageMs = ages.find((each) => own?.has(each)) ?? ages[0]

@@ -11,6 +11,7 @@ import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
 import { RetentionRules } from '../channels/retention.js'
 import { onChannels } from '../delivery/delivery-builder.js'
 import type { ReadPosition } from '../delivery/read-position.js'
+import { listed } from '../delivery/unread.js'
 import type { LogContext } from '../engine.js'
 import { overloaded, type Refusal } from '../errors.js'
 import {
@@ -24,8 +25,9 @@ import {
 import { withReported } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
 import type { Owned } from '../log/record.js'
+import type { Entry } from '../log/record-store.js'
 import type { Delivery, GapReason, Poll, Subscriber } from '../step.js'
-import { endOf, offsetOf, type StreamLog, seqAfter } from './stream-log.js'
+import { endOf, offsetOf, type StreamLog, seqAfter, toSaved } from './stream-log.js'
 
 /** The state of the JetStream log that all open tenants of a node share. */
 export interface SharedState {
@@ -238,6 +240,8 @@ class HistoryRead {
   #offset = 0
   #next: PageRange['from'] = 0
   #gap: GapReason | undefined
+  /** The log position up to which the subscriber needs no further gap for messages that this read has skipped. */
+  #excused: number
   #isFresh: boolean
   /**
    * Says which part of the poll this node can serve from memory, without fetching from NATS: everything (`all`), or the
@@ -256,7 +260,8 @@ class HistoryRead {
     this.#beganMs = context.results.nowMs
     this.pageMs = this.#beganMs
     this.tip = log.origin.committed
-    this.#firstOffset = Math.max(log.reached(start), endOf(0))
+    this.#firstOffset = Math.max(log.reached(start), endOf(0), start.isFresh ? log.agedUpTo(poll) : 0)
+    this.#excused = reported?.time === 0 && !start.missed ? (reported.seqs[0] ?? 0) : 0
     const count = start.missed ? 0 : (last ?? reported?.time)
     this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
     this.#globs = log.store.channels.findAll(poll).flatMap((each) => (each instanceof Pattern ? each.glob : []))
@@ -370,6 +375,7 @@ class HistoryRead {
    */
   #skipDeleted({ start }: StreamPage): void {
     if (endOf(start - 1) > this.#offset) this.#offset = Math.min(endOf(start - 1), this.#end)
+    if (!this.#last) this.#excused = Math.max(this.#excused, this.#offset)
   }
 
   /**
@@ -386,6 +392,7 @@ class HistoryRead {
     const to = Math.min(offset, Math.max(this.#offset, log.keptFrom(this.poll)))
     if (to > this.#offset && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
     this.#offset = to
+    this.#excused = Math.max(this.#excused, to)
     if (to < offset) this.#inRings = 'rest'
     return !this.#inRings
   }
@@ -424,15 +431,44 @@ class HistoryRead {
    * Returns the channels of this message to which the subscriber is subscribed, or an empty list if the message should
    * be skipped. The subscriber never learns the names of the message's other channels.
    */
-  #select({ channel, ttlMs }: Owned, offset: number, { storedMs }: StreamMessage): readonly string[] {
+  #select({ channel, ttlMs, lastValue }: Owned, offset: number, { storedMs }: StreamMessage): readonly string[] {
     const { log, reader, context } = this.tenant
     const names = namesIn(channel)
     context.results.work += names.length * (1 + this.#globs.length * (1 + ((channel.length / names.length) >> 5)))
-    if (ttlMs !== undefined && storedMs + ttlMs <= reader.serverMs) return []
+    const ageMs = reader.serverMs - storedMs
+    if (ttlMs !== undefined && ttlMs <= ageMs && !lastValue) return []
     // Skip old presence member lists. Only a room's current list may be read, and every node keeps the current list in
     // memory.
     if (isPresenceName(channel) && !log.origin.at(offset)) return []
-    return names.filter((name) => this.#found.wanted.has(name) || this.#globs.some((glob) => glob.matches(name)))
+    const wanted = names.filter(
+      (name) => this.#found.wanted.has(name) || this.#globs.some((glob) => glob.matches(name)),
+    )
+    if (wanted.length === 0) return wanted
+    const { channels } = log.store
+    const isTooOld = (name: string): boolean => ageMs > (channels.rules.of(this.tenant.name, name).streamAgeMs ?? ageMs)
+    if (!lastValue && !names.every(isTooOld)) return wanted
+    // Last values are delivered from memory. A subscriber is told if it has missed one that has since expired. As in the
+    // mesh, that includes a deletion that is older than four retention periods.
+    const value = channels.find(this.tenant.name, channel)?.value
+    const isOldDeletion = value?.seq === offset && ageMs > Math.max(ttlMs ?? ageMs, 4 * context.options.retentionMs)
+    if (this.start.isFresh || this.#last || offset <= this.#excused || (value && !isOldDeletion)) return []
+    this.#gap ??= 'evicted'
+    this.#excused = this.tip
+    return []
+  }
+
+  /** Returns the last values that the subscriber has not read, up to the position that this read has reached. */
+  #findValues(): readonly Entry[] {
+    const { log, context } = this.tenant
+    if (log.store.channels.lastValues.count === 0) return []
+    const { nowMs } = context.results
+    const channels = new Set(listed(log.store.channels.findAll(this.poll)))
+    const sinceMs = nowMs - (this.start.recentMs ?? Number.POSITIVE_INFINITY)
+    context.results.work += channels.size
+    return [...channels]
+      .flatMap(({ value }) => value ?? [])
+      .filter((value) => value.seq <= this.#offset && value.acceptedAtMs >= sinceMs && this.start.wants(value, nowMs))
+      .sort((a, b) => a.seq - b.seq)
   }
 
   /**
@@ -452,7 +488,7 @@ class HistoryRead {
    */
   makeDelivery(): Delivery | undefined {
     const { log, context } = this.tenant
-    if (this.#inRings) return undefined
+    if (this.#inRings === 'all' || (this.#inRings && this.#gap)) return undefined
     const cursorAt = (offset: number, count = 0, upTo = 0): string =>
       offset < upTo
         ? withReported(log.idAt(offset), { time: count, origins: [log.origin.id], seqs: [upTo] })
@@ -460,21 +496,31 @@ class HistoryRead {
     const { count = 0, upTo = 0 } = this.#last ?? {}
     if (this.#isSearching) {
       const lacking = count - Math.min(...this.#found.wanted.values())
-      return { messages: [], cursor: cursorAt(this.#firstOffset, lacking, this.#high), more: true }
+      return {
+        messages: [],
+        cursor: cursorAt(Math.max(log.reached(this.start), endOf(0)), lacking, this.#high),
+        more: true,
+      }
     }
+    const values = this.#findValues()
+    if (this.#inRings && values.length === 0) return undefined
+    this.#found.addValues(values)
     const page = this.#found.firstPage()
     const isCut = page.length < this.#found.size
     const offset = isCut ? (page.at(-1)?.offset ?? 0) : this.#offset
-    const messages = page.map(({ message, offset, storedMs, channels }) => {
-      const { channel, head, tail, attributes, publisher } = message
-      const provenance = { publisher, ageMs: this.tenant.reader.serverMs - storedMs }
-      return onChannels({ channel, head, tail, id: log.idAt(offset), late: false, attributes, provenance }, channels)
-    })
     // With a single channel, a plain cursor is enough to continue a `last:N` read. Every message after the first one
     // returned is also among the last N, so the client's later requests can simply read forwards.
     const isSingle = this.poll.channels.length === 1 && this.#globs.length === 0
-    const cursor = cursorAt(offset, count, isSingle ? 0 : upTo)
-    const delivery = context.results.makeDelivery(messages, cursor, this.#gap, messages[0]?.id)
+    const cursorAfter = (offset: number): string =>
+      cursorAt(offset, count, count ? (isSingle ? 0 : upTo) : this.#excused)
+    const messages = page.map(({ message, offset, storedMs, channels }) => {
+      const { channel, head, tail, attributes, publisher } = message
+      const provenance = { publisher, ageMs: this.tenant.reader.serverMs - storedMs }
+      // The id of a value that is older than the stream must let the subscriber continue without a gap, too.
+      const id = message.lastValue ? cursorAfter(offset) : log.idAt(offset)
+      return onChannels({ channel, head, tail, id, late: false, attributes, provenance }, channels)
+    })
+    const delivery = context.results.makeDelivery(messages, cursorAfter(offset), this.#gap, messages[0]?.id)
     return offset < this.tip ? { ...delivery, more: true } : delivery
   }
 
@@ -560,6 +606,21 @@ class Findings {
     return true
   }
 
+  /** Adds last values, oldest first. One more than fits is enough for `firstPage` to cut the delivery short. */
+  addValues(values: readonly Entry[]): void {
+    const { reader, context } = this.tenant
+    let bytes = 0
+    for (const entry of values.slice(0, this.poll.limit + 1)) {
+      const { message, offset, storedMs } = toSaved(
+        entry,
+        reader.serverMs - (context.results.nowMs - entry.acceptedAtMs),
+      )
+      this.#all.add({ message, offset, storedMs, channels: [entry.channel] })
+      if (bytes > this.bytesMax) return
+      bytes += entry.contentBytes
+    }
+  }
+
   #remove(found: Found, name: string): void {
     found.channels = found.channels.filter((each) => each !== name)
     if (found.channels.length === 0 && this.#all.delete(found)) this.bytes -= bytesOf(found.message)
@@ -572,8 +633,8 @@ class Findings {
   endWindow(isEarliest: boolean): void {
     for (const [name, before] of this.wanted) {
       const count = before + (this.#newest.get(name)?.length ?? 0)
-      const isState = this.#newest.has(name) && this.#rules.of(this.tenant.name, name).isState
-      if (isEarliest || isState || count >= this.last) this.wanted.delete(name)
+      const { isState, lastsMs } = this.#rules.of(this.tenant.name, name)
+      if (isEarliest || lastsMs || (isState && this.#newest.has(name)) || count >= this.last) this.wanted.delete(name)
       else this.wanted.set(name, count)
     }
     this.#newest.clear()

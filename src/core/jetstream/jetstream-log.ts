@@ -4,6 +4,7 @@
 // standbys, and a node's CPU and memory use depend only on the tenants of its own clients.
 
 import { isLeaseTenant, leaseTenantOf, occupancyTenant, publicTenantOf } from '../channels/names.js'
+import { revocationTenant } from '../channels/revocations.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
 import { overloaded, overUserQuota, type Refusal } from '../errors.js'
@@ -145,12 +146,13 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   get unready(): string | undefined {
     if (this.draining) return 'this node is stopping'
     if (this.#isLongAway) return this.away?.reason
-    if (this.isStarting) return this.loading?.reason ?? 'this node is asking the other nodes for their tenants'
+    if (this.isStarting || this.loading)
+      return this.loading?.reason ?? 'this node is asking the other nodes for their tenants'
     let reason: string | undefined
     for (const { name, failure, reader, usedMs, standbyMs } of this.#tenants.values()) {
       // Ignore tenants that this node has loaded only so that other nodes' clients can fail over to it. Their state
       // does not affect this node's own clients.
-      if (isLeaseTenant(name) || standbyMs - usedMs > tenantLimits.idleMs) continue
+      if (isInternal(name) || standbyMs - usedMs > tenantLimits.idleMs) continue
       // After a NATS outage, a stream accepts no publishes until this node has reopened it.
       if (!failure && !reader.loadsSlowly && reader.checkedMs >= this.#outageMs) return undefined
       reason ??= `${name}: ${failure?.reason ?? 'the tenant is still being loaded from JetStream'}`
@@ -163,6 +165,11 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   get loading(): Refusal | undefined {
+    const reader = this.#tenants.get(revocationTenant)?.reader
+    if (this.context.options.hasUsers && !reader?.isLoaded)
+      return (
+        this.away ?? { code: 'not_ready', reason: `this node is loading the revocations: ${reader?.reason || 'wait'}` }
+      )
     if (this.#awaited.size === 0) return undefined
     return { code: 'not_ready', reason: 'this node is still loading the tenants of the other nodes from JetStream' }
   }
@@ -231,6 +238,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const tenant = new StreamTenant(detachString(name), this, this.context, chargedTo)
     this.#tenants.set(tenant.name, tenant)
     if (chargedTo instanceof StreamTenant) chargedTo.leases = tenant
+    // Try to create the stream of revocations before believing that there is none, which would admit banned users.
+    tenant.reader.creates = name === revocationTenant
     tenant.reader.open()
     return tenant
   }
@@ -259,9 +268,9 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return undefined
   }
 
-  /** The open tenants, without the internal tenants that hold presence leases. */
+  /** The open tenants, without the internal tenants that hold presence leases or revocations. */
   get #public(): readonly StreamTenant[] {
-    return [...this.#tenants.values()].filter(({ name }) => !isLeaseTenant(name))
+    return [...this.#tenants.values()].filter(({ name }) => !isInternal(name))
   }
 
   #sum(of: (tenant: StreamTenant) => number): number {
@@ -283,6 +292,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
         this.#connectedMs = this.now.ms
         this.#nodes.announce(this.now.ms)
         for (const { reader } of this.#touchAll()) reader.open()
+        if (this.context.options.hasUsers) this.#use(revocationTenant)
         break
       case 'away':
         this.#away = { reason: event.reason, sinceMs: this.#away?.sinceMs ?? this.now.ms }
@@ -341,7 +351,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     for (const tenant of this.#touchAll()) tenant.tick()
     for (const tenant of this.#public) {
       const idleMs = this.now.ms - Math.max(tenant.usedMs, tenant.standbyMs)
-      if (idleMs > tenantLimits.idleMs && tenant.publishing.size === 0) this.#close(tenant)
+      if (idleMs > tenantLimits.idleMs && tenant.publishing.size + tenant.saver.unsaved.size === 0) this.#close(tenant)
     }
     if (this.isStarting) this.#continueStart()
   }
@@ -441,6 +451,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return []
   }
 }
+
+const isInternal = (tenant: string): boolean => isLeaseTenant(tenant) || tenant === revocationTenant
 
 /** The interval between a node's announcements, as a multiple of `heartbeatMs`. */
 const heartbeatsPerAnnouncement = 4

@@ -5,12 +5,13 @@
 import type { Channel } from '../channels/channel.js'
 import { completeDedupKeys, type Repeat } from '../channels/dedup-keys.js'
 import { isPresenceName, plainName } from '../channels/names.js'
+import type { Retention } from '../channels/retention.js'
 import { findGap } from '../delivery/gaps.js'
 import { MessageStore } from '../delivery/message-store.js'
 import { type OriginStatus, ReadPosition, UnknownOrigins } from '../delivery/read-position.js'
 import { countMatches, listed } from '../delivery/unread.js'
 import type { LogContext } from '../engine.js'
-import type { StreamMessage } from '../jetstream-messages.js'
+import type { SavedValue, StreamMessage } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
 import { missing } from '../log/missing.js'
@@ -64,11 +65,17 @@ export class StreamLog {
    * result, for the poll that it has just examined.
    */
   lastRead = 0
+  /** The log position at which this node began to read. Earlier messages were deleted or older than it retains. */
+  loadedAfter = 0
   #defersAll = false
   /** The age of the message that is being committed, in milliseconds, by the clock of the NATS servers. */
   #ageMs = 0
 
-  constructor(readonly context: LogContext) {
+  /** `serverMs` returns the time by the clock of the NATS servers, by which last values expire. */
+  constructor(
+    readonly context: LogContext,
+    serverMs: () => number,
+  ) {
     const originStatus = (id: NodeId): OriginStatus => {
       if (!isStreamId(id)) return 'log_replaced'
       this.metNewer ||= id > this.origin.id
@@ -86,6 +93,7 @@ export class StreamLog {
     const mustPollAgain = (channels: readonly Channel[], before: Position): boolean =>
       this.#defersAll || findGap(channels, ReadPosition.at(this.store.orderedLog, before, unknownOrigins)) !== undefined
     this.store = new MessageStore({ ...context, unknownOrigins, mustPollAgain, ageMs: () => this.#ageMs })
+    this.store.orderedLog.clockMs = serverMs
     this.origin = this.store.orderedLog.add(noStream)
     this.missed(0)
   }
@@ -122,6 +130,18 @@ export class StreamLog {
     this.store.channels.touchAll()
   }
 
+  /** Commits those saved values that were among the unread stream messages up to `seq`, each at its own position. */
+  restore(saved: Iterable<SavedValue>, seq: number): void {
+    const { orderedLog } = this.store
+    const serverMs = orderedLog.clockMs()
+    const skipped = [...saved].filter(({ offset }) => offset > this.origin.committed && offset <= endOf(seq))
+    for (const { offset, storedMs, message } of skipped.sort((a, b) => a.offset - b.offset)) {
+      const run = this.origin.append(message, offset, offset, this.context.results.nowMs - (serverMs - storedMs))
+      orderedLog.commit(run)
+      this.store.adopt(run)
+    }
+  }
+
   /**
    * Commits the batch of messages that one JetStream message contains, and returns them. `ageMs` is the time since the
    * stream stored the batch.
@@ -135,7 +155,9 @@ export class StreamLog {
       const run = this.origin.append(message, offset, offset, now.ms - ageMs)
       run[0].dedupKey = complete(message.dedupKey)
       this.store.orderedLog.commit(run)
-      return { entry: run[0], first: this.store.commit(run) }
+      const first = this.store.commit(run)
+      if (message.lastValue) this.store.channels.markOldValue(message)
+      return { entry: run[0], first }
     })
     if (taken.length === 0) {
       this.origin.skip(endOf(seq), this.origin.time, now.ms)
@@ -162,12 +184,28 @@ export class StreamLog {
     // A request for the last N messages (`from=last`) may time out and return a cursor that continues its search. Serve
     // such a cursor from the JetStream stream, even if this node has the messages in memory.
     if (start.reported?.time && !start.missed) return start
-    const offset = Math.max(this.reached(start), endOf(first - 1))
+    // The node has all last values in memory.
+    if (this.#hasOnly(poll, ({ lastsMs }) => lastsMs !== undefined)) return undefined
+    const offset = Math.max(this.reached(start), endOf(first - 1), this.agedUpTo(poll))
     if (offset >= this.keptFrom(poll) || this.#keepsNewest(poll, start, offset)) return undefined
     const isDeleted = ({ losses }: Channel): boolean =>
       (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= offset
     if (start.isEarliest && this.store.channels.findAll(poll).some(isDeleted)) start.missed = 'evicted'
     return start
+  }
+
+  #hasOnly({ tenant, channels }: Poll, isWanted: (retention: Retention) => boolean): boolean {
+    return channels.every((name) => this.store.channels.rules.allOf(tenant, name).every(isWanted))
+  }
+
+  /**
+   * Returns a log position up to which all messages are too old for the poll's channels, or 0. It saves a search of the
+   * stream, which may keep a day of messages for the sake of other channels.
+   */
+  agedUpTo(poll: Poll): number {
+    const { retentionMs } = this.context.options
+    const isShortLived = this.#hasOnly(poll, ({ streamAgeMs = Number.POSITIVE_INFINITY }) => streamAgeMs <= retentionMs)
+    return isShortLived ? Math.max(this.loadedAfter, this.origin.expiredUpTo) : 0
   }
 
   /**
@@ -227,7 +265,7 @@ export class StreamLog {
 
   /** Returns the log position after which this node has all messages of the poll's channels in memory. */
   keptFrom(poll: Poll): number {
-    let offset = Math.max(this.origin.evictedUpTo, this.origin.prefixFloors.highest)
+    let offset = Math.max(this.origin.evictedUpTo, this.origin.expiredUpTo, this.origin.prefixFloors.highest)
     for (const { losses } of this.store.channels.findAll(poll))
       offset = Math.max(offset, losses.get(this.origin)?.seq ?? 0)
     return offset
@@ -248,3 +286,11 @@ export const endOf = (seq: number): number => (seq + 1) * offsetsPerBatch - 1
  * completely.
  */
 export const seqAfter = (offset: number): number => Math.floor((offset + 1) / offsetsPerBatch)
+
+/** Copies a last value out of the store, without its dedup key. */
+export const toSaved = (entry: Entry, storedMs: number): SavedValue => {
+  const { tenant, channel, head, tail, publisher, attributes, ttlMs, lastValue, origin, seq } = entry
+  const details = { ...(attributes && { attributes }), ...(ttlMs !== undefined && { ttlMs }) }
+  const message = { tenant, channel, head, tail, publisher, ...details, ...(lastValue && { lastValue }) }
+  return { stream: origin.id, offset: seq, storedMs, message }
+}

@@ -2,15 +2,18 @@
 // with the events from NATS, and asks it whether subscribers may be served. The reader passes on every stream message
 // exactly once and in order, or reports the message as deleted.
 import { describeTenant, isLeaseTenant } from '../channels/names.js'
+import { revocationTenant } from '../channels/revocations.js'
 import {
   type Delivery,
   deletedUpTo,
   type LogRequest,
+  type SavedValue,
   type StreamDescription,
   type TenantEvent,
 } from '../jetstream-messages.js'
 import type { StreamStatus } from '../status.js'
 import type { TenantContext } from './history.js'
+import { endOf } from './stream-log.js'
 
 /**
  * The NATS consumer is restarted if nothing has arrived from the server for this long. The server sends a message or a
@@ -85,8 +88,9 @@ export class StreamReader {
   #epoch = 0
   #delivery = 0
   #heardMs = 0
-  /** When this node asked NATS to create the current consumer. */
+  /** When the current read began, and when this node asked NATS to create its consumer. */
   #readMs = 0
+  #consumerMs = 0
   #checkAtMs = Number.NEGATIVE_INFINITY
   #pauseMs = pauseMs.first
   /** When the pending `open` request was sent. Undefined if none is pending. */
@@ -112,6 +116,13 @@ export class StreamReader {
   #stuckAt = 0
   /** The sequence number of the last message that this node had read when it sent the latest `open` request. */
   #readAtOpen = 0
+  /**
+   * The saved last values, by channel, while the stream is loaded. They take the place of the skipped messages up to
+   * `upTo`, where the stream ended before they were fetched.
+   */
+  #saved: { readonly upTo: number; readonly values: Map<string, SavedValue> } | undefined
+  /** True if messages must be skipped, so that the saved last values must be fetched before the next read. */
+  #needsValues = false
 
   constructor(readonly tenant: StreamListener) {}
 
@@ -120,6 +131,10 @@ export class StreamReader {
    */
   get isOpen(): boolean {
     return this.isLoaded && this.stream !== undefined
+  }
+
+  get hasValues(): boolean {
+    return this.tenant.name === revocationTenant || this.tenant.log.store.channels.lastValues.isInUse
   }
 
   /** The current time by the clock of the NATS servers. */
@@ -253,6 +268,9 @@ export class StreamReader {
       case 'broken':
         this.#failed(event.reason)
         break
+      case 'restored':
+        this.#restored(event)
+        break
       case 'reading':
         this.#begin(event)
         break
@@ -299,6 +317,7 @@ export class StreamReader {
     this.stream = undefined
     this.isLoaded = false
     this.next = 0
+    this.#saved = undefined
     this.tenant.reset()
   }
 
@@ -341,7 +360,26 @@ export class StreamReader {
     this.#epoch = this.tenant.shared.takeNumber()
     this.#pending = Number.POSITIVE_INFINITY
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
+    const upTo = this.stream?.last ?? 0
+    if (this.hasValues && (this.#needsValues || (this.next === 0 && upTo > 0))) {
+      this.#needsValues = true
+      this.#saved = { upTo, values: new Map() }
+      this.#ask({ type: 'restore', tenant: this.tenant.name, epoch: this.#epoch, from: 1 })
+    } else this.#startConsumer()
+  }
+
+  #restored({ values, next, epoch }: Extract<TenantEvent, { type: 'restored' }>): void {
+    this.#heardMs = this.#nowMs
+    for (const value of values)
+      if (value.stream === this.stream?.id) this.#saved?.values.set(value.message.channel, value)
+    this.#needsValues = next !== undefined
+    if (next === undefined) this.#startConsumer()
+    else this.#ask({ type: 'restore', tenant: this.tenant.name, epoch, from: next })
+  }
+
+  #startConsumer(): void {
     const { name, context } = this.tenant
+    this.#consumerMs = this.#nowMs
     // Compute the start time from the timestamp of the stream's last message, and not from this node's clock, which may
     // be wrong.
     const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - context.options.retentionMs - marginMs)
@@ -359,17 +397,13 @@ export class StreamReader {
     // Assume that the NATS server read its clock just after the request was sent, not when the response arrived. The
     // response may have been queued behind many messages, and using its arrival time would make all those messages seem
     // younger than they are.
-    this.#offsetMs = serverMs - this.#readMs
+    this.#offsetMs = serverMs - this.#consumerMs
     if (stream !== this.stream?.id) {
       this.#openAgain()
       return
     }
     this.#heardMs = this.#nowMs
-    if (this.next === 0) {
-      this.next = from
-      this.tenant.log.missed(from - 1)
-    } else this.#pass(from)
-    this.#finishLoading()
+    if (this.#pass(from)) this.#finishLoading()
   }
 
   #arrived(messages: readonly Delivery[]): void {
@@ -382,7 +416,7 @@ export class StreamReader {
       }
       this.#delivery = message.delivery
       if (message.seq < this.next) continue
-      this.#pass(message.seq)
+      if (!this.#pass(message.seq)) return
       this.next = message.seq + 1
       const ageMs = this.#measureAge(message)
       this.#reach(ageMs)
@@ -412,17 +446,30 @@ export class StreamReader {
     if (this.state !== 'loading') this.#lagMs = ageMs
   }
 
-  /** Skips ahead to `seq`, because the stream has deleted the unread messages before it. */
-  #pass(seq: number): void {
-    if (seq <= this.next) return
-    this.tenant.shared.counters.stream_holes += seq - this.next
+  /**
+   * Skips ahead to `seq`, because the unread messages before it are old or deleted, and restores the last values among
+   * them. Returns false if the read must begin again, because those values have not been fetched.
+   */
+  #pass(seq: number): boolean {
+    if (seq <= this.next) return true
+    const { log, shared } = this.tenant
+    if (this.hasValues && seq - 1 > (this.#saved?.upTo ?? 0)) {
+      this.#needsValues = true
+      this.#openAgain()
+      return false
+    }
+    if (this.next === 0) log.loadedAfter = endOf(seq - 1)
+    else shared.counters.stream_holes += seq - this.next
     this.next = seq
-    this.tenant.log.missed(seq - 1)
+    log.restore(this.#saved?.values.values() ?? [], seq - 1)
+    log.missed(seq - 1)
+    return true
   }
 
   #finishLoading(): void {
     if (this.state !== 'loading' || this.#delivery < this.#pending) return
-    this.#pass(this.#deletedUpTo + 1)
+    if (!this.#pass(this.#deletedUpTo + 1)) return
+    this.#saved = undefined
     this.#reach(this.#nowMs - this.checkedMs)
     // Start with a nonzero lag, because the messages that were stored during the initial load are still unread.
     this.#lagMs = this.#nowMs - this.#currentMs

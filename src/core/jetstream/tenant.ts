@@ -22,6 +22,7 @@ import type { Outcome, Poll, Publish, Subscriber } from '../step.js'
 import { type SharedState, StreamHistory } from './history.js'
 import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
 import { interruption, outageMs, StreamReader } from './stream-reader.js'
+import { ValueSaver } from './values.js'
 
 /**
  * How long requests to join a presence room are refused after writing a presence lease to NATS has failed. The first
@@ -43,6 +44,7 @@ export class StreamTenant {
   log: StreamLog
   readonly reader: StreamReader
   readonly history: StreamHistory
+  readonly saver: ValueSaver
   readonly publishing: Publishing
   /** The internal tenant that holds this tenant's presence leases. It is undefined until presence is used. */
   leases: StreamTenant | undefined
@@ -88,7 +90,8 @@ export class StreamTenant {
     readonly chargedTo: string | StreamTenant | undefined,
   ) {
     this.usedMs = context.results.nowMs
-    this.log = new StreamLog(context)
+    this.log = new StreamLog(context, () => this.reader.serverMs)
+    this.saver = new ValueSaver(this)
     this.reader = new StreamReader(this)
     this.history = new StreamHistory(this)
     this.#stores = new StoreRequests(this)
@@ -98,7 +101,7 @@ export class StreamTenant {
       channels: () => this.log.store.channels,
       refusal: () => shared.away ?? this.#refusal,
       isOpen: () => this.reader.isOpen,
-      replicas: () => this.#replicas,
+      replicas: () => this.replicas,
       unconfirmedBytes: () => shared.unconfirmed.bytes,
       total: shared.unconfirmed,
     })
@@ -166,7 +169,7 @@ export class StreamTenant {
    * The number of replicas that an acknowledged message has: a majority of the stream's replicas. It is Infinity until
    * the stream is open, so that `minReplicas` refuses nothing prematurely.
    */
-  get #replicas(): number {
+  get replicas(): number {
     const { stream } = this.reader
     return stream ? Math.floor(stream.replicas / 2) + 1 : Number.POSITIVE_INFINITY
   }
@@ -251,6 +254,8 @@ export class StreamTenant {
     this.reader.heard(event)
     this.#stores.heard(event)
     this.history.heard(event)
+    this.saver.heard(event)
+    this.saver.send()
     if (log === this.log) log.store.subscribers.wake(before, true)
     // If the stream has just finished loading, resume the polls that were waiting for it. Do so after `wake` has pushed
     // the loaded messages to subscribers. In the opposite order, the resumed polls would get those messages twice.
@@ -262,6 +267,7 @@ export class StreamTenant {
     this.reader.tick()
     this.#stores.retry(nowMs)
     this.history.tick()
+    this.saver.send()
     this.publishing.expire(nowMs)
     if (this.waiting > 0) this.usedMs = nowMs
     const refused = this.failure ? 'all' : this.leases?.leaseFailure && 'members'
@@ -281,7 +287,9 @@ export class StreamTenant {
     const committed = this.log.take(message, ageMs, this.shared.now)
     const isList = !isLeaseTenant(this.name) && isPresenceName(message.batch?.messages[0]?.channel ?? '')
     if (isList && !this.reader.isLoaded) this.#correctedMs = Number.POSITIVE_INFINITY
-    if (message.batch) this.#stores.committed(message.batch, committed, this.#replicas)
+    for (const { channel, lastValue } of message.batch?.messages ?? [])
+      if (lastValue) this.saver.committed(channel, message.storedMs)
+    if (message.batch) this.#stores.committed(message.batch, committed)
   }
 
   /**
@@ -293,7 +301,7 @@ export class StreamTenant {
     this.log.store.subscribers.end()
     this.log.store.channels.close()
     this.#stores.pending.expire(Number.POSITIVE_INFINITY)
-    this.log = new StreamLog(this.context)
+    this.log = new StreamLog(this.context, () => this.reader.serverMs)
   }
 
   /**
@@ -344,6 +352,8 @@ interface StoreRequest {
   readonly publish: PendingPublish
   readonly request: Extract<LogRequest, { type: 'store' }>
   readonly bytes: number
+  /** The channels whose last values must be saved before the publish is acknowledged. */
+  readonly channels: readonly string[]
   /** True if an attempt has failed in a way that may still have stored the messages, such as a timeout. */
   maybeStored: boolean
   /** When the request is due to be sent again. */
@@ -358,6 +368,8 @@ interface StoreRequest {
  */
 class StoreRequests implements PublishLog {
   readonly pending: PendingPublishes
+  /** The first attempt of a retried publish may have stored a last value without saving it. */
+  readonly settlesRepeats = true
   readonly #requests = new Map<number, StoreRequest>()
   /** The requests whose last attempt has failed, and that will be sent again after a pause. */
   readonly #retries = new Set<StoreRequest>()
@@ -383,19 +395,27 @@ class StoreRequests implements PublishLog {
     return nextMs
   }
 
-  append(publish: PendingPublish, blocks: readonly Block[]): void {
-    const { name, context, reader, shared } = this.tenant
+  append(publish: PendingPublish, blocks: readonly Block[], _ack: unknown, all: readonly Block[]): void {
+    const { name, context, reader, shared, log, saver } = this.tenant
+    const { lastValues } = log.store.channels
+    const channels = reader.hasValues ? all.flatMap(({ channel, columns }) => columns?.channels ?? channel) : []
+    this.pending.add(publish)
+    if (blocks.length === 0) {
+      this.#acknowledge(publish, channels)
+      saver.send()
+      return
+    }
     // Store the messages individually rather than as blocks (merged groups of similar messages), because a read of old
     // messages must be able to select single messages.
-    const fresh = splitAll(blocks).map(detachBlock)
+    const single = splitAll(blocks).map(detachBlock)
+    const fresh = reader.hasValues ? single.map((message) => lastValues.mark(message, reader.serverMs)) : single
     const number = shared.takeNumber()
     const token = `${context.self}${number}`
     const batch = { token, seen: reader.next - 1, messages: fresh }
     const request = { type: 'store', tenant: name, ticket: number, id: token, batch } as const
     const bytes = sizeOfAll(blocks)
     publish.firstSeq = number
-    this.#requests.set(number, { publish, request, bytes, maybeStored: false, retryAtMs: 0, reason: '' })
-    this.pending.add(publish)
+    this.#requests.set(number, { publish, request, bytes, channels, maybeStored: false, retryAtMs: 0, reason: '' })
     shared.unconfirmed.bytes += bytes
     this.#send(request)
   }
@@ -408,13 +428,19 @@ class StoreRequests implements PublishLog {
   }
 
   /** Completes the publish that a batch belongs to, now that this node has read the batch back from the stream. */
-  committed({ token }: StreamBatch, messages: readonly CommittedMessage[], replicas: number): void {
+  committed({ token }: StreamBatch, messages: readonly CommittedMessage[]): void {
     const { self } = this.tenant.context
     const stored = token.startsWith(self) ? this.#requests.get(Number(token.slice(self.length))) : undefined
     if (!stored) return
     this.stalledMs = Number.POSITIVE_INFINITY
     for (const [i, { entry, first }] of messages.entries()) stored.publish.confirm(i, [entry], first)
-    this.#settle(stored, stored.publish.outcome(replicas))
+    this.#remove(stored)
+    this.#acknowledge(stored.publish, stored.channels)
+  }
+
+  #acknowledge(publish: PendingPublish, channels: readonly string[]): void {
+    const { saver, replicas } = this.tenant
+    saver.settleWhenSaved(publish, channels, () => this.pending.settle(publish, publish.outcome(replicas)))
   }
 
   heard(event: TenantEvent): void {
@@ -466,11 +492,13 @@ class StoreRequests implements PublishLog {
     this.tenant.shared.unconfirmed.bytes -= stored.bytes
   }
 
-  #timedOut({ firstSeq }: PendingPublish): Outcome {
-    const stored = this.#requests.get(firstSeq)
+  #timedOut(publish: PendingPublish): Outcome {
+    const { saver } = this.tenant
+    const stored = this.#requests.get(publish.firstSeq)
+    const cause = saver.waiters.delete(publish) ? saver.reason : stored?.reason
     const hasFailed = stored !== undefined && this.#retries.has(stored) && !stored.maybeStored
     if (stored) this.#remove(stored)
-    const why = stored?.reason ? ` (${stored.reason})` : ''
+    const why = cause ? ` (${cause})` : ''
     if (hasFailed) {
       const reason = `JetStream did not accept the message${why}; nothing was published`
       return { ok: false, code: 'not_ready', reason, unknown: false }

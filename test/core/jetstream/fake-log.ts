@@ -1,10 +1,12 @@
 import { namesIn } from '../../../src/core/channels/names.js'
-import type {
-  Announcement,
-  LogEvent,
-  LogRequest,
-  StreamMessage,
-  StreamPage,
+import {
+  type Announcement,
+  type LogEvent,
+  type LogRequest,
+  replaces,
+  type SavedValue,
+  type StreamMessage,
+  type StreamPage,
 } from '../../../src/core/jetstream-messages.js'
 import { makeStreamId, type NodeId } from '../../../src/core/log/node-id.js'
 
@@ -74,7 +76,14 @@ export class FakeLog {
   /** The size that a stream reports for each of its messages. */
   messageBytes = 0
   /** Why the servers refuse to create the stream of a tenant, or to store in it. */
-  readonly refusals = { create: new Map<string, string>(), store: new Map<string, string>() }
+  readonly refusals = {
+    create: new Map<string, string>(),
+    store: new Map<string, string>(),
+    save: new Map<string, string>(),
+  }
+  /** The saved last values of all tenants, in the order in which they were written. */
+  saved: { readonly seq: number; readonly value: SavedValue }[] = []
+  #savedLast = 0
   /** The tenants whose streams have no leader. Requests for them get no answer, and their readings are silent. */
   readonly leaderless = new Set<string>()
   /** Gets each announcement of a node. */
@@ -125,6 +134,17 @@ export class FakeLog {
         else line.events.push({ type: 'fetch_failed', tenant, fetch, reason: 'stream not found' })
         break
       }
+      case 'save':
+        line.events.push(this.#save(request))
+        break
+      case 'restore': {
+        const { tenant, epoch, from } = request
+        const rest = this.saved.filter(({ seq, value }) => seq >= from && value.message.tenant === tenant)
+        const values = rest.slice(0, this.pageSize).map(({ value }) => value)
+        const next = rest[this.pageSize]?.seq
+        line.events.push({ type: 'restored', tenant, epoch, values, ...(next && { next }) })
+        break
+      }
       case 'announce':
         this.onAnnouncement(request.announcement)
         break
@@ -152,6 +172,19 @@ export class FakeLog {
         line.events.push({ type: 'arrived', tenant, epoch, messages })
       }
     }
+  }
+
+  #save({ tenant, ticket, values }: Extract<LogRequest, { type: 'save' }>): LogEvent {
+    const failure = this.refusals.save.get(tenant)
+    if (failure !== undefined) return { type: 'saved', tenant, ticket, failure }
+    for (const value of values) {
+      const old = this.saved.find(
+        ({ value: { message } }) => message.tenant === tenant && message.channel === value.message.channel,
+      )
+      if (!old || replaces(value, old.value))
+        this.saved = [...this.saved.filter((each) => each !== old), { seq: ++this.#savedLast, value }]
+    }
+    return { type: 'saved', tenant, ticket }
   }
 
   #open({ tenant, creates }: Extract<LogRequest, { type: 'open' }>): LogEvent {

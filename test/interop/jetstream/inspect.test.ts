@@ -34,6 +34,5 @@ test('on JetStream, a node answers for the clients and tenants of the others', {
     found.push(...page.messages.map(({ sender, text }) => `${sender} ${JSON.parse(text).n}`))
     from = page.next
   }
-  await t.rejects(bus.revoke('eve'), { name: 'RefusedError', message: /--revoked-tokens/ })
   t.strictSame(found, ['ann 1', 'ann 2', 'ann 3'])
 })

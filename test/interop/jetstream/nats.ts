@@ -73,7 +73,9 @@ export class NatsServer {
   }
 
   async start(): Promise<void> {
-    this.#process = spawn(requirePackage('nats-server'), ['-c', this.#config], { stdio: 'ignore' })
+    this.#process = spawn(process.env['CARILLON_NATS_SERVER'] ?? requirePackage('nats-server'), ['-c', this.#config], {
+      stdio: 'ignore',
+    })
     this.#killOnExit.hold(this.#process.pid ?? 0)
     await until(`${this.place.name} listens`, () => listens(this.port))
   }

@@ -1,0 +1,109 @@
+// Saves the last values of one tenant in a second stream, which keeps only the newest message of each channel. The
+// tenant's own stream gives the values their order, but deletes them when it is full or they are old. `StreamTenant`
+// reports each committed value here, and `StreamReader` restores the saved values before it skips any messages.
+import type { PendingPublish } from '../admission.js'
+import type { SavedValue, TenantEvent } from '../jetstream-messages.js'
+import type { Entry } from '../log/record-store.js'
+import type { TenantContext } from './history.js'
+import { toSaved } from './stream-log.js'
+
+export const saveLimits = {
+  /**
+   * A node that has not accepted a value saves it after this time, in case the accepting node has died. Usually the
+   * value is saved by then, and NATS is only asked for it.
+   */
+  repairMs: 5000,
+  /** No further publishes or repairs are added to a request once it has this many values or bytes. */
+  count: 256,
+  bytes: 2 ** 20,
+  /** The delay before a request is repeated if it has failed, and if it has no response. */
+  retryMs: 200,
+  silentMs: 10_000,
+}
+
+/** A publish that is acknowledged by calling `settle`, as soon as the values of its channels are saved. */
+interface Waiter {
+  readonly channels: readonly string[]
+  settle(): void
+}
+
+/** Saves values with one request at a time, so that the publishes which arrive meanwhile share the next request. */
+export class ValueSaver {
+  /** The publishes that wait for their values, oldest first. */
+  readonly waiters = new Map<PendingPublish, Waiter>()
+  /** The channels whose current value may not be saved yet, in the order in which their repair is due. */
+  readonly unsaved = new Map<string, { readonly storedMs: number; readonly dueMs: number }>()
+  /** Why the last request failed, or '' if it succeeded. */
+  reason = ''
+  #request: { ticket: number; untilMs: number; publishes: PendingPublish[]; offsets: Map<string, number> } | undefined
+
+  constructor(readonly tenant: TenantContext) {}
+
+  committed(channel: string, storedMs: number): void {
+    const { dueMs = this.tenant.context.results.nowMs + saveLimits.repairMs } = this.unsaved.get(channel) ?? {}
+    this.unsaved.set(channel, { storedMs, dueMs })
+  }
+
+  /** Settles a publish on these channels now, or as soon as the channels' values are saved. */
+  settleWhenSaved(publish: PendingPublish, channels: readonly string[], settle: () => void): void {
+    if (channels.some((channel) => this.unsaved.has(channel))) this.waiters.set(publish, { channels, settle })
+    else settle()
+  }
+
+  heard(event: TenantEvent): void {
+    const request = this.#request
+    if (event.type !== 'saved' || event.ticket !== request?.ticket) return
+    const { nowMs } = this.tenant.context.results
+    this.reason = event.failure ?? ''
+    request.untilMs = nowMs + saveLimits.retryMs
+    if (event.failure !== undefined) return
+    this.#request = undefined
+    for (const [channel, offset] of request.offsets) {
+      const { storedMs } = this.unsaved.get(channel) ?? {}
+      this.unsaved.delete(channel)
+      if (storedMs !== undefined && this.#valueOf(channel)?.seq !== offset) this.committed(channel, storedMs)
+    }
+    for (const publish of request.publishes) {
+      this.waiters.get(publish)?.settle()
+      this.waiters.delete(publish)
+    }
+  }
+
+  #valueOf(channel: string): Entry | undefined {
+    return this.tenant.log.store.channels.find(this.tenant.name, channel)?.value
+  }
+
+  /** Sends the next request, unless one is in flight or nothing is due. */
+  send(): void {
+    const { name: tenant, context, shared } = this.tenant
+    const { nowMs } = context.results
+    if (this.unsaved.size + this.waiters.size === 0 || nowMs < (this.#request?.untilMs ?? nowMs)) return
+    const values = new Map<string, SavedValue>()
+    const publishes: PendingPublish[] = []
+    let bytes = 0
+    const isFull = (share: number): boolean =>
+      values.size >= share * saveLimits.count || bytes >= share * saveLimits.bytes
+    const add = (channel: string): void => {
+      const [entry, unsaved] = [this.#valueOf(channel), this.unsaved.get(channel)]
+      if (!entry) this.unsaved.delete(channel)
+      if (!entry || !unsaved || values.has(channel)) return
+      values.set(channel, toSaved(entry, unsaved.storedMs))
+      bytes += entry.contentBytes
+    }
+    for (const [publish, { channels }] of this.waiters) {
+      // Leave half of the request to repairs, so that steady publishing cannot postpone them.
+      if (isFull(1 / 2)) break
+      publishes.push(publish)
+      for (const channel of channels) add(channel)
+    }
+    for (const [channel, { dueMs }] of this.unsaved) {
+      if (isFull(1) || dueMs > nowMs) break
+      add(channel)
+    }
+    if (values.size + publishes.length === 0) return
+    const ticket = shared.takeNumber()
+    const offsets = new Map([...values].map(([channel, { offset }]) => [channel, offset]))
+    this.#request = { ticket, untilMs: nowMs + saveLimits.silentMs, publishes, offsets }
+    context.results.emit({ type: 'log', request: { type: 'save', tenant, ticket, values: [...values.values()] } })
+  }
+}

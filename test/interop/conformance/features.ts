@@ -1,0 +1,259 @@
+// The table of public features, each as an application uses it. `conformance.test.ts` runs every row on every kind of
+// node and transport, all at the same time. A row may depend on `isJetStream` only for a difference that
+// docs/integrations/jetstream.md lists.
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Test } from 'tap'
+import type { BusEvent, Client, History } from '../../../src/client/index.js'
+import { signToken, type TokenClaims } from '../../../src/index.js'
+import { Sdk } from '../../support/centrifugo.js'
+import { jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
+import { until as untilWithin } from '../../support/until.js'
+
+export interface Place {
+  /** The node and the transport that are tested, and another node of the same cluster. */
+  readonly way: Way
+  readonly elsewhere: Way
+  readonly isJetStream: boolean
+  /** Returns a name for a channel, a room or a user that no other case uses. */
+  at(name: string): string
+  /** A client at `way` that may publish and subscribe to all channels of `at`. */
+  readonly bus: Client
+  /** Returns a client with a token of these claims. */
+  client(claims: TokenClaims, way?: Way): Client
+}
+
+const kept = 1200
+
+/** The options of all nodes. */
+export const options = {
+  retentionCount: kept,
+  channelRetention: ['*:state=newest', '*:value:*=newest:30d', '*:brief=100:1s', '*:inbox=100:24h'],
+  trackUsers: true,
+  trackChannels: ['*:feed'],
+  presenceGrace: 1,
+}
+
+const until: typeof untilWithin = (what, question) => untilWithin(what, question, 120_000)
+const numbers = (count: number, first = 0): number[] => Array.from({ length: count }, (_, n) => first + n)
+const numbersIn = ({ messages }: History): unknown[] => messages.map(({ message }) => message['n'])
+
+export const features: Readonly<Record<string, (t: Test, place: Place) => Promise<void>>> = {
+  'two nodes deliver one order, and a cursor resumes at either': async (t, { bus, at, client, elsewhere }) => {
+    const other = client({ publish: at('*'), subscribe: at('*') }, elsewhere)
+    const got = [bus, other].map((): BusEvent[] => [])
+    for (const [i, each] of [bus, other].entries())
+      await each.subscribe([at('a'), at('b')], (event) => got[i]?.push(event)).ready
+    await Promise.all(numbers(40).map((n) => (n % 2 ? bus : other).publish(at(n % 3 ? 'a' : 'b'), { n })))
+    await until('all messages', () => got.every(({ length }) => length >= 40))
+    const [order = [], same] = got.map((events) => events.map(({ message }) => message?.['n']))
+    t.strictSame(same, order)
+    const rest = await bus.history([at('a'), at('b')], { from: got[1]?.[9]?.id })
+    t.strictSame(numbersIn(rest), order.slice(10))
+  },
+
+  'an SDK of Centrifugo publishes, joins a room, and recovers at another node': async (t, place) => {
+    const { at, way, elsewhere, bus } = place
+    const room = `presence:${at('room')}`
+    const claims = { sub: at('ann'), publish: [at('*'), room], subscribe: [at('*'), room] }
+    const options = { token: await signToken(claims, jwtSecret) }
+    const first = new Sdk(t, elsewhere.url, way.transport === 'ws' ? 'json' : 'protobuf', options)
+    const before = await first.subscribe(at('a'))
+    await first.publish(at('a'), { n: 0 })
+    const { offset } = await before.publications.nth(0)
+    first.client.disconnect()
+    await Promise.all(numbers(100, 1).map((n) => bus.publish(at('a'), { n })))
+    const second = new Sdk(t, way.url, first.encoding, options)
+    const after = await second.subscribe(at('a'), { since: { epoch: 'unused', offset } })
+    t.match(after.confirmations.items, [{ recovered: true }])
+    await bus.publish(at('a'), { n: 101 })
+    t.strictSame(await after.numbers(101), numbers(101, 1))
+    const { events } = await second.subscribe(room, { joinLeave: true })
+    t.match(await events.nth(1), { type: 'join', info: { user: at('ann') } })
+  },
+
+  'a retry with the same key is stored once': async (t, { bus, at, client, elsewhere }) => {
+    const claims = { sub: at('backend'), publish: at('*') }
+    const first = await client(claims, elsewhere).publish(at('a'), { n: 0 }, { key: 'k' })
+    const again = client(claims)
+    t.match(await again.publish(at('a'), { n: 0 }, { key: 'k' }), { id: first.id, duplicate: true })
+    await t.rejects(again.publish(at('a'), { n: 1 }, { key: 'k' }), { name: 'RefusedError' })
+    t.strictSame(numbersIn(await bus.history(at('a'))), [0])
+  },
+
+  'a pattern gives the past, one mark, and then future channels': async (t, { bus, at }) => {
+    await Promise.all(numbers(1100).map((n) => bus.publish(at(`orders.${n % 7}`), { n })))
+    await bus.publish(at('other'), { n: -1 })
+    const got: unknown[] = []
+    const wanted = { channels: at('orders.1'), patterns: [at('orders.*'), at('*.2')] }
+    const options = { from: 'earliest', backlog: 300, onCaughtUp: () => got.push('caught up') }
+    bus.subscribe(wanted, (event) => got.push(event.message?.['n']), options)
+    await until('the mark', () => got.includes('caught up'), 60_000)
+    await bus.publish(at('orders.new'), { n: 1100 })
+    await until('the new channel', () => got.includes(1100))
+    t.strictSame(got, [...numbers(1100), 'caught up', 1100])
+  },
+
+  'without a past, the mark comes at once': async (t, { bus, at }) => {
+    for (const from of ['now', 'earliest', 'last', (await bus.publish(at('other'), {})).id]) {
+      const handler = (): void => void t.fail('there is no event')
+      const mark = new Promise<void>((onCaughtUp) => bus.subscribe(at('a'), handler, { from, onCaughtUp }))
+      await t.resolves(mark)
+    }
+  },
+
+  'history ends at the present, and tells what is gone': async (t, { bus, at, isJetStream }) => {
+    const ids = await Promise.all(numbers(kept + 50).map((n) => bus.publish(at('a'), { n })))
+    const all = await bus.history(at('a'))
+    t.strictSame(numbersIn(all), isJetStream ? numbers(kept + 50) : numbers(kept, 50), 'a stream has no count')
+    t.equal(all.gap?.reason, isJetStream ? undefined : 'evicted')
+    const rest = await bus.history({ patterns: at('*') }, { from: ids.at(-3)?.id })
+    t.strictSame(numbersIn(rest), numbers(2, kept + 48))
+    t.equal(rest.gap, undefined)
+    await bus.publish(at('a'), { n: -1 })
+    t.strictSame(numbersIn(await bus.history(at('a'), { from: all.cursor })), [-1])
+    const none = await bus.history(at('b'), { from: 'last' })
+    await Promise.all(numbers(2).map((n) => bus.publish(at('b'), { n })))
+    t.strictSame(
+      numbersIn(await bus.history(at('b'), { from: none.cursor })),
+      [0, 1],
+      'the cursor of nothing is a position',
+    )
+  },
+
+  'last starts with the newest of each channel': async (t, { bus, at }) => {
+    await Promise.all(numbers(9).map((n) => bus.publish(at(['a', 'b', 'state'][n % 3] ?? ''), { n })))
+    t.strictSame(numbersIn(await bus.history({ patterns: at('*') }, { from: 'last' })), [6, 7, 8])
+    t.strictSame(numbersIn(await bus.history([at('a'), at('b')], { from: 'last:2' })), [3, 4, 6, 7])
+    const state = await bus.history(at('state'))
+    t.strictSame(numbersIn(state), [8], 'a replaced state is no gap')
+    t.equal(state.gap, undefined, 'a replaced state is no gap')
+  },
+
+  'a message on several channels comes once': async (t, { bus, at }) => {
+    const events: BusEvent[] = []
+    await bus.subscribe({ channels: at('b'), patterns: at('*c') }, (event) => events.push(event)).ready
+    const { id } = await bus.publish([at('c'), at('a'), at('b')], { n: 0 })
+    await bus.publish(at('b'), { n: 1 })
+    await until('both', () => events.length >= 2)
+    t.match(events, [{ id, channel: at('b'), channels: [at('b'), at('c')] }, { channels: undefined }])
+    const { messages } = await bus.history(at('a'))
+    t.strictSame(messages, [{ type: 'message', id, channel: at('a'), message: { message_id: id, n: 0 }, late: false }])
+    await t.rejects(bus.publish([at('a'), 'foreign'], {}), { code: 'forbidden' })
+  },
+
+  'a signal is not replayed after its time': async (t, { bus, at }) => {
+    const { cursor } = await bus.history(at('a'))
+    await bus.publish(at('a'), { n: 0 }, { ttlMs: 100 })
+    await bus.publish(at('a'), { n: 1 }, { ttlMs: 200_000 })
+    await sleep(200)
+    const history = await bus.history(at('a'), { from: cursor })
+    t.strictSame(numbersIn(history), [1])
+    t.equal(history.gap, undefined)
+  },
+
+  'a pattern needs its claim, and a right that covers it': async (t, { bus, at, client }) => {
+    const plain = client({ subscribe: at('*') })
+    await t.rejects(plain.history({ patterns: at('*') }), {
+      name: 'RefusedError',
+      code: 'forbidden',
+      message: /patterns/,
+    })
+    await t.rejects(bus.history({ patterns: '*' }), { code: 'forbidden' })
+    await bus.publish(at('a'), { n: 0 })
+    t.strictSame(numbersIn(await plain.history(at('*'))), [], 'a name is literal')
+  },
+
+  'last values come in one order with other messages, and can be deleted': async (t, { bus, at }) => {
+    const names = ['value:0', 'value:1', 'a', 'value:0', 'value:2', 'value:gone']
+    await Promise.all(names.map((name, n) => bus.publish(at(name), { n })))
+    await bus.publish(at('value:gone'), {}, { ttlMs: 1 })
+    await sleep(100)
+    t.strictSame(numbersIn(await bus.history({ patterns: at('*') }, { from: 'last' })), [1, 2, 3, 4])
+    const got: unknown[] = []
+    bus.subscribe({ patterns: at('value:*') }, (event) => got.push(event.message?.['n']), { from: 'last' })
+    await until('the values', () => got.includes(4))
+    await bus.publish(at('value:1'), { n: 6 })
+    await until('the update', () => got.includes(6))
+    t.strictSame(got, [1, 3, 4, 6])
+    await t.rejects(bus.publish([at('a'), at('value:0')], {}), { message: /has one channel/ })
+  },
+
+  'each channel has the age of its rule': async (t, { bus, at }) => {
+    const { cursor: from } = await bus.history(at('inbox'))
+    await Promise.all(['inbox', 'brief'].map((name, n) => bus.publish(at(name), { n })))
+    await sleep(1000)
+    await until('the gap', async () => (await bus.history(at('brief'), { from })).gap)
+    t.match(await bus.history(at('brief'), { from }), { messages: { length: 0 }, gap: { reason: 'evicted' } })
+    t.match(await bus.history(at('inbox'), { from }), { messages: [{ message: { n: 0 } }], gap: undefined })
+  },
+
+  'room members join, change their state and leave': async (t, { at, client, elsewhere }) => {
+    const [room, ann] = [at('room'), at('ann')]
+    const events: string[] = []
+    await client({ subscribe: 'presence:*' }, elsewhere).presence(room, {
+      onJoin: ({ info }) => events.push(`+${info?.['name']}`),
+      onUpdate: ({ state }) => events.push(`${state?.['status']}`),
+      onLeave: ({ id }) => events.push(`-${id}`),
+    }).ready
+    const bus = client({ sub: ann, info: { name: 'Ann' }, subscribe: 'presence:*', publish: 'presence:*' })
+    const member = bus.presence(room, { member: ann })
+    await until('the join', () => events.length > 0)
+    await member.update({ status: 'busy' })
+    await until('the state', () => events.length > 1)
+    await member.close()
+    await until('the leave', () => events.length > 2)
+    t.strictSame(events, ['+Ann', 'busy', `-${ann}`])
+  },
+
+  'occupancy follows users and channels': async (t, { at, client, elsewhere }) => {
+    const [user, feed] = [at('ann'), at('feed')]
+    const backend = client({ occupancy: true, publish: '*' }, elsewhere)
+    const events: string[] = []
+    await backend.watchChannels(feed, ({ type }) => events.push(type)).ready
+    const shows = (status: string, count: number) =>
+      until(status, async () => {
+        const { users, channels } = await backend.occupancy({ users: [user], channels: [feed] })
+        return users[user] === status && channels[feed] === count
+      })
+    const bus = client({ sub: user, subscribe: feed })
+    await bus.subscribe(feed, () => {}).ready
+    await shows('online', 1)
+    await until('the first event', () => events.length > 0)
+    await bus.close()
+    await shows('offline', 0)
+    await until('the second event', () => events.length > 1)
+    t.strictSame(events, ['occupied', 'vacated'])
+  },
+
+  'a revocation refuses older tokens, and a ban all until it is lifted': async (t, { at, client, way, elsewhere }) => {
+    const claims = { sub: at('eve'), subscribe: at('*') }
+    const backend = client({ revoke: true }, elsewhere)
+    const statusWith = async (token: string | Promise<string>): Promise<number> => {
+      const body = JSON.stringify({ channels: [at('a')], timeout: 0 })
+      const headers = { authorization: `Bearer ${await token}`, 'content-type': 'application/json' }
+      const response = await fetch(`${way.url}/main/bus/poll`, { method: 'POST', headers, body })
+      await response.text()
+      return response.status
+    }
+    const old = await signToken(claims, jwtSecret)
+    t.equal(await statusWith(old), 200)
+    await backend.revoke(claims.sub)
+    await until('the old token is refused', async () => (await statusWith(old)) === 401)
+    const states: string[] = []
+    await client(claims).subscribe(at('a'), () => {}, { onStatus: ({ type }) => states.push(type) }).ready
+    await backend.revoke(claims.sub, { ban: 'forever' })
+    await until('the subscription is interrupted', () => states.some((state) => state !== 'connected'))
+    t.equal(await statusWith(signToken(claims, jwtSecret)), 401)
+    await backend.liftBan(claims.sub)
+    await until('a new token is accepted', async () => (await statusWith(signToken(claims, jwtSecret))) === 200)
+    t.equal(await statusWith(old), 401)
+  },
+
+  'tenants are separate': async (t, { bus, at, client, way }) => {
+    await bus.publish(at('a'), { n: 0 })
+    const other = client({ tenants: ['other'], publish: at('*'), subscribe: at('*') }, { ...way, tenant: 'other' })
+    await other.publish(at('a'), { n: 1 })
+    t.strictSame(numbersIn(await other.history(at('a'))), [1])
+    t.strictSame(numbersIn(await bus.history(at('a'))), [0])
+  },
+}

@@ -1,0 +1,75 @@
+// Last values, bans and ages on real NATS servers. test/core/jetstream/values.test.ts has the exact rules.
+import tap, { type Test, test } from 'tap'
+import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
+import { valueTenantOf } from '../../../src/core/channels/names.js'
+import { revocationTenant } from '../../../src/core/channels/revocations.js'
+import { signToken } from '../../../src/index.js'
+import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
+import { askAnew } from '../../support/started-node.js'
+import { startNode, type TestOptions } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { manage } from './conformance.js'
+import { startNatsCluster } from './elections.js'
+import { type NatsServer, startNats, urlsOf } from './nats.js'
+
+tap.setTimeout(300_000)
+tap.jobs = 2
+
+const claims = { publish: '*', subscribe: '*', patterns: true, revoke: true }
+const sensors = { patterns: 'sensor:*' }
+const dayNanos = 86_400e9
+
+const start = async (t: Test, servers: readonly NatsServer[], name: string, more: TestOptions = {}) => {
+  const jetstream = { jetstream: urlsOf(servers), jetstreamReplicas: servers.length }
+  const options = { ...jetstream, name, auth: 'jwt', jwtSecret, channelRetention: ['sensor:*=newest:30d'] }
+  const node = await startNode(t, { ...options, ...more })
+  await until(`${name} is ready`, () => node.ready, 120_000)
+  const bus = clientAt(t, { name, url: node.url, transport: 'ws' }, claims)
+  const readValues = async (): Promise<unknown[]> => {
+    const { messages, gap } = await bus.history(sensors, { from: 'last', connectTimeoutMs: 120_000 })
+    return [...(gap ? [gap] : []), ...messages.map(({ id, message }) => [message['n'], id.split('..')[0]])]
+  }
+  return { node, bus, readValues }
+}
+
+test('bans and last values survive a stop of all nodes and servers, after their messages are deleted', async (t) => {
+  const { servers, manager } = await startNatsCluster(t)
+  const nodes = await Promise.all(['a', 'b'].map((name) => start(t, servers, name)))
+  const [a, b] = nodes as [(typeof nodes)[0], (typeof nodes)[0]]
+  await Promise.all(Array.from({ length: 1200 }, (_, n) => a.bus.publish(`sensor:${n}`, { n })))
+  // Both nodes write the same channels at the same time, so their saves conflict.
+  for (let n = 0; n < 10; n++)
+    await Promise.all(nodes.map(({ bus }, i) => bus.publish(`sensor:${n % 3}`, { n: `${n} at ${i}` })))
+  await a.bus.publish('sensor:last', { n: -1 })
+  t.match(await a.bus.revoke('eve', { ban: 'forever' }), { missing: { length: 0 } })
+  const values = await a.readValues()
+  t.equal(values.length, 1201)
+  for (const { bus, node } of [a, b]) await bus.close().then(() => node.close())
+  for (const tenant of ['main', revocationTenant]) await manager.streams.purge(formatStreamName('carillon', tenant))
+  await Promise.all(servers.map((server) => server.end('SIGTERM')))
+
+  const [later] = await Promise.all([start(t, servers, 'a'), ...servers.map((server) => server.start())])
+  const token = await signToken({ sub: 'eve', publish: '*' }, jwtSecret)
+  const reply = await askAnew(later.node.http.port, '/main/bus/publish', { channel: 'a', message: {} }, token)
+  t.match(reply, { status: 401, text: /banned/ })
+  t.strictSame(await later.readValues(), values)
+})
+
+test('a full stream evicts no value, and streams get the longest age of the rules', async (t) => {
+  const servers = await startNats(t)
+  const manager = await manage(t, servers)
+  const daysOf = async (tenant: string): Promise<number> =>
+    (await manager.streams.info(formatStreamName('carillon', tenant))).config.max_age / dayNanos
+  const channelRetention = ['sensor:*=newest:1d', 'inbox=5:2d', 'brief=5:1s']
+  const first = await start(t, servers, 'first', { channelRetention, jetstreamRetentionBytes: 2 ** 20 })
+  const { id } = await first.bus.publish('sensor:1', { n: 1 })
+  for (let i = 0; i < 15; i++) await first.bus.publish('chat', { text: 'x'.repeat(100_000) })
+  t.strictSame([await daysOf('main'), await daysOf(valueTenantOf('main'))], [2, 1])
+  const second = await start(t, servers, 'second', { channelRetention: ['sensor:*=newest:99999d', 'inbox=5:4d'] })
+  t.strictSame(await second.readValues(), [[1, id]])
+  const isRaised = async () => (await daysOf('main')) === 4 && (await daysOf(valueTenantOf('main'))) > 99_998
+  await until('the ages are raised', isRaised, 60_000)
+  await first.bus.publish('sensor:2', { n: 2 })
+  t.equal((await first.readValues()).length, 2)
+  t.equal(await daysOf('main'), 4, 'no node lowers an age')
+})
