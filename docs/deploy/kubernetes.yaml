@@ -9,7 +9,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.1"
+    app.kubernetes.io/version: "1.0.0-rc.2"
 spec:
   podSelector:
     matchLabels:
@@ -32,7 +32,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.1"
+    app.kubernetes.io/version: "1.0.0-rc.2"
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -50,7 +50,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.1"
+    app.kubernetes.io/version: "1.0.0-rc.2"
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -71,7 +71,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.1"
+    app.kubernetes.io/version: "1.0.0-rc.2"
 spec:
   publishNotReadyAddresses: true
   selector:
@@ -89,7 +89,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.1"
+    app.kubernetes.io/version: "1.0.0-rc.2"
 spec:
   type: ClusterIP
   selector:
@@ -105,7 +105,7 @@ metadata:
   labels:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
-    app.kubernetes.io/version: "1.0.0-rc.1"
+    app.kubernetes.io/version: "1.0.0-rc.2"
 spec:
   serviceName: carillon-peers
   replicas: 3
@@ -121,7 +121,7 @@ spec:
       labels:
         app.kubernetes.io/name: carillon
         app.kubernetes.io/instance: "carillon"
-        app.kubernetes.io/version: "1.0.0-rc.1"
+        app.kubernetes.io/version: "1.0.0-rc.2"
         app.kubernetes.io/component: member
     spec:
       # Otherwise Kubernetes sets variables such as CARILLON_PORT for the Service.
@@ -147,7 +147,7 @@ spec:
               app.kubernetes.io/component: member
       containers:
         - name: carillon
-          image: "registry.example.org/carillon:1.0.0-rc.1"
+          image: "registry.example.org/carillon:1.0.0-rc.2"
           imagePullPolicy: IfNotPresent
           args: [start]
           env:
