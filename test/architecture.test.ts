@@ -53,6 +53,7 @@ const layers = [
   ['src/core/channels/'],
   ['src/core/'],
   ['src/core/log/'],
+  ['src/shared/'],
 ]
 
 const places = layers.flat().sort((a, b) => b.length - a.length)
@@ -75,6 +76,13 @@ test('imports point one way', (t) => {
   t.end()
 })
 
+test('Tryton has one entry point', (t) => {
+  const folder = 'src/protocols/tryton/'
+  const imported = sources.flatMap(({ file, imports }) => (file.startsWith(folder) ? [] : imports))
+  t.strictSame([...new Set(imported.filter((target) => target.startsWith(folder)))], [`${folder}index.ts`])
+  t.end()
+})
+
 test('no files import each other in a circle', (t) => {
   const importsOf = new Map(sources.map(({ file, imports }) => [file, imports]))
   const done = new Set<string>()
@@ -89,7 +97,7 @@ test('no files import each other in a circle', (t) => {
   t.end()
 })
 
-const pureFolders = ['src/core/', 'src/client/core/', 'src/verify/checker/']
+const pureFolders = ['src/core/', 'src/shared/', 'src/client/core/', 'src/verify/checker/']
 const isPure = (file: string): boolean => pureFolders.some((folder) => file.startsWith(folder))
 
 /** Biome forbids the other impure globals in these folders, such as `Date` and `setTimeout`. */

@@ -1,7 +1,7 @@
 // Merges the status and metrics of a node's main process and its worker processes into one report for the node.
 
-import { missing } from '../core/log/missing.js'
 import type { HistogramData } from '../core/status.js'
+import { missing } from '../shared/missing.js'
 import type { Numbers, Snapshot, Traffic } from './metrics.js'
 
 /**

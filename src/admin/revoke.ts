@@ -11,8 +11,6 @@ import {
   revocationLimits,
   toMessage,
 } from '../core/channels/revocations.js'
-import type { Outcome } from '../core/errors.js'
-import type { Coverage, RevocationList } from '../core/inspection.js'
 import type { Effect } from '../core/step.js'
 import type { Identity } from '../http/access/authenticator.js'
 import type { NodeHandle } from '../http/bus.js'
@@ -24,6 +22,8 @@ import type { HttpServer } from '../http/server.js'
 import { Fields, readString, refuse } from '../json/fields.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
+import type { Outcome } from '../shared/errors.js'
+import type { Coverage, RevocationList } from '../shared/inspection.js'
 import type { Filter } from './inspect/clients.js'
 import { type Surveys, surveyLimits } from './inspect/surveys.js'
 

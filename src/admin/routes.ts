@@ -1,7 +1,7 @@
 // The HTTP routes about the node itself: health checks, `/cluster`, `/metrics`, admin queries and the web pages.
 // `ClientPort` mounts these routes on the client port and on the admin port. Only admins see the node's full state.
 // Other clients learn at most the URLs of the nodes, and clients behind a proxy do not learn even the URLs.
-import { BusError, type Refusal } from '../core/errors.js'
+
 import type { NodeId } from '../core/log/node-id.js'
 import type { ObserverStatus, Status } from '../core/status.js'
 import { wrongHost } from '../http/access/allowed-hosts.js'
@@ -14,6 +14,7 @@ import { json } from '../http/response.js'
 import { toByteString } from '../json/latin1.js'
 import { isLoopback } from '../runtime/address.js'
 import { version } from '../runtime/version.js'
+import { BusError, type Refusal } from '../shared/errors.js'
 import { client, example, openapi, type PageView, page, trialExample } from './assets.js'
 import type { Inspection } from './inspect/routes.js'
 import type { Ask, Surveys } from './inspect/surveys.js'

@@ -1,9 +1,9 @@
 // The interface through which one process of a node with `--workers` reads the state of the node's other processes, and
 // delegates work to them. `node/workers.ts` implements it for the main process, and `node/worker.ts` for a worker.
 import type { Moves } from '../core/balancer.js'
-import type { Refusal } from '../core/errors.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { Health } from '../http/bus.js'
+import type { Refusal } from '../shared/errors.js'
 import type { Snapshot } from './metrics.js'
 
 export interface Siblings {

@@ -2,8 +2,8 @@
 // and, optionally, settings that limit it.
 import { hash, timingSafeEqual } from 'node:crypto'
 import { allTenants, type Revocations } from '../core/channels/revocations.js'
-import { BusError } from '../core/errors.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
+import { BusError } from '../shared/errors.js'
 import { insufficient, invalidToken, readBearer, refusing } from './bearer.js'
 import { Permissions, type RawClaims, TokenPermissions } from './permissions.js'
 import type { Secrets } from './secrets.js'

@@ -3,8 +3,8 @@
 // Only HS256, RS256 and ES256 are accepted, and the type of a key decides which of them applies.
 import { createHash, createPublicKey, type JsonWebKey, KeyObject } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
-import { BusError } from '../core/errors.js'
 import { messageOf } from '../runtime/error-message.js'
+import { BusError } from '../shared/errors.js'
 import { algorithmOf } from './jwt.js'
 import type { Key, KeySource, TokenHeader } from './secrets.js'
 

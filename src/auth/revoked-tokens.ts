@@ -1,5 +1,5 @@
 // Parses the list of revoked tokens, and checks tokens against it.
-import { BusError } from '../core/errors.js'
+import { BusError } from '../shared/errors.js'
 
 /** Claims that identify a token for revocation. */
 export interface RevocableClaims {

@@ -1,9 +1,9 @@
 // Authentication for an embedded node by a function of the host program, which looks up the client's session.
 import type { IncomingHttpHeaders } from 'node:http'
-import { BusError } from '../core/errors.js'
-import type { Report } from '../core/report.js'
 import type { Authenticator, AuthRequest, Identity } from '../http/access/authenticator.js'
 import { messageOf } from '../runtime/error-message.js'
+import { BusError } from '../shared/errors.js'
+import type { Report } from '../shared/report.js'
 import { foreignCookie, invalidToken, readBearer, tokenNeeded, withOwnCookies } from './bearer.js'
 import { readTimeClaim } from './jwt.js'
 import { checkUserSub, Permissions, type RawClaims } from './permissions.js'

@@ -3,10 +3,10 @@
 // has not expired and is not revoked. Verified tokens are cached, because a signature check costs more than a request.
 import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
-import { BusError } from '../core/errors.js'
-import type { Report } from '../core/report.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
 import { hasExpired } from '../http/errors.js'
+import { BusError } from '../shared/errors.js'
+import type { Report } from '../shared/report.js'
 import {
   foreignCookie,
   insufficient,

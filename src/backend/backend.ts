@@ -4,10 +4,10 @@ import type { Engine } from '../core/engine.js'
 import type { NodeId } from '../core/log/node-id.js'
 import type { CoreOptions } from '../core/options.js'
 import type { Survey } from '../core/peer-messages.js'
-import type { Report } from '../core/report.js'
 import type { Effect, Input } from '../core/step.js'
 import type { Address } from '../runtime/address.js'
 import type { Tls } from '../runtime/tls.js'
+import type { Report } from '../shared/report.js'
 
 /** The identity of this node. It is filled in while the node starts, before any peer connects. */
 export interface Self {

@@ -1,7 +1,7 @@
 // `carillon clients`: lists the clients of all nodes, and one user's recent refusals, gaps and disconnects.
 import type { Command } from 'commander'
 import { clientTable, describeTotal, eventTable } from '../admin/page/tables.js'
-import { type ClientList, rowLimits } from '../core/inspection.js'
+import { type ClientList, rowLimits } from '../shared/inspection.js'
 import { numberFrom } from './flags.js'
 import { checkCoverage, createSurveyCommand, formatTables, type InspectFlags, inspect } from './inspect.js'
 import { joinBlocks, print } from './terminal.js'

@@ -3,7 +3,15 @@
 // always matches the code. Secrets are never printed.
 import { statSync } from 'node:fs'
 import { Argument, type Command } from 'commander'
-import { defaults, type OptionName, type Options, optionGroups, optionNames, specOf } from '../config/options.js'
+import {
+  defaults,
+  type OptionName,
+  type Options,
+  optionGroups,
+  optionNames,
+  parseTrytondUrl,
+  specOf,
+} from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
 import {
   type Environment,
@@ -15,7 +23,6 @@ import {
   toVariableName,
 } from '../config/sources.js'
 import { didYouMean, resolveOptions } from '../config/validate.js'
-import { parseTrytondUrl } from '../protocols/tryton/authenticator.js'
 import { isLoopback, parseAddress } from '../runtime/address.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { certificateEnds, certificateWarnings } from '../runtime/tls.js'

@@ -7,7 +7,8 @@ import { askNode, headersFor } from '../client/ask-node.js'
 import { parseJson } from '../client/core/failure.js'
 import { CarillonError, UnreachableError } from '../client/index.js'
 import type { NodeStatus } from '../node/node.js'
-import { type DoctorFinding, examine, failure, NoAnswerError, ok, warning } from '../protocols/tryton/doctor.js'
+import { examineTryton, NoAnswerError } from '../protocols/tryton/index.js'
+import { type DoctorFinding, failure, ok, warning } from '../shared/diagnosis.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
 import { clockLines, countMembers, hintAtLostQuorum, majorityLines } from './status.js'
@@ -385,8 +386,8 @@ interface DoctorFlags extends ServerFlags {
   readonly tryton?: string
 }
 
-const examineTryton = (flags: ServerFlags, tryton: string) =>
-  examine({ ...flags, database: flags.tenant, tryton }).catch((error) => {
+const examineSite = (flags: ServerFlags, tryton: string) =>
+  examineTryton({ ...flags, database: flags.tenant, tryton }).catch((error) => {
     throw error instanceof NoAnswerError ? new CommandError(3, error.message) : error
   })
 
@@ -395,7 +396,7 @@ const examineTryton = (flags: ServerFlags, tryton: string) =>
  * corrected.
  */
 const doctor = async ({ tryton, ...flags }: DoctorFlags): Promise<void> => {
-  const findings = await (tryton === undefined ? examineCluster(flags) : examineTryton(flags, tryton))
+  const findings = await (tryton === undefined ? examineCluster(flags) : examineSite(flags, tryton))
   for (const { state, text } of findings) await print(`${state.padEnd(7)}  ${text}`)
   const guide = tryton ? 'integrations/tryton' : 'operations/troubleshooting'
   if (findings.some(({ state }) => state === 'error')) throw new CommandError(1, `checks failed: see docs/${guide}.md`)

@@ -1,7 +1,7 @@
 // `carillon history`: prints the retained messages of one channel with their times and senders, and then exits.
 import type { Command } from 'commander'
 import { formatCount, visible } from '../admin/page/format.js'
-import type { HistoryPage } from '../core/inspection.js'
+import type { HistoryPage } from '../shared/inspection.js'
 import { createClientCommand } from './flags.js'
 import { type InspectFlags, inspect } from './inspect.js'
 import { print, say } from './terminal.js'

@@ -2,7 +2,7 @@
 import { type Command, Option } from 'commander'
 import { describeMissing, type PageTable } from '../admin/page/tables.js'
 import { askAnyNode } from '../client/ask-node.js'
-import type { Coverage } from '../core/inspection.js'
+import type { Coverage } from '../shared/inspection.js'
 import { awaitOutcome, tokenOfUser } from './client.js'
 import { addServerFlags, createCommand, type ServerFlags } from './flags.js'
 import { CommandError, formatTable, joinBlocks } from './terminal.js'

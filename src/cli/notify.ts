@@ -1,6 +1,6 @@
 // `carillon notify`: shows a notification to a user of Tryton.
 import type { Command } from 'commander'
-import { messagesFor, type Notification } from '../protocols/tryton/notification.js'
+import { type Notification, toNotificationMessages } from '../protocols/tryton/index.js'
 import { awaitOutcome, clientFor } from './client.js'
 import { createClientCommand, numberFrom, type ServerFlags } from './flags.js'
 import { CommandError, print } from './terminal.js'
@@ -10,7 +10,7 @@ const notify = async (title: string, flags: ServerFlags & Notification): Promise
   if (!flags.user === !flags.client) throw new CommandError(2, 'specify either --user ID or --client ID')
   const client = clientFor({ servers: flags.server, tenant: flags.tenant, discover: false })
   const ids: string[] = []
-  for (const [channel, message] of messagesFor(title, flags))
+  for (const [channel, message] of toNotificationMessages(title, flags))
     ids.push((await awaitOutcome(client.publish(channel, message, { timeoutMs: flags.timeout * 1000 }))).id)
   await print(ids[0] ?? '')
 }

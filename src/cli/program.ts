@@ -1,8 +1,8 @@
 // The `carillon` program: the list of commands, and the translation of their errors into messages and exit statuses.
 import { type Command, CommanderError, type OutputConfiguration } from 'commander'
 import { refuseRenamedVariables, renamedKeys } from '../config/sources.js'
-import { BusError } from '../core/errors.js'
 import { version } from '../runtime/version.js'
+import { BusError } from '../shared/errors.js'
 import { createCommand, helpLayout } from './flags.js'
 import { CommandError, exitOnClosedOutput, print, say } from './terminal.js'
 

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Command, Option } from 'commander'
 import { describeMissing, topTable } from '../admin/page/tables.js'
-import { rowLimits, type Top, topKinds, topOrders } from '../core/inspection.js'
+import { rowLimits, type Top, topKinds, topOrders } from '../shared/inspection.js'
 import { numberFrom } from './flags.js'
 import { checkCoverage, createSurveyCommand, formatTables, type InspectFlags, inspect } from './inspect.js'
 import { CommandError, print, showScreen } from './terminal.js'

@@ -4,8 +4,7 @@ import { type JetStreamLimits, jetStreamDefaults } from '../backend/jetstream/na
 import { type PeerOptions, peerDefaults } from '../backend/mesh/limits.js'
 import { type CoreOptions, coreDefaults } from '../core/options.js'
 import { type HttpOptions, httpDefaults } from '../http/limits.js'
-import { parseTrytondUrl } from '../protocols/tryton/authenticator.js'
-import type { Options } from './options.js'
+import { type Options, parseTrytondUrl } from './options.js'
 
 /** Fixed limits of access control. Times are in seconds. */
 export const authDefaults = {

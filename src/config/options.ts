@@ -282,3 +282,6 @@ export const optionGroups = Object.entries(groups).map(([title, group]) => ({
   title,
   names: Object.keys(group) as readonly OptionName[],
 }))
+
+/** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
+export const parseTrytondUrl = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]

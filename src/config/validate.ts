@@ -2,12 +2,20 @@
 // `resolveOptions`, which either returns a complete and consistent set of options or throws an error that names the
 // option and the rule. Combinations that would open a node to everyone by accident are refused.
 import { parseRetentionRule } from '../core/channels/retention.js'
-import { BusError } from '../core/errors.js'
-import { missing } from '../core/log/missing.js'
 import { isOrigin } from '../http/access/cors.js'
-import { parseTrytondUrl } from '../protocols/tryton/authenticator.js'
 import { type Address, isLoopback, isNetwork, parseAddress } from '../runtime/address.js'
-import { defaults, type OptionKind, type OptionName, type Options, optionNames, type Spec, specOf } from './options.js'
+import { BusError } from '../shared/errors.js'
+import { missing } from '../shared/missing.js'
+import {
+  defaults,
+  type OptionKind,
+  type OptionName,
+  type Options,
+  optionNames,
+  parseTrytondUrl,
+  type Spec,
+  specOf,
+} from './options.js'
 import { renamedOptions } from './renamed.js'
 
 type Range = Pick<Spec, 'min' | 'max'>

@@ -4,15 +4,16 @@
 // limits, responds to duplicates with the id of the original message, keeps the requests of a producer in order, and
 // tracks accepted publishes until they have a result. Every publisher gets exactly one outcome, at the latest after
 // `publishTimeoutMs`.
+
+import { internalError, joinRefusals, overloaded, type Refusal } from '../shared/errors.js'
+import { missing } from '../shared/missing.js'
+import { Headroom, shareLimits } from '../shared/quota.js'
 import type { Channels } from './channels/channels.js'
 import { findConflicts, type Repeat } from './channels/dedup-keys.js'
 import { isLeaseTenant, isPresenceName, occupancyTenant } from './channels/names.js'
-import { Headroom, shareLimits } from './channels/quota.js'
 import { revocationTenant } from './channels/revocations.js'
-import { internalError, joinRefusals, overloaded, type Refusal } from './errors.js'
 import { countAll, detachBlock, hasOwnBuffer, sizeOfAll, splitAll } from './log/block.js'
 import { formatIds } from './log/cursor.js'
-import { missing } from './log/missing.js'
 import type { Block } from './log/record.js'
 import { lastOf, type Run } from './log/record-store.js'
 import type { CoreOptions } from './options.js'

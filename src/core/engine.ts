@@ -2,6 +2,8 @@
 // the effects that it returns. The engine routes each input to the replicated log (the mesh, an observer's log or
 // JetStream) and to presence. Given the same inputs, times and random numbers, it always returns the same effects.
 
+import { displaced, type Refusal } from '../shared/errors.js'
+import type { Quota } from '../shared/quota.js'
 import { outdated, stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
 import type { Channels, PresenceListener } from './channels/channels.js'
@@ -14,12 +16,10 @@ import {
   siblingName,
   splitPresenceName,
 } from './channels/names.js'
-import type { Quota } from './channels/quota.js'
 import type { Revocations } from './channels/revocations.js'
 import type { SavedState } from './channels/saved-state.js'
 import { type Holding, Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
-import { displaced, type Refusal } from './errors.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/lamport-order.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'

@@ -1,6 +1,6 @@
 // The interface between the pure core and NATS JetStream: the requests that `core/jetstream` emits, and the events with
 // which `backend/jetstream` responds.
-import type { Refusal } from './errors.js'
+import type { Refusal } from '../shared/errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { Owned } from './log/record.js'
 import type { NodeInfo } from './peer-messages.js'

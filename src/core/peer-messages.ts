@@ -3,7 +3,7 @@
 // Members exchange heartbeats, batches of records, the five steps of a view change, and streams of missing records.
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The
 // protocol tolerates the loss of any message, because each message is retransmitted until it has had its effect.
-import type { Outcome } from './errors.js'
+import type { Outcome } from '../shared/errors.js'
 import type { NodeId } from './log/node-id.js'
 import type { Block, LogEnd, Owned, Retirement, StampedBlock } from './log/record.js'
 

@@ -1,10 +1,10 @@
 // The interface through which the core's modules report the results of client requests. Each result becomes an effect
 // (an action for the engine's caller to perform), and is counted for the metrics.
-import { internalError, type Refusal } from './errors.js'
-import { missing } from './log/missing.js'
+import { internalError, type Refusal } from '../shared/errors.js'
+import { missing } from '../shared/missing.js'
+import type { Report } from '../shared/report.js'
 import type { NodeId } from './log/node-id.js'
 import type { ForwardId } from './peer-messages.js'
-import type { Report } from './report.js'
 import type { HistogramData } from './status.js'
 import type {
   DeliveredMessage,

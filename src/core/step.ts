@@ -1,11 +1,11 @@
 // The interface of the pure core: the inputs that `Engine.step` takes, and the effects that it returns. The shell
 // (sockets, timers) and the simulator talk to the core only through these plain objects.
-import type { Outcome, Refusal } from './errors.js'
+import type { Outcome, Refusal } from '../shared/errors.js'
+import type { Report } from '../shared/report.js'
 import type { LogEvent, LogRequest } from './jetstream-messages.js'
 import type { NodeId } from './log/node-id.js'
 import type { Block, MessageBody } from './log/record.js'
 import type { NodeInfo, PeerMessage } from './peer-messages.js'
-import type { Report } from './report.js'
 
 /**
  * An opaque handle for the request that waits for a publish's result. The core only hands it back in the effect
@@ -47,7 +47,7 @@ export interface Subscriber {
   readonly principal?: string | undefined
 }
 
-export type { Outcome } from './errors.js'
+export type { Outcome } from '../shared/errors.js'
 
 /**
  * Where a subscriber starts reading: at a cursor, at new messages only (`now`), at the oldest retained message

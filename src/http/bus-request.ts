@@ -3,13 +3,13 @@
 // bypass an access check.
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from '../core/channels/names.js'
-import { BusError } from '../core/errors.js'
 import { sizeOfAll } from '../core/log/block.js'
 import type { TrackedName } from '../core/occupancy/tracker.js'
 import type { Delivery, Effect, Membership, Outcome, Poll, Publish } from '../core/step.js'
 import { refuse } from '../json/fields.js'
 import type { WorkQueue } from '../runtime/work-queue.js'
 import type { WriteBatch } from '../runtime/write-batch.js'
+import { BusError } from '../shared/errors.js'
 import type { AllowedHosts } from './access/allowed-hosts.js'
 import {
   type Authenticator,

@@ -2,9 +2,9 @@
 
 import type { Revocations } from '../core/channels/revocations.js'
 import type { OccupancyTracker } from '../core/occupancy/tracker.js'
-import type { Report } from '../core/report.js'
 import type { Status } from '../core/status.js'
 import type { Effect, Input, Membership, Subscriber } from '../core/step.js'
+import type { Report } from '../shared/report.js'
 
 /**
  * Whether the node is full or misconfigured, so that load balancers should prefer other nodes. Computed by

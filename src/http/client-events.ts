@@ -2,8 +2,8 @@
 // an operator learns of a problem only afterwards. It keeps only a few events per user, so that a noisy user cannot
 // push out the events of others.
 import { LRUCache } from 'lru-cache'
-import type { ClientEvent } from '../core/inspection.js'
 import { detachString } from '../core/log/block.js'
+import type { ClientEvent } from '../shared/inspection.js'
 
 /** Upper limits on the events per user, the events of all users, and the characters that are kept of any text. */
 export const eventLimits = { perUser: 8, total: 10_000, textLength: 256 }

@@ -1,8 +1,8 @@
 // The request and error counters of a port, and the log of client errors.
 import { closeSync, openSync } from 'node:fs'
 import { devNull } from 'node:os'
-import type { Limit } from '../core/errors.js'
-import type { Report } from '../core/report.js'
+import type { Limit } from '../shared/errors.js'
+import type { Report } from '../shared/report.js'
 import { ClientEvents, type Concerned } from './client-events.js'
 import { describeRefusal, type ErrorResponse } from './errors.js'
 

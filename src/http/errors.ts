@@ -1,48 +1,23 @@
-// Turns errors into HTTP responses: the status of each error code, and the JSON body that clients get.
+// Turns errors into HTTP responses: their headers, and the JSON body that clients get.
 
-import { BusError, type Code, type ErrorDetails, internalError, type Limit } from '../core/errors.js'
 import { toByteString } from '../json/latin1.js'
+import {
+  BusError,
+  type Code,
+  type ErrorDetails,
+  errorRowOf,
+  errorTable,
+  internalError,
+  type Limit,
+} from '../shared/errors.js'
 import type { Identity } from './access/authenticator.js'
 import type { NodeHandle } from './bus.js'
 
-export const statuses = {
-  bad_request: 400,
-  bad_json: 400,
-  bad_channel: 400,
-  bad_cursor: 400,
-  bad_key: 400,
-  unauthorized: 401,
-  forbidden: 403,
-  not_found: 404,
-  method_not_allowed: 405,
-  timeout: 408,
-  key_conflict: 409,
-  too_large: 413,
-  unsupported_media_type: 415,
-  unsupported_encoding: 415,
-  expectation_failed: 417,
-  wrong_host: 421,
-  upgrade_required: 426,
-  too_many_requests: 429,
-  quota_exceeded: 429,
-  headers_too_large: 431,
-  not_ready: 503,
-  draining: 503,
-  auth_unavailable: 503,
-  overloaded: 503,
-  too_few_replicas: 503,
-  outcome_unknown: 503,
-  moved: 503,
-  wrong_cluster: 503,
-  node_running: 409,
-  bad_option: 500,
-  internal: 500,
-} as const satisfies { readonly [code in Code]: number }
-
-const moreHeaders = (status: number, retryAfterSeconds = 1): readonly string[] => {
+const headersOf = (code: Code, retryAfterSeconds = 1): readonly string[] => {
+  const { status, retry } = errorRowOf(code)
   if (status === 426) return ['Upgrade', 'websocket']
   if (status === 401) return ['WWW-Authenticate', 'Bearer realm="carillon"']
-  return status === 429 || status === 503 ? ['Retry-After', String(retryAfterSeconds)] : []
+  return retry && (status === 429 || status === 503) ? ['Retry-After', String(retryAfterSeconds)] : []
 }
 
 /** Throws BusError if the node takes no requests, because it is still joining its cluster or is stopping. */
@@ -55,7 +30,7 @@ export const hasExpired = 'the token has expired'
 
 /** An error in the form in which it is sent to a client. */
 export interface ErrorResponse {
-  readonly code: string
+  readonly code: Code
   readonly status: number
   readonly message?: string
   /**
@@ -104,22 +79,16 @@ interface More extends ErrorDetails {
 /** Creates an error response. The body repeats the value of `Retry-After`, because WebSocket frames have no headers. */
 export const createErrorResponse = (code: Code, message: string, more: More = {}): ErrorResponse => {
   const { unknown = false, limit, retryAfterSeconds } = more
-  const status = statuses[code]
+  const { status } = errorTable[code]
+  const errors = more.errors?.map((each) => ({ ...each, status: errorTable[each.code].status }))
   const body = {
-    error: { code, message, limit, errors: more.errors?.map((each) => ({ ...each, status: statuses[each.code] })) },
+    error: { code, message, limit, errors },
     ...(unknown ? { outcome: 'unknown' } : {}),
     ...(more.stored && { outcome: 'partial', ...JSON.parse(more.stored) }),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),
   }
-  return {
-    code,
-    status,
-    message,
-    limit,
-    // Waiting does not free a storage quota, so that error has no `Retry-After`.
-    headers: code === 'quota_exceeded' ? [] : moreHeaders(status, retryAfterSeconds),
-    body: toByteString(JSON.stringify(body)),
-  }
+  const headers = headersOf(code, retryAfterSeconds)
+  return { code, status, message, limit, headers, body: toByteString(JSON.stringify(body)) }
 }
 
 /** The response to a request that is shed. It is built once, because shedding must cost less than serving. */

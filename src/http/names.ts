@@ -1,7 +1,8 @@
 // Checks the names that clients send: of channels, tenants, users and idempotency keys.
-import { BusError } from '../core/errors.js'
+
 import { readInteger, readString, refuse } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
+import { BusError } from '../shared/errors.js'
 
 /**
  * Matches the characters that names must not contain: control characters and lone surrogates. UTF-8 encodes every lone

@@ -2,7 +2,7 @@
 // the connection and writes the response.
 import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Server } from 'node:http'
 import { Duplex } from 'node:stream'
-import { BusError } from '../core/errors.js'
+import { BusError } from '../shared/errors.js'
 import type { HttpOptions } from './limits.js'
 
 /** The request line and the headers of an HTTP request. */

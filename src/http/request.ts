@@ -4,13 +4,13 @@
 // authenticates the client before it reads the body, and calls the route's handler when the work queue schedules this
 // client. It gets at most one response, and releases its memory whether it succeeds, is refused or is abandoned.
 import { performance } from 'node:perf_hooks'
-import { BusError } from '../core/errors.js'
 import { detachString } from '../core/log/block.js'
 import type { Delivery } from '../core/step.js'
 import { JsonReader } from '../json/reader.js'
 import { type Output, plain } from '../runtime/rope.js'
 import { type Sheddable, sheddingLimits } from '../runtime/work-queue.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
+import { BusError } from '../shared/errors.js'
 import { anonymous, type Identity, type Permission } from './access/authenticator.js'
 import { isUnready } from './bus.js'
 import { type Authorized, type BusContext, BusRequest, type PublishCommand } from './bus-request.js'

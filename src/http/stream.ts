@@ -3,11 +3,11 @@
 // for a slow client: messages are skipped while the socket's send buffer is full, and later read again from the
 // channels' stored messages.
 import type { Socket } from 'node:net'
-import { Quota } from '../core/channels/quota.js'
-import { BusError, displaced, shareHint } from '../core/errors.js'
 import type { TrackedName } from '../core/occupancy/tracker.js'
 import type { Delivery, Effect, From, Membership } from '../core/step.js'
 import { type Output, plain } from '../runtime/rope.js'
+import { BusError, displaced, shareHint } from '../shared/errors.js'
+import { Quota } from '../shared/quota.js'
 import type { Identity } from './access/authenticator.js'
 import { isUnready, type NodeHandle, type ResultHandler } from './bus.js'
 import type { Authorized, BusContext } from './bus-request.js'

@@ -1,5 +1,5 @@
 // Reads the fields of a request's JSON body with `JsonReader`, and refuses a value of the wrong type.
-import { BusError } from '../core/errors.js'
+import { BusError } from '../shared/errors.js'
 import type { JsonReader } from './reader.js'
 
 export const refuse = (message: string): never => {

@@ -2,9 +2,9 @@
 // validated and then stored as the bytes that arrived, without building objects. It accepts exactly the texts that
 // `JSON.parse` accepts, up to limits on depth and on the number of values.
 import { isUtf8 } from 'node:buffer'
-import { BusError } from '../core/errors.js'
 import { keepShapes } from '../core/log/keep-shape.js'
 import { Piece } from '../core/log/record.js'
+import { BusError } from '../shared/errors.js'
 import { decodeName } from './recent-names.js'
 import { decodeIndex, findStringEnd, registerReader } from './string-end.js'
 

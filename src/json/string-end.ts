@@ -1,7 +1,7 @@
 // Finds the end of a JSON string with WebAssembly SIMD, 64 bytes at a time. Most bytes of a payload are inside strings,
 // so this search dominates the time that `JsonReader` takes. All sockets read into a buffer inside the WebAssembly
 // memory, so most input can be searched without being copied.
-import { missing } from '../core/log/missing.js'
+import { missing } from '../shared/missing.js'
 
 /**
  * The WebAssembly module compiled from `string-end.wat`, in base64. After a change to that file, run

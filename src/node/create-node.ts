@@ -6,9 +6,9 @@ import { type LimitOverrides, type Limits, limitsFor } from '../config/limits.js
 import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
 import { resolveOptions } from '../config/validate.js'
-import { BusError } from '../core/errors.js'
-import { loadPg } from '../protocols/tryton/database-bridge.js'
+import { loadPg } from '../protocols/tryton/index.js'
 import { parseAddress } from '../runtime/address.js'
+import { BusError } from '../shared/errors.js'
 import { type NodeParts, NodeRuntime, type ProcessRole } from './node.js'
 
 /**

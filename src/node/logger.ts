@@ -2,7 +2,7 @@
 import { writeSync } from 'node:fs'
 import { type Logger, pino } from 'pino'
 import type { Options } from '../config/options.js'
-import { type Report, reportLevels } from '../core/report.js'
+import { type Report, reportLevels } from '../shared/report.js'
 
 /** Fields that contain node ids. The log shows node names instead. */
 const nodeFields = new Set(['node', 'members', 'silent'])

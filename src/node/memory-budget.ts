@@ -4,7 +4,7 @@ import { totalmem } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import type { Limits } from '../config/limits.js'
 import { costs } from '../core/channels/usage.js'
-import type { Report } from '../core/report.js'
+import type { Report } from '../shared/report.js'
 
 /** Memory that this process may use, in bytes. */
 export interface ProcessMemory {

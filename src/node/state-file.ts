@@ -4,10 +4,10 @@ import { type FileHandle, open, readFile, readlink, realpath, rename, rm } from 
 import { dirname, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SavedState } from '../core/channels/saved-state.js'
-import { BusError } from '../core/errors.js'
-import type { Report } from '../core/report.js'
 import { messageOf } from '../runtime/error-message.js'
 import { lockFile } from '../runtime/file-lock.js'
+import { BusError } from '../shared/errors.js'
+import type { Report } from '../shared/report.js'
 import { type Disk, StateJournal } from './state-journal.js'
 
 /**

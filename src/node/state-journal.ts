@@ -13,8 +13,8 @@ import { createHash } from 'node:crypto'
 import { BinaryReader, BinaryWriter } from '../backend/wire/binary.js'
 import { packRecords, parseRecords } from '../backend/wire/records.js'
 import type { SavedState, SavedValue, SaveTime, Slices } from '../core/channels/saved-state.js'
-import { BusError } from '../core/errors.js'
 import { coreDefaults } from '../core/options.js'
+import { BusError } from '../shared/errors.js'
 
 const magic = 'carillon state 2\n'
 const offsets = { savedMs: 18, length: 24, wallMs: 30, digest: 36, body: 68 }

@@ -3,11 +3,11 @@
 import type { Backend } from '../backend/backend.js'
 import type { Engine } from '../core/engine.js'
 import { detachBlock } from '../core/log/block.js'
-import type { Report } from '../core/report.js'
 import type { Effect, Input } from '../core/step.js'
 import type { ResultHandler } from '../http/bus.js'
 import { clock, WakeTimer } from '../runtime/clock.js'
 import { messageOf } from '../runtime/error-message.js'
+import type { Report } from '../shared/report.js'
 
 interface LoopContext {
   readonly backend: Backend

@@ -1,7 +1,6 @@
 // What every protocol on a client's WebSocket shares: pings, publishes in flight, checks of a login session, the
 // accounting of refusals, and closing. A front end extends `ClientSocket` with the format of its frames.
 import type { WebSocketServer } from 'ws'
-import { BusError } from '../core/errors.js'
 import { BusRequest } from '../http/bus-request.js'
 import type { ErrorResponse } from '../http/errors.js'
 import type { HttpRequest } from '../http/request.js'
@@ -15,6 +14,7 @@ import {
 } from '../http/stream.js'
 import { type FrameListener, FrameReader } from '../http/websocket/frames.js'
 import { createFrameParser } from '../http/websocket/upgrade.js'
+import { BusError } from '../shared/errors.js'
 
 /** What all WebSockets of one route share. */
 export interface SocketContext {

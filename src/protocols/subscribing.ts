@@ -2,7 +2,6 @@
 // formatting delivered messages.
 import { parseJson } from '../client/core/failure.js'
 import { isPresenceName, patternName } from '../core/channels/names.js'
-import { BusError } from '../core/errors.js'
 import type { DeliveredMessage, Membership } from '../core/step.js'
 import type { Identity } from '../http/access/authenticator.js'
 import { type Authorized, type BusRequest, isUnnamed } from '../http/bus-request.js'
@@ -11,6 +10,7 @@ import { checkChannel, fits } from '../http/names.js'
 import { isNull, readString, refuse, wrongType } from '../json/fields.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
+import { BusError } from '../shared/errors.js'
 
 /** Parses a list of channel names, and removes duplicates. */
 export const readChannels = (reader: JsonReader, options: HttpOptions): readonly string[] => {

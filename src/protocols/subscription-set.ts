@@ -1,12 +1,13 @@
 // The subscriptions that share one connection: their limits, and the check of their permissions when the connection's
 // token changes. An error in one subscription ends only that subscription.
-import { BusError } from '../core/errors.js'
+
 import { type Authorized, checkAccess } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
 import { checkChannel } from '../http/names.js'
 import type { HttpRequest } from '../http/request.js'
 import { Stream, type Streams, type StreamTransport } from '../http/stream.js'
 import { refuse } from '../json/fields.js'
+import { BusError } from '../shared/errors.js'
 import { authorize, type Interest } from './subscribing.js'
 
 /** What a client requests for one subscription. */

@@ -11,7 +11,7 @@
 // The queue also sheds load, based on queueing delay (Maurer, "Fail at Scale", ACM Queue, 2015). Only a principal that
 // exceeds its fair share builds up a delay, so only that principal's requests are shed.
 import { performance } from 'node:perf_hooks'
-import { missing } from '../core/log/missing.js'
+import { missing } from '../shared/missing.js'
 import { Queue } from './queue.js'
 
 type Work = () => void

@@ -5,7 +5,7 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net'
 import { formatUserAgent } from '../backend/mesh/dial.js'
-import { missing } from '../core/log/missing.js'
+import { missing } from '../shared/missing.js'
 import { sleep } from './context.js'
 
 const host = '127.0.0.1'

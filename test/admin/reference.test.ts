@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { type Test, test } from 'tap'
 import { parse } from 'yaml'
 import { families } from '../../src/admin/metrics.js'
-import { reportLevels } from '../../src/core/report.js'
+import { reportLevels } from '../../src/shared/report.js'
 import { fromRoot, readText } from '../support/paths.js'
 
 /** Compares the rows of the table with which a document ends. */
@@ -31,7 +31,7 @@ test('the reference lists every metric', (t) => {
 })
 
 test('the reference lists every log event', (t) => {
-  const found = [...readText('src/core/report.ts').matchAll(/\/\*\* (.*) \*\/\n +(\w+): '(\w+)'/g)]
+  const found = [...readText('src/shared/report.ts').matchAll(/\/\*\* (.*) \*\/\n +(\w+): '(\w+)'/g)]
   t.strictSame(
     found.map(([, , event]) => event),
     Object.keys(reportLevels),

@@ -1,10 +1,10 @@
 // Which pages may read a node's responses, and what the operator learns about the others.
 import { test } from 'tap'
-import { BusError } from '../../src/core/errors.js'
-import type { Report } from '../../src/core/report.js'
 import type { Status } from '../../src/core/status.js'
 import { AllowedHosts } from '../../src/http/access/allowed-hosts.js'
 import { Cors, isOrigin, isSameOrigin } from '../../src/http/access/cors.js'
+import { BusError } from '../../src/shared/errors.js'
+import type { Report } from '../../src/shared/report.js'
 import { stopClock } from '../support/clock.js'
 
 const createCors = (origins: readonly string[], urls: readonly string[] = [], allowsNodes = true) => {

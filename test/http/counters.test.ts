@@ -1,8 +1,8 @@
 // What a port counts and logs about its clients' errors.
 import { test } from 'tap'
-import type { Report } from '../../src/core/report.js'
 import { Counters } from '../../src/http/counters.js'
 import { createErrorResponse } from '../../src/http/errors.js'
+import type { Report } from '../../src/shared/report.js'
 import { stopClock } from '../support/clock.js'
 
 const ann = { user: 'ann', address: '10.0.0.1', tenant: 'main' }

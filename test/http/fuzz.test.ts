@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { statuses } from '../../src/http/errors.js'
+import { errorTable } from '../../src/shared/errors.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { fuzz, must } from '../support/fuzz.js'
 import { mutated, pieces } from '../support/mutate.js'
@@ -163,7 +163,8 @@ const bytesOf = (prng: Prng): Buffer => {
   return prng.chance(0.8) ? mutated(bytes, prng, words) : bytes
 }
 
-const known = new Set<number>([100, 200, 204, ...Object.values(statuses)].filter((status) => status !== 500))
+const statuses = Object.values(errorTable).map(({ status }) => status)
+const known = new Set<number>([100, 200, 204, ...statuses].filter((status) => status !== 500))
 
 /** True if a response has no body, whatever its Content-Length says. */
 const isBare = (status: number): boolean => status === 100 || status === 204

@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap'
-import type { Limit } from '../../src/core/errors.js'
 import type { Status } from '../../src/core/status.js'
 import type { NodeRuntime } from '../../src/node/node.js'
+import type { Limit } from '../../src/shared/errors.js'
 import { freePort, host } from '../support/free-port.js'
 import { codeOf, RawConnection } from '../support/raw-connection.js'
 import { ask } from '../support/request.js'

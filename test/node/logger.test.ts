@@ -1,7 +1,7 @@
 import { pino } from 'pino'
 import { test } from 'tap'
-import type { Report } from '../../src/core/report.js'
 import { asText, logReport } from '../../src/node/logger.js'
+import type { Report } from '../../src/shared/report.js'
 
 const names = new Map([
   ['-a1', 'node-1'],

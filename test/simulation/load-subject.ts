@@ -12,6 +12,7 @@ const readCore = (): Map<string, string> => {
   const names = readdirSync(fromRoot('src/core'), { recursive: true, encoding: 'utf8' })
   const sources = [
     ...names.filter((name) => name.endsWith('.ts')),
+    '../shared/quota.ts',
     '../node/state-journal.ts',
     '../protocols/centrifugo/recovery.ts',
   ]

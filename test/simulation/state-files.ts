@@ -1,9 +1,10 @@
 // State files on simulated disks, with power failures in the middle of a save, failed writes, and files that are stale
 // or missing. The rule `stateFile`: a node that is ready has every write that was saved to its file or to that of another
 // member of its first view, or else a later write. What was saved follows from this module's own record, not from a file.
-import { missing } from '../../src/core/log/missing.js'
+
 import type { Poll } from '../../src/core/step.js'
 import { StateJournal } from '../../src/node/state-journal.js'
+import { missing } from '../../src/shared/missing.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { MemoryDisk } from '../support/memory-disk.js'
 import type { Host, Incarnation } from './incarnation.js'

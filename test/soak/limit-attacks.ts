@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net'
 import { connect, createSecureContext } from 'node:tls'
-import type { Limit } from '../../src/core/errors.js'
+import type { Limit } from '../../src/shared/errors.js'
 import { frame } from '../support/raw-socket.js'
 import { type Assault, Crowd, socketUpgrade } from './assault.js'
 

@@ -4,9 +4,9 @@ import { secretKeys } from '../../src/auth/keys.js'
 import type { KeySource } from '../../src/auth/secrets.js'
 import { authDefaults } from '../../src/config/limits.js'
 import { defaults, type Options } from '../../src/config/options.js'
-import type { Report } from '../../src/core/report.js'
 import type { HttpOptions } from '../../src/http/limits.js'
 import { createAuthenticator } from '../../src/node/node.js'
+import type { Report } from '../../src/shared/report.js'
 import { TestServer } from './test-server.js'
 
 export const secret = 's'.repeat(32)

@@ -1,10 +1,10 @@
-import type { Refusal } from '../../src/core/errors.js'
-import type { Report } from '../../src/core/report.js'
 import { Histogram } from '../../src/core/results.js'
 import type { Status } from '../../src/core/status.js'
 import type { Delivery, Effect, Input, Outcome, Poll, Publish, Subscriber } from '../../src/core/step.js'
 import type { NodeHandle, ResultHandler } from '../../src/http/bus.js'
 import { keepable } from '../../src/node/step-loop.js'
+import type { Refusal } from '../../src/shared/errors.js'
+import type { Report } from '../../src/shared/report.js'
 
 const status: Status = {
   id: 'n1' as Status['id'],

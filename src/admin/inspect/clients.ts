@@ -2,11 +2,11 @@
 // polls, and the process that received the request merges the lists.
 import { Glob } from '../../core/channels/glob.js'
 import { isPatternName, plainName } from '../../core/channels/names.js'
-import type { ClientList, ConnectedClient } from '../../core/inspection.js'
 import { HttpProtocol } from '../../http/protocol.js'
 import type { HttpRequest } from '../../http/request.js'
 import type { HttpServer } from '../../http/server.js'
 import type { Stream } from '../../http/stream.js'
+import type { ClientList, ConnectedClient } from '../../shared/inspection.js'
 import type { Surveys } from './surveys.js'
 
 /** Upper limits on the channels listed per client, the events per response, and the bytes of JSON per process. */

@@ -1,10 +1,11 @@
 // Implements `/history`, which shows the retained messages of a channel. It reads the channel like a subscriber, but
 // also returns the time and the sender of each message.
-import { BusError } from '../../core/errors.js'
-import type { HistoryPage } from '../../core/inspection.js'
+
 import type { Delivery, Poll } from '../../core/step.js'
 import type { ResultHandler } from '../../http/bus.js'
 import type { BusContext } from '../../http/bus-request.js'
+import { BusError } from '../../shared/errors.js'
+import type { HistoryPage } from '../../shared/inspection.js'
 
 type HistoryQuery = Pick<Poll, 'tenant' | 'channels' | 'from' | 'limit'>
 

@@ -1,12 +1,12 @@
 // The routes with which an operator inspects users and channels. `Admin` mounts these routes, and admits only admins.
 import type { Channels } from '../../core/channels/channels.js'
-import { rowLimits, topOrders } from '../../core/inspection.js'
 import { checkReady } from '../../http/errors.js'
 import { checkChannel, checkTenant } from '../../http/names.js'
 import type { HttpRequest } from '../../http/request.js'
 import type { HttpServer } from '../../http/server.js'
 import { parseFrom } from '../../http/stream.js'
 import { refuse } from '../../json/fields.js'
+import { rowLimits, topOrders } from '../../shared/inspection.js'
 import { listRevocations } from '../revoke.js'
 import { defineClients, type Filter } from './clients.js'
 import { readHistory } from './history.js'

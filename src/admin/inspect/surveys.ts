@@ -4,12 +4,12 @@
 // therefore reaches observers and workers, and routes around a broken link. Surveys bypass the replicated log, because
 // operators need them most when the cluster cannot commit anything.
 import { LRUCache } from 'lru-cache'
-import { BusError } from '../../core/errors.js'
-import type { Coverage } from '../../core/inspection.js'
 import type { NodeId } from '../../core/log/node-id.js'
 import type { Survey } from '../../core/peer-messages.js'
 import type { Status } from '../../core/status.js'
 import { messageOf } from '../../runtime/error-message.js'
+import { BusError } from '../../shared/errors.js'
+import type { Coverage } from '../../shared/inspection.js'
 
 export const surveyLimits = {
   /**

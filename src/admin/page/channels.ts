@@ -1,5 +1,5 @@
 // The status page's rankings of the top channels, users and tenants.
-import type { Top, TopRow } from '../../core/inspection.js'
+import type { Top, TopRow } from '../../shared/inspection.js'
 import { drawTable, el, elementById, setMessage, showChildren } from './dom.js'
 import { visible } from './format.js'
 import { type Poller, unreachable } from './poller.js'

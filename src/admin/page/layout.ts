@@ -1,5 +1,5 @@
 // Computes where the nodes and links go in the status page's picture of the cluster.
-import { missing } from '../../core/log/missing.js'
+import { missing } from '../../shared/missing.js'
 
 export interface Spot {
   readonly x: number

@@ -1,6 +1,6 @@
 // Formats the responses to admin queries about users and channels as tables, for both the status page and the command
 // line.
-import type { ClientList, Coverage, TopRow, TopRows } from '../../core/inspection.js'
+import type { ClientList, Coverage, TopRow, TopRows } from '../../shared/inspection.js'
 import { bytes, formatCount, visible, whole } from './format.js'
 
 export interface PageTable {

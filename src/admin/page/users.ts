@@ -1,5 +1,5 @@
 // The status page's user search, which shows a user's connections and recent refusals, gaps and disconnects.
-import type { ClientList } from '../../core/inspection.js'
+import type { ClientList } from '../../shared/inspection.js'
 import { drawTable, elementById, setMessage } from './dom.js'
 import type { Poller } from './poller.js'
 import { clientTable, describeMissing, describeTotal, eventTable } from './tables.js'

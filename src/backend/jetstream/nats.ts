@@ -2,7 +2,7 @@
 import type * as JetStream from '@nats-io/jetstream'
 import type * as Transport from '@nats-io/transport-node'
 import type { NodeConnectionOptions } from '@nats-io/transport-node'
-import { BusError } from '../../core/errors.js'
+import { BusError } from '../../shared/errors.js'
 import type { BackendOptions } from '../backend.js'
 
 /** The NATS packages. They are optional and loaded only with `--jetstream`. */

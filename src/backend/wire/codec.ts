@@ -5,7 +5,6 @@
 // `Links` calls `encode` and `Link` calls `decode`. Decoding validates the type and size of every field and never
 // throws, so the core only has to check what depends on the state of the cluster.
 import { Packr, Unpackr } from 'msgpackr'
-import { type Code, type MessageError, refusalCodes, refusalLimits } from '../../core/errors.js'
 import { lastSeqOf, lastTimeOf } from '../../core/log/block.js'
 import type { Retirement } from '../../core/log/record.js'
 import {
@@ -32,6 +31,7 @@ import {
   type ViewId,
 } from '../../core/peer-messages.js'
 import type { Outcome } from '../../core/step.js'
+import { type Code, type MessageError, refusalCodes, refusalLimits } from '../../shared/errors.js'
 import { BinaryReader, BinaryWriter } from './binary.js'
 import {
   array,

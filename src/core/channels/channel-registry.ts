@@ -1,6 +1,6 @@
 // The lifecycle of channels: when a channel is created and removed, and which user is charged for it meanwhile.
 // `Channels` extends this class with the messages that the channels retain.
-import { overUserQuota, type Refusal } from '../errors.js'
+import { overUserQuota, type Refusal } from '../../shared/errors.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Block } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'

@@ -4,10 +4,11 @@
 // accepted them). A subscriber whose cursor is below a floor has missed messages. `Channels` creates and fills these
 // objects, and `Subscribers` reads them. `groupAudiences` groups the subscribers of the changed channels, so that one
 // response can be built for each group.
+
+import { missing } from '../../shared/missing.js'
 import { Int32Ring } from '../log/arena.js'
 import type { Cursor } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
-import { missing } from '../log/missing.js'
 import type { ChannelRef, Entry, MergedFloor, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../step.js'
 import { Glob } from './glob.js'

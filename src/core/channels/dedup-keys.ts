@@ -15,10 +15,10 @@
 //    key the Lamport time up to which it has committed the log.
 // 2. When the record is committed, every node looks for a dedup record with a later Lamport time (`admit`). This check
 //    depends only on the log and not on a node's clock, so all nodes reach the same decision.
-import { ackedNumber, keyConflict, type Refusal } from '../errors.js'
+import { ackedNumber, keyConflict, type Refusal } from '../../shared/errors.js'
+import { missing } from '../../shared/missing.js'
 import { formatId, idBefore } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
-import { missing } from '../log/missing.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Block, DedupKey, NewMessage } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'

@@ -2,7 +2,7 @@
 // never causes a publish to be refused. Instead, the node evicts the least recently used entries of the user who has
 // the most entries, so that one busy publisher cannot push out other users' keys.
 
-import { missing } from '../log/missing.js'
+import { missing } from '../../shared/missing.js'
 import type { Results } from '../results.js'
 
 /**

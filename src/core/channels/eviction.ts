@@ -2,9 +2,10 @@
 // that uses the most of the scarce resource, then the retention rule whose channels use the most in that tenant, and
 // then the publisher that uses the most in those channels. This module also limits the total removal work in one step,
 // whatever the reason for a removal. On JetStream, all tenants share one instance.
+
+import type { SharedLimit } from '../../shared/quota.js'
 import type { CoreOptions } from '../options.js'
 import type { Results } from '../results.js'
-import type { SharedLimit } from './quota.js'
 import { Share } from './share.js'
 
 /** The account of one publisher in one tenant. See `Accounts`. */

@@ -4,7 +4,8 @@
 // this module refuses new values that would exceed their share of the memory. When a node has died, this module copies
 // the last values from its log for a live node to republish, and lists those copies in the order in which subscribers
 // read them. The README has the rules.
-import { joinRefusals, type Refusal } from '../errors.js'
+import { joinRefusals, type Refusal } from '../../shared/errors.js'
+import { Quota, shareLimits } from '../../shared/quota.js'
 import { splitAll } from '../log/block.js'
 import { compareOrderPositions, orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
@@ -15,7 +16,6 @@ import type { Channel } from './channel.js'
 import type { ChannelMap } from './channel-map.js'
 import { NameIndex } from './name-index.js'
 import { isJoined, namesIn } from './names.js'
-import { Quota, shareLimits } from './quota.js'
 import { longestAgeMs } from './retention.js'
 import { revocationTenant } from './revocations.js'
 import { costs, type Usage } from './usage.js'

@@ -1,6 +1,6 @@
 // Decides how many messages each channel retains and for how long, according to the rules of `--channel-retention`.
 
-import { missing } from '../log/missing.js'
+import { missing } from '../../shared/missing.js'
 import type { MergedFloor } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'

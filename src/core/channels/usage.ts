@@ -1,13 +1,13 @@
 // Memory accounting: what channels, subscribers and messages cost, and whether there is capacity for more. Message
-// stores and presence tracking check with this module before they allocate anything for a client. `quota.ts` has the
+// stores and presence tracking check with this module before they allocate anything for a client. `shared/quota.ts` has the
 // rule by which tenants and users (principals) share each limit.
-import { overQuota, overUserQuota, type Refusal } from '../errors.js'
+import { overQuota, overUserQuota, type Refusal } from '../../shared/errors.js'
+import { Headroom, Holdings, Quota, shareLimits } from '../../shared/quota.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
 import type { Channel, Pattern, WaitingSubscription } from './channel.js'
 import { DedupQuota } from './dedup-quota.js'
 import { Eviction } from './eviction.js'
-import { Headroom, Holdings, Quota, shareLimits } from './quota.js'
 import { Revocations } from './revocations.js'
 
 /**

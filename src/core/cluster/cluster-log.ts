@@ -4,12 +4,12 @@
 // and lets observers follow this node. Because both kinds of node use the same code, a cursor has the same meaning on
 // both.
 
+import type { Refusal } from '../../shared/errors.js'
 import { stopping } from '../admission.js'
 import { auditOrigins } from '../channels/invariants.js'
 import { MessageStore } from '../delivery/message-store.js'
 import { UnknownOrigins } from '../delivery/read-position.js'
 import type { LogContext } from '../engine.js'
-import type { Refusal } from '../errors.js'
 import { type Lamport, type Now, ticksPerMs } from '../log/lamport-order.js'
 import { isStreamId, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'

@@ -4,8 +4,9 @@
 // Both members and observers have a `Followers`, which the message store calls for each commit. An observer first
 // receives the committed records that it lacks from `PageSender`, and then every later commit in order. So an observer
 // never delivers a message that a node failure could still undo.
+
+import type { Refusal } from '../../shared/errors.js'
 import type { CommitListener } from '../delivery/message-store.js'
-import type { Refusal } from '../errors.js'
 import type { Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'

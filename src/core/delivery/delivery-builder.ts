@@ -2,6 +2,7 @@
 // subscriber has not received, decides whether a gap must be reported, and computes the next cursor. `Subscribers`
 // calls this module. A cursor never moves past a lost message unless the same delivery reports the gap.
 
+import { missing } from '../../shared/missing.js'
 import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from '../channels/channel.js'
 import type { Channels, PresenceListener } from '../channels/channels.js'
 import { isPresenceName } from '../channels/names.js'
@@ -9,7 +10,6 @@ import type { Usage } from '../channels/usage.js'
 import { joinedBytesMax } from '../log/block.js'
 import { type Cursor, formatId, formatIds, parseCursor, withReported } from '../log/cursor.js'
 import { byOrderPosition, orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
-import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Position } from '../log/record.js'

@@ -10,9 +10,9 @@
 //   suppresses gaps for the floors that existed when the subscriber started, but only while their hash, `floorsHash`,
 //   stays the same.
 
+import { missing } from '../../shared/missing.js'
 import type { Channel } from '../channels/channel.js'
 import type { Channels } from '../channels/channels.js'
-import { missing } from '../log/missing.js'
 import { isStreamId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'

@@ -6,11 +6,11 @@
 // origins that this node does not know are passed on unchanged (rule R7), so no message is delivered twice, and a
 // message that can never be delivered is reported as a gap exactly once.
 
+import { missing } from '../../shared/missing.js'
 import { Glob } from '../channels/glob.js'
 import { isPatternName, isPresenceName, plainName } from '../channels/names.js'
 import { type Cursor, formatCursor, formatId, type OriginMark, originMarks } from '../log/cursor.js'
 import { type Now, orderPositionOf } from '../log/lamport-order.js'
-import { missing } from '../log/missing.js'
 import { type NodeId, startTimeOf } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { OrderPosition, Position } from '../log/record.js'

@@ -2,9 +2,9 @@
 // after each batch of commits. Subscribers at the same position share one delivery. A subscriber receives either every
 // later message of its channels in order, or a gap. Work that exceeds a step's budget is deferred, never dropped.
 
+import type { Refusal } from '../../shared/errors.js'
 import { type Audience, type Channel, groupAudiences, type Pattern, WaitingSubscription } from '../channels/channel.js'
 import { isPatternName, isPresenceName } from '../channels/names.js'
-import type { Refusal } from '../errors.js'
 import { type Cursor, formatPosition, originMarks } from '../log/cursor.js'
 import type { Position } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'

@@ -6,10 +6,10 @@
 // engine step's work budget is used up. The search then sets `reading.hasMore`, so that an expensive poll continues
 // later and does not block other clients.
 
+import { missing } from '../../shared/missing.js'
 import { type Channel, channelsOf, Pattern, type Ring, SharedChannels } from '../channels/channel.js'
 import type { LastValues } from '../channels/last-values.js'
 import { byOrderPosition, compareOrderPositions, earliestOf, orderPositionOf } from '../log/lamport-order.js'
-import { missing } from '../log/missing.js'
 import type { OrderPosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { ReadPosition } from './read-position.js'

@@ -5,6 +5,7 @@
 // It follows the same rules as a read from the channels' in-memory ring buffers: `SeenDedupKeys` recognizes duplicates,
 // and `Findings` keeps only the newest messages of a channel if a retention rule or `last:N` requires that.
 
+import { overloaded, type Refusal } from '../../shared/errors.js'
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
 import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
@@ -13,7 +14,6 @@ import { onChannels } from '../delivery/delivery-builder.js'
 import type { ReadPosition } from '../delivery/read-position.js'
 import { listed } from '../delivery/unread.js'
 import type { LogContext } from '../engine.js'
-import { overloaded, type Refusal } from '../errors.js'
 import {
   type PageRange,
   type StreamDescription,

@@ -3,11 +3,11 @@
 // they follow the tenants whose clients may fail over to them. If a proxy routes clients by tenant, there are no
 // standbys, and a node's CPU and memory use depend only on the tenants of its own clients.
 
+import { overloaded, overUserQuota, type Refusal } from '../../shared/errors.js'
 import { isLeaseTenant, leaseTenantOf, occupancyTenant, publicTenantOf } from '../channels/names.js'
 import { revocationTenant } from '../channels/revocations.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
-import { overloaded, overUserQuota, type Refusal } from '../errors.js'
 import type { Announcement, LogEvent, LogRequest, OpenTenant, TenantEvent } from '../jetstream-messages.js'
 import { detachString } from '../log/block.js'
 import type { Now } from '../log/lamport-order.js'

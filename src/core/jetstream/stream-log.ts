@@ -2,6 +2,7 @@
 // message in order. Every node derives the same ids from a message's position in the stream, so a cursor is valid at
 // any node.
 
+import { missing } from '../../shared/missing.js'
 import type { Channel } from '../channels/channel.js'
 import { completeDedupKeys, type Repeat } from '../channels/dedup-keys.js'
 import { isPresenceName, plainName } from '../channels/names.js'
@@ -14,7 +15,6 @@ import type { LogContext } from '../engine.js'
 import type { SavedValue, StreamMessage } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
-import { missing } from '../log/missing.js'
 import { isStreamId, makeStreamId, type NodeId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'

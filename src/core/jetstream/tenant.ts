@@ -2,6 +2,7 @@
 // served from memory, served from the stream, queued or refused. A subscriber is refused rather than served from data
 // that is known to be outdated.
 
+import type { Refusal } from '../../shared/errors.js'
 import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../admission.js'
 import {
   describeTenant,
@@ -12,7 +13,6 @@ import {
   publicTenantOf,
 } from '../channels/names.js'
 import type { LogContext } from '../engine.js'
-import type { Refusal } from '../errors.js'
 import type { LogRequest, StreamBatch, StreamMessage, TenantEvent } from '../jetstream-messages.js'
 import { detachBlock, sizeOfAll, splitAll } from '../log/block.js'
 import type { Block } from '../log/record.js'

@@ -4,8 +4,8 @@
 // payloads of a block in one operation, but releases each payload separately and compacts its regions incrementally. So
 // one long-lived message does not keep its whole block in memory.
 
+import { missing } from '../../shared/missing.js'
 import { copyContent } from './block.js'
-import { missing } from './missing.js'
 import { Piece } from './record.js'
 
 const none = new Int32Array(0)

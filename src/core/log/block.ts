@@ -1,6 +1,6 @@
 // Functions that group the messages of a publish request into blocks (consecutive messages that are replicated
 // together), compute the size of a block, and split a block into single messages again.
-import { missing } from './missing.js'
+import { missing } from '../../shared/missing.js'
 import { type Block, type Mutable, type NewMessage, type Owned, Piece, type StampedBlock } from './record.js'
 
 /** The fixed overhead that each record is charged, in bytes, in addition to its payload and its channel name. */

@@ -3,7 +3,7 @@
 // The sequence numbers are sparse: a quiet channel retains an old record while millions of newer records come and go,
 // and a JetStream log reserves a whole range of numbers for each batch. So the index is a pair of sorted arrays, whose
 // size depends on how many records are stored and not on the range of their numbers.
-import { missing } from './missing.js'
+import { missing } from '../../shared/missing.js'
 
 const leastCapacity = 16
 

@@ -3,7 +3,7 @@
 // Any node can therefore tell exactly which messages a subscriber still needs. Parsing accepts only text that
 // formatting could have produced.
 
-import { missing } from './missing.js'
+import { missing } from '../../shared/missing.js'
 import { alphabet, type NodeId, parseNodeId } from './node-id.js'
 import { isShared, type Position } from './record.js'
 import type { Entry, Run } from './record-store.js'

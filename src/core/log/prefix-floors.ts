@@ -4,7 +4,7 @@
 // The floors of channels with similar names are merged into one floor for their common prefix, as a router aggregates
 // routes. A merged floor can wrongly tell a subscriber with an old cursor that it missed messages. But a flood of
 // channels named `job:…` affects only other channels named `job:…`, and not the rest of the tenant or other tenants.
-import { missing } from './missing.js'
+import { missing } from '../../shared/missing.js'
 
 /**
  * The maximum number of channel name prefixes for which one log remembers evictions. Above this limit, the two most

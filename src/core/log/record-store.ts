@@ -9,11 +9,12 @@
 // called a run. The core orders, deduplicates, sends and evicts the records of a run together.
 //
 // This file is long because its classes refer to each other, so splitting it would create an import cycle.
+
+import { missing } from '../../shared/missing.js'
 import { Arena, cellBits, indexOf, noRegion, slabCells } from './arena.js'
 import { countOf, recordOverhead } from './block.js'
 import { CellIndex } from './cell-index.js'
 import { keepShapes } from './keep-shape.js'
-import { missing } from './missing.js'
 import type { NodeId } from './node-id.js'
 import { PrefixFloors } from './prefix-floors.js'
 import {

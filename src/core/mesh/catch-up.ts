@@ -6,9 +6,9 @@
 // arrive, like a learner in etcd. Its heartbeats report when it has caught up, and only then is it proposed for a view.
 // During the view change, `ViewChange` calls `target` to copy the remaining records.
 
+import { missing } from '../../shared/missing.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import type { PeerState } from '../cluster/failure-detector.js'
-import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'
 import { type MemberState, type Page, type Sync, sameView, type View } from '../peer-messages.js'

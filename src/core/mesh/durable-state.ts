@@ -5,11 +5,11 @@
 // to its own log, so the latest value of a channel wins, whichever node restores it and when. The README of
 // `core/channels/` has the rules.
 
+import { BusError, type Refusal } from '../../shared/errors.js'
 import type { Channel } from '../channels/channel.js'
 import { copyOf, costOf } from '../channels/last-values.js'
 import type { SavedState, SavedValue, SaveTime, Slices } from '../channels/saved-state.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
-import { BusError, type Refusal } from '../errors.js'
 import { ticksPerMs } from '../log/lamport-order.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { OwnLog } from './replication.js'

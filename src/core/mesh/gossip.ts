@@ -1,8 +1,8 @@
 // Heartbeats: how members spread their states (`Gossip`), and how they agree on the cluster's clock (`Clocks`).
 
+import { missing } from '../../shared/missing.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { ticksPerMs } from '../log/lamport-order.js'
-import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Heartbeat, MemberState } from '../peer-messages.js'
 import { collectLogEnds } from './catch-up.js'

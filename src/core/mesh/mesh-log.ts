@@ -5,11 +5,11 @@
 // the right component. Together they provide virtual synchrony (Birman and Joseph, 1987): all members of a view commit
 // the same messages in the same order, and a publish is acknowledged only when every member holds it.
 
+import type { Refusal } from '../../shared/errors.js'
 import { Publishing } from '../admission.js'
 import { ClusterLog, type MemberContext } from '../cluster/cluster-log.js'
 import { FailureDetector, type PeerState } from '../cluster/failure-detector.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
-import type { Refusal } from '../errors.js'
 import { Lamport, type Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd } from '../log/record.js'

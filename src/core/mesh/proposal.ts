@@ -4,8 +4,8 @@
 // view. The proposal collects the state of every member and computes the target: the union of all their logs. So no
 // record that any surviving member holds is lost in a view change.
 
+import { missing } from '../../shared/missing.js'
 import type { FailureDetector, PeerState } from '../cluster/failure-detector.js'
-import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { LogEnd, Retirement } from '../log/record.js'
 import type { CoreOptions } from '../options.js'

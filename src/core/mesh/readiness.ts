@@ -1,7 +1,7 @@
 // Decides when a member may serve clients, and which node founds a new cluster.
 
+import type { Refusal } from '../../shared/errors.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
-import type { Refusal } from '../errors.js'
 import type { CoreOptions } from '../options.js'
 import { type NamedNode, sameView } from '../peer-messages.js'
 import type { Dialled } from '../step.js'

@@ -5,6 +5,7 @@
 // origin). A record is committed only when every member holds it, so an acknowledged message survives as long as one
 // member does (rules R2, R3 and R5). `MeshLog` owns both classes.
 
+import { missing } from '../../shared/missing.js'
 import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
 import { Channel } from '../channels/channel.js'
 import { completeDedupKeys, type Repeat } from '../channels/dedup-keys.js'
@@ -13,7 +14,6 @@ import type { MemberContext } from '../cluster/cluster-log.js'
 import { blocksAfter, countOf, lastSeqOf, lastTimeOf } from '../log/block.js'
 import { formatPosition } from '../log/cursor.js'
 import { earliestOf, precedes } from '../log/lamport-order.js'
-import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Block, LogEnd } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run, sizeOfRun } from '../log/record-store.js'

@@ -1,9 +1,9 @@
 // Applies the records that an observer receives from its source (the node that it follows) to the observer's message
 // store.
 
+import { missing } from '../../shared/missing.js'
 import type { ClusterLog } from '../cluster/cluster-log.js'
 import { blocksAfter, lastSeqOf } from '../log/block.js'
-import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import { type LogEnd, type Position, type PositionSource, type StampedBlock, sharePosition } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'

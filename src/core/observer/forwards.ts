@@ -1,12 +1,12 @@
 // Forwards the publishes of an observer's clients to the node that the observer follows, and passes the outcomes back.
 
+import { overloaded } from '../../shared/errors.js'
+import { missing } from '../../shared/missing.js'
 import { outdated } from '../admission.js'
 import { occupancyTenant } from '../channels/names.js'
 import type { ClusterLog } from '../cluster/cluster-log.js'
-import { overloaded } from '../errors.js'
 import { detachBlock, sizeOf, sizeOfAll } from '../log/block.js'
 import { parseCursor } from '../log/cursor.js'
-import { missing } from '../log/missing.js'
 import type { NodeId } from '../log/node-id.js'
 import type { Forward, Forwarded, ForwardId, ObserverMessage } from '../peer-messages.js'
 import { ForwardedPublisher } from '../results.js'

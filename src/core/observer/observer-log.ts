@@ -5,10 +5,10 @@
 // An observer shows only committed messages, with the same ids as the members, and refuses clients when it lags by more
 // than `--max-observer-lag`.
 
+import type { Refusal } from '../../shared/errors.js'
 import { ClusterLog } from '../cluster/cluster-log.js'
 import { withoutDedupKey } from '../cluster/followers.js'
 import type { LogContext, LogInput, LogState, ReplicatedLog } from '../engine.js'
-import type { Refusal } from '../errors.js'
 import { lastSeqOf } from '../log/block.js'
 import type { Now } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'

@@ -1,11 +1,12 @@
 // Counts this process's subscribers by channel and user, and reports the counts to the cluster as leases.
 //
 // Connections and long polls call `enter` and `leave`, which only count. `Engine` calls `report` several times a second.
+
+import { BusError } from '../../shared/errors.js'
+import { Quota } from '../../shared/quota.js'
 import type { Channel } from '../channels/channel.js'
 import { Glob } from '../channels/glob.js'
 import { isPatternName, occupancyTenant } from '../channels/names.js'
-import { Quota } from '../channels/quota.js'
-import { BusError } from '../errors.js'
 import { detachString } from '../log/block.js'
 import type { CoreOptions } from '../options.js'
 import type { OwnPublishes, Writer } from '../presence/own-publishes.js'

@@ -1,6 +1,6 @@
 // Protects a node without access control from DNS rebinding, by checking the `Host` header of requests.
 import { isIP } from 'node:net'
-import { BusError } from '../../core/errors.js'
+import { BusError } from '../../shared/errors.js'
 import type { HttpOptions } from '../limits.js'
 
 /** Top-level domains that nobody can register publicly. Kubernetes and Docker use `.local` and `.internal`. */

@@ -4,7 +4,7 @@
 // check the `Origin` of a browser. Only the origins in `--cors-origin` and those of the cluster's own status pages are
 // allowed, and never with cookies.
 import type { IncomingHttpHeaders } from 'node:http'
-import { BusError } from '../../core/errors.js'
+import { BusError } from '../../shared/errors.js'
 import type { NodeHandle } from '../bus.js'
 import { headerList } from '../response.js'
 

@@ -1,6 +1,6 @@
 // Enforces `--publish-rate` for each user or address.
 import { LRUCache } from 'lru-cache'
-import { BusError } from '../../core/errors.js'
+import { BusError } from '../../shared/errors.js'
 import type { ErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 import type { Identity } from './authenticator.js'

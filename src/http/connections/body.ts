@@ -1,6 +1,7 @@
 // Buffers request bodies that arrive in several parts, within a limit that all clients share.
-import { Quota } from '../../core/channels/quota.js'
-import { BusError, displaced, shareHint } from '../../core/errors.js'
+
+import { BusError, displaced, shareHint } from '../../shared/errors.js'
+import { Quota } from '../../shared/quota.js'
 import type { Identity } from '../access/authenticator.js'
 import type { HttpOptions } from '../limits.js'
 

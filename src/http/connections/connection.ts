@@ -4,11 +4,11 @@
 // or WebSocket) one request or frame at a time, and applies backpressure in both directions. So a client can make the
 // node buffer little more than one read, and cannot block the event loop while other clients wait.
 import type { Socket } from 'node:net'
-import { SharedLimit } from '../../core/channels/quota.js'
-import type { Limit } from '../../core/errors.js'
 import { type Output, plain } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
 import type { WorkQueue } from '../../runtime/work-queue.js'
+import type { Limit } from '../../shared/errors.js'
+import { SharedLimit } from '../../shared/quota.js'
 import { addressKey, type TrustedProxies } from '../access/client-address.js'
 import { type Concerned, readsTooSlowly } from '../client-events.js'
 import type { Counters } from '../counters.js'

@@ -1,10 +1,10 @@
 // Paces the TLS handshakes of the client port, so that a flood of new connections cannot stall existing clients.
 import type { Socket } from 'node:net'
 import { createServer, type Server } from 'node:tls'
-import { missing } from '../../core/log/missing.js'
 import { Queue } from '../../runtime/queue.js'
 import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
 import { sheddingLimits } from '../../runtime/work-queue.js'
+import { missing } from '../../shared/missing.js'
 import { addressKey } from '../access/client-address.js'
 import type { BusContext } from '../bus-request.js'
 import { shedding } from '../errors.js'

@@ -1,8 +1,8 @@
 // The opening handshake of a WebSocket (RFC 6455, section 4.2), which all routes that accept WebSockets share.
 import { hash } from 'node:crypto'
 import { type ServerOptions, WebSocketServer } from 'ws'
-import { BusError } from '../../core/errors.js'
 import { refuse } from '../../json/fields.js'
+import { BusError } from '../../shared/errors.js'
 import { isSameOrigin } from '../access/cors.js'
 import type { HttpOptions } from '../limits.js'
 import type { HttpRequest } from '../request.js'

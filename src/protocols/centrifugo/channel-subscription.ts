@@ -1,11 +1,11 @@
 // A subscription to the messages of one channel. It recovers what the client has missed, and then tracks the position
 // that the client's SDK remembers, so that it can renew that position before it becomes useless.
 import type { Retention } from '../../core/channels/retention.js'
-import { BusError } from '../../core/errors.js'
 import type { Delivery, Effect } from '../../core/step.js'
 import type { Authorized } from '../../http/bus-request.js'
 import type { Stream } from '../../http/stream.js'
 import type { Output } from '../../runtime/rope.js'
+import { BusError } from '../../shared/errors.js'
 import type { Params } from './codec.js'
 import { unsubscribeCodes } from './codes.js'
 import { toPublication } from './encoder.js'

@@ -1,6 +1,7 @@
 // Translates Carillon's errors into the numbers of Centrifugo's client protocol. They tell an SDK whether to retry.
-import { BusError, type Code } from '../../core/errors.js'
+
 import type { ErrorResponse } from '../../http/errors.js'
+import { BusError, type Code } from '../../shared/errors.js'
 
 /** The codes of error replies. After `tokenExpired`, an SDK requests a new token from the application. */
 export const errorCodes = {
@@ -47,7 +48,7 @@ const translations: { readonly [code in Code]?: readonly [error: number, close: 
 }
 
 const translate = ({ code, status }: ErrorResponse): readonly [error: number, close: number] =>
-  translations[code as Code] ??
+  translations[code] ??
   (status >= 500 ? [errorCodes.internal, closeCodes.serverError] : [errorCodes.badRequest, closeCodes.badRequest])
 
 export const closeCodeOf = (refusal: ErrorResponse): number => translate(refusal)[1]

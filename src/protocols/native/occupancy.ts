@@ -1,6 +1,6 @@
 // The routes of occupancy: a query for some channels and users, and a long poll that watches for changes. Both read only
 // this process's copy of the cluster's occupancy. core/occupancy/README.md explains the watch protocol.
-import { BusError } from '../../core/errors.js'
+
 import type { Scope } from '../../core/occupancy/leases.js'
 import { bucketCount, type OccupancyTable } from '../../core/occupancy/table.js'
 import { checkReady } from '../../http/errors.js'
@@ -12,6 +12,7 @@ import { Fields, readSeconds, readString, refuse } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
 import { clock } from '../../runtime/clock.js'
+import { BusError } from '../../shared/errors.js'
 import { checkPattern, readChannels, readList, waitWithin } from '../subscribing.js'
 
 /**

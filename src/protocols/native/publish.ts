@@ -2,11 +2,11 @@
 // a state update or a leave instead of a message: see ../member-updates.ts.
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, namesIn } from '../../core/channels/names.js'
-import { BusError, type MessageError } from '../../core/errors.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
 import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
+import { BusError, type MessageError } from '../../shared/errors.js'
 import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '../member-updates.js'
 import {
   createDedupKey,

@@ -1,9 +1,10 @@
 // The routes of the native API below `/{tenant}/bus`.
-import { BusError } from '../../core/errors.js'
+
 import type { Directory } from '../../http/directory.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { json } from '../../http/response.js'
 import type { Streams } from '../../http/stream.js'
+import { BusError } from '../../shared/errors.js'
 import { poll } from './poll.js'
 import { publish } from './publish.js'
 import { eventsRoute } from './sse.js'

@@ -1,7 +1,7 @@
 // Numbered subscriptions, which let one connection carry many subscriptions with separate cursors. WebSocket, SSE and
 // long polling all use this file to parse subscriptions and to encode their frames. An error in one subscription ends
 // only that subscription.
-import { BusError } from '../../core/errors.js'
+
 import type { Delivery, From } from '../../core/step.js'
 import type { Authorized } from '../../http/bus-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
@@ -21,6 +21,7 @@ import { Fields, isNull, readInteger, readString, refuse } from '../../json/fiel
 import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
 import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
+import { BusError } from '../../shared/errors.js'
 import { endText, headText, interestReaders, readList } from '../subscribing.js'
 import { Allowance, type Requested, SubscriptionSet, tooMany } from '../subscription-set.js'
 import { compactHead, type Previous } from './compact.js'

@@ -2,7 +2,6 @@
 // socket carries subscriptions, publishes and token renewals as JSON frames, and handles a client's frames in the order
 // in which they arrive. Publishes and subscriptions go through the same code as their HTTP counterparts.
 import { isPatternName, plainName } from '../../core/channels/names.js'
-import type { Code } from '../../core/errors.js'
 import type { Directory } from '../../http/directory.js'
 import { type ErrorResponse, shedding, toErrorResponse } from '../../http/errors.js'
 import type { HttpRequest, Route } from '../../http/request.js'
@@ -12,6 +11,7 @@ import { asksForWebSocket, checkUpgrade, formatUpgrade, upgrade } from '../../ht
 import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
 import { JsonReader } from '../../json/reader.js'
+import { type Code, errorRowOf, errorTable } from '../../shared/errors.js'
 import { ClientSocket, createSocketContext, type SocketContext } from '../client-socket.js'
 import { authorize } from '../subscribing.js'
 import { publish } from './publish.js'
@@ -20,39 +20,11 @@ import { Frames, readSubscriptionId, readWanted, Subscriptions } from './subscri
 
 export const subprotocol = 'carillon.v1'
 
-/**
- * The WebSocket close codes that a node sends. After codes 4400 to 4403, reconnecting with the same request is
- * pointless. After any other code, the client should reconnect.
- */
-export const closeCodes = {
-  goingAway: 1001,
-  unsupported: 1003,
-  tryLater: 1013,
-  malformed: 4400,
-  unauthorized: 4401,
-  forbidden: 4403,
-  slow: 4408,
-  tooMany: 4429,
-} as const
+/** The close code for a binary frame (RFC 6455, section 7.4.1). */
+const unsupportedData = 1003
 
-const codes: { readonly [code in Code]?: number } = {
-  draining: closeCodes.goingAway,
-  moved: closeCodes.goingAway,
-  internal: closeCodes.tryLater,
-  not_ready: closeCodes.tryLater,
-  overloaded: closeCodes.tryLater,
-  auth_unavailable: closeCodes.tryLater,
-  unauthorized: closeCodes.unauthorized,
-  forbidden: closeCodes.forbidden,
-  timeout: closeCodes.slow,
-  too_many_requests: closeCodes.tooMany,
-}
-
-/**
- * Maps a Carillon error code to a WebSocket close code. An error without a dedicated close code is permanent, so it
- * maps to the close code `malformed`, which tells the client not to retry.
- */
-const closeCodeOf = (code: string): number => codes[code as Code] ?? closeCodes.malformed
+/** Returns the close code of an error. An error without its own is permanent, so the client is told not to retry. */
+const closeCodeOf = (code: Code): number => errorRowOf(code).close ?? errorTable.bad_request.close
 
 const idMax = 256
 
@@ -156,7 +128,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> {
   }
 
   end(why: StreamEnd): void {
-    if (why === 'slow') this.close(closeCodes.slow, 'too slow: reconnect with the last cursor')
+    if (why === 'slow') this.close(errorTable.timeout.close, 'too slow: reconnect with the last cursor')
     else this.#endWith(why)
   }
 
@@ -166,7 +138,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> {
    */
   received(data: Buffer, isBinary: boolean, isLate: boolean): undefined {
     if (isBinary) {
-      this.close(closeCodes.unsupported, 'frames must be JSON text')
+      this.close(unsupportedData, 'frames must be JSON text')
       return
     }
     this.ponged()
@@ -178,7 +150,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> {
       if (fields[needed] === undefined) refuse(`${type} needs ${needed}, a number that you choose`)
     } catch (error) {
       // Close the socket on a malformed request, because such a client would only send more of them.
-      this.#endWith(this.request.toRefusal(error), fields.id, closeCodes.malformed)
+      this.#endWith(this.request.toRefusal(error), fields.id, errorTable.bad_request.close)
       return
     }
     if (isLate && fields.type === 'publish') {
@@ -284,7 +256,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> {
  */
 const shedFrames =
   withHead('"type":"error"', shedding.body) +
-  String.fromCharCode(0x88, 2, closeCodes.tryLater >> 8, closeCodes.tryLater & 0xff)
+  String.fromCharCode(0x88, 2, errorTable.overloaded.close >> 8, errorTable.overloaded.close & 0xff)
 
 /**
  * Sheds a WebSocket under overload by completing the handshake and then closing the socket. Browsers hide the HTTP

@@ -4,12 +4,12 @@
 import { createHash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
-import { BusError } from '../../core/errors.js'
-import type { Report } from '../../core/report.js'
 import type { Authenticator, AuthRequest, Identity } from '../../http/access/authenticator.js'
 import { ErrorWithHeaders } from '../../http/errors.js'
 import { bareAddress } from '../../runtime/address.js'
 import { messageOf } from '../../runtime/error-message.js'
+import { BusError } from '../../shared/errors.js'
+import type { Report } from '../../shared/report.js'
 import { FairQueue } from './fair-queue.js'
 import { busPath } from './routes.js'
 import { SessionCheck, type SessionVerdict } from './session-check.js'
@@ -149,9 +149,6 @@ export class TrytondAuthenticator implements Authenticator {
     return new ErrorWithHeaders('unauthorized', 'a trytond session is required', own, path === busPath)
   }
 }
-
-/** Returns the URL from `--auth trytond=URL`. Undefined for other kinds of access control. */
-export const parseTrytondUrl = (auth: string): string | undefined => /^trytond=(.*)$/.exec(auth)?.[1]
 
 /** Returns a short key under which the result of a session check is cached. The key contains no secret. */
 const createCacheKey = ({ database, credentials, address }: SessionQuestion): string => {

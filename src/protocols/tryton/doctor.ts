@@ -1,15 +1,7 @@
 // `carillon doctor --tryton`: checks from outside that a Tryton site routes its bus to Carillon correctly.
 import { parseJson } from '../../client/core/failure.js'
+import { type DoctorFinding, failure, ok, warning } from '../../shared/diagnosis.js'
 import { Trytond } from './trytond-client.js'
-
-/**
- * One finding of the diagnostic command `carillon doctor`. An `error` must be fixed. A `warning` is a risk, or
- * something that could not be checked.
- */
-export interface DoctorFinding {
-  readonly state: 'ok' | 'warning' | 'error'
-  readonly text: string
-}
 
 /** Thrown when no server responds at the URL of the Tryton site. */
 export class NoAnswerError extends Error {
@@ -165,7 +157,7 @@ const explainNoTrytond = async (ask: SendProbe, url: string): Promise<DoctorFind
 }
 
 /** Checks a Tryton site from outside, without a session. */
-export const examine = async (flags: TrytonFlags): Promise<readonly DoctorFinding[]> => {
+export const examineTryton = async (flags: TrytonFlags): Promise<readonly DoctorFinding[]> => {
   const ask = askAt(flags.tryton, flags.timeout * 1000)
   const server = await findServer(ask)
   if (!server) return [await explainNoTrytond(ask, flags.tryton)]
@@ -178,9 +170,3 @@ export const examine = async (flags: TrytonFlags): Promise<readonly DoctorFindin
   const login = 'This version needs allow_subscribe = True under [bus] in trytond.conf, which cannot be checked.'
   return [...found, warning(`${login} After you change it, users must log in again.`)]
 }
-
-export const ok = (text: string): DoctorFinding => ({ state: 'ok', text })
-
-export const failure = (text: string): DoctorFinding => ({ state: 'error', text })
-
-export const warning = (text: string): DoctorFinding => ({ state: 'warning', text })

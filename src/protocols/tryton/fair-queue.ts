@@ -1,6 +1,7 @@
 // A queue that limits how many session checks run at the same time, in total and for each client or database.
-import { SharedLimit } from '../../core/channels/quota.js'
-import { BusError } from '../../core/errors.js'
+
+import { BusError } from '../../shared/errors.js'
+import { SharedLimit } from '../../shared/quota.js'
 
 /**
  * A pool of slots for tasks. A group of tasks, such as those of one client, gets another slot only while it holds fewer

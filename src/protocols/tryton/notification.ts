@@ -12,7 +12,10 @@ export interface Notification {
  * Returns the message to publish on each channel. Tryton clients up to 7.4 read notifications on `user:ID`, and from
  * 7.8 on `notification:ID`.
  */
-export const messagesFor = (title: string, { body, priority, user, client }: Notification): Map<string, object> => {
+export const toNotificationMessages = (
+  title: string,
+  { body, priority, user, client }: Notification,
+): Map<string, object> => {
   const messages = new Map<string, object>()
   messages.set(user ? `user:${user}` : `client:${client}`, {
     type: 'notification',

@@ -1,8 +1,8 @@
 // Publishes the notifications of one Tryton database in the order in which they arrived.
 import type { Owned } from '../../core/log/record.js'
-import type { Report } from '../../core/report.js'
 import type { Effect, Outcome } from '../../core/step.js'
 import type { NodeHandle, ResultHandler } from '../../http/bus.js'
+import type { Report } from '../../shared/report.js'
 
 export const publishQueueDefaults = {
   /** The maximum number of messages in one publish. */

@@ -4,7 +4,7 @@
 import { Agent, type IncomingHttpHeaders, request as requestHttp } from 'node:http'
 import { Agent as AgentTls, request as requestHttps } from 'node:https'
 import { isIP } from 'node:net'
-import { missing } from '../../core/log/missing.js'
+import { missing } from '../../shared/missing.js'
 
 /** The Tryton session credentials that a client has sent. They have not been verified yet. */
 export interface Credentials {

@@ -2,7 +2,7 @@
 // one global order. All correctness checks work on this index. It needs nothing but the log, so a saved log can be
 // checked again later.
 import { parseCursor } from '../../core/log/cursor.js'
-import { missing } from '../../core/log/missing.js'
+import { missing } from '../../shared/missing.js'
 import { ConnectedPeriods } from './connected-periods.js'
 import type {
   Deliver,

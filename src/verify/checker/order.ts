@@ -1,6 +1,6 @@
 // The correctness checks of `carillon verify` for message order: all subscribers see the same order, and that order
 // preserves the order of each publisher.
-import { missing } from '../../core/log/missing.js'
+import { missing } from '../../shared/missing.js'
 import type { Deliver } from './history.js'
 import { type CheckedMessage, type HistoryIndex, type SubscriberHistory, sequenceOf } from './history-index.js'
 import type { Finding, Violation } from './violation.js'

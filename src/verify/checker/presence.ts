@@ -1,6 +1,6 @@
 // Checks the presence member lists in a history for three errors: a member that is still listed after it has left (a
 // stale member), a member that is dropped although it is present (a false leave), and a member that never appears.
-import { missing } from '../../core/log/missing.js'
+import { missing } from '../../shared/missing.js'
 import type { ConnectedPeriods, Span } from './connected-periods.js'
 import type { MemberChange, MemberList } from './history.js'
 import type { HistoryIndex } from './history-index.js'

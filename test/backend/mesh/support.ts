@@ -6,8 +6,8 @@ import { Links } from '../../../src/backend/mesh/links.js'
 import { type Protocols, protocols } from '../../../src/backend/wire/versions.js'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
-import type { Report } from '../../../src/core/report.js'
 import type { DialRefusal } from '../../../src/core/step.js'
+import type { Report } from '../../../src/shared/report.js'
 
 export const secret = Buffer.from('a secret of the tests')
 

@@ -1,8 +1,8 @@
 // `Engine.audit` must notice a damaged state, or the simulator's use of it would prove nothing.
 import { test } from 'tap'
 import type { Channels } from '../../../src/core/channels/channels.js'
-import { missing } from '../../../src/core/log/missing.js'
 import { OriginLog } from '../../../src/core/log/record-store.js'
+import { missing } from '../../../src/shared/missing.js'
 import { entry, message, SingleNode } from '../../support/single-node.js'
 
 const accountOf = ({ usage }: Channels) => [...usage.budgets.keys.accounts.values()][0] ?? missing()

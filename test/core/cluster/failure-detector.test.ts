@@ -1,9 +1,9 @@
 // What the failure detector concludes from links and heartbeats. Node 0 is the one that detects.
 import { test } from 'tap'
 import { FailureDetector } from '../../../src/core/cluster/failure-detector.js'
-import { missing } from '../../../src/core/log/missing.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { MemberState } from '../../../src/core/peer-messages.js'
+import { missing } from '../../../src/shared/missing.js'
 import { nodeId } from '../../support/single-node.js'
 
 const { suspectTimeoutMs, deadNodeTimeoutMs } = coreDefaults

@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import { patternName } from '../../../src/core/channels/names.js'
 import { formatPosition, parseCursor } from '../../../src/core/log/cursor.js'
-import { missing } from '../../../src/core/log/missing.js'
+import { missing } from '../../../src/shared/missing.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
 const tryton = { lenientMs: 1000 }

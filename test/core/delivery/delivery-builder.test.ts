@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { formatId, formatPosition, withReported } from '../../../src/core/log/cursor.js'
-import { missing } from '../../../src/core/log/missing.js'
+import { missing } from '../../../src/shared/missing.js'
 import { message, nodeId, textsOf } from '../../support/single-node.js'
 import { BareStore } from './bare-store.js'
 

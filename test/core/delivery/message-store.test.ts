@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import { missing } from '../../../src/core/log/missing.js'
 import type { Run } from '../../../src/core/log/record-store.js'
+import { missing } from '../../../src/shared/missing.js'
 import { message, nodeId, textsOf } from '../../support/single-node.js'
 import { BareStore } from './bare-store.js'
 

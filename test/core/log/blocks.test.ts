@@ -14,9 +14,9 @@ import {
   sizeOf,
   splitAll,
 } from '../../../src/core/log/block.js'
-import { missing } from '../../../src/core/log/missing.js'
 import { type NewMessage, Piece } from '../../../src/core/log/record.js'
 import type { Delivery, From } from '../../../src/core/step.js'
+import { missing } from '../../../src/shared/missing.js'
 import { toPlain } from '../../backend/wire/messages.js'
 import { compare } from '../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'

@@ -1,6 +1,6 @@
 import { test } from 'tap'
-import { missing } from '../../../src/core/log/missing.js'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
+import { missing } from '../../../src/shared/missing.js'
 import { entry, nodeId } from '../../support/single-node.js'
 
 test('a record that waits for its commit is not counted as seen', (t) => {

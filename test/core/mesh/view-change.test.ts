@@ -2,8 +2,8 @@
 import { test } from 'tap'
 import { parseCursor } from '../../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
-import { missing } from '../../../src/core/log/missing.js'
 import type { Direct, PeerMessage, ViewId } from '../../../src/core/peer-messages.js'
+import { missing } from '../../../src/shared/missing.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, nodeId } from '../../support/single-node.js'
 

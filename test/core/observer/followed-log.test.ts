@@ -3,12 +3,12 @@ import { test } from 'tap'
 import type { LogContext } from '../../../src/core/engine.js'
 import { formatPosition } from '../../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../../src/core/log/lamport-order.js'
-import { missing } from '../../../src/core/log/missing.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { LogEnd } from '../../../src/core/log/record.js'
 import type { MeshLog } from '../../../src/core/mesh/mesh-log.js'
 import { ObserverLog } from '../../../src/core/observer/observer-log.js'
 import type { Committed, Following } from '../../../src/core/peer-messages.js'
+import { missing } from '../../../src/shared/missing.js'
 import { message, nodeId, SingleNode, wallMs } from '../../support/single-node.js'
 
 const [a, b, c] = [nodeId(1), nodeId(2), nodeId(3)]

@@ -1,10 +1,10 @@
 // How an observer keeps up with its source when frames are lost, repeated or come from another node.
 import { test } from 'tap'
-import { missing } from '../../../src/core/log/missing.js'
 import { collectedMax } from '../../../src/core/observer/observer-log.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import type { Input } from '../../../src/core/step.js'
+import { missing } from '../../../src/shared/missing.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, nodeId } from '../../support/single-node.js'
 import { read, tipOf } from '../mesh/scenarios.js'

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
-import type { ClientList, HistoryPage, Top } from '../../../src/core/inspection.js'
 import { signToken } from '../../../src/index.js'
+import type { ClientList, HistoryPage, Top } from '../../../src/shared/inspection.js'
 import { askAnew } from '../../support/started-node.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'

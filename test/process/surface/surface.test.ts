@@ -9,7 +9,7 @@ import { type Test, test } from 'tap'
 import { families } from '../../../src/admin/metrics.js'
 import { optionNames, specOf } from '../../../src/config/options.js'
 import { toVariableName } from '../../../src/config/sources.js'
-import { statuses } from '../../../src/http/errors.js'
+import { errorTable } from '../../../src/shared/errors.js'
 import { fromRoot, readText, root } from '../../support/paths.js'
 import { wholeProgram } from '../../support/program.js'
 import { startNode } from '../../support/test-nodes.js'
@@ -41,7 +41,7 @@ test('routes, commands, options, error codes, metrics and Python names are as li
       const { kind, choices, default: value } = specOf(name)
       return `${name} ${toVariableName(name)} ${choices?.join('|') ?? kind} ${JSON.stringify(value)}`
     }),
-    'Error codes': Object.entries(statuses).map(([code, status]) => `${code} ${status}`),
+    'Error codes': Object.entries(errorTable).map(([code, { status }]) => `${code} ${status}`),
     Metrics: families.map((each) => `${each.name}${'labels' in each ? `{${each.labels}}` : ''} ${each.type}`),
     Python: readText('src/python/carillon/__init__.py').split('__all__')[1]?.match(/\w+/g) ?? [],
   }

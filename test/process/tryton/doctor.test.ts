@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { examine } from '../../../src/protocols/tryton/doctor.js'
+import { examineTryton } from '../../../src/protocols/tryton/doctor.js'
 import { startProxy } from '../../protocols/tryton/fake-proxy.js'
 import { allVersions, FakeTrytond, type Version } from '../../protocols/tryton/fake-trytond.js'
 import { run } from '../../support/cli.js'
@@ -22,7 +22,7 @@ const siteOf = async (t: Test, version: Version, scheme: 'http' | 'https' = 'htt
 
 /** All findings in one text. */
 const missingAt = async (tryton: string, database = 'main'): Promise<string> =>
-  (await examine({ ...flags, tryton, database }))
+  (await examineTryton({ ...flags, tryton, database }))
     .filter(({ state }) => state === 'error')
     .map(({ text }) => text)
     .join('\n')
@@ -30,7 +30,7 @@ const missingAt = async (tryton: string, database = 'main'): Promise<string> =>
 test('nothing is missing on a site as the documents have it, and no login is tried', async (t) => {
   for (const version of allVersions) {
     const { trytond, url } = await siteOf(t, version)
-    const found = await examine({ ...flags, tryton: url })
+    const found = await examineTryton({ ...flags, tryton: url })
     t.match(found[0], { state: 'ok', text: `trytond ${version.toFixed(1)}.5 is reachable.` })
     t.strictSame(
       found.filter(({ state }) => state === 'error'),
@@ -76,7 +76,7 @@ test('the proxy sends the bus to trytond, or to nodes that do not run', async (t
   t.match(await missingAt(url, 'other'), /^trytond cannot open the database other\./)
   trytond.isSlow = ({ path }) => path.startsWith('/avatar/')
   trytond.listsDatabases = false
-  const found = await examine({ tryton: url, database: 'other', timeout: 0.5 })
+  const found = await examineTryton({ tryton: url, database: 'other', timeout: 0.5 })
   t.match(found[1]?.text, /^trytond cannot open the database other\./, 'version 8 may wait for a connection to it')
 })
 

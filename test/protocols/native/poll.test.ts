@@ -1,8 +1,8 @@
 import { test } from 'tap'
-import { BusError } from '../../../src/core/errors.js'
 import type { Route } from '../../../src/http/request.js'
 import { poll } from '../../../src/protocols/native/poll.js'
 import { pollForTryton } from '../../../src/protocols/tryton/routes.js'
+import { BusError } from '../../../src/shared/errors.js'
 import { commandOf, type PollCommand } from './actions.js'
 
 const read = (action: Route['handle'], body: string, prefer?: string): PollCommand =>

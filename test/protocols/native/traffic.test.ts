@@ -2,11 +2,11 @@ import { Ajv2020 } from 'ajv/dist/2020.js'
 import { test } from 'tap'
 import { parse } from 'yaml'
 import { connect } from '../../../src/client/index.js'
-import { statuses } from '../../../src/http/errors.js'
 import { pollFields } from '../../../src/protocols/native/poll.js'
 import { nativeItemFields, publishFields } from '../../../src/protocols/native/publish.js'
 import { wantedFields } from '../../../src/protocols/native/subscriptions.js'
 import { notifyFields, trytonFields } from '../../../src/protocols/tryton/routes.js'
+import { errorTable } from '../../../src/shared/errors.js'
 import { readText } from '../../support/paths.js'
 import { ask } from '../../support/request.js'
 import { StreamingNode } from '../../support/streaming-node.js'
@@ -95,7 +95,7 @@ test('every reference is valid, and every schema compiles', (t) => {
 })
 
 test('every error code is listed with its status', (t) => {
-  for (const [code, status] of Object.entries(statuses))
+  for (const [code, { status }] of Object.entries(errorTable))
     if (status !== 500) t.match(text, new RegExp(`- ${status}: .*\\b${code}\\b`), code)
   t.end()
 })

@@ -1,5 +1,4 @@
 import { type Test, test } from 'tap'
-import type { Report } from '../../../src/core/report.js'
 import { httpDefaults } from '../../../src/http/limits.js'
 import {
   createBridges,
@@ -8,6 +7,7 @@ import {
   databaseBridgeDefaults,
   loadPg,
 } from '../../../src/protocols/tryton/database-bridge.js'
+import type { Report } from '../../../src/shared/report.js'
 import { compare } from '../../support/compare.js'
 import { FakeBus } from '../../support/fake-bus.js'
 import { until } from '../../support/until.js'

@@ -1,11 +1,11 @@
 import { test } from 'tap'
-import type { Report } from '../../../src/core/report.js'
 import type { Outcome, Publish } from '../../../src/core/step.js'
 import {
   PublishQueue,
   type PublishQueueOptions,
   publishQueueDefaults,
 } from '../../../src/protocols/tryton/publish-queue.js'
+import type { Report } from '../../../src/shared/report.js'
 import { FakeBus } from '../../support/fake-bus.js'
 import { message } from '../../support/single-node.js'
 import { until } from '../../support/until.js'

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { Headroom, Quota } from '../../../src/core/channels/quota.js'
+import { Headroom, Quota } from '../../src/shared/quota.js'
 
 /** Returns a function that takes up to `count` units of a limit for a user, and returns how many it got. */
 const createTaker = (max: number, maxTenantShare: number) => {

@@ -1,38 +1,55 @@
-// The error codes of the client API, and the refusals and outcomes that the core returns.
+// The table of error codes, and the errors, refusals and outcomes that carry them.
 
-/** Error codes of the client API. `http/errors.ts` gives each its HTTP status. */
-export type Code =
-  | 'bad_request'
-  | 'bad_json'
-  | 'bad_channel'
-  | 'bad_cursor'
-  | 'bad_key'
-  | 'unauthorized'
-  | 'forbidden'
-  | 'not_found'
-  | 'method_not_allowed'
-  | 'timeout'
-  | 'key_conflict'
-  | 'too_large'
-  | 'unsupported_media_type'
-  | 'unsupported_encoding'
-  | 'headers_too_large'
-  | 'wrong_host'
-  | 'expectation_failed'
-  | 'upgrade_required'
-  | 'too_many_requests'
-  | 'quota_exceeded'
-  | 'not_ready'
-  | 'draining'
-  | 'auth_unavailable'
-  | 'overloaded'
-  | 'too_few_replicas'
-  | 'outcome_unknown'
-  | 'moved'
-  | 'wrong_cluster'
-  | 'node_running'
-  | 'bad_option'
-  | 'internal'
+/** How an error is sent. To add an error, add a row to `errorTable`, and to docs/reference/http-api.md. */
+interface ErrorRow {
+  /** The HTTP status. */
+  readonly status: number
+  /** True if the condition is temporary, so that a client should send the same request again. */
+  readonly retry?: true
+  /** The close code of a native WebSocket that ends with this error. The default is that of `bad_request`. */
+  readonly close?: number
+  /** The number under which nodes send the error to each other. Only the core's refusals have one. Never reuse one. */
+  readonly wire?: number
+}
+
+export const errorTable = {
+  bad_request: { status: 400, close: 4400, wire: 8 },
+  bad_json: { status: 400 },
+  bad_channel: { status: 400 },
+  bad_cursor: { status: 400, wire: 9 },
+  bad_key: { status: 400 },
+  unauthorized: { status: 401, close: 4401 },
+  forbidden: { status: 403, close: 4403 },
+  not_found: { status: 404 },
+  method_not_allowed: { status: 405 },
+  timeout: { status: 408, retry: true, close: 4408 },
+  key_conflict: { status: 409, wire: 4 },
+  node_running: { status: 409 },
+  too_large: { status: 413, wire: 10 },
+  unsupported_media_type: { status: 415 },
+  unsupported_encoding: { status: 415 },
+  expectation_failed: { status: 417 },
+  wrong_host: { status: 421 },
+  upgrade_required: { status: 426 },
+  too_many_requests: { status: 429, retry: true, close: 4429, wire: 7 },
+  quota_exceeded: { status: 429, wire: 11 },
+  headers_too_large: { status: 431 },
+  bad_option: { status: 500 },
+  internal: { status: 500, retry: true, close: 1013, wire: 6 },
+  not_ready: { status: 503, retry: true, close: 1013, wire: 0 },
+  draining: { status: 503, retry: true, close: 1001, wire: 1 },
+  auth_unavailable: { status: 503, retry: true, close: 1013 },
+  overloaded: { status: 503, retry: true, close: 1013, wire: 2 },
+  too_few_replicas: { status: 503, retry: true, wire: 3 },
+  outcome_unknown: { status: 503, retry: true, wire: 5 },
+  moved: { status: 503, retry: true, close: 1001 },
+  wrong_cluster: { status: 503, retry: true },
+} as const satisfies Record<string, ErrorRow>
+
+/** An error code of the client API. */
+export type Code = keyof typeof errorTable
+
+export const errorRowOf = (code: Code): ErrorRow => errorTable[code]
 
 /** The name of a limit that was reached, as it appears in error responses and in the node's counters. */
 export type Limit =
@@ -73,25 +90,15 @@ export interface ErrorDetails {
   readonly errors?: readonly MessageError[] | undefined
 }
 
-/**
- * The error codes with which the core refuses a request. Between nodes, a code or the name of a limit is sent as its
- * index in its list, so new entries must be added at the end.
- */
-export const refusalCodes = [
-  'not_ready',
-  'draining',
-  'overloaded',
-  'too_few_replicas',
-  'key_conflict',
-  'outcome_unknown',
-  'internal',
-  'too_many_requests',
-  'bad_request',
-  'bad_cursor',
-  'too_large',
-  'quota_exceeded',
-] as const satisfies readonly Code[]
+/** An error code with which the core refuses a request. */
+type RefusalCode = { [code in Code]: (typeof errorTable)[code] extends { wire: number } ? code : never }[Code]
 
+/** The codes of refusals, each at the index under which nodes send it. */
+export const refusalCodes = (Object.keys(errorTable) as Code[])
+  .filter((code): code is RefusalCode => 'wire' in errorTable[code])
+  .sort((a, b) => errorTable[a].wire - errorTable[b].wire)
+
+/** The limits that a refusal may name. Nodes send one as its index, so new entries must be added at the end. */
 export const refusalLimits = [
   undefined,
   'channels',
@@ -109,7 +116,7 @@ export const refusalLimits = [
 
 /** The core's reason for refusing a request, with a text for the client. */
 export interface Refusal {
-  readonly code: (typeof refusalCodes)[number]
+  readonly code: RefusalCode
   readonly reason: string
   readonly limit?: (typeof refusalLimits)[number]
   /** The messages of a batch that have caused the refusal. */
