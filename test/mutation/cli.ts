@@ -1,8 +1,10 @@
 // Mutation testing: plants random mistakes one at a time, and prints those that no test catches.
+import { execFileSync } from 'node:child_process'
 import { hash, randomInt } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import { parseArgs } from 'node:util'
+import { fromRoot } from '../support/paths.js'
 import { type Coverage, measureCoverage } from './coverage.js'
 import { listMistakes, type Mistake, plant } from './mistakes.js'
 import { Sandbox } from './sandbox.js'
@@ -12,6 +14,7 @@ const usage = `Usage: npm run test:mutation -- [options] [files or folders of sr
 
   --seed TEXT     the same seed draws the same mistakes from the same sources (random)
   --count N       the number of mistakes (60)
+  --since COMMIT  plant mistakes only in lines that were added or changed since this commit
   --tests PATH    use only these test files or folders; may be repeated (all but test/soak, and of test/interop
                   only those with NATS, Tryton and browsers)
   --seconds N     start no further test for a mistake after this long, and count it as a survivor (120)
@@ -22,6 +25,7 @@ const { values, positionals } = parseArgs({
   options: {
     seed: { type: 'string', default: `${randomInt(1e9)}` },
     count: { type: 'string', default: '60' },
+    since: { type: 'string' },
     tests: { type: 'string', multiple: true },
     seconds: { type: 'string', default: '120' },
     help: { type: 'boolean', default: false },
@@ -113,10 +117,25 @@ const compiles = (mistake: Mistake): boolean => {
   return check(new Map([[join(sandbox.root, mistake.file), plant(sandbox.read(mistake.file), mistake)]])).length === 0
 }
 
+/** Returns the lines of `src` that differ from a commit, each as `file:line`. Moving a file changes no line. */
+const listChangedLines = (commit: string): Set<string> => {
+  const args = ['diff', '--unified=0', '--find-renames', '--no-prefix', commit, '--', 'src']
+  const diff = execFileSync('git', args, { cwd: fromRoot(), encoding: 'utf8', maxBuffer: 2 ** 28 })
+  const changed = new Set<string>()
+  let file = ''
+  for (const [, name, first, length = 1] of diff.matchAll(/^(?:\+\+\+ (.+)|@@ \S+ \+(\d+)(?:,(\d+))? @@)/gm))
+    if (name) file = name
+    else for (let i = 0; i < Number(length); i++) changed.add(`${file}:${Number(first) + i}`)
+  return changed
+}
+
+const changed = values.since === undefined ? undefined : listChangedLines(values.since)
+
 say(`seed ${values.seed}; measuring the coverage of ${tests.length} test files`)
 const coverage = await measureAll()
 const drawn = sources
   .flatMap((file) => listMistakes(file, sandbox.read(file)))
+  .filter(({ file, line }) => changed?.has(`${file}:${line}`) ?? true)
   .map((mistake) => ({ mistake, lot: hash('sha1', values.seed + JSON.stringify(mistake)) }))
   .sort((a, b) => (a.lot < b.lot ? -1 : 1))
 const tally = { caught: 0, planted: 0 }
