@@ -15,8 +15,13 @@ test('a lost message is caught even if no later one follows it', async (t) => {
 })
 
 test('a subscriber that cannot get through proves no loss', async (t) => {
-  // The proxy swallows the polls that wait for messages, and lets those through that return immediately.
-  const proxy = await startProxy(t, (await startNode(t)).url, (text) => (text.includes('"timeout":20') ? '' : text))
+  // The proxy swallows the polls that wait for messages, and those with which their subscribers then reconnect.
+  const swallowed = new Set<string | undefined>()
+  const proxy = await startProxy(t, (await startNode(t)).url, (text) => {
+    const position = /"channels":.*"cursor":"[^"]*"/.exec(text)?.[0]
+    if (text.includes('"timeout":20')) swallowed.add(position)
+    return swallowed.has(position) ? '' : text
+  })
   const ended = await run(['bench', 'channels', '--transport', 'poll', '--server', proxy, '--rate', '100', ...brief])
   t.equal(ended.code, 1)
   t.match(unwrap(ended.stderr), 'messages that the nodes still retain')
