@@ -307,7 +307,10 @@ const refuseContradictions = (options: Options): void => {
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start more nodes on other ports instead')
   if (options.stateFile !== '' && (jetstream !== '' || observe.length > 0))
-    refuse('stateFile', 'has no effect with --jetstream or --observe: only members save bans and last values')
+    refuse(
+      'stateFile',
+      '(--state-file) must be removed with --jetstream or --observe: NATS or the members save the state',
+    )
   if (keptSeconds > 0 && keptSeconds < retentionSeconds)
     refuse(
       'jetstreamRetentionSeconds',

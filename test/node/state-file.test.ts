@@ -132,6 +132,6 @@ test('without a file, the last member to stop logs what it discards', async (t) 
 
 test('only a member takes the option', (t) => {
   for (const given of [{ observe: ['127.0.0.1:1'] }, { jetstream: 'nats://127.0.0.1:1' }])
-    t.throws(() => resolveOptions({ ...given, stateFile: 'state' }), /stateFile has no effect/)
+    t.throws(() => resolveOptions({ ...given, stateFile: 'state' }), /--state-file\) must be removed/)
   t.end()
 })
