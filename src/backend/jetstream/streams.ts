@@ -2,7 +2,7 @@
 // stream.
 import { createHash } from 'node:crypto'
 import type { StreamConfig, StreamInfo } from '@nats-io/jetstream'
-import { isJoined, isLeaseTenant, isValueTenant, valueTenantOf } from '../../core/channels/names.js'
+import { describeTenant, isJoined, isLeaseTenant, isValueTenant, valueTenantOf } from '../../core/channels/names.js'
 import { longestAgeMs } from '../../core/channels/retention.js'
 import { revocationLimits, revocationTenant } from '../../core/channels/revocations.js'
 import type { LogRequest, StreamBatch, StreamDescription, TenantEvent } from '../../core/jetstream-messages.js'
@@ -64,6 +64,14 @@ const createStreamId = (name: string, created: string): NodeId => {
   return makeStreamId(Date.parse(created), digest.readUIntBE(0, 6) % 2 ** 36)
 }
 
+/**
+ * Returns the creation time that identifies a stream. NATS may report another time after a restart (see
+ * `findings/nats-stream-creation-time-changes.sh`), so nodes copy the first one into the stream's description. A stream
+ * that never had a message may have got its description from a deleted stream.
+ */
+const createdOf = ({ config, created, state }: Pick<StreamInfo, 'config' | 'created' | 'state'>): string =>
+  (state.last_seq > 0 && /, created (\S+Z)$/.exec(config.description ?? '')?.[1]) || String(created)
+
 /** The interval at which a request for a stream's info is repeated while the stream has no leader. */
 const repeatMs = 200
 
@@ -81,11 +89,16 @@ export const openStream = async (
   const info = (await askLeader(access, name)) ?? (creates ? await create(access, options, tenant) : undefined)
   if (info && info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
-  // Raise the stream's age if a rule needs more. If that fails, the next check of the stream tries again.
-  const neededAge = ruleAgeMsOf(options, tenant) * nanosPerMs
-  if (info?.config.max_age && info.config.max_age < neededAge)
-    access.manager.streams.update(name, { max_age: neededAge }).catch(() => {})
-  return info && streamFrom(info)
+  if (!info) return undefined
+  // Record the creation time, and raise the age if a rule needs more. If that fails, the next check tries again.
+  const description = `Carillon: ${describeTenant(tenant)}, created ${createdOf(info)}`
+  const { max_age: age } = info.config
+  const max_age = age && Math.max(age, ruleAgeMsOf(options, tenant) * nanosPerMs)
+  if (description !== info.config.description || max_age > age) {
+    const updated = access.manager.streams.update(name, { description, max_age }).catch(() => {})
+    if (info.state.last_seq === 0) await updated
+  }
+  return streamFrom(info)
 }
 
 /** Returns for how long a stream must retain messages because of `--channel-retention` or of bans, or 0. */
@@ -153,7 +166,6 @@ const create = async (access: NatsAccess, options: JetStreamOptions, tenant: str
   try {
     await access.manager.streams.add({
       name,
-      description: `Carillon: ${tenant}`,
       subjects: [formatSubjectFilter(options.jetstreamPrefix, tenant)],
       retention: 'limits',
       discard: 'old',
@@ -170,7 +182,7 @@ const create = async (access: NatsAccess, options: JetStreamOptions, tenant: str
 }
 
 export const streamFrom = ({ config, created, state }: StreamInfo): StreamDescription => ({
-  id: createStreamId(config.name, String(created)),
+  id: createStreamId(config.name, createdOf({ config, created, state })),
   name: config.name,
   // NATS reports 0 as the first sequence number of a stream that never had a message, but its first message will be
   // number 1.
@@ -196,7 +208,7 @@ const headerBytes = 128
 /** The JetStream error code for a message that exceeds the stream's maximum message size. */
 const tooLarge = 10054
 
-interface Confirmation {
+export interface Confirmation {
   readonly seq?: number
   readonly error?: { readonly err_code?: number; readonly description?: string }
 }

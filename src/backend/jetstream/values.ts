@@ -5,7 +5,7 @@ import { type LogRequest, replaces, type SavedValue } from '../../core/jetstream
 import { decodeValue, encodeValue } from './codec.js'
 import { type JetStreamOptions, type NatsAccess, requestMs } from './nats.js'
 import { pageLimits, scanRaw } from './pages.js'
-import { formatStreamName, formatSubject, formatSubjectFilter, openStream, type TenantResult } from './streams.js'
+import { type Confirmation, formatStreamName, formatSubject, openStream, type TenantResult } from './streams.js'
 
 /** The JetStream error code for a write whose subject has another last message than expected. */
 const wrongLastSequence = 10071
@@ -28,7 +28,7 @@ export const saveValues = async (
     const headers = nats.transport.headers()
     headers.set('Nats-Expected-Last-Subject-Sequence', `${last?.seq ?? 0}`)
     const reply = await connection.request(subject, encodeValue(value), { timeout: requestMs, headers })
-    const { error } = reply.json<{ error?: { err_code: number; description: string } }>()
+    const { error } = reply.json<Confirmation>()
     if (error?.err_code === wrongLastSequence && performance.now() < untilMs) return save(value)
     if (error) throw new Error(error.description)
   }
@@ -47,11 +47,13 @@ export const restoreValues = async (
   const [prefix, own] = [options.jetstreamPrefix, valueTenantOf(tenant)]
   // Create a missing stream rather than believe that there are no values: a server that has just started may not know
   // of the stream yet.
-  const { name = '', last = 0 } = (await openStream(access, options, { tenant: own, creates: true })) ?? {}
-  const query = { seq: from, next_by_subj: formatSubjectFilter(prefix, own) }
-  if (from > last || !(await access.manager.streams.getMessage(name, query)))
-    return { type: 'restored', epoch, values: [] }
-  const page = await scanRaw(access, name, from, { batch: pageLimits.scanned, max_bytes: options.pageBytes })
+  await openStream(access, options, { tenant: own, creates: true })
+  // Only a write shows where the stream ends, because a new leader responds to reads before it has applied its log.
+  const reply = await access.connection.request(formatSubject(prefix, own), '', { timeout: requestMs })
+  const { seq: last, error } = reply.json<Confirmation>()
+  if (!last) throw new Error(error?.description)
+  const limits = { batch: pageLimits.scanned, max_bytes: options.pageBytes }
+  const page = await scanRaw(access, formatStreamName(prefix, own), from, limits)
   const end = page.at(-1)?.seq
   if (end === undefined) throw new Error('a server has not caught up with the last values yet')
   const values = page.flatMap(({ data }) => decodeValue(data, tenant) ?? [])

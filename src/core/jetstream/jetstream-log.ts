@@ -164,12 +164,18 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return this.#away !== undefined && this.now.ms - this.#away.sinceMs >= this.context.options.suspectTimeoutMs
   }
 
-  get loading(): Refusal | undefined {
+  /** True if this node might admit a banned user: it has not loaded the revocations, or has fallen behind them. */
+  get #lacksRevocations(): boolean {
+    if (!this.context.options.hasUsers) return false
     const reader = this.#tenants.get(revocationTenant)?.reader
-    if (this.context.options.hasUsers && !reader?.isLoaded)
-      return (
-        this.away ?? { code: 'not_ready', reason: `this node is loading the revocations: ${reader?.reason || 'wait'}` }
-      )
+    return !reader?.isLoaded || reader.failure !== undefined || reader.currentMs < this.#outageMs
+  }
+
+  get loading(): Refusal | undefined {
+    if (this.#lacksRevocations) {
+      const reason = this.#tenants.get(revocationTenant)?.reader.reason || 'wait'
+      return this.away ?? { code: 'not_ready', reason: `this node is loading the revocations: ${reason}` }
+    }
     if (this.#awaited.size === 0) return undefined
     return { code: 'not_ready', reason: 'this node is still loading the tenants of the other nodes from JetStream' }
   }
@@ -180,7 +186,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   get serves(): boolean {
-    return this.#wasConnected && !this.draining
+    return this.#wasConnected && !this.draining && !this.#lacksRevocations
   }
 
   get nextMs(): number {
@@ -238,8 +244,6 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const tenant = new StreamTenant(detachString(name), this, this.context, chargedTo)
     this.#tenants.set(tenant.name, tenant)
     if (chargedTo instanceof StreamTenant) chargedTo.leases = tenant
-    // Try to create the stream of revocations before believing that there is none, which would admit banned users.
-    tenant.reader.creates = name === revocationTenant
     tenant.reader.open()
     return tenant
   }

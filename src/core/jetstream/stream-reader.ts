@@ -79,6 +79,8 @@ export class StreamReader {
   next = 0
   /** When the last successful request for the stream's state was sent. */
   checkedMs = Number.NEGATIVE_INFINITY
+  /** This node has read all messages that were stored before this time, on its monotonic clock. */
+  currentMs = 0
   /** True once the initial load of the stream has finished, or it is known that the tenant has no stream. */
   isLoaded = false
   /** Why the stream cannot be read at present. This text is included in the refusals that clients get. */
@@ -97,10 +99,10 @@ export class StreamReader {
   #openingMs: number | undefined
   /** The number of messages that were waiting when the current consumer started. */
   #pending = Number.POSITIVE_INFINITY
+  /** The stream's last message when the current read began. A lagging replica does not count it as waiting. */
+  #lastAtRead = 0
   /** How far the clock of the NATS servers is ahead of this node's monotonic clock, in milliseconds. */
   #offsetMs = 0
-  /** This node has read all messages that were stored before this time, on its monotonic clock. */
-  #currentMs = 0
   /** How old the latest new message was when it arrived at this node. */
   #lagMs = 0
   #steadyFromMs = 0
@@ -149,7 +151,7 @@ export class StreamReader {
   get failure(): string | undefined {
     if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
     const { maxObserverLagMs } = this.tenant.context.options
-    const behindMs = this.#nowMs - this.#currentMs
+    const behindMs = this.#nowMs - this.currentMs
     // No messages are arriving. If this node was keeping up with the stream, assume a NATS leader election, during
     // which nothing is stored, and allow extra time. If the node was already lagging, allow none: a congested link is
     // more likely, and the stream keeps growing.
@@ -201,7 +203,9 @@ export class StreamReader {
   open(): void {
     this.#readAtOpen = this.#openingMs === undefined ? this.next - 1 : this.#readAtOpen
     this.#openingMs = this.#nowMs
-    this.#ask({ type: 'open', tenant: this.tenant.name, creates: this.creates })
+    const { name } = this.tenant
+    // Try to create the stream of revocations before believing that there is none, which would admit banned users.
+    this.#ask({ type: 'open', tenant: name, creates: this.creates || name === revocationTenant })
   }
 
   /** Requests the stream's state from NATS now, unless such a request is already in flight. */
@@ -361,6 +365,7 @@ export class StreamReader {
     this.#pending = Number.POSITIVE_INFINITY
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
     const upTo = this.stream?.last ?? 0
+    this.#lastAtRead = upTo
     if (this.hasValues && (this.#needsValues || (this.next === 0 && upTo > 0))) {
       this.#needsValues = true
       this.#saved = { upTo, values: new Map() }
@@ -442,7 +447,7 @@ export class StreamReader {
    * messages that are read during the initial load do not count as lag.
    */
   #reach(ageMs: number): void {
-    this.#currentMs = Math.max(this.#currentMs, this.#nowMs - ageMs)
+    this.currentMs = Math.max(this.currentMs, this.#nowMs - ageMs)
     if (this.state !== 'loading') this.#lagMs = ageMs
   }
 
@@ -468,11 +473,11 @@ export class StreamReader {
 
   #finishLoading(): void {
     if (this.state !== 'loading' || this.#delivery < this.#pending) return
-    if (!this.#pass(this.#deletedUpTo + 1)) return
+    if (!this.#pass(this.#deletedUpTo + 1) || this.next <= this.#lastAtRead) return
     this.#saved = undefined
     this.#reach(this.#nowMs - this.checkedMs)
     // Start with a nonzero lag, because the messages that were stored during the initial load are still unread.
-    this.#lagMs = this.#nowMs - this.#currentMs
+    this.#lagMs = this.#nowMs - this.currentMs
     this.state = 'following'
     this.#pauseMs = pauseMs.first
     this.#hasFailed = false

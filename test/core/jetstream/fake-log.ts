@@ -155,7 +155,8 @@ export class FakeLog {
 
   /** True if the readings of a node have had all messages. */
   isRead(line: Line): boolean {
-    return [...line.readings].every(([tenant, { next }]) => this.stream(tenant).messages.every(({ seq }) => seq < next))
+    const flowing = [...line.readings].filter(([tenant]) => !this.leaderless.has(tenant))
+    return flowing.every(([tenant, { next }]) => this.stream(tenant).messages.every(({ seq }) => seq < next))
   }
 
   /** Delivers new messages to all readings. */

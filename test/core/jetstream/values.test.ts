@@ -4,6 +4,7 @@ import { test } from 'tap'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { revocationTenant, toMessage } from '../../../src/core/channels/revocations.js'
 import { tenantLimits } from '../../../src/core/jetstream/jetstream-log.js'
+import { outageMs } from '../../../src/core/jetstream/stream-reader.js'
 import { saveLimits } from '../../../src/core/jetstream/values.js'
 import { replaces } from '../../../src/core/jetstream-messages.js'
 import { makeStreamId } from '../../../src/core/log/node-id.js'
@@ -16,6 +17,7 @@ import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 const [minuteMs, hourMs] = [60_000, 3_600_000]
 const channelRetention = ['v:*=newest:1d', 'long=100:2h', 'short=100:1m']
 const [values, everything] = [[patternName('v:*')], [patternName('*')]]
+const ban = toMessage({ kind: 'ban', tenant: 'main', user: 'eve', atMs: 1, untilMs: 9e12 })
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 
 const begin = (more: Partial<CoreOptions> = {}) => {
@@ -224,6 +226,8 @@ test('values count against one quota, which a closed tenant leaves, and end with
   let count = 0
   while (send(message(`v:${count}`, count))?.ok) count++
   t.match(send(message('v:new', 0)), { code: 'quota_exceeded' })
+  const otherTenant = { ...message('v:1', 'x'.repeat(50_000)), tenant: 'other' }
+  t.match(send(otherTenant), { code: 'quota_exceeded' }, 'all tenants share the quota')
   t.match(send(message(joinNames(['a', 'v:1']), 0)), { code: 'bad_request' })
   site.pass(tenantLimits.idleMs + 2000, 1000)
   node.ask('now', ['a'], { tenant: 'other' })
@@ -256,14 +260,14 @@ test('a node serves nobody before it has the revocations, and never unloads them
   site.pass(tenantLimits.idleMs + 2000, 1000)
   t.strictSame(first.tenants, ['(revocations)'])
   away.cut()
-  first.publish(toMessage({ kind: 'ban', tenant: 'main', user: 'eve', atMs: 1, untilMs: 9e12 }))
+  first.publish(ban)
   first.listen()
   site.log.stream(revocationTenant).purge(1)
   away.mend()
   site.log.leaderless.add(revocationTenant)
   const late = site.simulatedNode('late', options)
   site.pass(2000)
-  t.notOk(late.engine.ready)
+  t.notOk(late.engine.ready || late.engine.serves)
   t.match(late.refusals.get(late.poll('now', ['a'])), { code: 'not_ready', reason: /revocations/ })
   t.match(late.outcomes.get(late.publish(message('a', 1))), { code: 'not_ready' })
   site.log.leaderless.clear()
@@ -272,6 +276,127 @@ test('a node serves nobody before it has the revocations, and never unloads them
   site.log.drop(revocationTenant, [first.line])
   site.pass(10_000)
   t.equal(first.engine.revocations.byUser.size, 0)
+  t.end()
+})
+
+test('a node does not serve while it may lack a ban', (t) => {
+  const options = { hasUsers: true }
+  /** Each case lets a node miss a ban, or fail to learn that it has missed none. */
+  const cases: Record<string, (site: SimulatedCluster, node: SimulatedNode, send: () => void) => SimulatedNode> = {
+    'it has lost NATS for a while': (site, node, send) => {
+      node.cut()
+      send()
+      site.pass(4000)
+      site.log.leaderless.add(revocationTenant)
+      node.mend()
+      node.listen()
+      return node
+    },
+    'only the revocations are unreadable': (site, node, send) => {
+      site.log.leaderless.add(revocationTenant)
+      site.pass(outageMs - 1000, 500)
+      t.ok(node.engine.serves, 'an election does not stop the node')
+      site.log.leaderless.clear()
+      send()
+      site.log.leaderless.add(revocationTenant)
+      site.pass(2000, 500)
+      return node
+    },
+    'NATS does not know the stream yet': (site, _, send) => {
+      send()
+      const stream = site.log.stream(revocationTenant)
+      site.simulatedNodes.length = 0
+      site.log.streams.delete(revocationTenant)
+      site.log.refusals.create.set(revocationTenant, 'no leader')
+      const late = site.start('late', options)
+      site.pass(3000)
+      site.log.streams.set(revocationTenant, stream)
+      return late
+    },
+    'its consumer is on a replica that lags': (site, _, send) => {
+      send()
+      const late = site.simulatedNode('late', options)
+      const hear = late.hear.bind(late)
+      late.hear = (input) => {
+        const isReading = input.type === 'log' && input.event.type === 'reading'
+        hear(isReading ? { ...input, event: { ...input.event, pending: 0 } } : input)
+      }
+      while (late.line.events[0]?.type !== 'reading') late.listen(1)
+      late.listen(1)
+      return late
+    },
+  }
+  for (const [name, disturb] of Object.entries(cases)) {
+    const { site, node, start, send } = begin(options)
+    const disturbed = disturb(site, node, () => send(ban, start()))
+    t.notOk(disturbed.engine.serves || disturbed.engine.ready, name)
+    site.log.leaderless.clear()
+    site.pass(5000)
+    t.ok(disturbed.engine.serves && disturbed.engine.revocations.byUser.has('eve'), `${name}: it recovers`)
+  }
+  t.end()
+})
+
+test('a repair waits for the accepting node, but not for a flood of publishes', (t) => {
+  const { site, node, start } = begin()
+  const other = start('other')
+  site.log.refusals.save.set('main', 'the node dies first')
+  node.publish(message('v:orphan', 0))
+  node.listen()
+  site.kill(node)
+  site.log.refusals.save.clear()
+  site.pass(saveLimits.repairMs - 500)
+  t.equal(site.log.saved.length, 0)
+  site.log.refusals.save.set('main', 'publishes pile up')
+  for (const n of range(saveLimits.count)) other.publish(message(`v:${n}`, n))
+  site.pass(1000)
+  site.log.refusals.save.clear()
+  site.ms += saveLimits.retryMs
+  other.hear({ type: 'tick' })
+  t.equal(site.log.saved.at(-1)?.value.message.channel, 'v:orphan')
+  t.end()
+})
+
+test('a node that skips deleted messages restores only the values that it has missed', (t) => {
+  const { site, node, start, send, purge } = begin()
+  const other = start('other')
+  send(message('v:1', 1))
+  for (const n of range(3)) send(message('a', n))
+  node.cut()
+  send(message('v:2', 2), other)
+  purge()
+  node.mend()
+  site.pass(1000)
+  t.strictSame(read(node, { last: 1 }, values), [1, 2])
+  t.strictSame(node.engine.audit(), [])
+  t.strictSame(read(node, 'earliest', everything), [1, 0, 1, 2, 2])
+  t.end()
+})
+
+test('the stream is not searched if memory has all that a read could find', (t) => {
+  const cases = [
+    { rules: ['v:*=newest:1d'], channels: values, expected: [1] },
+    { rules: channelRetention, channels: ['unused'], expected: [] },
+  ]
+  for (const { rules, channels, expected } of cases) {
+    const { site, start, send } = begin({ channelRetention: rules })
+    send(message('v:1', 1))
+    site.pass(10 * minuteMs, minuteMs)
+    t.match(send(message('long', 2), start()), { ok: true })
+    const late = start()
+    t.strictSame(read(late, 'earliest', channels), expected)
+    t.equal(fetchesOf(late), 0)
+  }
+  t.end()
+})
+
+test('a value does not overtake the older messages of a read that takes several responses', (t) => {
+  const { site, node, send } = begin({ retentionCount: 1 })
+  const before = now(node)
+  for (const n of range(12)) send(message('a', n))
+  send(message('v:1', 12))
+  site.pageMs = 10_000
+  t.strictSame(read(node, before, ['a', 'v:1']), range(13))
   t.end()
 })
 
@@ -347,16 +472,13 @@ test('messages that have passed their age cause one gap, and none for a read of 
   t.end()
 })
 
-test('revocations do not count for readiness, and a value expires no earlier than the one that it replaces', (t) => {
+test('revocations alone do not make a node ready, and a value expires no earlier than the one that it replaces', (t) => {
   const { site, node, send } = begin({ hasUsers: true })
   send(message('v:1', 1))
   const other = site.start('other', { channelRetention: ['v:*=newest:1s'] })
   send(message('v:1', 2), other)
-  site.log.leaderless.add(revocationTenant)
   site.pass(30_000, 500)
-  t.ok(node.engine.ready)
   t.strictSame(read(other, { last: 1 }, values), [2])
-  site.log.leaderless.clear()
   site.log.leaderless.add('main')
   site.pass(30_000, 500)
   t.notOk(node.engine.ready, 'the revocations are no tenant that it serves')

@@ -55,6 +55,34 @@ test('bans and last values survive a stop of all nodes and servers, after their 
   t.strictSame(await later.readValues(), values)
 })
 
+test('a stream keeps its identity if NATS changes its creation time, but not if it is created again', async (t) => {
+  const [server] = (await startNats(t)) as [NatsServer]
+  const manager = await manage(t, [server])
+  const names = ['main', revocationTenant].map((tenant) => formatStreamName('carillon', tenant))
+  const first = await start(t, [server], 'first')
+  const { id } = await first.bus.publish('sensor:1', { n: 1 })
+  await first.bus.revoke('eve', { ban: 'forever' })
+  await first.bus.close().then(() => first.node.close())
+  // In NATS 2.9.10, a stream that is edited between two restarts gets the time of the first restart.
+  for (const max_msg_size of [2 ** 20, 2 ** 21]) {
+    await server.end('SIGTERM').then(() => server.start())
+    await until('NATS is back', () => manager.getAccountInfo().catch(() => undefined), 60_000)
+    for (const name of names) await manager.streams.update(name, { max_msg_size })
+  }
+  for (const name of names) await manager.streams.purge(name)
+  const second = await start(t, [server], 'second')
+  t.ok(second.node.revocations?.byUser.has('eve'))
+  t.strictSame(await second.readValues(), [[1, id]])
+  await second.bus.close().then(() => second.node.close())
+
+  const { config } = await manager.streams.info('carillon_main')
+  await manager.streams.delete(config.name)
+  await manager.streams.add(config)
+  const { bus } = await start(t, [server], 'third')
+  await bus.publish('sensor:1', { n: 2 })
+  t.match(await bus.history(sensors, { from: id }), { gap: { reason: 'unknown_cursor' }, messages: { length: 1 } })
+})
+
 test('a full stream evicts no value, and streams get the longest age of the rules', async (t) => {
   const servers = await startNats(t)
   const manager = await manage(t, servers)
