@@ -15,6 +15,9 @@ const minutes = Number(process.env['CARILLON_SOAK_MINUTES'] ?? 2)
 tap.setTimeout((minutes + 10) * 60_000)
 tap.jobs = 2
 
+/** Each round publishes this many ordinary messages, and five last values. */
+const eventsPerRound = 45
+
 test('verify finds nothing wrong', (t) => verifyUnderElections(t, 60 * minutes, ['--faults', 'kill,pause']))
 
 test('no confirmed message, last value or ban is lost', async (t) => {
@@ -51,14 +54,32 @@ test('no confirmed message, last value or ban is lost', async (t) => {
       const n = rounds++
       // One value of each round is seldom replaced, so it outlives its message in the stream.
       const channels = [`value:rare:${n % 20_000}`, ...[0, 1, 2, 3].map((i) => `value:${(4 * n + i) % 50}`)]
-      await Promise.all(['events', ...channels].map((channel) => publisher.publish(channel, { n })))
+      const events = Array.from({ length: eventsPerRound }, (_, i) => ({ n: n * eventsPerRound + i }))
+      await Promise.all([
+        ...events.map((event) => publisher.publish('events', event)),
+        ...channels.map((channel) => publisher.publish(channel, { n })),
+      ])
       for (const channel of channels) confirmed.set(channel, n)
     }
   }
   const ban = async (): Promise<void> => {
-    for (; isRunning; await sleep(2000))
-      await moderator.revoke(`user ${bans++}`, { ban: 'forever', timeoutMs: 120_000 })
+    for (; isRunning; await sleep(2000)) {
+      await moderator.revoke(`user ${bans}`, { ban: 'forever', timeoutMs: 120_000 })
+      bans++
+    }
   }
+  /** Asks until the node decides. At a node that is starting, that is the first request that it authenticates. */
+  const checkBan = async ({ name, port }: TestProcess, user: number): Promise<void> => {
+    const token = await signToken({ sub: `user ${user}`, publish: '*' }, jwtSecret)
+    const ask = async () => {
+      const { status } = await askAnew(port, '/main/bus/publish', { channel: 'a', message: {} }, token)
+      return status !== 0 && status !== 503 && status
+    }
+    const status = await until(`${name} decides`, ask, 120_000)
+    if (status !== 401) faults.push(`${name} has answered banned user ${user} with ${status}`)
+  }
+  const restart = (node: TestProcess) =>
+    Promise.all([start(node), bans > 0 && checkBan(node, 0), bans > 0 && checkBan(node, bans - 1)])
   const load = Promise.all([publish(), ban()])
   let kills = 0
   for (const endMs = performance.now() + minutes * 60_000; performance.now() < endMs; kills++) {
@@ -66,7 +87,7 @@ test('no confirmed message, last value or ban is lost', async (t) => {
     const [node, server] = [nodes[kills % 3] as TestProcess, servers[Math.floor(kills / 2) % 3]]
     await Promise.all([node.kill(), kills % 2 && server?.end()])
     await sleep(5000)
-    await Promise.all([start(node), kills % 2 && server?.start()])
+    await Promise.all([restart(node), kills % 2 && server?.start()])
     const listStreams = () =>
       manager.streams
         .names()
@@ -77,23 +98,21 @@ test('no confirmed message, last value or ban is lost', async (t) => {
   }
   isRunning = false
   await load
-  await until('all events have arrived', () => received >= rounds, 120_000)
-  await Promise.all(nodes.map((node) => node.kill()))
-  await Promise.all(nodes.map(start))
+  const wrongIn = (values: Map<string, unknown>) => [...confirmed].filter(([name, n]) => values.get(name) !== n)
+  const hasAll = (): boolean => received >= rounds * eventsPerRound && wrongIn(shown).length === 0
+  await until('all messages have arrived', hasAll, 120_000).catch(() => {})
+  t.equal(received, rounds * eventsPerRound, 'the subscriber has each event once')
+  t.strictSame(wrongIn(shown), [], 'the subscriber has the last values')
 
-  t.comment(`${kills} nodes and ${kills >> 1} servers were killed, during ${6 * rounds} messages and ${bans} bans`)
-  t.strictSame(faults, [])
-  const { messages } = await open().history({ patterns: 'value:*' }, { from: 'last' })
-  for (const values of [shown, new Map(messages.map(({ channel, message }) => [channel, message['n']]))])
-    t.strictSame(
-      [...confirmed].filter(([channel, n]) => values.get(channel) !== n),
-      [],
-    )
-  const admitted: number[] = []
-  for (let i = 0; i < bans; i++) {
-    const token = await signToken({ sub: `user ${i}`, publish: '*' }, jwtSecret)
-    const { status } = await askAnew(nodes[i % 3]?.port ?? 0, '/main/bus/publish', { channel: 'a', message: {} }, token)
-    if (status !== 401) admitted.push(i)
-  }
-  t.strictSame(admitted, [])
+  await Promise.all([...nodes.map((node) => node.kill()), ...servers.map((server) => server.end())])
+  await Promise.all([...nodes.map(restart), ...servers.map((server) => server.start())])
+
+  const messageCount = rounds * (eventsPerRound + 5)
+  t.comment(`${kills} nodes and ${kills >> 1} servers were killed, during ${messageCount} messages and ${bans} bans`)
+  t.ok(rounds > kills && bans > kills / 2, 'the load has kept running')
+  const { messages } = await open().history({ patterns: 'value:*' }, { from: 'last', connectTimeoutMs: 120_000 })
+  const stored = new Map(messages.map(({ channel, message }) => [channel, message['n']]))
+  t.strictSame(wrongIn(stored), [], 'the last values survive a kill of all nodes and servers')
+  for (let user = 0; user < bans; user++) await checkBan(nodes[user % 3] as TestProcess, user)
+  t.strictSame(faults, [], 'no gap, no disorder, and no ban that does not hold')
 })

@@ -1,8 +1,11 @@
 // Runs each row of `features.ts` at a member of the mesh, an observer, workers and a node on JetStream.
 import tap from 'tap'
 import type { TokenClaims } from '../../../src/index.js'
+import { freePort, host } from '../../support/free-port.js'
 import { clientAt, jwtSecret, startWays, type Way } from '../../support/kinds-of-nodes.js'
-import { startNode } from '../../support/test-nodes.js'
+import { TestProcess } from '../../support/node-processes.js'
+import { askAnew } from '../../support/started-node.js'
+import { secret } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from '../jetstream/nats.js'
 import { features, options } from './features.js'
@@ -13,20 +16,27 @@ const flags = Object.entries(options).flatMap(([name, given]) => {
   const flag = `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`
   return [given].flat().flatMap((value) => (value === true ? flag : [flag, `${value}`]))
 })
-const mesh = await startWays(tap, options, flags)
-
-// The first node has only two messages of a channel in memory, so it serves most reads from the stream.
-const jetstream = { ...options, retentionCount: 2, jetstream: urlsOf(await startNats(tap)), auth: 'jwt', jwtSecret }
-const [one, two] = [
-  await startNode(tap, { ...jetstream, name: 'one' }),
-  await startNode(tap, { ...jetstream, name: 'two', retentionCount: options.retentionCount }),
-]
-await until('the nodes on JetStream are ready', () => one.ready && two.ready, 120_000)
+const jetstream = ['--jetstream', urlsOf(await startNats(tap)), '--auth', 'jwt', ...flags]
+const startOnJetStream = async (name: string, more: readonly string[]): Promise<TestProcess> => {
+  const port = await freePort()
+  const args = ['--name', name, '--listen', `${host}:${port}`, ...jetstream, ...more]
+  const node = new TestProcess(name, port, 0, args, { CARILLON_JWT_SECRET: jwtSecret, CARILLON_SECRET: secret })
+  tap.teardown(() => node.kill())
+  node.start()
+  await until(`${name} is ready`, async () => (await askAnew(port, '/readyz')).status === 200, 120_000)
+  return node
+}
+const [mesh, one, two] = await Promise.all([
+  startWays(tap, options, flags),
+  // This node has only two messages of a channel in memory, so it serves most reads from the stream.
+  startOnJetStream('one', ['--retention-count', '2']),
+  startOnJetStream('two', []),
+])
 const onJetStream = (['ws', 'sse', 'poll'] as const).map((transport, i): Way => {
   return { name: `${transport} on JetStream`, url: (i % 2 ? two : one).url, transport }
 })
 
-tap.jobs = 4
+tap.jobs = 3
 for (const [row, [feature, check]] of Object.entries(features).entries())
   tap.test(feature, (t) => {
     t.jobs = mesh.length + onJetStream.length

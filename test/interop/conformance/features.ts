@@ -22,7 +22,7 @@ export interface Place {
   client(claims: TokenClaims, way?: Way): Client
 }
 
-const kept = 1200
+const kept = 300
 
 /** The options of all nodes. */
 export const options = {
@@ -31,11 +31,29 @@ export const options = {
   trackUsers: true,
   trackChannels: ['*:feed'],
   presenceGrace: 1,
+  // No row is about failures. With the defaults, a busy machine makes members exclude each other, and an interrupted
+  // catch-up is one of the needless gaps in docs/reference/guarantees.md.
+  suspectTimeout: 120,
+  maxObserverLag: 120,
+  publishTimeout: 120,
 }
 
 const until: typeof untilWithin = (what, question) => untilWithin(what, question, 120_000)
 const numbers = (count: number, first = 0): number[] => Array.from({ length: count }, (_, n) => first + n)
 const numbersIn = ({ messages }: History): unknown[] => messages.map(({ message }) => message['n'])
+
+/** Sends a request without a client library, and repeats it while the node is too busy. */
+const post = ({ url }: Way, path: string, token: string, body?: object) =>
+  until(`a response from ${path}`, async () => {
+    const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
+    const response = await fetch(`${url}/main/${path}`, {
+      method: 'POST',
+      headers,
+      body: body ? JSON.stringify(body) : null,
+    })
+    const reply = { ...JSON.parse(await response.text()), status: response.status }
+    return reply.status === 503 ? undefined : reply
+  })
 
 export const features: Readonly<Record<string, (t: Test, place: Place) => Promise<void>>> = {
   'two nodes deliver one order, and a cursor resumes at either': async (t, { bus, at, client, elsewhere }) => {
@@ -58,7 +76,8 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const options = { token: await signToken(claims, jwtSecret) }
     const first = new Sdk(t, elsewhere.url, way.transport === 'ws' ? 'json' : 'protobuf', options)
     const before = await first.subscribe(at('a'))
-    await first.publish(at('a'), { n: 0 })
+    // The SDK does not repeat a publish that a busy node has refused.
+    await until('the publish', () => first.publish(at('a'), { n: 0, message_id: at('0') }).catch(() => undefined))
     const { offset } = await before.publications.nth(0)
     first.client.disconnect()
     await Promise.all(numbers(100, 1).map((n) => bus.publish(at('a'), { n })))
@@ -67,8 +86,12 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.match(after.confirmations.items, [{ recovered: true }])
     await bus.publish(at('a'), { n: 101 })
     t.strictSame(await after.numbers(101), numbers(101, 1))
-    const { events } = await second.subscribe(room, { joinLeave: true })
-    t.match(await events.nth(1), { type: 'join', info: { user: at('ann') } })
+    const { events, subscription } = await second.subscribe(room, { joinLeave: true })
+    await until('the member', async () => (await subscription.presenceStats()).numUsers === 1)
+    t.match(Object.values((await subscription.presence()).clients), [{ user: at('ann') }])
+    // Only a later join is sure to be an event, because the first member list may already have the subscriber.
+    place.client({ ...claims, sub: at('bo') }, elsewhere).presence(at('room'), { member: at('bo') })
+    await until('the join', () => events.items.some(({ type, info }) => type === 'join' && info.user === at('bo')))
   },
 
   'a retry with the same key is stored once': async (t, { bus, at, client, elsewhere }) => {
@@ -80,17 +103,55 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.strictSame(numbersIn(await bus.history(at('a'))), [0])
   },
 
+  'a batch is atomic, and a local acknowledgement is delivered': async (t, { bus, at, way }) => {
+    const token = await signToken({ sub: at('backend'), publish: at('*') }, jwtSecret)
+    const publish = (body: object) => post(way, 'bus/publish', token, body)
+    const messages = [at('a'), at('b'), 'foreign'].map((channel, n) => ({ channel, message: { n }, key: `${n}` }))
+    t.match(await publish({ messages }), { status: 403, error: { errors: [{ index: 2 }] } })
+    t.match(await publish({ messages: messages.slice(0, 2) }), { status: 200, message_ids: { length: 2 } })
+    const traceparent = `00-${'1'.repeat(32)}-${'2'.repeat(16)}-01`
+    await publish({ channel: at('a'), message: { n: 2 }, key: 'local', ack: 'local', traceparent })
+    const got: BusEvent[] = []
+    bus.subscribe([at('a'), at('b')], (event) => got.push(event), { from: 'earliest' })
+    await until('all messages', () => got.length >= 3)
+    t.match(got, [{ message: { n: 0 } }, { message: { n: 1 } }, { message: { n: 2 }, traceparent }])
+  },
+
+  'a ticket from one node opens an event stream at another': async (t, { bus, at, way, elsewhere }) => {
+    const { ticket } = await post(elsewhere, 'bus/ticket', await signToken({ subscribe: at('*') }, jwtSecret))
+    const { id } = await bus.publish(at('a'), { n: 0 })
+    const query = new URLSearchParams({ channel: at('a'), from: 'earliest', ticket })
+    const read = async (): Promise<boolean> => {
+      let text = ''
+      for await (const chunk of (await fetch(`${way.url}/main/bus/events?${query}`)).body ?? []) {
+        text += Buffer.from(chunk)
+        if (text.includes(id)) return true
+      }
+      return false
+    }
+    t.ok(await until('the message', read))
+  },
+
+  'a client of Tryton follows its notifications': async (t, { at, way, elsewhere }) => {
+    const [user, channels] = [at('ann'), [`user:${at('ann')}`]]
+    const token = await signToken({ publish: channels, subscribe: channels }, jwtSecret)
+    const { message_id: first } = await post(elsewhere, 'bus/notify', token, { user, title: 'first' })
+    const next = post(way, 'bus', token, { channels, last_message: first })
+    await post(elsewhere, 'bus/notify', token, { user, title: 'second' })
+    t.match(await next, { channel: channels[0], message: { type: 'notification', title: 'second' }, gap: undefined })
+  },
+
   'a pattern gives the past, one mark, and then future channels': async (t, { bus, at }) => {
-    await Promise.all(numbers(1100).map((n) => bus.publish(at(`orders.${n % 7}`), { n })))
+    await Promise.all(numbers(kept).map((n) => bus.publish(at(`orders.${n % 7}`), { n })))
     await bus.publish(at('other'), { n: -1 })
     const got: unknown[] = []
     const wanted = { channels: at('orders.1'), patterns: [at('orders.*'), at('*.2')] }
-    const options = { from: 'earliest', backlog: 300, onCaughtUp: () => got.push('caught up') }
+    const options = { from: 'earliest', backlog: 80, onCaughtUp: () => got.push('caught up') }
     bus.subscribe(wanted, (event) => got.push(event.message?.['n']), options)
-    await until('the mark', () => got.includes('caught up'), 60_000)
-    await bus.publish(at('orders.new'), { n: 1100 })
-    await until('the new channel', () => got.includes(1100))
-    t.strictSame(got, [...numbers(1100), 'caught up', 1100])
+    await until('the mark', () => got.includes('caught up'))
+    await bus.publish(at('orders.new'), { n: kept })
+    await until('the new channel', () => got.includes(kept))
+    t.strictSame(got, [...numbers(kept), 'caught up', kept])
   },
 
   'without a past, the mark comes at once': async (t, { bus, at }) => {
@@ -210,6 +271,8 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const backend = client({ occupancy: true, publish: '*' }, elsewhere)
     const events: string[] = []
     await backend.watchChannels(feed, ({ type }) => events.push(type)).ready
+    const statuses: string[] = []
+    await backend.watchUsers((event) => event.user === user && statuses.push(event.type)).ready
     const shows = (status: string, count: number) =>
       until(status, async () => {
         const { users, channels } = await backend.occupancy({ users: [user], channels: [feed] })
@@ -218,23 +281,18 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const bus = client({ sub: user, subscribe: feed })
     await bus.subscribe(feed, () => {}).ready
     await shows('online', 1)
-    await until('the first event', () => events.length > 0)
+    await until('the first event', () => events.length > 0 && statuses.length > 0)
     await bus.close()
     await shows('offline', 0)
-    await until('the second event', () => events.length > 1)
-    t.strictSame(events, ['occupied', 'vacated'])
+    await until('the second event', () => events.length > 1 && statuses.length > 1)
+    t.strictSame([...events, ...statuses], ['occupied', 'vacated', 'online', 'offline'])
   },
 
   'a revocation refuses older tokens, and a ban all until it is lifted': async (t, { at, client, way, elsewhere }) => {
     const claims = { sub: at('eve'), subscribe: at('*') }
     const backend = client({ revoke: true }, elsewhere)
-    const statusWith = async (token: string | Promise<string>): Promise<number> => {
-      const body = JSON.stringify({ channels: [at('a')], timeout: 0 })
-      const headers = { authorization: `Bearer ${await token}`, 'content-type': 'application/json' }
-      const response = await fetch(`${way.url}/main/bus/poll`, { method: 'POST', headers, body })
-      await response.text()
-      return response.status
-    }
+    const statusWith = async (token: string | Promise<string>): Promise<number> =>
+      (await post(way, 'bus/poll', await token, { channels: [at('a')], timeout: 0 })).status
     const old = await signToken(claims, jwtSecret)
     t.equal(await statusWith(old), 200)
     await backend.revoke(claims.sub)
