@@ -243,8 +243,12 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const { cursor: from } = await bus.history(at('inbox'))
     await Promise.all(['inbox', 'brief'].map((name, n) => bus.publish(at(name), { n })))
     await sleep(1000)
-    await until('the gap', async () => (await bus.history(at('brief'), { from })).gap)
-    t.match(await bus.history(at('brief'), { from }), { messages: { length: 0 }, gap: { reason: 'evicted' } })
+    // Each worker evicts by itself, so a second read could still find the message.
+    const expired = await until('the gap', async () => {
+      const history = await bus.history(at('brief'), { from })
+      return history.gap && history
+    })
+    t.match(expired, { messages: { length: 0 }, gap: { reason: 'evicted' } })
     t.match(await bus.history(at('inbox'), { from }), { messages: [{ message: { n: 0 } }], gap: undefined })
   },
 
