@@ -9,6 +9,10 @@ import { unhurried } from './unhurried.js'
 import { until } from './until.js'
 
 export const jwtSecret = 'k'.repeat(32)
+export const apiKey = 'a'.repeat(32)
+
+/** The secrets of a node that is a process. */
+export const secrets = { CARILLON_SECRET: secret, CARILLON_JWT_SECRET: jwtSecret, CARILLON_API_KEY: apiKey }
 
 /** One way to reach the cluster. */
 export interface Way {
@@ -35,13 +39,12 @@ export const startWays = async (
   options: Parameters<typeof startNode>[1],
   flags: readonly string[],
 ): Promise<readonly Way[]> => {
-  const shared = { ...options, auth: 'jwt', jwtSecret, secret } as const
+  const shared = { ...options, auth: 'jwt', jwtSecret, apiKey, secret } as const
   const member = await startNode(t, shared)
   const observer = await startNode(t, { ...shared, observe: [member.address] })
   const address = `${host}:${await freePort()}`
   const own = ['--listen', address, '--peer-listen', `${host}:0`, '--join', member.address, '--workers', '2']
-  const env = { CARILLON_SECRET: secret, CARILLON_JWT_SECRET: jwtSecret }
-  const workers = new Cli(['start', '--tethered', '--auth', 'jwt', ...own, ...flags], env, 'tethered')
+  const workers = new Cli(['start', '--tethered', '--auth', 'jwt', ...own, ...flags], secrets, 'tethered')
   t.teardown(() => workers.kill())
   const urls = { 'a member': member.url, 'an observer': observer.url, workers: `http://${address}` }
   const isReady = async (url: string) => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200

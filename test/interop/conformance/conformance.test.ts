@@ -2,10 +2,9 @@
 import tap from 'tap'
 import type { TokenClaims } from '../../../src/index.js'
 import { freePort, host } from '../../support/free-port.js'
-import { clientAt, jwtSecret, startWays, type Way } from '../../support/kinds-of-nodes.js'
+import { clientAt, secrets, startWays, type Way } from '../../support/kinds-of-nodes.js'
 import { TestProcess } from '../../support/node-processes.js'
 import { askAnew } from '../../support/started-node.js'
-import { secret } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from '../jetstream/nats.js'
 import { features, options } from './features.js'
@@ -20,7 +19,7 @@ const jetstream = ['--jetstream', urlsOf(await startNats(tap)), '--auth', 'jwt',
 const startOnJetStream = async (name: string, more: readonly string[]): Promise<TestProcess> => {
   const port = await freePort()
   const args = ['--name', name, '--listen', `${host}:${port}`, ...jetstream, ...more]
-  const node = new TestProcess(name, port, 0, args, { CARILLON_JWT_SECRET: jwtSecret, CARILLON_SECRET: secret })
+  const node = new TestProcess(name, port, 0, args, secrets)
   tap.teardown(() => node.kill())
   node.start()
   await until(`${name} is ready`, async () => (await askAnew(port, '/readyz')).status === 200, 120_000)

@@ -6,7 +6,7 @@ import type { Test } from 'tap'
 import type { BusEvent, Client, History } from '../../../src/client/index.js'
 import { signToken, type TokenClaims } from '../../../src/index.js'
 import { Sdk } from '../../support/centrifugo.js'
-import { jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
+import { apiKey, jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
 import { until as untilWithin } from '../../support/until.js'
 
 export interface Place {
@@ -115,6 +115,16 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     bus.subscribe([at('a'), at('b')], (event) => got.push(event), { from: 'earliest' })
     await until('all messages', () => got.length >= 3)
     t.match(got, [{ message: { n: 0 } }, { message: { n: 1 } }, { message: { n: 2 }, traceparent }])
+  },
+
+  'an API key publishes, and only a token that asks for it has a sender': async (t, { bus, at, client, way }) => {
+    await client({ sub: at('ann'), publish: at('*'), sender: true }).publish(at('a'), { n: 0 })
+    await client({ sub: at('bo'), publish: at('*') }).publish(at('a'), { n: 1 })
+    await post(way, 'bus/publish', apiKey, { channel: at('a'), message: { n: 2 }, key: at('key') })
+    const senders: unknown[] = []
+    bus.subscribe(at('a'), (event) => senders.push(event.type === 'message' && event.sender), { from: 'earliest' })
+    await until('all messages', () => senders.length >= 3)
+    t.strictSame(senders, [at('ann'), undefined, undefined])
   },
 
   'a ticket from one node opens an event stream at another': async (t, { bus, at, way, elsewhere }) => {
