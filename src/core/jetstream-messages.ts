@@ -167,7 +167,15 @@ export type LogRequest =
   /** Fetches one page of old messages. The response is `fetched` or `fetch_failed`. */
   | ({ readonly type: 'fetch'; readonly tenant: string; readonly fetch: number } & PageRange)
   /** Saves each of these last values, unless one is saved that it does not replace. The response is `saved`. */
-  | { readonly type: 'save'; readonly tenant: string; readonly ticket: number; readonly values: readonly SavedValue[] }
+  | {
+      readonly type: 'save'
+      readonly tenant: string
+      readonly ticket: number
+      readonly values: readonly SavedValue[]
+      /** The channels whose saved value is deleted if it has expired by `serverMs`. */
+      readonly expired: readonly string[]
+      readonly serverMs: number
+    }
   /** Fetches one page of the saved values. `from` is 1 for the first page. The response is `restored` or `broken`. */
   | { readonly type: 'restore'; readonly tenant: string; readonly epoch: number; readonly from: number }
   | { readonly type: 'announce'; readonly announcement: Announcement }

@@ -52,6 +52,8 @@ export const reportLevels = {
   clock_skew: 'warn',
   /** The last member has stopped before a joining node had copied its messages. */
   handover_incomplete: 'warn',
+  /** The NATS user lacks the permission for a subject. */
+  jetstream_denied: 'warn',
   /** NATS is unreachable. */
   jetstream_disconnected: 'warn',
   /** Idempotency keys were evicted early, so a late retry may be stored twice. */

@@ -3,6 +3,7 @@
 // connection itself and a save that has met another one. `create-node.ts` loads it if `--jetstream` is given.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NatsConnection } from '@nats-io/transport-node'
+import { LRUCache } from 'lru-cache'
 import { Engine } from '../../core/engine.js'
 import { JetStreamLog } from '../../core/jetstream/jetstream-log.js'
 import type { LogEvent, LogRequest } from '../../core/jetstream-messages.js'
@@ -34,6 +35,8 @@ import { restoreValues, saveValues } from './values.js'
 const retryMs = 1000
 /** How long a stopping node waits for the NATS server to receive the announcement that the node is leaving. */
 const flushMs = 300
+/** For how long a missing permission is not logged again, and no stream is updated if that was the request. */
+const deniedMs = 60_000
 
 /** A request from the core to NATS for which the core expects a result. */
 type Question = Exclude<LogRequest, { type: 'announce' | 'close' }>
@@ -53,6 +56,7 @@ class JetStreamBackend implements Backend {
   readonly founds = true
   readonly #dependencies: JetStreamDependencies
   readonly #consumers = new Map<string, StreamConsumer>()
+  readonly #denied = new LRUCache<string, true>({ max: 100, ttl: deniedMs })
   #secrets: NatsSecrets
   #connection: NatsConnection | undefined
   /** The NATS connection and its API clients. Undefined while this node is not connected. */
@@ -145,7 +149,7 @@ class JetStreamBackend implements Backend {
             this.#dependencies.surveyed?.(survey.asker, survey)
         },
       })
-    const access = { nats, connection, manager }
+    const access = { nats, connection, manager, denied: this.#denied }
     void this.#watch(access)
     this.#connected(access)
   }
@@ -155,8 +159,16 @@ class JetStreamBackend implements Backend {
       if (this.#closed) return
       if (status.type === 'disconnect') this.#disconnected(`the connection to ${status.server} is lost`)
       if (status.type === 'reconnect') this.#connected(access)
+      if (status.type === 'error' && status.error instanceof access.nats.transport.PermissionViolationError)
+        this.#deny(status.error.subject.replace(/\.[^.]+$/, '.*'))
     }
     this.#connectLater('the connection is closed')
+  }
+
+  #deny(subject: string): void {
+    if (this.#denied.has(subject)) return
+    this.#denied.set(subject, true)
+    this.#dependencies.report({ event: 'jetstream_denied', detail: { subject } })
   }
 
   #connected(access: NatsAccess): void {

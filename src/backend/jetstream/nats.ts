@@ -15,6 +15,8 @@ export interface NatsAccess {
   readonly nats: Nats
   readonly connection: Transport.NatsConnection
   readonly manager: JetStream.JetStreamManager
+  /** The subjects that NATS has lately refused for lack of a permission, with `*` as their last token. */
+  readonly denied?: { has(subject: string): boolean }
 }
 
 /** The JetStream API expresses times in nanoseconds. */

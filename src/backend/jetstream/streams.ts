@@ -94,7 +94,7 @@ export const openStream = async (
   const description = `Carillon: ${describeTenant(tenant)}, created ${createdOf(info)}`
   const { max_age: age } = info.config
   const max_age = age && Math.max(age, ruleAgeMsOf(options, tenant) * nanosPerMs)
-  if (description !== info.config.description || max_age > age) {
+  if ((description !== info.config.description || max_age > age) && !access.denied?.has('$JS.API.STREAM.UPDATE.*')) {
     const updated = access.manager.streams.update(name, { description, max_age }).catch(() => {})
     if (info.state.last_seq === 0) await updated
   }

@@ -9,30 +9,42 @@ import { type Confirmation, formatStreamName, formatSubject, openStream, type Te
 
 /** The JetStream error code for a write whose subject has another last message than expected. */
 const wrongLastSequence = 10071
+/** The JetStream error codes for a stream or a message that exceeds a limit of the account or of the servers. */
+const noRoom: readonly unknown[] = [10002, 10023, 10027, 10028, 10047, 10113]
 
 /** Saves each value unless a later one is saved. Rejects if any value may still be unsaved. */
 export const saveValues = async (
   access: NatsAccess,
   options: JetStreamOptions,
-  { tenant, ticket, values }: Extract<LogRequest, { type: 'save' }>,
+  { tenant, ticket, values, expired, serverMs }: Extract<LogRequest, { type: 'save' }>,
 ): Promise<TenantResult> => {
   const { nats, connection, manager } = access
   const prefix = options.jetstreamPrefix
+  const name = formatStreamName(prefix, valueTenantOf(tenant))
+  const find = async (channel: string) => {
+    const subject = formatSubject(prefix, valueTenantOf(tenant), channel)
+    const last = await manager.streams.getMessage(name, { last_by_subj: subject })
+    return { subject, seq: last?.seq ?? 0, saved: last && decodeValue(last.data, tenant) }
+  }
+  // The stream has the longest age of the rules, so it would keep the values of other rules long after their expiry.
+  const drop = async (channel: string): Promise<void> => {
+    const { seq, saved } = await find(channel)
+    if (saved && (saved.message.lastValue?.untilMs ?? 0) <= serverMs)
+      await manager.streams.deleteMessage(name, seq, false)
+  }
   const save = async (value: SavedValue): Promise<void> => {
-    const subject = formatSubject(prefix, valueTenantOf(tenant), value.message.channel)
-    const last = await manager.streams.getMessage(formatStreamName(prefix, valueTenantOf(tenant)), {
-      last_by_subj: subject,
-    })
-    const saved = last && decodeValue(last.data, tenant)
+    const { subject, seq, saved } = await find(value.message.channel)
     if (saved && !replaces(value, saved)) return
     const headers = nats.transport.headers()
-    headers.set('Nats-Expected-Last-Subject-Sequence', `${last?.seq ?? 0}`)
+    headers.set('Nats-Expected-Last-Subject-Sequence', `${seq}`)
     const reply = await connection.request(subject, encodeValue(value), { timeout: requestMs, headers })
     const { error } = reply.json<Confirmation>()
     if (error?.err_code === wrongLastSequence && performance.now() < untilMs) return save(value)
     if (error) throw new Error(error.description)
   }
-  await openStream(access, options, { tenant: valueTenantOf(tenant), creates: true })
+  // A deletion that fails is repeated by the next load.
+  await Promise.allSettled(expired.map(drop))
+  if (values.length > 0) await openStream(access, options, { tenant: valueTenantOf(tenant), creates: true })
   const untilMs = performance.now() + requestMs
   await Promise.all(values.map(save))
   return { type: 'saved', ticket }
@@ -46,16 +58,24 @@ export const restoreValues = async (
 ): Promise<TenantResult> => {
   const [prefix, own] = [options.jetstreamPrefix, valueTenantOf(tenant)]
   // Create a missing stream rather than believe that there are no values: a server that has just started may not know
-  // of the stream yet.
-  await openStream(access, options, { tenant: own, creates: true })
+  // of the stream yet. If NATS has no room for it, then it does not exist.
+  const stream = await openStream(access, options, { tenant: own, creates: true }).catch((error) => {
+    if (!noRoom.includes(error.code)) throw error
+  })
+  if (!stream) return { type: 'restored', epoch, values: [] }
   // Only a write shows where the stream ends, because a new leader responds to reads before it has applied its log.
+  // While NATS is full, the leader's word must do.
   const reply = await access.connection.request(formatSubject(prefix, own), '', { timeout: requestMs })
-  const { seq: last, error } = reply.json<Confirmation>()
-  if (!last) throw new Error(error?.description)
-  const limits = { batch: pageLimits.scanned, max_bytes: options.pageBytes }
-  const page = await scanRaw(access, formatStreamName(prefix, own), from, limits)
-  const end = page.at(-1)?.seq
-  if (end === undefined) throw new Error('a server has not caught up with the last values yet')
+  const { seq: marker, error } = reply.json<Confirmation>()
+  if (!marker && !noRoom.includes(error?.err_code)) throw new Error(error?.description)
+  const last = marker || stream.last
+  const page = await scanRaw(access, stream.name, from, { batch: pageLimits.scanned, max_bytes: options.pageBytes })
+  if (
+    page.length === 0 &&
+    (marker || (last > 0 && (await access.manager.streams.getMessage(stream.name, { seq: last }))))
+  )
+    throw new Error('a server has not caught up with the last values yet')
+  const end = page.at(-1)?.seq ?? last
   const values = page.flatMap(({ data }) => decodeValue(data, tenant) ?? [])
   return { type: 'restored', epoch, values, ...(end < last && { next: end + 1 }) }
 }

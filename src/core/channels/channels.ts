@@ -475,10 +475,16 @@ export class Channels extends ChannelRegistry {
     }
   }
 
-  /** Gives a gap to cursors before this channel's value if the value is old, without waiting for the next sweep. */
-  markOldValue({ tenant, channel }: Pick<Entry, 'tenant' | 'channel'>): void {
-    const atMs = this.nowMs - (floorRetentions + 1) * this.options.retentionMs
-    this.find(tenant, channel)?.markOldValue(atMs, this.rules.ordinaryFloor)
+  /** Drops this channel's value if it has expired, or marks it if it is old, without waiting for the next sweep. */
+  sweepValue({ tenant, channel }: Pick<Entry, 'tenant' | 'channel'>): void {
+    const found = this.find(tenant, channel)
+    if (found?.value && this.orderedLog.expiryOf(found.value) <= this.orderedLog.clockMs()) this.#expire(found.value)
+    found?.markOldValue(this.nowMs - (floorRetentions + 1) * this.options.retentionMs, this.rules.ordinaryFloor)
+  }
+
+  #expire(entry: Entry): void {
+    if (entry.lastValue) this.lastValues.onExpired?.(entry.channel)
+    this.evict(entry)
   }
 
   /**
@@ -494,7 +500,7 @@ export class Channels extends ChannelRegistry {
       const endMs = pinnedMs === undefined ? entry.expiresMs : entry.acceptedAtMs + pinnedMs
       if (entry.lastValue ? this.orderedLog.expiryOf(entry) > this.orderedLog.clockMs() : endMs > nowMs) break
       if (!this.usage.eviction.mayContinue()) return false
-      this.evict(entry)
+      this.#expire(entry)
     }
     return true
   }

@@ -48,6 +48,8 @@ export class LastValues {
   count = 0
   /** The channels with a value that is not in the state file yet. Undefined until that file is first saved. */
   changed: Set<Channel> | undefined
+  /** Called with the name of each channel whose value has expired. */
+  onExpired: ((channel: string) => void) | undefined
   readonly #channels: ChannelMap
   readonly #hasRules: boolean
   readonly #quota: Quota<never>

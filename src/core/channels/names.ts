@@ -59,6 +59,7 @@ export const isLeaseTenant = (tenant: string): boolean => tenant.endsWith('\u000
  * contains a control character, which is replaced by " (presence)".
  */
 export const describeTenant = (tenant: string): string => {
+  if (isValueTenant(tenant)) return `${describeTenant(tenant.slice(0, -1))} (last values)`
   if (tenant === revocationTenant) return '(revocations)'
   return tenant === occupancyTenant
     ? '(occupancy)'

@@ -355,7 +355,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     for (const tenant of this.#touchAll()) tenant.tick()
     for (const tenant of this.#public) {
       const idleMs = this.now.ms - Math.max(tenant.usedMs, tenant.standbyMs)
-      if (idleMs > tenantLimits.idleMs && tenant.publishing.size + tenant.saver.unsaved.size === 0) this.#close(tenant)
+      if (idleMs > tenantLimits.idleMs && tenant.publishing.size === 0 && !tenant.saver.isBehind) this.#close(tenant)
     }
     if (this.isStarting) this.#continueStart()
   }

@@ -139,6 +139,7 @@ export class StreamLog {
       const run = this.origin.append(message, offset, offset, this.context.results.nowMs - (serverMs - storedMs))
       orderedLog.commit(run)
       this.store.adopt(run)
+      this.store.channels.sweepValue(message)
     }
   }
 
@@ -156,7 +157,7 @@ export class StreamLog {
       run[0].dedupKey = complete(message.dedupKey)
       this.store.orderedLog.commit(run)
       const first = this.store.commit(run)
-      if (message.lastValue) this.store.channels.markOldValue(message)
+      if (message.lastValue) this.store.channels.sweepValue(message)
       return { entry: run[0], first }
     })
     if (taken.length === 0) {

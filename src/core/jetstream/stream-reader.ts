@@ -366,7 +366,9 @@ export class StreamReader {
     this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
     const upTo = this.stream?.last ?? 0
     this.#lastAtRead = upTo
-    if (this.hasValues && (this.#needsValues || (this.next === 0 && upTo > 0))) {
+    // A restore creates the stream of saved values. That for bans must exist before tenants can use up all streams.
+    const mustRestore = this.next === 0 && (upTo > 0 || this.tenant.name === revocationTenant)
+    if (this.hasValues && (this.#needsValues || mustRestore)) {
       this.#needsValues = true
       this.#saved = { upTo, values: new Map() }
       this.#ask({ type: 'restore', tenant: this.tenant.name, epoch: this.#epoch, from: 1 })

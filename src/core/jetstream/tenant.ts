@@ -90,7 +90,7 @@ export class StreamTenant {
     readonly chargedTo: string | StreamTenant | undefined,
   ) {
     this.usedMs = context.results.nowMs
-    this.log = new StreamLog(context, () => this.reader.serverMs)
+    this.log = this.#createLog()
     this.saver = new ValueSaver(this)
     this.reader = new StreamReader(this)
     this.history = new StreamHistory(this)
@@ -301,7 +301,13 @@ export class StreamTenant {
     this.log.store.subscribers.end()
     this.log.store.channels.close()
     this.#stores.pending.expire(Number.POSITIVE_INFINITY)
-    this.log = new StreamLog(this.context, () => this.reader.serverMs)
+    this.log = this.#createLog()
+  }
+
+  #createLog(): StreamLog {
+    const log = new StreamLog(this.context, () => this.reader.serverMs)
+    log.store.channels.lastValues.onExpired = (channel) => this.saver.committed(channel, 0)
+    return log
   }
 
   /**

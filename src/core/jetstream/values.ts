@@ -27,17 +27,26 @@ interface Waiter {
   settle(): void
 }
 
+/** The offset of each channel's value, or undefined if the value has expired. */
+type Offsets = Map<string, number | undefined>
+
 /** Saves values with one request at a time, so that the publishes which arrive meanwhile share the next request. */
 export class ValueSaver {
   /** The publishes that wait for their values, oldest first. */
   readonly waiters = new Map<PendingPublish, Waiter>()
-  /** The channels whose current value may not be saved yet, in the order in which their repair is due. */
+  /** The channels whose current value may not be saved or deleted yet, in the order in which their repair is due. */
   readonly unsaved = new Map<string, { readonly storedMs: number; readonly dueMs: number }>()
   /** Why the last request failed, or '' if it succeeded. */
   reason = ''
-  #request: { ticket: number; untilMs: number; publishes: PendingPublish[]; offsets: Map<string, number> } | undefined
+  #request: { ticket: number; untilMs: number; publishes: PendingPublish[]; offsets: Offsets } | undefined
 
   constructor(readonly tenant: TenantContext) {}
+
+  /** True if a repair is long overdue. Others may be left to the nodes that have clients, or that load the tenant next. */
+  get isBehind(): boolean {
+    const [oldest] = this.unsaved.values()
+    return oldest !== undefined && oldest.dueMs + saveLimits.repairMs < this.tenant.context.results.nowMs
+  }
 
   committed(channel: string, storedMs: number): void {
     const { dueMs = this.tenant.context.results.nowMs + saveLimits.repairMs } = this.unsaved.get(channel) ?? {}
@@ -75,20 +84,21 @@ export class ValueSaver {
 
   /** Sends the next request, unless one is in flight or nothing is due. */
   send(): void {
-    const { name: tenant, context, shared } = this.tenant
+    const { name: tenant, context, shared, reader } = this.tenant
     const { nowMs } = context.results
     if (this.unsaved.size + this.waiters.size === 0 || nowMs < (this.#request?.untilMs ?? nowMs)) return
-    const values = new Map<string, SavedValue>()
+    const values: SavedValue[] = []
+    const offsets: Offsets = new Map()
     const publishes: PendingPublish[] = []
     let bytes = 0
     const isFull = (share: number): boolean =>
-      values.size >= share * saveLimits.count || bytes >= share * saveLimits.bytes
+      offsets.size >= share * saveLimits.count || bytes >= share * saveLimits.bytes
     const add = (channel: string): void => {
       const [entry, unsaved] = [this.#valueOf(channel), this.unsaved.get(channel)]
-      if (!entry) this.unsaved.delete(channel)
-      if (!entry || !unsaved || values.has(channel)) return
-      values.set(channel, toSaved(entry, unsaved.storedMs))
-      bytes += entry.contentBytes
+      if (!unsaved || offsets.has(channel)) return
+      offsets.set(channel, entry?.seq)
+      if (entry) values.push(toSaved(entry, unsaved.storedMs))
+      bytes += entry?.contentBytes ?? 0
     }
     for (const [publish, { channels }] of this.waiters) {
       // Leave half of the request to repairs, so that steady publishing cannot postpone them.
@@ -100,10 +110,10 @@ export class ValueSaver {
       if (isFull(1) || dueMs > nowMs) break
       add(channel)
     }
-    if (values.size + publishes.length === 0) return
-    const ticket = shared.takeNumber()
-    const offsets = new Map([...values].map(([channel, { offset }]) => [channel, offset]))
+    if (offsets.size + publishes.length === 0) return
+    const [ticket, { serverMs }] = [shared.takeNumber(), reader]
+    const expired = [...offsets].flatMap(([channel, offset]) => (offset === undefined ? channel : []))
     this.#request = { ticket, untilMs: nowMs + saveLimits.silentMs, publishes, offsets }
-    context.results.emit({ type: 'log', request: { type: 'save', tenant, ticket, values: [...values.values()] } })
+    context.results.emit({ type: 'log', request: { type: 'save', tenant, ticket, values, expired, serverMs } })
   }
 }

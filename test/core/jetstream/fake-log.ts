@@ -175,9 +175,12 @@ export class FakeLog {
     }
   }
 
-  #save({ tenant, ticket, values }: Extract<LogRequest, { type: 'save' }>): LogEvent {
+  #save({ tenant, ticket, values, expired, serverMs }: Extract<LogRequest, { type: 'save' }>): LogEvent {
     const failure = this.refusals.save.get(tenant)
     if (failure !== undefined) return { type: 'saved', tenant, ticket, failure }
+    const isExpired = ({ message }: SavedValue): boolean =>
+      message.tenant === tenant && expired.includes(message.channel) && (message.lastValue?.untilMs ?? 0) <= serverMs
+    this.saved = this.saved.filter(({ value }) => !isExpired(value))
     for (const value of values) {
       const old = this.saved.find(
         ({ value: { message } }) => message.tenant === tenant && message.channel === value.message.channel,

@@ -484,3 +484,37 @@ test('revocations alone do not make a node ready, and a value expires no earlier
   t.notOk(node.engine.ready, 'the revocations are no tenant that it serves')
   t.end()
 })
+
+test('a tenant is unloaded although other nodes keep publishing values', (t) => {
+  const { site, start, send } = begin()
+  const idle = start('idle')
+  for (let ms = 0; ms <= tenantLimits.idleMs + 2000; ms += 1000) {
+    send(message(`v:${ms}`, ms))
+    site.pass(1000, 1000)
+  }
+  t.strictSame(idle.tenants, [])
+  t.end()
+})
+
+test('values with a short age leave the saved values, and are a gap for the poll that loads the tenant', (t) => {
+  const { site, node, start, send, purge } = begin({
+    channelRetention: ['v:*=newest:1m', 'kept=newest:30d'],
+    retentionBytes: 100_000,
+  })
+  const savedOf = (): string[] => site.log.saved.map(({ value }) => value.message.channel)
+  const usageOf = (at: SimulatedNode) => at.engine.status(at.now).gauges['last_values_usage']
+  const before = now(node)
+  send([message('v:1', 1), message('kept', 2)])
+  site.pass(minuteMs + 2 * saveLimits.repairMs, 1000)
+  t.strictSame(savedOf(), ['kept'])
+  const usage = usageOf(node)
+  t.strictSame(read(start(), before, values), ['gap'])
+  send(message('v:2', 3))
+  site.simulatedNodes.length = 0
+  purge()
+  site.pass(hourMs, hourMs)
+  t.equal(usageOf(start()), usage, 'they take no quota in a load')
+  site.pass(2 * saveLimits.repairMs, 1000)
+  t.strictSame(savedOf(), ['kept'], 'also if they have expired while no node had the tenant')
+  t.end()
+})

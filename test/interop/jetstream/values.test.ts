@@ -1,11 +1,11 @@
 // Last values, bans and ages on real NATS servers. test/core/jetstream/values.test.ts has the exact rules.
 import tap, { type Test, test } from 'tap'
-import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
+import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/streams.js'
 import { valueTenantOf } from '../../../src/core/channels/names.js'
 import { revocationTenant } from '../../../src/core/channels/revocations.js'
 import { signToken } from '../../../src/index.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
-import { askAnew } from '../../support/started-node.js'
+import { askAnew, StartedNode } from '../../support/started-node.js'
 import { startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
@@ -18,6 +18,7 @@ tap.jobs = 2
 const claims = { publish: '*', subscribe: '*', patterns: true, revoke: true }
 const sensors = { patterns: 'sensor:*' }
 const dayNanos = 86_400e9
+const ignore = (): void => {}
 
 const start = async (t: Test, servers: readonly NatsServer[], name: string, more: TestOptions = {}) => {
   const jetstream = { jetstream: urlsOf(servers), jetstreamReplicas: servers.length }
@@ -93,6 +94,8 @@ test('a full stream evicts no value, and streams get the longest age of the rule
   const { id } = await first.bus.publish('sensor:1', { n: 1 })
   for (let i = 0; i < 15; i++) await first.bus.publish('chat', { text: 'x'.repeat(100_000) })
   t.strictSame([await daysOf('main'), await daysOf(valueTenantOf('main'))], [2, 1])
+  const { config } = await manager.streams.info(formatStreamName('carillon', valueTenantOf('main')))
+  t.match(config.description, 'main (last values)')
   const second = await start(t, servers, 'second', { channelRetention: ['sensor:*=newest:99999d', 'inbox=5:4d'] })
   t.strictSame(await second.readValues(), [[1, id]])
   const isRaised = async () => (await daysOf('main')) === 4 && (await daysOf(valueTenantOf('main'))) > 99_998
@@ -100,4 +103,40 @@ test('a full stream evicts no value, and streams get the longest age of the rule
   await first.bus.publish('sensor:2', { n: 2 })
   t.equal((await first.readValues()).length, 2)
   t.equal(await daysOf('main'), 4, 'no node lowers an age')
+})
+
+test('a node loads tenants and bans while NATS has no room for a stream or a message', async (t) => {
+  const account =
+    'accounts { A { jetstream { max_streams: 4, max_file: 2MB }, users: [{ user: u }] } }\nno_auth_user: u'
+  const servers = await startNats(t, 1, account)
+  const manager = await manage(t, servers)
+  const small = { jetstreamRetentionBytes: 2 ** 20 }
+  const first = await start(t, servers, 'first', small)
+  await first.bus.publish('chat', { n: 1 })
+  await manager.streams.add({ name: 'other', subjects: ['other'] })
+  await t.rejects(manager.streams.add({ name: 'more' }), /maximum number of streams/)
+  t.match(await first.bus.revoke('eve', { ban: 'forever' }), { missing: { length: 0 } })
+  await manager.streams.purge(formatStreamName('carillon', revocationTenant))
+  const fits = (bytes: number) => manager.jetstream().publish('other', new Uint8Array(bytes)).then(Boolean, ignore)
+  for (const bytes of [100_000, 1000, 0]) while (await fits(bytes));
+  const second = await start(t, servers, 'second', small)
+  t.ok(second.node.revocations?.byUser.has('eve'))
+  t.match(await second.bus.history('chat', { from: 'earliest' }), { messages: { length: 1 } })
+})
+
+test('an expired value is deleted from NATS, and a missing permission is logged once', async (t) => {
+  const permissions = 'permissions: { publish: { deny: ["$JS.API.STREAM.UPDATE.*"] } }'
+  const servers = await startNats(t, 1, `authorization { users: [{ user: u, ${permissions} }] }\nno_auth_user: u`)
+  const manager = await manage(t, servers)
+  const flags = ['brief=newest:1s', 'kept=newest:1d'].flatMap((rule) => ['--channel-retention', rule])
+  const node = await StartedNode.start(t, ['--jetstream', urlsOf(servers), ...flags])
+  await node.answers('/readyz', 200)
+  for (const channel of ['brief', 'kept'])
+    t.match(await askAnew(node.port, '/main/bus/publish', { channel, message: {} }), { status: 200 })
+  const name = formatStreamName('carillon', valueTenantOf('main'))
+  await until('one value is left', async () => (await manager.streams.info(name)).state.messages === 1, 60_000)
+  t.ok(
+    await manager.streams.getMessage(name, { last_by_subj: formatSubject('carillon', valueTenantOf('main'), 'kept') }),
+  )
+  t.equal(node.cli.stderr.match(/STREAM\.UPDATE.*jetstream_denied/g)?.length, 1)
 })
