@@ -79,6 +79,11 @@ export class LastValues {
     return this.#quota.usageBelow(shareLimits.wideReserve)
   }
 
+  /** Returns the fraction of the quota that a tenant uses. */
+  shareOf(tenant: string): number {
+    return this.#quota.usedBy(tenant) / this.#quota.max
+  }
+
   /**
    * Returns a refusal unless there is capacity to retain all last values in one publish. The refusal names the values
    * that do not fit, so the rest of a batch can be published again without them.

@@ -27,6 +27,11 @@ export const tenantLimits = {
   /** The maximum number of tenants that may be open because of one user's requests. */
   openPerPrincipal: 100,
   /**
+   * A user opens no further tenant while the tenants that it has opened use this fraction of the quota for last values.
+   * Only open tenants count against that quota, so a user could otherwise fill many in turn, and then open them all.
+   */
+  valuesPerPrincipal: 0.1,
+  /**
    * The number of JetStream streams that one user may create at a node within `creationMs`. It is limited because
    * streams are permanent, and NATS reserves their full size.
    */
@@ -249,10 +254,17 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
   }
 
   #checkCapacity(principal: string | undefined): Refusal | undefined {
-    const { open, openPerPrincipal } = tenantLimits
-    if (principal !== undefined && this.#sum(({ chargedTo }) => Number(chargedTo === principal)) >= openPerPrincipal)
+    const { open, openPerPrincipal, valuesPerPrincipal } = tenantLimits
+    const own = [...this.#tenants.values()].filter(
+      ({ chargedTo }) => principal !== undefined && chargedTo === principal,
+    )
+    if (own.length >= openPerPrincipal)
       return overUserQuota(
         `a user may open at most ${openPerPrincipal} tenants at a node: unused ones close in two minutes`,
+      )
+    if (own.reduce((sum, tenant) => sum + tenant.valueShare, 0) >= valuesPerPrincipal)
+      return overUserQuota(
+        "this user's other tenants are still loading, or have many last values: unused ones close in two minutes",
       )
     if (this.#public.length < open) return undefined
     return overloaded('tenants', `a node has at most ${open} tenants open: route them over more nodes`)

@@ -131,6 +131,12 @@ export class StreamTenant {
       : notReady(`the tenant is not in sync with JetStream: ${failure}`)
   }
 
+  /** The fraction of the quota for last values that this tenant uses. Until they are loaded, it may be all of it. */
+  get valueShare(): number {
+    const { hasValues, isLoaded, failure } = this.reader
+    return hasValues && !isLoaded && !failure ? 1 : this.log.store.channels.lastValues.shareOf(this.name)
+  }
+
   /**
    * True if this node is up to date on both the tenant and its presence leases, and so is able to publish the member
    * lists of its rooms.

@@ -241,6 +241,24 @@ test('values count against one quota, which a closed tenant leaves, and end with
   t.end()
 })
 
+test('a user cannot exceed the quota by filling tenants in turn and then opening them all', (t) => {
+  const { site, node, send } = begin({ retentionBytes: 100_000, maxTenantShare: 100 })
+  for (const tenant of ['full-0', 'full-1']) {
+    for (let i = 0; send({ ...message(`v:${i}`, i), tenant })?.ok; i++);
+    site.pass(tenantLimits.idleMs + 2000, 1000)
+  }
+  const open = (tenant: string, principal: string) =>
+    node.refusals.get(node.poll('now', ['a'], { tenant, subscriber: { principal } }))?.code
+  t.strictSame([open('full-0', 'eve'), open('full-1', 'eve')], [undefined, 'too_many_requests'], 'during the load')
+  site.pass(1000)
+  t.equal(open('full-1', 'eve'), 'too_many_requests', 'after the load')
+  for (const tenant of ['empty-0', 'empty-1']) {
+    t.equal(open(tenant, 'ann'), undefined, 'another user is not affected')
+    site.pass(1000)
+  }
+  t.end()
+})
+
 test('a saved value is replaced by a later one only', (t) => {
   const saved = { stream: makeStreamId(2, 0), offset: 5000, storedMs: hourMs, message: message('v', 1) }
   t.notOk(replaces(saved, saved))
