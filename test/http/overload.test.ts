@@ -109,6 +109,20 @@ test('on an open WebSocket, a late publish gets an error and a late subscribe is
   t.equal(socket.state, 'open')
 })
 
+test('a client of Centrifugo is shed before its token is verified, and so is its publish', async (t) => {
+  const { connect, deliver, delay, bus, checked } = openBusyPort(t)
+  const open = () => connect().send(upgrade().replace('/bus/socket', '/connection/websocket'))
+  const send = (socket: MemorySocket, command: object, ms: number) =>
+    delay(ms, () => deliver(socket, frame(1, JSON.stringify(command))))
+  const late = await send(await open(), { id: 1, connect: {} }, delayMaxMs)
+  t.match(late.text, '\x0b\xc5the node is overloaded', 'close code 3013')
+  t.strictSame(checked, [])
+  const connected = await send(await open(), { id: 1, connect: {} }, 0)
+  await send(connected, { id: 2, publish: { channel: 'a', data: {} } }, delayMaxMs)
+  t.match(connected.text, /{"id":2,"error":{"code":111,.*"temporary":true/)
+  t.strictSame([bus.publishes.length, connected.state], [0, 'open'])
+})
+
 test('the next poll of a connected subscriber is never shed, but a publish on its connection is', async (t) => {
   const { connect, deliver, delay, bus } = openBusyPort(t)
   const socket = await connect().send(poll())
