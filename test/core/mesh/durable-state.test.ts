@@ -245,3 +245,18 @@ for (const version of [1, 2])
     t.ok(engine.revocations.has(ban))
     t.end()
   })
+
+test('a node that has nothing to restore, or no quorum, appends nothing and is not woken for it', (t) => {
+  for (const quorum of [1, 2]) {
+    const { cluster, net, file } = stoppedCluster(5)
+    const node = startFrom(cluster, 'a', file, { quorum })
+    net.pass(30_000)
+    t.equal(node.status.counters['committed'], quorum === 1 ? 5 : 0)
+    const waitsMs = Array.from({ length: 10 }, () => {
+      net.pass(7)
+      return node.engine.wakeAt - node.now.ms
+    })
+    compare(t, Math.max(...waitsMs), '>', 10)
+  }
+  t.end()
+})
