@@ -7,6 +7,8 @@ import { type RunContext, sleep, type VerifiedNode } from './context.js'
 
 const everyMs = 150
 const timeoutMs = 1000
+/** The prefix of the view id that is recorded for a node on JetStream while one of its streams is interrupted. */
+const interrupted = 'interrupted at '
 
 /** The view (the current list of cluster members, with its id) that a node reports. */
 type ReportedView = Pick<ViewEvent, 'view' | 'members' | 'ready'>
@@ -62,6 +64,7 @@ export class ViewMonitor {
     return this.context.targets
       .map(({ name }) => {
         const { view, members, ready } = this.#reported.get(name) ?? silent
+        if (view.startsWith(interrupted)) return `${name} is not up to date with a stream of NATS`
         return `${name} ${view === '' ? 'is unreachable' : `${ready ? 'is' : 'is not'} ready, with ${members.join(', ')}`}`
       })
       .join('; ')
@@ -102,7 +105,7 @@ export class ViewMonitor {
       // arrived late. They do not tolerate the anomalies of a network partition. A node that is lagging or loading a
       // stream looks the same as an election, so the test result states how long this condition lasted.
       const isInterrupted = log?.kind === 'jetstream' && log.streams.some(({ steady }) => !steady)
-      if (view) return { view: isInterrupted ? `interrupted at ${name}` : view.id, members: view.members, ready }
+      if (view) return { view: isInterrupted ? interrupted + name : view.id, members: view.members, ready }
       this.isRefused = true
     } catch (error) {
       this.isRefused ||= error instanceof RefusedError
