@@ -121,7 +121,13 @@ test('a full quota of revocations is a final refusal that names its limit', asyn
 test('once revoke has returned, no connection of the user receives a message, however slowly they close', async (t) => {
   const [first, second] = (await startNodes(t, 2, access)) as [NodeRuntime, NodeRuntime]
   const headers = { authorization: `Bearer ${await sign({ sub: 'eve', subscribe: '*' })}` }
-  const open = () => fetch(`${second.url}/main/bus/events?channel=a`, { headers })
+  const open = async (): Promise<Response> => {
+    const response = await fetch(`${second.url}/main/bus/events?channel=a`, { headers })
+    if (response.status !== 503) return response
+    // The other tests of this file share the process, and can keep it so busy that the node sheds load.
+    await response.text()
+    return open()
+  }
   const streams = await Promise.all(Array.from({ length: 100 }, open))
   const read = async ({ body }: Response): Promise<string> => {
     let text = ''
