@@ -58,6 +58,12 @@ const otherCharset = /;\s*charset\s*=\s*(?!"?utf-?8"?\s*(?:;|$))/i
  */
 const freeHeadBytes = 2048
 
+/**
+ * A complete body up to this size is not charged either while it waits in the work queue. After a broadcast, every long
+ * poll returns with such a body, and charging them all would take a tenth of the CPU time.
+ */
+export const freeBodyBytes = 512
+
 /** The methods in the response to `OPTIONS *` (RFC 9110, section 9.3.7). */
 const allMethods = 'GET, HEAD, POST, OPTIONS'
 
@@ -291,7 +297,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     try {
       this.#body ??= new RequestBody(
         Math.min(this.head.length, options[bodyLimit]),
-        inbound.openAccount(this, this.fail.bind(this)),
+        isWhole && end - from <= freeBodyBytes ? undefined : inbound.openAccount(this, this.fail.bind(this)),
       )
       this.#body.add(bytes.subarray(from, end))
       this.#handleIfDue()

@@ -2,7 +2,7 @@
 import { type Test, test } from 'tap'
 import { anonymous } from '../../src/http/access/authenticator.js'
 import type { HttpOptions } from '../../src/http/limits.js'
-import type { HttpRequest } from '../../src/http/request.js'
+import { freeBodyBytes, type HttpRequest } from '../../src/http/request.js'
 import { sheddingLimits } from '../../src/runtime/work-queue.js'
 import { empty } from '../support/fake-bus.js'
 import { frame } from '../support/raw-socket.js'
@@ -160,6 +160,17 @@ test('during overload, a publish is rejected without keeping its body, and the r
   })
   t.strictSame([first?.statuses, second?.statuses, bus.publishes.length], [[200], [], 1])
   await until('the response arrives', () => second?.text.includes('queue_delay'))
+})
+
+test('only a small and complete body waits in the queue without being charged', async (t) => {
+  const { ask } = openBusyPort(t, { inboundBytes: 0 })
+  const sized = (bytes: number): string => {
+    const empty = JSON.stringify({ channel: 'a', message: { text: '' } })
+    return post('/main/bus/publish', { channel: 'a', message: { text: 'x'.repeat(bytes - empty.length) } })
+  }
+  t.strictSame((await ask(sized(freeBodyBytes), 0)).statuses, [200])
+  t.match((await ask(sized(freeBodyBytes + 1), 0)).text, /inbound_bytes/)
+  t.match((await ask(sized(100).slice(0, -1), 0)).text, /inbound_bytes/)
 })
 
 test('probes and publishes do not wait behind new subscribers, and probes are never shed', async (t) => {

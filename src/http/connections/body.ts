@@ -67,11 +67,11 @@ export class RequestBody {
 
   /**
    * `hold` is called with the buffer's size, and charges it to the sender's memory quota. `Inbound.openAccount` creates
-   * that function.
+   * that function. Without it, the body is not charged.
    */
   constructor(
     private readonly maxBytes: number,
-    private readonly hold: (bytes: number) => void,
+    private readonly hold?: (bytes: number) => void,
   ) {}
 
   get bytes(): Buffer {
@@ -87,7 +87,7 @@ export class RequestBody {
     if (size > this.maxBytes) throw new BusError('too_large', `the body is larger than ${this.maxBytes} bytes`)
     if (size > this.#bytes.length) {
       const capacity = Math.min(this.maxBytes, 2 * size)
-      this.hold(capacity)
+      this.hold?.(capacity)
       const bytes = Buffer.allocUnsafe(capacity)
       bytes.set(this.bytes)
       this.#bytes = bytes
@@ -97,6 +97,6 @@ export class RequestBody {
   }
 
   release(): void {
-    this.hold(0)
+    this.hold?.(0)
   }
 }
