@@ -254,7 +254,8 @@ export class Metrics {
     const { Registry, collectDefaultMetrics } = library()
     this.#process = new Registry()
     collectDefaultMetrics({ register: this.#process })
-    // Prometheus reserves the suffix `_total` for counters. These gauges are only sums of the gauges without the suffix.
+    // Prometheus reserves the suffix `_total` for counters. These gauges are only sums of the gauges without the
+    // suffix.
     for (const kind of ['handles', 'requests', 'resources'])
       this.#process.removeSingleMetric(`nodejs_active_${kind}_total`)
     return this.#process

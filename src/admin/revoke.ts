@@ -94,7 +94,9 @@ const createRevocations = (tenant: string, user: string, ban: string | undefined
   return [banned, ...others.map((each) => ({ ...banned, tenant: each.tenant }))]
 }
 
-/** Records the caller, unless it is an admin. A backend that repeats an admin's revocation does not narrow its effect. */
+/**
+ * Records the caller, unless it is an admin. A backend that repeats an admin's revocation does not narrow its effect.
+ */
 const withCaller = (revocation: Revocation, identity: Identity, known: Revocations | undefined): Revocation => {
   const stored = known?.current(revocation)
   if (identity.isAdmin || (stored && !stored.caller && stored.untilMs > Date.now())) return revocation
@@ -168,7 +170,8 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     const issuedMs = latestIssuedMs(values.map((each) => each?.issuedMs ?? 0))
     if (kind === 'tokens' && !earlier && issuedMs > atMs)
       return revoke(request, [revokeUpTo(issuedMs, tenant, user, bus.revocations)], call && `${call} again`, coverage)
-    // Respond only when the revoked period has ended, because a replacement token issued within it would be revoked too.
+    // Respond only when the revoked period has ended, because a replacement token issued within it would be revoked
+    // too.
     await sleep(Math.max(0, Math.min(atMs + 2 - Date.now(), skewWaitMaxMs)))
     const [saved, unsaved] = [true, false].map((isSaved) => answered.filter((_, i) => values[i]?.isSaved === isSaved))
     const files = values.some((each) => each?.isSaved !== undefined) && { saved, unsaved }

@@ -26,7 +26,9 @@ export interface TokenClaims {
   readonly sender?: boolean
   /** Patterns of the tenants that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
   readonly tenants?: string | readonly string[]
-  /** Allows querying and watching the occupancy of the tenants' users, and of the channels in `subscribe` or `publish`. */
+  /**
+   * Allows querying and watching the occupancy of the tenants' users, and of the channels in `subscribe` or `publish`.
+   */
   readonly occupancy?: boolean
   /** Allows `revoke` and `liftBan` within the token's `tenants`. */
   readonly revoke?: boolean

@@ -410,8 +410,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   /**
-   * Ends any back-off, and replaces the subscriptions' connection if it has gone silent. Call it when the app returns to
-   * the foreground or the network changes. In browsers, the client does that itself.
+   * Ends any back-off, and replaces the subscriptions' connection if it has gone silent. Call it when the app returns
+   * to the foreground or the network changes. In browsers, the client does that itself.
    */
   checkConnection(): void {
     this.#step({ type: 'check' })
@@ -572,8 +572,8 @@ const randomText = (): string => [...crypto.getRandomValues(new Uint8Array(12))]
 const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
 
 /**
- * Tells the state machine when the user leaves the page or returns to it, when the browser freezes or restores the page,
- * and when the network is back. Stops when the signal aborts.
+ * Tells the state machine when the user leaves the page or returns to it, when the browser freezes or restores the
+ * page, and when the network is back. Stops when the signal aborts.
  */
 const watchPage = (signal: AbortSignal, step: (input: ClientInput) => void): void => {
   let isLeft = false

@@ -16,7 +16,8 @@ interface FrameEncoder {
 
 /**
  * Loads the WebSocket class of the `ws` package. Rejects if a bundler has broken the package: it cannot load inside an
- * ES module from esbuild, and it cannot mask a frame after Vite has replaced its optional dependency by an empty object.
+ * ES module from esbuild, and it cannot mask a frame after Vite has replaced its optional dependency by an empty
+ * object.
  */
 const loadSocketClass = async (): Promise<SocketClass> => {
   const { WebSocket, Sender } = (await import('ws')) as unknown as { WebSocket: SocketClass; Sender?: FrameEncoder }

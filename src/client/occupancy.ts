@@ -36,7 +36,9 @@ export type WatchOptions = Pick<SubscribeOptions, 'signal' | 'onError'>
 export interface Watcher {
   /** Resolves when the handler has received the present state, or the watcher is closed. Rejects like `done`. */
   readonly ready: Promise<void>
-  /** Resolves when the watcher is closed. Rejects with `RefusedError` if it is forbidden, or its names are not tracked. */
+  /**
+   * Resolves when the watcher is closed. Rejects with `RefusedError` if it is forbidden, or its names are not tracked.
+   */
   readonly done: Promise<void>
   /** Stops the watcher. The handler is not called again. */
   close(): Promise<void>

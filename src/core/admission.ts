@@ -173,8 +173,8 @@ export interface PublishLog {
   /** True if `append` must also be called for a publish that has only duplicates. */
   readonly settlesRepeats?: true
   /**
-   * Appends `blocks`, the messages of a publish that are not duplicates. `all` includes the duplicates. The payloads are
-   * valid only during this call.
+   * Appends `blocks`, the messages of a publish that are not duplicates. `all` includes the duplicates. The payloads
+   * are valid only during this call.
    */
   append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack'], all: readonly Block[]): void
 }

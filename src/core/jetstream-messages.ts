@@ -174,6 +174,7 @@ export type LogRequest =
       readonly values: readonly SavedValue[]
       /** The channels whose saved value is deleted if it has expired by `serverMs`. */
       readonly expired: readonly string[]
+      /** The current time by the clock of the NATS servers, in milliseconds since 1970. */
       readonly serverMs: number
     }
   /** Fetches one page of the saved values. `from` is 1 for the first page. The response is `restored` or `broken`. */

@@ -300,8 +300,8 @@ export interface Sync {
    */
   readonly ends: readonly DeadEnd[]
   /**
-   * The dead nodes that cursors no longer list. An entry whose `time` equals `Sync.time` is new in this view change. All
-   * other entries were agreed on earlier.
+   * The dead nodes that cursors no longer list. An entry whose `time` equals `Sync.time` is new in this view change.
+   * All other entries were agreed on earlier.
    */
   readonly retired: readonly Retirement[]
   /**

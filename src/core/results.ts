@@ -57,8 +57,8 @@ export class OwnPublisher {
 }
 
 /**
- * A running node takes several steps a second. If more than `stepMs` passes between two, its process was paused. It then
- * allows `backlogMs` for reading the requests that have waited in its sockets, which it cannot tell from new ones.
+ * A running node takes several steps a second. If more than `stepMs` passes between two, its process was paused. It
+ * then allows `backlogMs` for reading the requests that have waited in its sockets, which it cannot tell from new ones.
  */
 export const pauseLimits = { stepMs: 1000, backlogMs: 1000 }
 

@@ -187,8 +187,8 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
   const mounts = new Map<string, Serve>()
   /** Returns the longest prefix that matches. Of two nested prefixes, the longer one sorts last. */
   const prefixOf = (url = '') => url && [...mounts.keys()].sort().findLast((each) => url.startsWith(`${each}/`))
-  // Decline unwanted upgrades in advance where Node.js allows it. Node.js 26 consumes the body of an upgrade request, so
-  // `ignoreUpgrade` could not replay it.
+  // Decline unwanted upgrades in advance where Node.js allows it. Node.js 26 consumes the body of an upgrade request,
+  // so `ignoreUpgrade` could not replay it.
   const shouldUpgrade = server.shouldUpgradeCallback?.bind(server)
   if (shouldUpgrade)
     server.shouldUpgradeCallback = (incoming) =>

@@ -91,8 +91,8 @@ export const httpDefaults = {
   /** How often the time limits of connections are checked. A limit may therefore take effect up to this much later. */
   checkMs: 5000,
   /**
-   * The idle timeout of keep-alive connections while the node is not ready. Each one that stays in a client's pool costs
-   * that client a failed attempt.
+   * The idle timeout of keep-alive connections while the node is not ready. Each one that stays in a client's pool
+   * costs that client a failed attempt.
    */
   unreadyKeepAliveMs: 1000,
   /**

@@ -636,8 +636,8 @@ export class Streams {
   }
 
   /**
-   * True for a connection that this node cannot serve. A node on JetStream can serve some clients while it is not ready,
-   * so it ends only the connections of those that it has refused.
+   * True for a connection that this node cannot serve. A node on JetStream can serve some clients while it is not
+   * ready, so it ends only the connections of those that it has refused.
    */
   #isStranded({ parent, wasRefused }: Stream): boolean {
     return !parent && isUnready(this.bus) && (wasRefused || !this.bus.serves)

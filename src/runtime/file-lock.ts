@@ -1,15 +1,17 @@
 // An exclusive lock on a file, which ends with its process, even after SIGKILL.
 //
-// Node.js has no `flock`, and a process id means nothing in another container. So the holder listens on a Unix socket in
-// the folder `FILE.lock`, and a socket that refuses connections is left from a dead process. Each process creates its own
-// socket before it tests the others, so of two that start together, at most one gets the lock.
+// Node.js has no `flock`, and a process id means nothing in another container. So the holder listens on a Unix socket
+// in the folder `FILE.lock`, and a socket that refuses connections is left from a dead process. Each process creates
+// its own socket before it tests the others, so of two that start together, at most one gets the lock.
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdir, open, readdir, rm } from 'node:fs/promises'
 import { connect, createServer } from 'node:net'
 import { join } from 'node:path'
 
-/** Locks the file with this absolute path. Returns the function that unlocks it, or undefined if it is locked already. */
+/**
+ * Locks the file with this absolute path. Returns the function that unlocks it, or undefined if it is locked already.
+ */
 export const lockFile = async (file: string): Promise<(() => Promise<void>) | undefined> => {
   const server = createServer((socket) => socket.destroy()).unref()
   const listen = (path: string) => once(server.listen({ path, exclusive: true }), 'listening')

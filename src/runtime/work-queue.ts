@@ -353,8 +353,8 @@ export class WorkQueue {
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
     // Skip queued work while connections keep arriving, so that they are accepted faster. Normally a count limits the
-    // skipped turns. If pings or deliveries are waiting, or in a flood, time limits them instead: tasks then run as long
-    // as accepting has taken.
+    // skipped turns. If pings or deliveries are waiting, or in a flood, time limits them instead: tasks then run as
+    // long as accepting has taken.
     const sharesTime = this.isFlooded || this.#own.tasks.length > 0
     const maySkip = sharesTime ? sliceMs < stretchMax * turnMs : this.#skippedTurns < sheddingLimits.skippedTurnsMax
     this.#skippedTurns = hasAccepted && maySkip ? this.#skippedTurns + 1 : 0

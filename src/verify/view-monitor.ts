@@ -7,7 +7,10 @@ import { type RunContext, sleep, type VerifiedNode } from './context.js'
 
 const everyMs = 150
 const timeoutMs = 1000
-/** The prefix of the view id that is recorded for a node on JetStream while one of its streams is interrupted. */
+/**
+ * Nodes agree if they report the same view id, which names a list of cluster members. While a stream of a node on
+ * JetStream is interrupted, an id with this prefix is recorded for that node, so that it agrees with no other.
+ */
 const interrupted = 'interrupted at '
 
 /** The view (the current list of cluster members, with its id) that a node reports. */

@@ -232,7 +232,9 @@ export class Poller {
     if (!isPartial && this.responding.length < this.#sources.size) void this.#survey()
   }
 
-  /** Gets the reports of all nodes through the current one, because the browser cannot reach some, as behind a proxy. */
+  /**
+   * Gets the reports of all nodes through the current one, because the browser cannot reach some, as behind a proxy.
+   */
   async #survey(): Promise<void> {
     if (this.#isSurveying) return
     this.#isSurveying = true

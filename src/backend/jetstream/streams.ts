@@ -141,7 +141,9 @@ const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_repli
  */
 const leaseShare = 1 / 8
 
-/** Returns the retention limits of a new stream. Saved values need no size limit, because nodes have a quota for them. */
+/**
+ * Returns the retention limits of a new stream. Saved values need no size limit, because nodes have a quota for them.
+ */
 const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConfig> => {
   const ruleAgeMs = ruleAgeMsOf(options, tenant)
   if (isValueTenant(tenant)) return { max_age: ruleAgeMs * nanosPerMs, max_msgs_per_subject: 1 }

@@ -139,8 +139,8 @@ export class Network {
    */
   timeoutMultiplier = 1
   /**
-   * How many times the user has come back to the page, or the device to the network. When this count changes, the client
-   * cancels its back-off delays and retries immediately.
+   * How many times the user has come back to the page, or the device to the network. When this count changes, the
+   * client cancels its back-off delays and retries immediately.
    */
   pageReturns = 0
   /**

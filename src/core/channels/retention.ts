@@ -95,7 +95,9 @@ export class RetentionRules {
     return ageMs > this.#usual.ageMs
   }
 
-  /** Returns the first rule that matches a channel. A pattern gets the shortest age of the channels that it may match. */
+  /**
+   * Returns the first rule that matches a channel. A pattern gets the shortest age of the channels that it may match.
+   */
   of(tenant: string, name: string): Retention {
     if (isLeaseTenant(tenant)) return this.#lease
     if (tenant === revocationTenant) return { ...this.#usual, count: 1, isState: true, lastsMs: keptMsOf(name) }

@@ -1,6 +1,6 @@
 // Memory accounting: what channels, subscribers and messages cost, and whether there is capacity for more. Message
-// stores and presence tracking check with this module before they allocate anything for a client. `shared/quota.ts` has the
-// rule by which tenants and users (principals) share each limit.
+// stores and presence tracking check with this module before they allocate anything for a client. `shared/quota.ts` has
+// the rule by which tenants and users (principals) share each limit.
 import { overQuota, overUserQuota, type Refusal } from '../../shared/errors.js'
 import { Headroom, Holdings, Quota, shareLimits } from '../../shared/quota.js'
 import type { CoreOptions } from '../options.js'
@@ -140,8 +140,8 @@ export class Usage {
 
   /**
    * Returns a refusal if the memory of these patterns is too much for this subscriber. An unfinished search for
-   * matching channels needs free memory to continue. A new subscriber also needs quota for its part of the patterns that
-   * are charged to other users. Otherwise a few users could keep a large pattern alive by reconnecting in turn.
+   * matching channels needs free memory to continue. A new subscriber also needs quota for its part of the patterns
+   * that are charged to other users. Otherwise a few users could keep a large pattern alive by reconnecting in turn.
    */
   checkPatterns(
     { principal, subscription }: Subscriber,

@@ -101,8 +101,9 @@ export abstract class ClusterLog {
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
     this.orderedLog.clockMs = () => (this.isCaughtUp ? this.clockMs : 0)
-    // The cluster's clock jumps forward when it meets a node whose clock is ahead. To detect that, compare a last value's
-    // age by that clock with the time that has passed on this machine, and postpone its expiry by the difference.
+    // The cluster's clock jumps forward when it meets a node whose clock is ahead. To detect that, compare a last
+    // value's age by that clock with the time that has passed on this machine, and postpone its expiry by the
+    // difference.
     this.orderedLog.expiryOf = (entry) => {
       const suspendedMs = Math.max(0, this.now.wall - now.wall - (this.now.ms - now.ms))
       const jumpMs = Math.ceil(ageMs(entry) - (this.now.ms + suspendedMs - entry.acceptedAtMs))
@@ -140,8 +141,8 @@ export abstract class ClusterLog {
   /** The current time of the cluster's clock, in milliseconds since 1970. */
   abstract readonly clockMs: number
   /**
-   * For each log, a sequence number at or beyond its last acknowledged message. Undefined at an observer, which must ask
-   * the node that it follows.
+   * For each log, a sequence number at or beyond its last acknowledged message. Undefined at an observer, which must
+   * ask the node that it follows.
    */
   protected abstract readonly acknowledgedEnds: readonly LogEnd[] | undefined
   /** Handles a publish that an observer has forwarded on behalf of its client. */

@@ -26,7 +26,9 @@ import type { FailureDetector } from './failure-detector.js'
 const originRetentions = 4
 /** The maximum number of discarded logs whose last sequence number is remembered. */
 const forgottenMax = 1024
-/** The maximum number of `proxyFloors` of one log. Older ones apply to every cursor, which is by then too old anyway. */
+/**
+ * The maximum number of `proxyFloors` of one log. Older ones apply to every cursor, which is by then too old anyway.
+ */
 const proxyFloorsMax = 8
 
 /**
@@ -154,8 +156,8 @@ export class Tombstones {
   }
 
   /**
-   * Returns the retirements that this node proposes for a view of the `proposed` members. Every node that serves clients
-   * must be able to tell from a later record that a cursor has read the retired log.
+   * Returns the retirements that this node proposes for a view of the `proposed` members. Every node that serves
+   * clients must be able to tell from a later record that a cursor has read the retired log.
    */
   retiring(
     members: FailureDetector,
@@ -201,7 +203,9 @@ export class Tombstones {
     return (this.#ends.get(id)?.later?.sinceMs ?? Number.NEGATIVE_INFINITY) > nowMs - this.options.maxObserverLagMs
   }
 
-  /** Returns the age of a Lamport time by the cluster's clock. Unlike a local timestamp, it survives rolling restarts. */
+  /**
+   * Returns the age of a Lamport time by the cluster's clock. Unlike a local timestamp, it survives rolling restarts.
+   */
   #ageMsOf(time: number): number {
     return this.orderedLog.clockMs() - time / ticksPerMs
   }

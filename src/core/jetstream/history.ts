@@ -447,8 +447,8 @@ class HistoryRead {
     const { channels } = log.store
     const isTooOld = (name: string): boolean => ageMs > (channels.rules.of(this.tenant.name, name).streamAgeMs ?? ageMs)
     if (!lastValue && !names.every(isTooOld)) return wanted
-    // Last values are delivered from memory. A subscriber is told if it has missed one that has since expired. As in the
-    // mesh, that includes a deletion that is older than four retention periods.
+    // Last values are delivered from memory. A subscriber is told if it has missed one that has since expired. As in
+    // the mesh, that includes a deletion that is older than four retention periods.
     const value = channels.find(this.tenant.name, channel)?.value
     const isOldDeletion = value?.seq === offset && ageMs > Math.max(ttlMs ?? ageMs, 4 * context.options.retentionMs)
     if (this.start.isFresh || this.#last || offset <= this.#excused || (value && !isOldDeletion)) return []

@@ -42,7 +42,9 @@ export class ValueSaver {
 
   constructor(readonly tenant: TenantContext) {}
 
-  /** True if a repair is long overdue. Others may be left to the nodes that have clients, or that load the tenant next. */
+  /**
+   * True if a repair is long overdue. Others may be left to the nodes that have clients, or that load the tenant next.
+   */
   get isBehind(): boolean {
     const [oldest] = this.unsaved.values()
     return oldest !== undefined && oldest.dueMs + saveLimits.repairMs < this.tenant.context.results.nowMs

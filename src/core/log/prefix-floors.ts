@@ -32,7 +32,9 @@ export class PrefixFloors {
     this.addPrefix(keyOf(tenant, name), seq, evictedUpTo)
   }
 
-  /** The floors, for a node that copies this log. A prefix that ends within a character is shortened, to be valid text. */
+  /**
+   * The floors, for a node that copies this log. A prefix that ends within a character is shortened, to be valid text.
+   */
   get all(): { readonly prefix: string; readonly seq: number }[] {
     return this.#floors.map(({ prefix, seq }) => ({ prefix: prefix.replace(/[\ud800-\udbff]$/, ''), seq }))
   }

@@ -81,7 +81,9 @@ export class CatchUp {
    * replica since then, so it must never drop the records that it has copied.
    */
   #heldTarget = false
-  /** The nodes that have served clients without this node, and whose view has not merged with this node's view since. */
+  /**
+   * The nodes that have served clients without this node, and whose view has not merged with this node's view since.
+   */
   readonly #apart = new Set<PeerState>()
   /** The sender of the latest page, if that page said that more records would follow. */
   #unfinished: NodeId | undefined

@@ -178,7 +178,9 @@ export class Clocks {
     return Math.max(...this.#all)
   }
 
-  /** This machine's wall clock, unless most live nodes have a later one: then the latest time that most have reached. */
+  /**
+   * This machine's wall clock, unless most live nodes have a later one: then the latest time that most have reached.
+   */
   get checkedWallMs(): number {
     const behindMs = -medianOf([0, ...this.#differences.map((aheadMs) => -aheadMs)])
     return this.#mesh.now.wall + Math.max(0, behindMs)

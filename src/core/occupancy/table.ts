@@ -216,7 +216,9 @@ const isActive = (listing: Listing): boolean => believedCountOf(listing) !== abs
 const keepIf = <Key, Value>(isKept: boolean, map: Map<Key, Value>, key: Key, value: Value): unknown =>
   isKept ? map.set(key, value) : map.delete(key)
 
-/** A multiplicative hash of 32 bits. All nodes must compute the same value, because a watcher's cursor depends on it. */
+/**
+ * A multiplicative hash of 32 bits. All nodes must compute the same value, because a watcher's cursor depends on it.
+ */
 const hash = (text: string, seed = 0): number => {
   let value = Math.imul(seed + 1, 0x9e3779b1)
   for (let i = 0; i < text.length; i++) {

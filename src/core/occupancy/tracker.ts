@@ -1,6 +1,7 @@
 // Counts this process's subscribers by channel and user, and reports the counts to the cluster as leases.
 //
-// Connections and long polls call `enter` and `leave`, which only count. `Engine` calls `report` several times a second.
+// Connections and long polls call `enter` and `leave`, which only count. `Engine` calls `report` several times a
+// second.
 
 import { BusError } from '../../shared/errors.js'
 import { Quota } from '../../shared/quota.js'
@@ -54,7 +55,9 @@ export class OccupancyTracker {
   readonly #leases = new Map<string, Lease>()
   /** The leases that have capacity for another name. */
   readonly #unfilled = new Set<Lease>()
-  /** The leases to write, oldest first. Heartbeats queue here too, so a process with a long backlog counts as silent. */
+  /**
+   * The leases to write, oldest first. Heartbeats queue here too, so a process with a long backlog counts as silent.
+   */
   readonly #queue = new Set<Lease>()
   readonly #heartbeat: Lease
   /** The last time at which the table was up to date. */

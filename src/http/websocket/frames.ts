@@ -189,8 +189,8 @@ export class FrameReader implements ConnectionHandler {
   }
 
   /**
-   * The fast path for incoming frames. Handles a complete, valid, unfragmented message or pong below 64 KiB, and returns
-   * the frame's length in bytes. Returns undefined for any other input.
+   * The fast path for incoming frames. Handles a complete, valid, unfragmented message or pong below 64 KiB, and
+   * returns the frame's length in bytes. Returns undefined for any other input.
    */
   #readPlain(input: Buffer): number | undefined {
     const [first, second = 0] = input

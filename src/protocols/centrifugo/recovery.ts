@@ -5,7 +5,9 @@ import { originMarks, parseCursor } from '../../core/log/cursor.js'
 import type { DeliveredMessage, Delivery, From } from '../../core/step.js'
 import { parseFrom } from '../../http/stream.js'
 
-/** What an SDK remembers of a channel. It takes `epoch` from the subscribe reply, and `offset` from each publication. */
+/**
+ * What an SDK remembers of a channel. It takes `epoch` from the subscribe reply, and `offset` from each publication.
+ */
 export interface StreamPosition {
   /** The cursor at which the subscription began, or a keyword such as `last`. Empty means `earliest`. */
   readonly epoch: string

@@ -42,7 +42,9 @@ const notResubscribed = createErrorResponse('moved', 'reconnect to renew a subsc
 /** The stream of the connection itself follows no channel. */
 const noFormat: Format = { answer: () => '', heartbeat: () => '' }
 
-/** A command's handler replies itself, or throws BusError for an error reply. The next command waits for its promise. */
+/**
+ * A command's handler replies itself, or throws BusError for an error reply. The next command waits for its promise.
+ */
 type Handled = Promise<void> | void
 
 export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> implements SubscriptionOwner {
@@ -51,7 +53,9 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   declare encoder: Encoder
   /** The deadline for a successful connect command. Undefined after it. */
   deadlineMs: number | undefined
-  /** `refused` follows an error reply to connect. The SDK then closes the socket, and its other commands are ignored. */
+  /**
+   * `refused` follows an error reply to connect. The SDK then closes the socket, and its other commands are ignored.
+   */
   #state: 'new' | 'connecting' | 'refused' | 'connected' = 'new'
   #client = ''
   /** The next step of the current command, while it waits for the client to read. */

@@ -1,5 +1,5 @@
-// What the two kinds of subscription share: one to the messages of a channel, and one to the members of a presence room.
-// Each is the transport of a `Stream`, so backpressure and slow clients are handled as on the native transports.
+// What the two kinds of subscription share: one to the messages of a channel, and one to the members of a presence
+// room. Each is the transport of a `Stream`, so backpressure and slow clients are handled as on the native transports.
 import type { Delivery } from '../../core/step.js'
 import type { Authorized } from '../../http/bus-request.js'
 import type { ErrorResponse } from '../../http/errors.js'

@@ -1,5 +1,5 @@
-// Compact message frames, for clients that connect with `compact=1`. Such a frame omits what the subscription's previous
-// message has already said: the channel, and most of the id. docs/reference/http-api.md defines the format.
+// Compact message frames, for clients that connect with `compact=1`. Such a frame omits what the subscription's
+// previous message has already said: the channel, and most of the id. docs/reference/http-api.md defines the format.
 import type { DeliveredMessage } from '../../core/step.js'
 
 /** What a client remembers of a subscription's previous message. */

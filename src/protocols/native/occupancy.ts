@@ -1,5 +1,5 @@
-// The routes of occupancy: a query for some channels and users, and a long poll that watches for changes. Both read only
-// this process's copy of the cluster's occupancy. core/occupancy/README.md explains the watch protocol.
+// The routes of occupancy: a query for some channels and users, and a long poll that watches for changes. Both read
+// only this process's copy of the cluster's occupancy. core/occupancy/README.md explains the watch protocol.
 
 import type { Scope } from '../../core/occupancy/leases.js'
 import { bucketCount, type OccupancyTable } from '../../core/occupancy/table.js'
@@ -42,7 +42,9 @@ const respond = (request: HttpRequest, body: object): void =>
 
 /** `hasUsers` is false for a node without authentication. */
 export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
-  /** Returns the table. Throws BusError unless the client may see these channels, and the node tracks what is wanted. */
+  /**
+   * Returns the table. Throws BusError unless the client may see these channels, and the node tracks what is wanted.
+   */
   const authorize = (request: HttpRequest, channels: readonly string[], wantsUsers: boolean): OccupancyTable => {
     const { bus, authenticator } = request.context
     try {

@@ -155,8 +155,9 @@ export class DatabaseBridge {
   }
 
   /**
-   * Sends a notification from a new connection, and reconnects unless `listener` receives it. Queries alone also succeed
-   * behind a pooler in transaction mode, and on a server that is no longer the primary. Rejects if it cannot send.
+   * Sends a notification from a new connection, and reconnects unless `listener` receives it. Queries alone also
+   * succeed behind a pooler in transaction mode, and on a server that is no longer the primary. Rejects if it cannot
+   * send.
    */
   async #probe(listener: pg.Client, socket: Socket): Promise<void> {
     const id = randomUUID()

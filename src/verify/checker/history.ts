@@ -141,7 +141,10 @@ export interface Failed extends SubscriberEvent {
   readonly why: string
 }
 
-/** The value of `Failed.why` for a read by Centrifugo's protocol that the node could not recover. Another transport then continues. */
+/**
+ * The value of `Failed.why` for a read by Centrifugo's protocol that the node could not recover. Another transport then
+ * continues.
+ */
 export const notRecovered = 'recovered: false'
 
 export type FaultName = 'kill' | 'pause' | 'cut' | 'crash'
