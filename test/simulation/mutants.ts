@@ -995,12 +995,12 @@ export const mutants = {
   },
   /** A close shortens a lease. */
   closeShortens: {
-    edits: [["if (news === 'closed' && leftMs > presenceGraceMs)", 'if (false)']],
+    edits: [["if (news === 'closed' && Math.max(", 'if (false && Math.max(']],
     caughtBy: 'pageCloses',
   },
   /** A node renews the leases of its subscribers. */
   renewLeases: {
-    edits: [['if (localSession.dueMs <= nowMs) write', "if (news === 'asked') write"]],
+    edits: [['if (localSession.dueMs <= nowMs) {', "if (news === 'asked') {"]],
     caughtBy: ['presence', 43, 'presence'],
   },
   /** An announcer that was paused removes nobody at first. */

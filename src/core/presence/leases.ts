@@ -41,6 +41,11 @@ interface LocalSession extends Writer {
   news: 'asked' | 'closed' | 'shortened' | undefined
   /** When the lease is next checked for renewal. */
   dueMs: number
+  /**
+   * When this node's latest renewal would expire. That renewal may not be in this node's log yet, although its publish
+   * has ended: the outcome is unknown if, for example, NATS was electing a leader.
+   */
+  renewedUntilMs: number
 }
 
 /**
@@ -142,6 +147,7 @@ export class Leases {
       subscribers: new Set<Subscriber>(),
       news: undefined,
       dueMs: 0,
+      renewedUntilMs: 0,
       isWriting: false,
     }
     localSession.entry = entry
@@ -202,8 +208,11 @@ export class Leases {
       // Rewrite the lease immediately if the user's entry has changed, for instance because a new token carries
       // different `info`. Other members should not have to wait for the next renewal to see it.
       if (news === 'asked' && lease?.tail !== localSession.entry) localSession.dueMs = nowMs
-      if (localSession.dueMs <= nowMs) write(ttlMs)
-    } else if (news === 'closed' && leftMs > presenceGraceMs) {
+      if (localSession.dueMs <= nowMs) {
+        write(ttlMs)
+        localSession.renewedUntilMs = nowMs + ttlMs
+      }
+    } else if (news === 'closed' && Math.max(leftMs, localSession.renewedUntilMs - nowMs) > presenceGraceMs) {
       // When a client disconnects, its presence lease is not ended, but shortened to expire after the grace period. If
       // the client's session is still connected to another node, that node renews the lease.
       write(presenceGraceMs)

@@ -1,10 +1,11 @@
 // When leases, states and lists are written, and who stays listed while a node cannot see renewals.
 import { test } from 'tap'
 import { isLeaseTenant, joinPresenceName, splitPresenceName } from '../../../src/core/channels/names.js'
+import { coreDefaults } from '../../../src/core/options.js'
 import { Leases } from '../../../src/core/presence/leases.js'
 import { OwnPublishes } from '../../../src/core/presence/own-publishes.js'
-import { pauseLimits } from '../../../src/core/results.js'
-import type { Subscriber } from '../../../src/core/step.js'
+import { type OwnPublisher, pauseLimits } from '../../../src/core/results.js'
+import type { Poll, Subscriber } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
 import { message, SingleNode } from '../../support/single-node.js'
 import { SimulatedCluster } from '../jetstream/simulated-cluster.js'
@@ -136,6 +137,25 @@ test('a disconnect never makes a lease longer', (t) => {
   node.step({ type: 'cancel', subscriber })
   node.pass(5000)
   t.equal(listOf(node)?.count, 0)
+  t.end()
+})
+
+test('a disconnect shortens a lease whose publish has an unknown outcome, and gives up when it would have ended', (t) => {
+  const leases = new Leases(coreDefaults, () => undefined)
+  /** Returns the lifetimes of the leases that are written at this time. None of them is confirmed. */
+  const writtenAt = (nowMs: number) => {
+    const out = new OwnPublishes()
+    leases.check(nowMs, out)
+    const publishes = out.take()
+    for (const { publisher } of publishes) (publisher as OwnPublisher).settle(false)
+    return publishes.flatMap(({ messages }) => messages.map(({ ttlMs }) => ttlMs))
+  }
+  const subscriber = { subscription: {} }
+  leases.hold({ subscriber, tenant: 'main', memberships: [membership('ann')] } as Partial<Poll> as Poll)
+  t.strictSame(writtenAt(0), [60_000])
+  leases.release(subscriber, true)
+  const retries = Array.from({ length: 100 }, (_, i) => writtenAt(1000 * (i + 1))).flat()
+  t.strictSame(retries, Array(49).fill(10_000))
   t.end()
 })
 
