@@ -3,7 +3,6 @@
 import type { Socket } from 'node:net'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { Duplex } from 'node:stream'
-import { setImmediate as nextTurn } from 'node:timers/promises'
 import { signToken } from '../../src/index.js'
 import { askAnew } from '../support/started-node.js'
 import { startNode } from '../support/test-nodes.js'
@@ -29,9 +28,10 @@ for (let user = 0; user < users; user++) {
   const socket = new Duplex({ read: () => {}, write: (_chunk, _encoding, done) => done() })
   node.http.server.adopt(socket as Socket, `127.0.0.${1 + (user % 200)}`)
   socket.push(`GET /main/bus/events?channel=user:${user} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer ${token}\r\n\r\n`)
-  await nextTurn()
+  // The node would shed a flood of new connections.
+  if ((user + 1) % 100 === 0)
+    await until('the users are connected', () => node.http.server.streams.connections > user, 120_000)
 }
-await until('all users are connected', () => node.http.server.streams.connections === users, 120_000)
 
 const measure = async (name: string, ask: () => Promise<unknown>): Promise<void> => {
   const delays = monitorEventLoopDelay({ resolution: 1 })
