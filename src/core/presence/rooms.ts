@@ -209,9 +209,10 @@ export class Rooms {
     const before = parseList(last)
     const census = this.#takeCensus(room, nowMs)
     const isPresent = (id: string): boolean => census.leases.has(id) || this.#spares(room, census.ends.get(id), nowMs)
+    // The state of a user who is listed only because of an outage is left alone. Another announcer may have erased it.
     for (const [id, state] of census.states)
-      if (isPresent(id)) this.#keepState(room, state, 'present', out)
-      else this.#keepState(room, state, before.members?.has(id) ? 'left' : 'absent', out)
+      if (census.leases.has(id)) this.#keepState(room, state, 'present', out)
+      else if (!isPresent(id)) this.#keepState(room, state, before.members?.has(id) ? 'left' : 'absent', out)
     const { count, ids } = chooseMembers(census, before, isPresent)
     const hasNames = count === ids.length && count <= this.options.maxPresenceMembers
     const members = hasNames ? formatMembers(ids.sort(), census, before) : undefined

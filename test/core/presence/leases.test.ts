@@ -182,6 +182,19 @@ test('a stream that outlasts a long pause of its node stays a member', (t) => {
   t.end()
 })
 
+test('after a pause, the state of a member without a lease is not refreshed, because it may have been erased', (t) => {
+  const node = new SingleNode()
+  node.pass(12_000)
+  node.publish([leaseOf('bo', 59_000), stateOf('bo', { n: 1 })])
+  node.pass(56_000)
+  const writes = countWrites(node)
+  node.ms += 5000
+  node.pass(4000)
+  t.strictSame(idsOf(node), ['bo'])
+  t.equal(writes['copy'], undefined)
+  t.end()
+})
+
 test('after a pause, a member keeps its state for the grace period, and then leaves', (t) => {
   const [node] = withAnn()
   node.publish([leaseOf('bo', 20_000), stateOf('bo', { n: 1 })])
