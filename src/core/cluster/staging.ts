@@ -49,12 +49,14 @@ interface Staged {
   floors: Floor[]
   lost: number
   /**
-   * The sequence number up to which all channels must be treated as evicted if the catch-up stream (`stream`) ends
-   * early, before it has reported what each channel has really evicted.
+   * For each catch-up stream, the sequence number up to which all channels must be treated as evicted if that stream
+   * ends early, before it has reported what each channel has really evicted. Several streams may run at once.
    */
-  owed: number
-  stream: number
+  readonly owed: Map<number, number>
 }
+
+/** Returns the sequence number up to which all channels count as evicted, unless a stream reports more. */
+const lostIn = ({ lost, owed }: Staged): number => Math.max(lost, ...owed.values())
 
 const endsBetweenBatches = ({ records, to }: PagePart): boolean =>
   records.every(({ seq, batchRemaining = 0 }) => seq + batchRemaining <= to)
@@ -127,15 +129,13 @@ export class Staging {
       staged.senders.add(sender)
       for (const block of blocksAfter(part.records, log.received)) this.#append(staged, log, block)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
-      // The previous catch-up stream ended before it reported which channels had evicted the records in this range, and
-      // the new stream will not report that either. So treat the range as lost for all channels.
-      if (stream !== staged.stream) staged.lost = Math.max(staged.lost, staged.owed)
-      staged.stream = stream
-      staged.owed = part.lost > part.since ? part.lost : 0
+      const owed = part.lost > part.since ? part.lost : 0
       // The sender marks a catch-up page as complete only after it has reported the evictions of all channels. If such
       // a page still reports a range of records as lost, no later page will say which channels are affected, so the
       // loss is final.
-      if (isComplete) staged.lost = Math.max(staged.lost, staged.owed)
+      if (isComplete) staged.lost = Math.max(staged.lost, owed)
+      if (isComplete || owed === 0) staged.owed.delete(stream)
+      else staged.owed.set(stream, owed)
       staged.since = Math.min(staged.since, part.since)
       for (const floor of part.floors) staged.floors.push(floor)
     }
@@ -147,7 +147,7 @@ export class Staging {
    * records do not directly follow the buffered records, the buffer is emptied first.
    */
   #open({ origin: id, after, since }: PagePart): Staged {
-    const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: 0, stream: 0 }
+    const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: new Map() }
     const staged = this.#staged.get(id) ?? { log: new OriginLog(id, this.#records), senders: new Set(), ...none }
     const isContinued = this.#staged.has(id) && staged.from <= after && after <= staged.log.received
     if (!isContinued) this.#empty(staged, after)
@@ -204,8 +204,8 @@ export class Staging {
     const seq = this.#context.tombstones.held(id)
     this.#empty(staged, Math.min(seq, staged.from))
     staged.floors = staged.floors.map((floor) => ({ ...floor, seq: Math.min(floor.seq, staged.from) }))
-    staged.lost = Math.min(staged.from, Math.max(staged.lost, staged.owed))
-    staged.owed = 0
+    staged.lost = Math.min(staged.from, lostIn(staged))
+    staged.owed.clear()
     if (staged.from <= staged.since) this.#staged.delete(id)
     return true
   }
@@ -286,7 +286,7 @@ export class Staging {
    */
   finish(): void {
     for (const [id, staged] of this.#staged) {
-      this.#applyFloors(staged, Math.max(staged.lost, staged.owed))
+      this.#applyFloors(staged, lostIn(staged))
       if (staged.log.received <= (this.#context.store.orderedLog.get(id)?.committed ?? 0)) {
         this.#release(staged)
         this.#staged.delete(id)
@@ -315,7 +315,7 @@ export class Staging {
   lostUpTo({ id }: OriginLog): number {
     const staged = this.#staged.get(id)
     if (!staged || staged.from <= staged.since) return 0
-    const highest = staged.floors.reduce((most, { seq }) => Math.max(most, seq), Math.max(staged.lost, staged.owed))
+    const highest = staged.floors.reduce((most, { seq }) => Math.max(most, seq), lostIn(staged))
     return Math.min(highest, staged.from)
   }
 }

@@ -209,6 +209,26 @@ for (const [ending, end] of Object.entries(endings))
     t.end()
   })
 
+test('streams from two nodes that take turns give a gap only if one of them ends before its floors', (t) => {
+  for (const [finished, expected] of [
+    [[1, 2], 0],
+    [[1], 2],
+    [[2], 2],
+  ] as const) {
+    const { staging, completeFrom } = start()
+    const add = (stream: number, more: Partial<PagePart>, isComplete: boolean): boolean => {
+      const page = { type: 'page', stream, number: 1, previous: 0, remaining: 0, isComplete } as const
+      return staging.add({ ...page, parts: [part(0, 4, more)] }, nodeId(stream), false)
+    }
+    for (const stream of [1, 2, 1]) add(stream, { lost: 2 }, false)
+    for (const stream of finished) add(stream, floorAt(2), true)
+    staging.commit()
+    staging.finish()
+    t.strictSame(['b', 'c'].map(completeFrom), [2, expected])
+  }
+  t.end()
+})
+
 test('a loss that the receiver had passed before the stream began is no gap', (t) => {
   const { staging, take, completeFrom } = start()
   take([part(0, 2)])
