@@ -183,13 +183,10 @@ export class Chain {
     // A borrowed cursor may owe its subscriber a gap from before.
     const sinceMs = this.cursor?.includes('~~') ? 0 : this.#basedMs
     if (reason === 'unknown_cursor' && mayLose(sinceMs)) return
-    // An observer served it the former cluster for a moment. The new one cannot know whether that was all.
-    if (
-      reason === 'unknown_cursor' &&
-      [...this.#vector.keys()].some((id) => this.#facts.former.has(id)) &&
-      this.#unknownGaps === 1
-    )
-      return
+    // An observer served it the former cluster for a moment. The new one cannot know whether that was all. If that
+    // cluster had no messages yet, only the cursor names it.
+    const named = [...this.#vector.keys(), ...(this.cursor ? vectorOf(this.cursor).vector.keys() : [])]
+    if (reason === 'unknown_cursor' && named.some((id) => this.#facts.former.has(id)) && this.#unknownGaps === 1) return
     // After a majority has lost its memory, nobody can tell what is missing, so everyone gets a gap.
     if (this.#time < this.#facts.lossTime()) return
     if (splitSince(this.#basedMs) && truth.stamped().some(isCrowdedOut)) return
