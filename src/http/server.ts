@@ -168,7 +168,7 @@ export class HttpServer {
     this.#timer ??= setInterval(() => this.#check(performance.now()), context.options.checkMs).unref()
     const address = plainAddress(remoteAddress)
     const limit = connections.admit(address)
-    if (limit) connections.addExcess(socket)
+    if (limit) connections.addExcess(socket, address, limit)
     if (!handshakes) return this.#open(socket, address, limit)
     const secured = (secure: Socket): void => void this.#open(secure, address, limit)
     handshakes.add({ socket, address, secured, abandoned: () => limit ?? connections.release(address) })

@@ -207,6 +207,7 @@ test('a full node answers probes, and refuses clients in the form that they retr
     ['closed', 'open'],
     'the oldest of the excess has made space',
   )
+  t.equal(server.context.counters.limits.get('connections'), 1, 'and counts as refused')
   t.match((await connect().send(publish())).text, /^HTTP.1.1 503 .*"limit":"connections"/s)
   t.match((await connect().send(eventSource())).text, /^HTTP.1.1 200 .*event: end\ndata: .*"limit":"connections"/s)
   t.strictSame((await connect().send(upgrade())).statuses, [503], 'a proxy may try another node')

@@ -123,7 +123,7 @@ export const soakSmallNode = async ({ scale, seconds, flags }: SmallPlan): Promi
       `${2000 * scale}`,
       ...flags,
     ]
-    const limits = { core: { subscriptionsMax: 80_000 * scale } }
+    const limits = { core: { subscriptionsMax: 80_000 * scale }, http: { excessMax: Math.ceil(256 * scale) } }
     node = await AttackedNode.launch(
       { flags: all, limits },
       { NODE_OPTIONS: '--max-old-space-size=192', CARILLON_JWT_SECRET: secret },

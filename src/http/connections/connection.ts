@@ -12,6 +12,7 @@ import { SharedLimit } from '../../shared/quota.js'
 import { addressKey, type TrustedProxies } from '../access/client-address.js'
 import { type Concerned, readsTooSlowly } from '../client-events.js'
 import type { Counters } from '../counters.js'
+import { createErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 
 /**
@@ -394,12 +395,15 @@ export class Connections {
 
   /**
    * Keeps a socket that exceeds a connection limit open for one request, which may be a health check. If there are too
-   * many such sockets, the oldest is closed, so that idle clients cannot lock out health checks.
+   * many such sockets, the oldest is closed, so that idle clients cannot lock out health checks. That counts as a
+   * refusal, or a flood of silent connections would appear in no metric.
    */
-  addExcess(socket: Socket): void {
+  addExcess(socket: Socket, address: string, limit: Limit): void {
     const excess = this.#excess.add(socket.once('close', () => excess.delete(socket)))
     const [oldest = socket] = excess
-    if (excess.size > this.options.excessMax) excess.delete(oldest.destroy())
+    if (excess.size <= this.options.excessMax) return
+    excess.delete(oldest.destroy())
+    this.counters.refuse(createErrorResponse('overloaded', 'too many connections', { limit }), { address, tenant: '' })
   }
 
   release(address: string): void {
