@@ -78,11 +78,12 @@ test('connections count before their handshake', async (t) => {
   await Promise.all(
     silent.map((socket) => new Promise((resolve) => socket.on('connect', resolve).on('error', resolve))),
   )
-  t.equal((await ask('/livez', undefined, localAddress)).status, 503)
+  const poll = () => ask('/main/bus/poll', { channels: ['b'], timeout: 0 }, localAddress)
+  t.equal((await poll()).status, 503)
   t.equal(await count('limit_connections_per_address'), 1)
   await serves(t)
   for (const socket of silent) socket.destroy()
-  await eventually('there is capacity again', async () => (await ask('/livez', undefined, localAddress)).status === 200)
+  await eventually('there is capacity again', async () => (await poll()).status === 200)
 })
 
 test('one user leaves polls to others in its tenant', async (t) => {

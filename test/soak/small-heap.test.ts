@@ -136,7 +136,12 @@ test('memory: subscribers and channels are refused before the heap is full, and 
   const wires = await open(t, 15_000)
   // A subscriber keeps its head. With this one, the memory is full before the connections are used up.
   const cookie = `Cookie: a=${'x'.repeat(3500)}`
-  for (const connection of wires) connection.send('POST', '/main/bus/poll', pollOf(['a']), [cookie])
+  for (const [i, connection] of wires.entries()) {
+    connection.send('POST', '/main/bus/poll', pollOf(['a']), [cookie])
+    // The node would shed a flood of new subscribers before its memory is full.
+    if (i % 200 === 0)
+      await eventually('taken or refused', async () => (await gauge('subscribers')) + (await refusals('memory')) > i)
+  }
   await eventually('refused', async () => (await refusals('memory')) > 0)
   await serves(t)
   t.equal((await send('/modest/bus/publish', { channel: 'newer', message: {} })).status, 200, 'others have capacity')
