@@ -51,7 +51,7 @@ const run = async (isFloodOnly: boolean): Promise<void> => {
   const [first, last] = [all.at(-2)?.memory, all.at(-1)?.memory]
   const grown = first && last ? (last.heapUsed + last.external) / (first.heapUsed + first.external) : 1
   say(`memory after the last stretch by that after the one before: ${grown.toFixed(3)}; at most 1.1`)
-  isFine &&= Object.values(faults).every((count) => count === 0) && grown <= 1.1
+  isFine &&= Object.values({ ...faults, errors: faults.errors.length }).every((count) => count === 0) && grown <= 1.1
 }
 
 const [cores, priority] = [shareOut(), getPriority()]

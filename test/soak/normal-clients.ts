@@ -1,5 +1,7 @@
 // Well-behaved clients, whose messages and latencies show whether a node under attack still does its work.
+
 import { Agent, request } from 'node:http'
+import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { clock, createMessage, type DeliveryFaults, noFaults, SequenceCheck } from '../../bench/message.js'
 import { createNetwork } from '../../bench/network.js'
@@ -31,11 +33,11 @@ export class NormalClients {
   readonly #agent = new Agent({ keepAlive: true, noDelay: true })
   #publishing: readonly Promise<void>[] = []
   #isPublishing = true
-  #errors = 0
+  readonly #errors: string[] = []
 
   private constructor(port: number) {
     this.#url = `http://127.0.0.1:${port}`
-    const open = createNetwork(() => this.#errors++)
+    const open = createNetwork((trouble) => this.#errors.push(`subscribe: ${JSON.stringify(trouble)}`))
     this.#subscribers = upTo(normalClientPairs).map((i) => {
       const transport = transports[i % transports.length] ?? 'poll'
       return new MinimalSubscriber(
@@ -71,8 +73,8 @@ export class NormalClients {
     return this.#subscribers.every(({ check }) => check.isComplete(this.#published))
   }
 
-  /** Messages that have not arrived by now count as lost. `errors` counts failed requests and broken streams. */
-  get faults(): DeliveryFaults & { readonly errors: number } {
+  /** Messages that have not arrived by now count as lost. `errors` lists failed requests and broken streams. */
+  get faults(): DeliveryFaults & { readonly errors: readonly string[] } {
     for (const { check } of this.#subscribers) check.countMissing(this.#published)
     return { ...this.#faults, errors: this.#errors }
   }
@@ -90,15 +92,16 @@ export class NormalClients {
       const n = (this.#published[i] ?? 0) + 1
       const body = JSON.stringify({ channel: `normal-${i}`, message: createMessage([i, n, at], 200) })
       // Each publisher has an address of its own, so the node sees separate clients.
-      if ((await this.#post(body, `127.0.1.${i + 1}`)) === 200) {
+      const problem = await this.#post(body, `127.0.1.${i + 1}`)
+      if (problem === undefined) {
         this.#published[i] = n
         this.#acknowledged.push(clock() - at)
-      } else this.#errors++
+      } else this.#errors.push(`publish: ${problem}`)
     }
   }
 
-  /** Resolves with the status of the response, or with 0 if the connection has failed. */
-  #post(body: string, localAddress: string): Promise<number> {
+  /** Resolves with the error response or the network error, or with undefined on success. */
+  #post(body: string, localAddress: string): Promise<string | undefined> {
     const options = {
       method: 'POST',
       agent: this.#agent,
@@ -106,8 +109,11 @@ export class NormalClients {
       headers: { 'content-type': 'application/json' },
     }
     return new Promise((resolve) => {
-      request(`${this.#url}/main/bus/publish`, options, (response) => resolve(response.resume().statusCode ?? 0))
-        .on('error', () => resolve(0))
+      request(`${this.#url}/main/bus/publish`, options, async (response) => {
+        const reply = await text(response).catch(String)
+        resolve(response.statusCode === 200 ? undefined : reply)
+      })
+        .on('error', (error) => resolve(String(error)))
         .end(body)
     })
   }

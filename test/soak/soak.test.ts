@@ -24,7 +24,7 @@ test('attackers do not disturb other clients, and leave nothing in memory', asyn
     say: (line: string) => t.comment(line),
   }
   const { stretches, faults, status, log } = await soak(plan)
-  t.same(faults, { lost: 0, repeated: 0, reordered: 0, evicted: 0, errors: 0 })
+  t.same(faults, { lost: 0, repeated: 0, reordered: 0, evicted: 0, errors: [] })
   for (const { counts, attacked } of stretches) {
     t.comment(JSON.stringify(counts))
     compare(t, attacked.delivered.length, '>', 100, 'there was something to miss')
