@@ -129,7 +129,7 @@ const slowSubscribers = ({ port }: Target): readonly Assault[] => {
   ]
   return begin.map(
     (bytes, i) =>
-      new Crowd(port, `127.0.1.${i + 1}`, 20, (socket) => {
+      new Crowd(port, `127.0.3.${i + 1}`, 20, (socket) => {
         socket.write(bytes)
         socket.pause()
       }),
@@ -230,6 +230,8 @@ const badInput = ({ port, peerPort }: Target, counts: Counts): Assault => {
     count(counts, 'bad inputs')
     // On a busy machine, the short time limits of the soak can end a request first.
     if (answer === 408) count(counts, 'bad inputs timed out')
+    // The attackers overload the node on purpose, so it may shed a request before it reads the bad part.
+    else if (answer === 503) count(counts, 'bad inputs shed')
     else if (answer !== expected) count(counts, `wrong answer: ${what}: ${answer}, not ${expected}`)
   }
   const tasks = [
