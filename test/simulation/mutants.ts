@@ -1001,7 +1001,7 @@ export const mutants = {
   /** A node renews the leases of its subscribers. */
   renewLeases: {
     edits: [['if (localSession.dueMs <= nowMs) {', "if (news === 'asked') {"]],
-    caughtBy: ['presence', 43, 'presence'],
+    caughtBy: 'streamStaysOpen',
   },
   /** An announcer that was paused removes nobody at first. */
   cautiousAnnouncer: {

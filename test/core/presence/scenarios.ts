@@ -61,6 +61,8 @@ export const withAnn = (options: ConstructorParameters<typeof SingleNode>[0] = {
 const stays = (node: SingleNode, ms: number): string | undefined =>
   leastDuring(node, ms) === 1 ? undefined : 'Ann leaves'
 
+export const streamStaysOpen: Scenario = () => stays(withAnn()[0], 120_000)
+
 export const pageReloads: Scenario = () => {
   const [node, subscriber] = withAnn()
   node.step({ type: 'cancel', subscriber })
