@@ -190,11 +190,12 @@ test('it follows a pattern from the newest message of each channel', async (t) =
 })
 
 test('on a phone, in the dark, by the keyboard, and to a reader of screens', async (t) => {
-  const node = await startNode(t, { name: 'node-1' })
   for (const [colorScheme, width] of [
     ['light', 1280],
     ['dark', 360],
   ] as const) {
+    // Each round needs a node without channels, because a listed channel is one more stop for the Tab key.
+    const node = await startNode(t, { name: 'node-1' })
     const view = await View.open(browser, node.url, { colorScheme, viewport: { width, height: 740 } })
     await view.shows('#sentence', /The node is ready\./)
     const keys = view.page.keyboard
