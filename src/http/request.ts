@@ -60,7 +60,7 @@ const freeHeadBytes = 2048
 
 /**
  * A complete body up to this size is not charged either while it waits in the work queue. After a broadcast, every long
- * poll returns with such a body, and charging them all would take a tenth of the CPU time.
+ * poll returns with such a body, and charging them all would take about 14 % of the CPU time.
  */
 export const freeBodyBytes = 512
 

@@ -101,9 +101,8 @@ export abstract class ClusterLog {
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
     this.orderedLog.clockMs = () => (this.isCaughtUp ? this.clockMs : 0)
-    // The cluster's clock jumps forward when it meets a node whose clock is ahead. To detect that, compare a last
-    // value's age by that clock with the time that has passed on this machine, and postpone its expiry by the
-    // difference.
+    // Last values expire by the Lamport clock, which jumps forward when a node joins whose wall clock is ahead. A value
+    // then seems older than the time that has passed on this machine, so its expiry is postponed by the difference.
     this.orderedLog.expiryOf = (entry) => {
       const suspendedMs = Math.max(0, this.now.wall - now.wall - (this.now.ms - now.ms))
       const jumpMs = Math.ceil(ageMs(entry) - (this.now.ms + suspendedMs - entry.acceptedAtMs))
