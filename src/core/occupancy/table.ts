@@ -95,7 +95,10 @@ export class OccupancyTable {
     const { tail, expiresMs } = record
     const [known, isHeartbeat] = [reporter.leases.get(channel), !tail.startsWith('[')]
     if (isHeartbeat) {
-      Object.assign(reporter, { heartbeat: JSON.parse(tail), heartbeatMs: record.acceptedAtMs })
+      const heartbeat: Heartbeat = JSON.parse(tail)
+      // A heartbeat that ends a silence may have been written before an outage, and stored by a retry after it.
+      const isOutdated = heartbeat === 'settled' && known && this.#isSilent(reporter, record.acceptedAtMs)
+      Object.assign(reporter, { heartbeat: isOutdated ? 'running' : heartbeat, heartbeatMs: record.acceptedAtMs })
       this.#assess(reporter, nowMs)
     }
     if (known?.tail === tail) {

@@ -56,11 +56,12 @@ export class OccupancyTracker {
   /** The leases that have capacity for another name. */
   readonly #unfilled = new Set<Lease>()
   /**
-   * The leases to write, oldest first. Heartbeats queue here too, so a process with a long backlog counts as silent.
+   * The leases to write, oldest first. The heartbeat waits in the same queue. If the backlog is long, other processes
+   * therefore miss the heartbeat, and stop relying on this process's outdated counts.
    */
   readonly #queue = new Set<Lease>()
   readonly #heartbeat: Lease
-  /** The last time at which the table was up to date. */
+  /** The last time at which replication is known to have worked. An outage is measured from here. */
   #currentMs = Number.NEGATIVE_INFINITY
   /** The time by which clients should have reconnected after the latest start or outage. */
   #settledMs = Number.NEGATIVE_INFINITY
@@ -166,7 +167,7 @@ export class OccupancyTracker {
     const { silenceMs, recoveryMs } = this.#times
     if (!this.table.isCurrent(nowMs)) return 'running'
     const outageMs = nowMs - this.#currentMs
-    this.#currentMs = nowMs
+    this.#currentMs = this.table.echoMs
     if (outageMs > silenceMs) this.#settledMs = Math.max(this.#settledMs, nowMs + Math.min(outageMs, recoveryMs))
     if (this.table.isSettled(nowMs)) this.#settledMs = nowMs
     return nowMs >= this.#settledMs && !this.isObserver ? 'settled' : 'running'
