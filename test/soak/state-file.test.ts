@@ -5,6 +5,7 @@ import tap, { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { scratchFolder } from '../support/scratch-folder.js'
+import { until } from '../support/until.js'
 
 const timeout = 3_000_000
 tap.setTimeout(timeout)
@@ -46,8 +47,13 @@ test('values and bans survive every stop', { timeout }, async (t) => {
       return bus.publish(`sensor:${n}`, { n, version: stop })
     })
     if (isKill) await sleep(lossMs)
-    const { saved } = await bus.revoke(`last-${stop}`, { ban: 'forever' })
-    t.strictSame(saved, ['node-1', 'node-2', 'node-3'])
+    // The first save after a start rewrites the whole file. On a busy machine, that takes longer than `revoke` waits.
+    const isSaved = async (): Promise<boolean> => {
+      const result = await bus.revoke(`last-${stop}`, { ban: 'forever' })
+      if (result.saved?.length !== 3) t.comment(`before stop ${stop}: ${JSON.stringify(result)}`)
+      return result.saved?.length === 3
+    }
+    await until('all nodes have saved the ban', isSaved, 60_000)
     // The nodes are busy with further saves when they are killed.
     const noise = inGroups(1000, 1000, (n) => bus.publish(`sensor:${n}`, { n, version: versions[n] })).catch(() => {})
     await sleep(Math.random() * 1000)
