@@ -43,16 +43,19 @@ const allFiles = readdirSync('test', { recursive: true })
 
 const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
 const fuzzers = allFiles.filter((file) => file.endsWith('/fuzz.test.ts'))
+/** These files stay beside the other tests of their code, but would make `npm test` too slow. */
+const slowFiles = allFiles.filter((file) => file.endsWith('.slow.test.ts'))
 
 /** `jobs` processes run at once. Most process and interop tests wait; simulations and soaks use all cores themselves. */
 const longSuites = {
+  slow: { files: slowFiles, jobs: 2 },
   process: { files: filesIn('test/process'), jobs: 3 },
   simulation: { files: filesIn('test/simulation'), jobs: 2 },
   fuzz: { files: fuzzers, jobs: 2, env: { CARILLON_FUZZ_LONG: '1' } },
   interop: { files: filesIn('test/interop'), jobs: 3 },
   soak: { files: filesIn('test/soak'), jobs: 1 },
 }
-const unitFiles = allFiles.filter((file) => !Object.hasOwn(longSuites, file.split('/')[1]))
+const unitFiles = allFiles.filter((file) => !Object.hasOwn(longSuites, file.split('/')[1]) && !slowFiles.includes(file))
 const unit = { files: unitFiles, jobs: 3, sharesProcesses: true }
 const suites = { unit, ...longSuites }
 
