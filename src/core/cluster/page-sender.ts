@@ -4,13 +4,13 @@
 // the sender keeps no backlog, and a view change does not disturb the stream. Instead of evicted records, the stream
 // carries floors (the highest evicted sequence number of each channel), so that the receiver reports the same gaps as
 // the sender. No page is ever sent twice: after a loss, the receiver opens a new stream from its own position
-// (`page-receiver.ts`).
+// (`page-receiver.ts`), and that stream also carries the floors that the broken one had yet to deliver.
 import { type Channel, Pattern } from '../channels/channel.js'
 import type { MessageStore } from '../delivery/message-store.js'
 import { sizeOf } from '../log/block.js'
 import { earliestOf, type Now, precedes } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
-import type { StampedBlock } from '../log/record.js'
+import type { LogEnd, StampedBlock } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import type { Fetch, Floor, Page, PagePart } from '../peer-messages.js'
@@ -94,7 +94,7 @@ export class PageSender {
       // lost.
       if (!known.acknowledge(fetch.taken, now.ms) && !known.isOver) this.#send(from, known, 0)
     } else if (fetch.taken === 0) {
-      const stream = new OutgoingStream(this.#log, fetch)
+      const stream = new OutgoingStream(this.#log, fetch, known)
       this.#streams.set(from, stream)
       // The first page is empty, so that the receiver can measure the round-trip time without any queueing delay.
       this.#send(from, stream, 0)
@@ -167,8 +167,12 @@ class OutgoingStream {
    */
   readonly #sent: Map<NodeId, number>
   #since: ReadonlyMap<NodeId, number>
+  /** The value of `#since` when the receiver last acknowledged a page, and no incomplete page was in flight. */
+  #confirmed: ReadonlyMap<NodeId, number>
+  /** The number of the latest page that was not complete. */
+  #lastIncomplete = 0
   /** For each log, the sequence number of the last record that could not be read because of a bug. */
-  readonly #failed = new Map<NodeId, number>()
+  readonly #failed: Map<NodeId, number>
   /**
    * The channels that this catch-up stream has yet to check for evictions to report to the receiver. Each stream checks
    * all channels once, after it has sent the records.
@@ -190,7 +194,7 @@ class OutgoingStream {
    */
   #bytesInBatches = 0
 
-  constructor(log: SenderContext, { stream, purpose, have, until }: Fetch) {
+  constructor(log: SenderContext, { stream, purpose, have, until }: Fetch, replaced: OutgoingStream | undefined) {
     const { orderedLog, channels } = log.store
     this.#log = log
     this.number = stream
@@ -199,9 +203,23 @@ class OutgoingStream {
     this.heardMs = log.now.ms
     this.#until = new Map(until)
     this.#sent = new Map(have)
-    this.#since = new Map(have)
+    this.#since = new Map(replaced && until.length === 0 ? replaced.#rewind(have) : have)
+    this.#confirmed = this.#since
+    this.#failed = replaced ? replaced.#failed : new Map()
     if (orderedLog.origins.some((origin) => this.#owesFloor(origin, origin.highestFloor)))
       this.#unsearched = channels.all()
+  }
+
+  /**
+   * Takes the position from which the receiver opens its next stream, and returns the position after which it may lack
+   * floors of this one. Only this node can supply them: another node may still retain a record that this one has
+   * evicted, and so has no floor for it.
+   */
+  #rewind(have: readonly LogEnd[]): LogEnd[] {
+    return have.map(([id, seq]) => {
+      const isFromThisStream = seq <= (this.#sent.get(id) ?? 0)
+      return [id, isFromThisStream ? Math.min(seq, this.#confirmed.get(id) ?? 0) : seq]
+    })
   }
 
   /**
@@ -237,6 +255,7 @@ class OutgoingStream {
    */
   acknowledge(taken: number, nowMs: number): boolean {
     this.heardMs = nowMs
+    if (taken > this.#lastIncomplete) this.#confirmed = this.#since
     return this.window.acknowledge(taken, nowMs)
   }
 
@@ -265,6 +284,7 @@ class OutgoingStream {
     const parts = open.map((part) => this.#closePart(part, isComplete))
     const previous = this.#previous
     if (isComplete) this.#since = new Map(this.#sent)
+    else this.#lastIncomplete = number
     this.#previous = number
     this.#isComplete = isComplete
     this.#sentMs = now.ms

@@ -49,14 +49,14 @@ interface Staged {
   floors: Floor[]
   lost: number
   /**
-   * For each catch-up stream, the sequence number up to which all channels must be treated as evicted if that stream
-   * ends early, before it has reported what each channel has really evicted. Several streams may run at once.
+   * The ranges of sequence numbers, after `since` and up to `seq`, for which a sender has yet to report what each
+   * channel has evicted. If it never does, all channels must be treated as evicted up to `seq`.
    */
-  readonly owed: Map<number, number>
+  owed: { readonly sender: NodeId; readonly since: number; readonly seq: number }[]
 }
 
 /** Returns the sequence number up to which all channels count as evicted, unless a stream reports more. */
-const lostIn = ({ lost, owed }: Staged): number => Math.max(lost, ...owed.values())
+const lostIn = ({ lost, owed }: Staged): number => Math.max(lost, ...owed.map(({ seq }) => seq))
 
 const endsBetweenBatches = ({ records, to }: PagePart): boolean =>
   records.every(({ seq, batchRemaining = 0 }) => seq + batchRemaining <= to)
@@ -117,7 +117,7 @@ export class Staging {
    * a log, because earlier buffered records have been dropped. With `isCommitting`, the caller promises to call
    * `commit` next, unless a publish batch is incomplete.
    */
-  add({ parts, stream, isComplete }: Page, sender: NodeId, isCommitting: boolean): boolean {
+  add({ parts, isComplete }: Page, sender: NodeId, isCommitting: boolean): boolean {
     if (parts.some(({ origin, after }) => after > this.reach(origin))) return false
     // Append the copied records straight to the log if they will be committed in this engine step. Skipping the staging
     // buffer saves a third of the work.
@@ -130,12 +130,15 @@ export class Staging {
       for (const block of blocksAfter(part.records, log.received)) this.#append(staged, log, block)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
       const owed = part.lost > part.since ? part.lost : 0
+      // A part replaces what the same sender has said earlier about its range, even in another stream.
+      staged.owed = staged.owed.filter(
+        (each) => each.sender !== sender || each.since < part.since || each.seq > part.to,
+      )
       // The sender marks a catch-up page as complete only after it has reported the evictions of all channels. If such
       // a page still reports a range of records as lost, no later page will say which channels are affected, so the
       // loss is final.
       if (isComplete) staged.lost = Math.max(staged.lost, owed)
-      if (isComplete || owed === 0) staged.owed.delete(stream)
-      else staged.owed.set(stream, owed)
+      else if (owed > 0) staged.owed.push({ sender, since: part.since, seq: owed })
       staged.since = Math.min(staged.since, part.since)
       for (const floor of part.floors) staged.floors.push(floor)
     }
@@ -147,7 +150,7 @@ export class Staging {
    * records do not directly follow the buffered records, the buffer is emptied first.
    */
   #open({ origin: id, after, since }: PagePart): Staged {
-    const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: new Map() }
+    const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: [] }
     const staged = this.#staged.get(id) ?? { log: new OriginLog(id, this.#records), senders: new Set(), ...none }
     const isContinued = this.#staged.has(id) && staged.from <= after && after <= staged.log.received
     if (!isContinued) this.#empty(staged, after)
@@ -205,7 +208,7 @@ export class Staging {
     this.#empty(staged, Math.min(seq, staged.from))
     staged.floors = staged.floors.map((floor) => ({ ...floor, seq: Math.min(floor.seq, staged.from) }))
     staged.lost = Math.min(staged.from, lostIn(staged))
-    staged.owed.clear()
+    staged.owed = []
     if (staged.from <= staged.since) this.#staged.delete(id)
     return true
   }

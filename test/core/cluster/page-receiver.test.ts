@@ -229,6 +229,23 @@ test('streams from two nodes that take turns give a gap only if one of them ends
   t.end()
 })
 
+test('the floors of a broken stream may come in a later one, if that covers the whole range', (t) => {
+  for (const [later, expected] of [
+    [part(4, 4), 0],
+    [part(4, 4, { since: 1 }), 2],
+    [part(0, 1), 2],
+  ] as const) {
+    const { staging, open, take, completeFrom } = start()
+    take([part(0, 4, { lost: 2 })])
+    open()
+    take([later], { isComplete: true })
+    staging.commit()
+    staging.finish()
+    t.equal(completeFrom('c'), expected)
+  }
+  t.end()
+})
+
 test('a loss that the receiver had passed before the stream began is no gap', (t) => {
   const { staging, take, completeFrom } = start()
   take([part(0, 2)])

@@ -115,6 +115,24 @@ test('a stream carries only the requested range, as far as the sender has it', (
   t.end()
 })
 
+test('a stream carries the floors that the stream before it has not delivered', (t) => {
+  /** The first stream has an empty page that skips four evicted records, and then a page with their floor. */
+  const reopen = (pagesTaken: number, have: number, isBounded = false): string[] => {
+    const { id, fetch, fill } = start({ retentionCount: 1 })
+    fill(5)
+    fetch({ taken: fetch()[pagesTaken - 1]?.number ?? 0 })
+    const again = { taken: 0, have: [[id, have]], until: isBounded ? [[id, 5]] : [] } as const
+    fetch({ ...again, stream: 6 })
+    return floorsOf(fetch({ ...again, stream: 7 }))
+  }
+  t.strictSame(reopen(1, 4), ['a 4'], 'also if its successor breaks, too')
+  t.strictSame(reopen(2, 5), [], 'not if they were acknowledged')
+  t.strictSame(reopen(2, 0), ['a 4'], 'unless the receiver has dropped them')
+  t.strictSame(reopen(1, 6), [], 'not if the receiver has continued at another node')
+  t.strictSame(reopen(1, 4, true), [], 'not in a stream for selected logs, which has no floors for the others')
+  t.end()
+})
+
 test('a running stream sends a floor only for a record that it could not send', (t) => {
   const { node, fetch, collect, fill } = start({ retentionCount: 1 })
   node.poll('now', [patternName('*')])

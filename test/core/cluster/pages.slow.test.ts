@@ -255,3 +255,22 @@ test('a member that returns from a pause is not ready until it has what it misse
   t.equal(node.view, 'abnew')
   t.end()
 })
+
+for (const role of ['member', 'observer'])
+  test(`a new ${role} that loses any one page has the same gaps as its source`, (t) => {
+    for (const lostPage of [1, 2, 3, 4]) {
+      const [net, options] = [new SimulatedNetwork(), { retentionCount: 50 }]
+      const source = net.start(['a'], options)[0] as SimulatedNode
+      const cursor = source.deliveries.get(source.poll('now', ['quiet']))?.cursor ?? ''
+      for (let n = 0; n < 60; n++) source.publish(message('busy', 'x'.repeat(1000)))
+      let pages = 0
+      net.lose = (_, __, { type }) => type === 'page' && ++pages === lostPage
+      const node =
+        role === 'observer' ? net.observe('b', [source], options) : net.add('b', { ...options, founder: false })
+      if (role === 'member') net.link(source, node)
+      net.until(() => node.engine.ready)
+      const gaps = ['quiet', 'busy'].map((name) => node.deliveries.get(node.poll({ cursor }, [name]))?.gap?.reason)
+      t.strictSame(gaps, [undefined, 'evicted'], `without page ${lostPage}`)
+    }
+    t.end()
+  })
