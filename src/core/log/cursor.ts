@@ -241,6 +241,18 @@ export const withReported = (cursor: string, reported?: Position, lastOrigin?: N
 }
 
 /**
+ * Returns the part of a message's id that identifies the message. The id of a last value can also have the optional
+ * fields of a `Cursor`, which differ between two reads.
+ */
+export const identifyMessage = (id: string): string => {
+  if (!id.includes(reportedMark)) return id
+  const position = id.slice(0, id.indexOf(reportedMark))
+  // The position does not name an origin whose log was discarded, and two origins can use the same Lamport time.
+  const origin = parseCursor(id, Number.POSITIVE_INFINITY)?.lastOrigin ?? ''
+  return position.includes(origin) ? position : position + origin
+}
+
+/**
  * Parses a cursor, and returns undefined if the text is not valid. If the cursor lists exactly the node ids in `known`,
  * the result reuses that array instead of a copy.
  */

@@ -1,7 +1,7 @@
 // Turns the position that a Centrifugo SDK remembers into the messages that it has missed. README.md has the design.
 // This file does no I/O: `recover` yields the reads that it needs, so the simulator runs the same code as a node.
 import { hash } from 'node:crypto'
-import { originMarks, parseCursor } from '../../core/log/cursor.js'
+import { identifyMessage, originMarks, parseCursor } from '../../core/log/cursor.js'
 import type { DeliveredMessage, Delivery, From } from '../../core/step.js'
 import { parseFrom } from '../../http/stream.js'
 
@@ -43,7 +43,8 @@ export interface Backlog {
 export type Reads<Result> = Generator<Read, Result, Delivery | undefined>
 
 /** Returns the offset of the message with this id: a positive integer that JavaScript's numbers can hold exactly. */
-export const computeOffset = (id: string): number => 1 + Number.parseInt(hash('sha256', id).slice(0, 13), 16)
+export const computeOffset = (id: string): number =>
+  1 + Number.parseInt(hash('sha256', identifyMessage(id)).slice(0, 13), 16)
 
 /** How many of the newest messages are searched first. Most clients have missed only a few. */
 const shortSearches = [8, 64]

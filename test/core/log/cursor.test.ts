@@ -7,6 +7,7 @@ import {
   formatIds,
   formatPosition,
   idBefore,
+  identifyMessage,
   type OriginMark,
   parseCursor,
   withReported,
@@ -192,5 +193,15 @@ test('records that have positions of their own get those positions as ids', (t) 
   const positions = run.map(({ time, seq }) => ({ time, origins: [origin.id, nodeId(2)], seqs: [seq, 7 * seq] }))
   for (const [i, each] of run.entries()) log.commit([each], positions[i])
   t.strictSame(formatIds(run), positions.map(formatPosition))
+  t.end()
+})
+
+test('a last value is identified by its position and origin, whoever has read it', (t) => {
+  const at = (seq: number) => ({ time: 5, origins: [nodeId(1)], seqs: [seq] })
+  const id = formatPosition(at(1))
+  const identify = (reported: number, origin: number) => identifyMessage(withReported(id, at(reported), nodeId(origin)))
+  t.strictSame([identifyMessage(id), identify(7, 1)], [id, id])
+  t.equal(identify(7, 2), identify(8, 2))
+  t.not(identify(7, 2), identify(7, 3), 'values of two discarded logs differ, even at the same Lamport time')
   t.end()
 })

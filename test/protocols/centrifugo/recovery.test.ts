@@ -145,6 +145,22 @@ test('a client whose last value was replaced is told recovered: false, and gets 
   t.strictSame(await subscription.numbers(2), [0, 2])
 })
 
+for (const arrival of ['live', 'in the subscribe reply'])
+  test(`a client recovers on an unchanged last value that arrived ${arrival}`, async (t) => {
+    const server = await StreamingNode.set(t, { channelRetention: ['a=newest:1h', 'b=newest:1h'] })
+    if (arrival !== 'live') await server.publish('a', { n: 0 })
+    const sdk = new Sdk(t, server.url)
+    const subscription = await sdk.subscribe('a', { since: { epoch: 'last', offset: 0 } })
+    if (arrival === 'live') await server.publish('a', { n: 0 })
+    await subscription.numbers(1)
+    sdk.client.disconnect()
+    await server.publish('b', {})
+    sdk.client.connect()
+    t.match(await subscription.confirmations.nth(1), { recovered: true })
+    await server.publish('a', { n: 1 })
+    t.strictSame(await subscription.numbers(2), [0, 1])
+  })
+
 test('an SDK with getState reloads its state when it cannot recover', async (t) => {
   const server = await StreamingNode.set(t, { retentionCount: 2 })
   let loads = 0
