@@ -240,7 +240,9 @@ class FaultProxy {
   }
 
   #cut({ sockets }: ProxiedConnection): void {
-    for (const socket of sockets) socket.resetAndDestroy()
+    for (const socket of sockets)
+      if (socket.writable) socket.resetAndDestroy()
+      else socket.destroy()
   }
 
   #identify(incoming: Socket): void {
