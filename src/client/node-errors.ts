@@ -57,7 +57,9 @@ export const wordsFor = (server: string, error: unknown): string => {
   if (!(cause instanceof Error)) return String(cause)
   if (/SSL routines.*wrong version number/.test(cause.message)) return speaksHttp
   const hint =
-    /^(http|ws):/.test(server) && isClosedUnread(cause) ? '; perhaps this port speaks https, or a proxy is full' : ''
+    /^(http|ws):/.test(server) && isClosedUnread(cause)
+      ? '; perhaps this port speaks https, or a proxy is full or has no ready node'
+      : ''
   return (notSent.get(codeOf(error)) ?? cause.message) + hint
 }
 
