@@ -200,6 +200,14 @@ test('clients get time to reconnect after the quorum was lost', (t) => {
   t.end()
 })
 
+test('slow replication is not mistaken for an outage', (t) => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a', 'b'], tracking) as [SimulatedNode]
+  net.delay = () => 650
+  t.doesNotThrow(() => net.until(() => trackerOf(a).table.isSettled(a.now.ms)))
+  t.end()
+})
+
 for (const aheadMs of [-3_600_000, -20_000, -5000, 5000, 20_000, 3_600_000])
   test(`a clock that is ${aheadMs} ms ahead changes nothing`, (t) => {
     const { net, a } = start()

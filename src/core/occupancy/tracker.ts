@@ -61,8 +61,8 @@ export class OccupancyTracker {
    */
   readonly #queue = new Set<Lease>()
   readonly #heartbeat: Lease
-  /** The last time at which replication is known to have worked. An outage is measured from here. */
-  #currentMs = Number.NEGATIVE_INFINITY
+  /** The table's `echoMs` when it was last up to date. An outage is a long interval between two stored heartbeats. */
+  #echoMs = Number.NEGATIVE_INFINITY
   /** The time by which clients should have reconnected after the latest start or outage. */
   #settledMs = Number.NEGATIVE_INFINITY
 
@@ -166,8 +166,8 @@ export class OccupancyTracker {
   #assess(nowMs: number): Heartbeat {
     const { silenceMs, recoveryMs } = this.#times
     if (!this.table.isCurrent(nowMs)) return 'running'
-    const outageMs = nowMs - this.#currentMs
-    this.#currentMs = this.table.echoMs
+    const outageMs = this.table.echoMs - this.#echoMs
+    this.#echoMs = this.table.echoMs
     if (outageMs > silenceMs) this.#settledMs = Math.max(this.#settledMs, nowMs + Math.min(outageMs, recoveryMs))
     if (this.table.isSettled(nowMs)) this.#settledMs = nowMs
     return nowMs >= this.#settledMs && !this.isObserver ? 'settled' : 'running'
