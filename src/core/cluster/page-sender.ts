@@ -47,6 +47,11 @@ const raisedMax = 50_000
 const floorBytes = 32
 /** A catch-up stream ends if its receiver has been silent for this many times `suspectTimeoutMs`. */
 const silences = 3
+/**
+ * How many streams in a row take over the floors of a broken one. Each searches all channels again, so on a bad link
+ * the catch-up would otherwise never end. Beyond this limit, the receiver treats all channels as evicted.
+ */
+export const resumesMax = 5
 
 export interface SenderContext {
   readonly store: MessageStore
@@ -167,12 +172,14 @@ class OutgoingStream {
    */
   readonly #sent: Map<NodeId, number>
   #since: ReadonlyMap<NodeId, number>
-  /** The value of `#since` when the receiver last acknowledged a page, and no incomplete page was in flight. */
+  /** For each log, the sequence number up to which the receiver has the floors of all pages that it has taken. */
   #confirmed: ReadonlyMap<NodeId, number>
+  /** How many streams in a row have broken before this one without delivering their floors. */
+  #resumes = 0
   /** The number of the latest page that was not complete. */
   #lastIncomplete = 0
   /** For each log, the sequence number of the last record that could not be read because of a bug. */
-  readonly #failed: Map<NodeId, number>
+  #failed = new Map<NodeId, number>()
   /**
    * The channels that this catch-up stream has yet to check for evictions to report to the receiver. Each stream checks
    * all channels once, after it has sent the records.
@@ -203,23 +210,27 @@ class OutgoingStream {
     this.heardMs = log.now.ms
     this.#until = new Map(until)
     this.#sent = new Map(have)
-    this.#since = new Map(replaced && until.length === 0 ? replaced.#rewind(have) : have)
+    this.#since = new Map(have)
+    // A stream with `until` sends the floors of only some logs, so it cannot take over from another stream.
+    if (replaced && until.length === 0 && replaced.#resumes < resumesMax) this.#resume(replaced)
     this.#confirmed = this.#since
-    this.#failed = replaced ? replaced.#failed : new Map()
     if (orderedLog.origins.some((origin) => this.#owesFloor(origin, origin.highestFloor)))
       this.#unsearched = channels.all()
   }
 
   /**
-   * Takes the position from which the receiver opens its next stream, and returns the position after which it may lack
-   * floors of this one. Only this node can supply them: another node may still retain a record that this one has
-   * evicted, and so has no floor for it.
+   * Takes over the floors that a broken stream has not delivered. Only this node can supply them: another node may
+   * still retain a record that this node has evicted, and so has no floor for it.
    */
-  #rewind(have: readonly LogEnd[]): LogEnd[] {
-    return have.map(([id, seq]) => {
-      const isFromThisStream = seq <= (this.#sent.get(id) ?? 0)
-      return [id, isFromThisStream ? Math.min(seq, this.#confirmed.get(id) ?? 0) : seq]
-    })
+  #resume(broken: OutgoingStream): void {
+    const rewind = ([id, seq]: LogEnd): LogEnd => {
+      // This node cannot vouch for records that the receiver got elsewhere, or that a view change may have dropped.
+      const knownUpTo = Math.min(broken.#sent.get(id) ?? 0, this.#log.store.orderedLog.get(id)?.committed ?? 0)
+      return [id, seq <= knownUpTo ? Math.min(seq, broken.#confirmed.get(id) ?? 0) : seq]
+    }
+    this.#since = new Map([...this.#since].map(rewind))
+    this.#failed = broken.#failed
+    this.#resumes = broken.#resumes + 1
   }
 
   /**
@@ -255,7 +266,10 @@ class OutgoingStream {
    */
   acknowledge(taken: number, nowMs: number): boolean {
     this.heardMs = nowMs
-    if (taken > this.#lastIncomplete) this.#confirmed = this.#since
+    if (taken > this.#lastIncomplete) {
+      this.#confirmed = this.#since
+      this.#resumes = 0
+    }
     return this.window.acknowledge(taken, nowMs)
   }
 

@@ -130,7 +130,7 @@ export class Staging {
       for (const block of blocksAfter(part.records, log.received)) this.#append(staged, log, block)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
       const owed = part.lost > part.since ? part.lost : 0
-      // A part replaces what the same sender has said earlier about its range, even in another stream.
+      // This part supersedes each owed range of the same sender that it covers completely, even from another stream.
       staged.owed = staged.owed.filter(
         (each) => each.sender !== sender || each.since < part.since || each.seq > part.to,
       )

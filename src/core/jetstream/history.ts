@@ -448,8 +448,8 @@ class HistoryRead {
     const isTooOld = (name: string): boolean => ageMs > (channels.rules.of(this.tenant.name, name).streamAgeMs ?? ageMs)
     if (!lastValue && !names.every(isTooOld)) return wanted
     // Skip the message: it is too old for its channel, or it is a last value, and those are delivered from memory. A
-    // resuming subscriber gets a gap unless the channel still has a value. A value whose TTL has ended stops counting
-    // after four retention periods, as on the in-memory backend.
+    // resuming subscriber gets a gap unless the channel still has a value. A value whose TTL has ended prevents that
+    // gap only for four retention periods, as on the in-memory backend.
     const value = channels.find(this.tenant.name, channel)?.value
     const isOldDeletion = value?.seq === offset && ageMs > Math.max(ttlMs ?? ageMs, 4 * context.options.retentionMs)
     if (this.start.isFresh || this.#last || offset <= this.#excused || (value && !isOldDeletion)) return []

@@ -247,7 +247,7 @@ export const withReported = (cursor: string, reported?: Position, lastOrigin?: N
 export const identifyMessage = (id: string): string => {
   if (!id.includes(reportedMark)) return id
   const position = id.slice(0, id.indexOf(reportedMark))
-  // The position does not name an origin whose log was discarded, and two origins can use the same Lamport time.
+  // Append the origin if its log was discarded and the position lacks it, because two origins can use the same time.
   const origin = parseCursor(id, Number.POSITIVE_INFINITY)?.lastOrigin ?? ''
   return position.includes(origin) ? position : position + origin
 }

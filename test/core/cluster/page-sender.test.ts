@@ -1,8 +1,9 @@
 // The pages that a node sends, as a receiver sees them. The test plays the receiver.
 import { test } from 'tap'
 import { patternName } from '../../../src/core/channels/names.js'
-import { windowLimits } from '../../../src/core/cluster/page-sender.js'
+import { resumesMax, windowLimits } from '../../../src/core/cluster/page-sender.js'
 import { countOf, splitAll } from '../../../src/core/log/block.js'
+import { Entry } from '../../../src/core/log/record-store.js'
 import { type CoreOptions, coreDefaults } from '../../../src/core/options.js'
 import type { Fetch, Page } from '../../../src/core/peer-messages.js'
 import { compare } from '../../support/compare.js'
@@ -118,9 +119,10 @@ test('a stream carries only the requested range, as far as the sender has it', (
 test('a stream carries the floors that the stream before it has not delivered', (t) => {
   /** The first stream has an empty page that skips four evicted records, and then a page with their floor. */
   const reopen = (pagesTaken: number, have: number, isBounded = false): string[] => {
-    const { id, fetch, fill } = start({ retentionCount: 1 })
+    const { node, id, fetch, fill } = start({ retentionCount: 1 })
     fill(5)
-    fetch({ taken: fetch()[pagesTaken - 1]?.number ?? 0 })
+    fetch({ taken: fetch({ until: [[id, 5]] })[pagesTaken - 1]?.number ?? 0 })
+    node.publish(message('b', 1))
     const again = { taken: 0, have: [[id, have]], until: isBounded ? [[id, 5]] : [] } as const
     fetch({ ...again, stream: 6 })
     return floorsOf(fetch({ ...again, stream: 7 }))
@@ -130,6 +132,45 @@ test('a stream carries the floors that the stream before it has not delivered', 
   t.strictSame(reopen(2, 0), ['a 4'], 'unless the receiver has dropped them')
   t.strictSame(reopen(1, 6), [], 'not if the receiver has continued at another node')
   t.strictSame(reopen(1, 4, true), [], 'not in a stream for selected logs, which has no floors for the others')
+  t.end()
+})
+
+test('only a few streams in a row take over floors, so that a catch-up ends on a bad link', (t) => {
+  const { id, fetch, fill } = start({ retentionCount: 1 })
+  let stream = request.stream
+  const reopen = (have: number): number => floorsOf(fetch({ stream: ++stream, taken: 0, have: [[id, have]] })).length
+  reopen(0)
+  reopen(0)
+  // An acknowledgement starts the count again.
+  fetch({ stream })
+  fill(5)
+  const counts = [0, ...Array(resumesMax).fill(4)].map(reopen)
+  t.strictSame(counts, [...Array(resumesMax).fill(1), 0])
+  t.end()
+})
+
+test('a record that a broken stream could not read is reported as lost by the next one', (t) => {
+  const { id, fetch, fill } = start()
+  fill(1)
+  const { restore } = t.capture(Entry.prototype, 'copy', () => {
+    throw new Error('a planted bug')
+  })
+  fetch()
+  restore()
+  t.match(partsOf(fetch({ stream: 6, taken: 0, have: [[id, 1]] })), [{ since: 0, lost: 1 }])
+  t.end()
+})
+
+test('a stream does not vouch for uncommitted records that a broken one has sent', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const pages: Page[] = []
+  net.lose = (_, __, frame) => frame.type !== 'page' || pages.push(frame) > 0
+  a.publish(message('a', 1))
+  for (const more of [{ until: [[a.id, 1]] }, { stream: 6, have: [[a.id, 1]] }] as const)
+    net.step(a, { type: 'received', from: b.id, message: { ...request, ...more } })
+  t.strictSame(seqsOf(pages), [1])
+  t.strictSame(partsOf(pages.filter(({ stream }) => stream === 6)), [])
   t.end()
 })
 
