@@ -50,6 +50,7 @@ const options = {
   retentionSeconds: 86_400,
   retentionBytes: 2 ** 32,
   drainTimeout: 3,
+  trackChannels: ['verify-*:*'],
   quorum,
 } as const
 
