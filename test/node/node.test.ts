@@ -263,6 +263,12 @@ test('options of the node take effect', async (t) => {
   }
 })
 
+test('a poll without a limit gets no more than the largest limit', async (t) => {
+  const node = await startNode(t, { limits: { http: { pollLimitMax: 2 } } })
+  for (const n of [1, 2, 3]) await publish(node, 'a', { n })
+  t.equal((await poll(node, { channels: ['a'], cursor: 'earliest' })).messages.length, 2)
+})
+
 test('a message as large as it is allowed to be gets to the others', async (t) => {
   const size = 7 * 2 ** 20
   const [one, two] = (await startNodes(t, 2, { maxMessageBytes: 8 * 2 ** 20 })) as [NodeRuntime, NodeRuntime]

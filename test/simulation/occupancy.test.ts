@@ -267,5 +267,6 @@ test('the names of a process are limited by its memory, and one tenant cannot ta
   trackerOf(a).enter('main', feeds(9000))
   t.throws(() => enter(a, 'ann'), { code: 'overloaded' })
   t.doesNotThrow(() => enter(a, 'ann', ['feed:1'], 'shop'))
+  t.doesNotThrow(() => trackerOf(a).enter('main', ['feed:1']), 'a name that is tracked already needs no memory')
   t.end()
 })

@@ -83,6 +83,9 @@ test('standing by leaves capacity for the tenants of own clients', (t) => {
   const two = site.simulatedNode('two')
   site.pass(1000)
   t.strictSame(two.tenants, ['first'])
+  const reading = two.line.readings.get('first')
+  site.pass(tenantLimits.idleMs + 5000, 1000)
+  t.ok(reading && reading === two.line.readings.get('first'), 'at the limit, an open tenant is not loaded again')
   t.end()
 })
 

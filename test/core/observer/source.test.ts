@@ -54,6 +54,20 @@ test('an observer becomes ready only by the answer to its latest request, from i
   t.end()
 })
 
+test('an observer passes on a heartbeat only once, so that it cannot circle between observers', (t) => {
+  const { net, observer, withhold, say } = start()
+  const second = net.observe('second', [observer])
+  net.until(() => second.engine.ready)
+  const heartbeat = withhold((frame) => frame.type === 'committed' && !hasCommits(frame))
+  const sent: string[] = []
+  net.lose = (_, to, { type }) => to === second && sent.push(type) > 0
+  say(heartbeat)
+  say(heartbeat)
+  net.pass(20)
+  t.strictSame(sent, ['committed'])
+  t.end()
+})
+
 test('an observer fetches a lost commit, and neither delivers nor passes on its late arrival', (t) => {
   const { net, a, observer, withhold, say } = start()
   const second = net.observe('second', [observer])
