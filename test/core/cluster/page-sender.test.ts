@@ -123,7 +123,7 @@ test('a stream carries the floors that the stream before it has not delivered', 
     fill(5)
     fetch({ taken: fetch({ until: [[id, 5]] })[pagesTaken - 1]?.number ?? 0 })
     node.publish(message('b', 1))
-    const again = { taken: 0, have: [[id, have]], until: isBounded ? [[id, 5]] : [] } as const
+    const again: Partial<Fetch> = { taken: 0, have: [[id, have]], until: isBounded ? [[id, 5]] : [] }
     fetch({ ...again, stream: 6 })
     return floorsOf(fetch({ ...again, stream: 7 }))
   }
