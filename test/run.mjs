@@ -48,7 +48,7 @@ const slowFiles = allFiles.filter((file) => file.endsWith('.slow.test.ts'))
 
 /** `jobs` processes run at once. Most process and interop tests wait; simulations and soaks use all cores themselves. */
 const longSuites = {
-  slow: { files: slowFiles, jobs: 2 },
+  slow: { files: slowFiles, jobs: 3, sharesProcesses: true },
   process: { files: filesIn('test/process'), jobs: 3 },
   simulation: { files: filesIn('test/simulation'), jobs: 2 },
   fuzz: { files: fuzzers, jobs: 2, env: { CARILLON_FUZZ_LONG: '1' } },

@@ -14,7 +14,7 @@ import { freePort } from '../support/free-port.js'
 import { Inbox } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
 
-// test/client/client.test.ts runs the delivery tests of the client against an embedded and an attached node.
+// test/client/client.slow.test.ts runs the delivery tests of the client against an embedded and an attached node.
 
 const open = (t: Test, options: ConnectOptions): Client => {
   const bus = connect({ onError: () => {}, ...options })
