@@ -176,7 +176,7 @@ class OutgoingStream {
   #confirmed: ReadonlyMap<NodeId, number>
   /** How many streams in a row have broken before this one without delivering their floors. */
   #resumes = 0
-  /** The number of the latest page that was not complete. */
+  /** The number of the latest page after which records or floors still remained to be sent. */
   #lastIncomplete = 0
   /** For each log, the sequence number of the last record that could not be read because of a bug. */
   #failed = new Map<NodeId, number>()
@@ -211,7 +211,7 @@ class OutgoingStream {
     this.#until = new Map(until)
     this.#sent = new Map(have)
     this.#since = new Map(have)
-    // A stream with `until` sends the floors of only some logs, so it cannot take over from another stream.
+    // Only a request for all logs can continue a broken stream. One for selected logs would omit the others' floors.
     if (replaced && until.length === 0 && replaced.#resumes < resumesMax) this.#resume(replaced)
     this.#confirmed = this.#since
     if (orderedLog.origins.some((origin) => this.#owesFloor(origin, origin.highestFloor)))

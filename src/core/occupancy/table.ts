@@ -96,7 +96,8 @@ export class OccupancyTable {
     const [known, isHeartbeat] = [reporter.leases.get(channel), !tail.startsWith('[')]
     if (isHeartbeat) {
       const heartbeat: Heartbeat = JSON.parse(tail)
-      // A heartbeat that ends a silence may have been written before an outage, and stored by a retry after it.
+      // After a process has missed heartbeats, its next one may be a retry from before an outage. That heartbeat does
+      // not prove that the cluster has kept running.
       const isOutdated = heartbeat === 'settled' && known && this.#isSilent(reporter, record.acceptedAtMs)
       Object.assign(reporter, { heartbeat: isOutdated ? 'running' : heartbeat, heartbeatMs: record.acceptedAtMs })
       this.#assess(reporter, nowMs)

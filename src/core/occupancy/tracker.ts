@@ -61,7 +61,7 @@ export class OccupancyTracker {
    */
   readonly #queue = new Set<Lease>()
   readonly #heartbeat: Lease
-  /** The table's `echoMs` when it was last up to date. An outage is a long interval between two stored heartbeats. */
+  /** When the log stored this process's previous heartbeat. A long interval until the next one is an outage. */
   #echoMs = Number.NEGATIVE_INFINITY
   /** The time by which clients should have reconnected after the latest start or outage. */
   #settledMs = Number.NEGATIVE_INFINITY
