@@ -62,13 +62,14 @@ export class LongLived {
     this.#visit()
   }
 
-  stepped({ id }: Incarnation, input: Input): void {
+  stepped({ id, engine }: Incarnation, input: Input): void {
     if (input.type !== 'received') return
-    const message = input.message.type === 'relay' ? input.message.message : input.message
+    const { from, message } = input.message.type === 'relay' ? input.message : input
     if (message.type !== 'page') return
-    const stream = `${id} ${message.stream}`
-    if (message.isComplete) this.#unfinished.delete(stream)
-    else if (message.parts.some(({ lost, since }) => lost > since)) this.#unfinished.set(stream, this.run.world.nowMs)
+    // While a node is joining, a later stream from the same sender must complete a broken one.
+    const copy = `${id} ${engine.ready ? message.stream : from}`
+    if (message.isComplete) this.#unfinished.delete(copy)
+    else if (message.parts.some(({ lost, since }) => lost > since)) this.#unfinished.set(copy, this.run.world.nowMs)
   }
 
   #publish(): void {
