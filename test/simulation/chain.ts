@@ -31,6 +31,8 @@ export interface RunFacts {
   readonly splitSince: (ms: number) => boolean
   /** The same, or all ready nodes have died since then. */
   readonly mayLose: (ms: number) => boolean
+  /** True if this is an observer, and the member that it last began to follow is not in a view with this live origin. */
+  readonly isOnOtherSide: (observer: NodeId, origin: NodeId) => boolean
   /** Two tries with one key of which only one may come, whatever the clocks say. */
   readonly mustRepeat: (one: Attempt, other: Attempt) => boolean
   /** When the last of all members died. */
@@ -319,6 +321,9 @@ export class Chain {
       const { origin, seq, payload } = attempt
       if (!origin || !this.#channels.has(payload.channel) || this.seen.has(attempt) || this.#excused(attempt)) continue
       if (seq <= (vector.get(origin) ?? 0) || seq <= (this.#vector.get(origin) ?? 0)) continue
+      // An observer that changes sides in a partition drops its copy. The cursor is still before this message, so
+      // `#account` and `finishAll` demand the message or a gap once the partition has healed.
+      if (this.#facts.splitSince(attempt.sentMs) && this.#facts.isOnOtherSide(by, origin)) continue
       this.#fail('C2', `has lost ${attempt}, which ${by} has forgotten`)
     }
   }

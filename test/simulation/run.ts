@@ -1,5 +1,6 @@
 import { patternName } from '../../src/core/channels/names.js'
 import { splitAll } from '../../src/core/log/block.js'
+import type { NodeId } from '../../src/core/log/node-id.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { PeerMessage } from '../../src/core/peer-messages.js'
 import type { Delivery, Effect, From } from '../../src/core/step.js'
@@ -73,6 +74,8 @@ export class Run {
   /** Publishers that wait for an answer. */
   underWay = 0
   acknowledged = 0
+  /** For each observer, the member whose log it last began to follow, directly or through other observers. */
+  readonly #followed = new Map<NodeId, NodeId>()
   readonly #retentionMs: number
   readonly #weakHostRules: WeakHostRules | undefined
 
@@ -95,6 +98,10 @@ export class Run {
       truth: this.truth,
       splitSince: (ms) => this.views.splitSince(ms),
       mayLose: (ms) => this.views.splitSince(ms) || this.views.amnesiaMs >= ms,
+      isOnOtherSide: (observer, origin) => {
+        const [followed, node] = [this.#followed.get(observer), this.world.members.find(({ id }) => id === origin)]
+        return followed !== undefined && node !== undefined && !this.views.of(node).members.includes(followed)
+      },
       amnesiaMs: () => this.views.amnesiaMs,
       lossTime: () => this.views.lossTime,
       former: this.views.former,
@@ -126,6 +133,8 @@ export class Run {
       stepped: (incarnation, effects, input) => {
         this.longLived?.stepped(incarnation, input)
         if (input.type === 'received') this.#forwarded(incarnation, input.message)
+        if (input.type === 'received' && input.message.type === 'following')
+          this.#followed.set(incarnation.id, input.message.memberHeartbeat.member)
         this.truth.learn(incarnation.id, effects)
         this.views.stepped(incarnation, effects)
         this.stateFiles?.stepped(incarnation)

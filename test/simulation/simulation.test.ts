@@ -53,6 +53,8 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
 
 test('no seed breaks a promise', async (t) => {
   const tasks: Task[] = shares.flatMap(([profile, count]) => tasksFor(profile, 1, count))
+  // An observer changes sides in a partition, and drops a message that it has delivered to other subscribers.
+  tasks.push(...tasksFor('agesshort', 940_018, 1))
   let runs = 0
   const on = ({ verdict, unsteady }: Done): undefined => {
     runs++
