@@ -132,7 +132,8 @@ test('a library client that offers too much keeps its goodput, and knows what wa
     return (counts.confirmed - confirmed) / seconds
   }
   await measure(3)
-  t.teardown(limitCpu([pids], 0.02))
+  // At a smaller share, one batch or garbage collection counts as a pause (`pauseLimits`), and publishes are refused.
+  t.teardown(limitCpu([pids], 0.05))
   const capacity = await measure(10)
   await offer(2 * capacity, 20)
   const goodput = (await offer(2 * capacity, 20)) / capacity
@@ -141,7 +142,7 @@ test('a library client that offers too much keeps its goodput, and knows what wa
   await offer(capacity / 2, 10)
   t.comment(`capacity ${capacity}, goodput ${goodput}`, counts)
   compare(t, goodput, '>=', 0.8)
-  // One garbage collection takes seconds at this share, so the two requests in flight may miss their deadline.
+  // A full garbage collection takes seconds at this share, so the two requests in flight may miss their deadline.
   compare(t, counts.unknown, '<=', 2 * outboxLimits.batchCount)
   t.equal(counts.rejected, rejected, 'it has recovered')
 })
