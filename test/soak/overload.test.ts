@@ -250,7 +250,8 @@ test('refusing an expired token costs less than serving a valid one', { timeout 
     return performance.now() - startMs
   }
   const ratios: number[] = []
-  for (let run = 0; run < 5; run++) ratios.push((await measure(-3600)) / (await measure(3600)))
+  // A single ratio varies by a fifth, which is more than a refusal saves.
+  for (let run = 0; run < 41; run++) ratios.push((await measure(-3600)) / (await measure(3600)))
   t.comment(`the ratios were ${ratios}`)
-  compare(t, ratios.sort()[2] ?? 0, '<', 1)
+  compare(t, ratios.sort((a, b) => a - b)[20] ?? 0, '<', 1)
 })
