@@ -138,6 +138,7 @@ export class WorkQueue {
    */
   #pausedMs = 0
   #hasAccepted = false
+  #mustServe = false
   /** The number of consecutive event-loop turns in which queued work was skipped in order to accept connections. */
   #skippedTurns = 0
   /**
@@ -283,6 +284,15 @@ export class WorkQueue {
     this.#schedule()
   }
 
+  /**
+   * Records that a client has disconnected without waiting for its response. The next turn is then not skipped: after a
+   * flood, the kernels of such clients retransmit their requests for a minute or more, and accepting those first would
+   * prolong the overload. Only one turn is affected, so that a few hostile clients cannot slow down accepting.
+   */
+  abandoned(): void {
+    this.#mustServe = true
+  }
+
   /** Returns the task queue whose turn is next: that of the node's own work, or that of a user or IP address. */
   #next(): WorkAccount | undefined {
     const own = this.#own
@@ -357,7 +367,8 @@ export class WorkQueue {
     // long as accepting has taken.
     const sharesTime = this.isFlooded || this.#own.tasks.length > 0
     const maySkip = sharesTime ? sliceMs < stretchMax * turnMs : this.#skippedTurns < sheddingLimits.skippedTurnsMax
-    this.#skippedTurns = hasAccepted && maySkip ? this.#skippedTurns + 1 : 0
+    this.#skippedTurns = hasAccepted && maySkip && !this.#mustServe ? this.#skippedTurns + 1 : 0
+    this.#mustServe = false
     if (this.#skippedTurns > 0) return
     const untilMs = nowMs + Math.max(turnMs, sliceMs)
     this.#untilMs = nowMs + turnMs

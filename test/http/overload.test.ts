@@ -1,4 +1,5 @@
 // What each kind of client gets from a port that is overloaded or full. The clock stands still unless a test moves it.
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import { anonymous } from '../../src/http/access/authenticator.js'
 import type { HttpOptions } from '../../src/http/limits.js'
@@ -216,4 +217,20 @@ test('a full node answers probes, and refuses clients in the form that they retr
   await rest()
   t.strictSame((await connect().send(publish())).statuses, [200], 'open ones take none')
   t.equal(server.streams.connections, 0)
+})
+
+test('a client that gives up its request takes the priority from accepting, for one turn', async (t) => {
+  const { server, connect, clock } = openPort(t)
+  const { workQueue } = server.context
+  const [idle, waiting] = [await connect().send(get('/livez')), await connect().send(poll())]
+  /** Returns whether queued work runs in a turn in which one client connects, and `leaving` disconnects. */
+  const serves = async (leaving?: MemorySocket): Promise<boolean> => {
+    const startMs = clock.ms
+    workQueue.defer(() => clock.ms++, 'ann')
+    connect()
+    leaving?.emit('end')
+    await nextTurn()
+    return clock.ms > startMs
+  }
+  t.strictSame([await serves(), await serves(idle), await serves(waiting), await serves()], [false, false, true, false])
 })

@@ -179,6 +179,7 @@ export class Connection {
   /** Notes that the client has closed its sending side. It may still be reading (RFC 9112, section 9.6). */
   inputEnded(): void {
     this.#isInputEnded = true
+    if (this.protocol.isBusy) this.all.workQueue.abandoned()
     this.proceed()
   }
 
