@@ -178,21 +178,17 @@ export class WorkQueue {
     return this.now() < this.#longestWait.untilMs ? this.#longestWait.ms : 0
   }
 
-  /** Returns the time at which the queue should stop running tasks in this iteration of the event loop. */
-  untilMs(): number {
+  /** True if the time slice of this event-loop turn is used up. Outside a queued task, the first call starts it. */
+  isTurnOver(): boolean {
     if (this.#untilMs === undefined) {
       this.#untilMs = this.now() + this.options.turnMs
       setImmediate(this.#endTurn)
     }
-    return this.#untilMs
+    return this.now() >= this.#untilMs
   }
 
   readonly #endTurn = (): void => {
     this.#untilMs = undefined
-  }
-
-  isPast(untilMs: number): boolean {
-    return this.now() >= untilMs
   }
 
   /**
@@ -254,7 +250,7 @@ export class WorkQueue {
         const untilMs = this.now() + this.options.turnMs
         try {
           let step = task.next()
-          for (let i = 1; !step.done && (i % stepsPerCheck > 0 || !this.isPast(untilMs)); i++) step = task.next()
+          for (let i = 1; !step.done && (i % stepsPerCheck > 0 || this.now() < untilMs); i++) step = task.next()
           if (step.done) resolve(step.value)
           else this.defer(runSlice, ownWork.tasks)
         } catch (error) {

@@ -134,22 +134,25 @@ test('clients that wait get equal time, however many or long their tasks are', a
 test('all tasks share one time budget', async (t) => {
   let nowMs = 0
   const turns = new WorkQueue({ turnMs: 2 }, () => nowMs)
-  t.equal(turns.untilMs(), 2)
-  nowMs = 1
-  t.equal(turns.untilMs(), 2)
+  /** Moves the clock until the budget is used up, and returns that time. */
+  const useUp = (): number => {
+    while (!turns.isTurnOver()) nowMs++
+    return nowMs
+  }
+  t.strictSame([useUp(), useUp()], [2, 2])
   await nextTurn()
-  t.equal(turns.untilMs(), 3)
+  t.equal(useUp(), 4)
   await nextTurn()
   const seen: number[] = []
   nowMs = 10
   turns.defer(() => {
     nowMs = 11
-    seen.push(turns.untilMs())
+    seen.push(useUp())
   })
   await nextTurn()
   t.strictSame(seen, [12], 'what has waited has its own')
   nowMs = 20
-  t.equal(turns.untilMs(), 22, 'which ends with it')
+  t.equal(useUp(), 22, 'which ends with it')
 })
 
 test('many pipelined requests for node:http are deferred and keep their order', async (t) => {

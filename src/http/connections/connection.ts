@@ -123,7 +123,7 @@ export class Connection {
     let at = 0
     while (at < size && !this.ended) {
       const isBlocked = this.#pauses > 0 || this.protocol.isBusy || this.socket.writableNeedDrain
-      if (isBlocked || (at > 0 && workQueue.isPast(workQueue.untilMs()))) {
+      if (isBlocked || (at > 0 && workQueue.isTurnOver())) {
         const rest = bytes.subarray(at, size)
         this.#held = isShared ? Buffer.from(rest) : rest
         if (!isBlocked) this.proceed()
