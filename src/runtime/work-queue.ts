@@ -138,6 +138,7 @@ export class WorkQueue {
    */
   #pausedMs = 0
   #hasAccepted = false
+  /** True if queued work must run in the next event-loop turn, even if connections are waiting to be accepted. */
   #mustServe = false
   /** The number of consecutive event-loop turns in which queued work was skipped in order to accept connections. */
   #skippedTurns = 0
@@ -178,7 +179,10 @@ export class WorkQueue {
     return this.now() < this.#longestWait.untilMs ? this.#longestWait.ms : 0
   }
 
-  /** True if the time slice of this event-loop turn is used up. Outside a queued task, the first call starts it. */
+  /**
+   * True if the caller should yield, because work has run for `turnMs` in this turn of the event loop. The time counts
+   * from when the queue began to run tasks or, outside the queue, from the first call of this method in the turn.
+   */
   isTurnOver(): boolean {
     if (this.#untilMs === undefined) {
       this.#untilMs = this.now() + this.options.turnMs
