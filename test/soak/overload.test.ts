@@ -65,6 +65,18 @@ const targets: { readonly [name: string]: (t: Test) => Promise<Target> } = {
 }
 
 /**
+ * Opens some thousand short connections, so that V8 optimizes the accept path before the CPU is limited. At a tenth of a
+ * core, the warm-up would otherwise take a third of the measured minute.
+ */
+const warmUpAccepting = async ({ urls }: Target): Promise<void> => {
+  for (let round = 0; round < 60; round++) {
+    const publishers = new Publishers(urls)
+    await publishers.measureCapacity(0.01)
+    publishers.close()
+  }
+}
+
+/**
  * Offers three times the capacity for a minute, and then half of it for `calmSeconds`. The speed of a machine varies from
  * second to second, so a twin of the target shows what the capacity is meanwhile.
  */
@@ -72,6 +84,7 @@ const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: 
   const [target, twin] = [await start(t), await start(t)]
   const [publishers, reference] = [new Publishers(target.urls), new Publishers(twin.urls)]
   t.teardown(() => [publishers, reference].forEach((each) => void each.close()))
+  await Promise.all([target, twin].map(warmUpAccepting))
   await Promise.all([publishers, reference].map((each) => each.measureCapacity(8)))
   t.teardown(limitCpu([target.pids, twin.pids], 0.1 * target.pids.length))
   await publishers.offer(0.5, reference, 5, 1)
