@@ -149,7 +149,12 @@ export const verifySdk = async (t: Test, { seconds, retentionSeconds, tokenSecon
       for (const channel of context.channels) guests.push(new Guest(t, url, encoding, channel, context, tokenSeconds))
     await Promise.all(guests.map(({ ready }) => ready))
   }
-  const end = async () => void (await until('each SDK is done', () => guests.every(({ isDone }) => isDone), 120_000))
+  const sum = (name: keyof Guest['counts']): number => guests.reduce((total, { counts }) => total + counts[name], 0)
+  const end = async (): Promise<void> => {
+    await until('each SDK is done', () => guests.every(({ isDone }) => isDone), 120_000)
+    // A reconnect postpones the renewal, so the faults of a short run may have prevented all of them so far.
+    await until('a position is renewed', () => sum('renewals') > 0, 3000 * retentionSeconds)
+  }
   const load = { rate: 40, channels: 3, subscribers: 3, publishers: 2, durationMs: 1000 * seconds }
   const seed = String(Date.now())
   const run = { tenant: 'main', token: apiKey, seed, faults: faultKinds, quorum, signal: new AbortController().signal }
@@ -170,9 +175,7 @@ export const verifySdk = async (t: Test, { seconds, retentionSeconds, tokenSecon
     [],
     'each recovered: false has a cause',
   )
-  const sum = (name: keyof Guest['counts']): number => guests.reduce((total, { counts }) => total + counts[name], 0)
   compare(t, sum('tokens'), '>=', 2 * guests.length, 'tokens were refreshed')
-  compare(t, sum('renewals'), '>', 0, 'positions were renewed')
   const deliveries = guests.flatMap((guest) => guest.lines).filter(({ type }) => type === 'deliver').length
   const figures = {
     deliveries,
