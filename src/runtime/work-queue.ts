@@ -287,7 +287,7 @@ export class WorkQueue {
   /**
    * Records that a client has disconnected without waiting for its response. The next turn is then not skipped: after a
    * flood, the kernels of such clients retransmit their requests for a minute or more, and accepting those first would
-   * prolong the overload. Only one turn is affected, so that a few hostile clients cannot slow down accepting.
+   * prolong the overload. Each closed connection delays accepting by one time slice and one task at most.
    */
   abandoned(): void {
     this.#mustServe = true
