@@ -8,6 +8,8 @@ import { manage } from './conformance.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
 
 const electionMs = 60_000
+/** `verify` cannot see these kills, and expects a healthy cluster once a minute. So a pause follows every third. */
+const calmMs = 20_000
 
 /** Starts three servers, and waits until they have a leader. */
 export const startNatsCluster = async (t: Test) => {
@@ -36,7 +38,7 @@ export const verifyUnderElections = async (t: Test, seconds: number, flags: read
   await leaderOf(manager, servers, streams[1] ?? '')
   let kills = 0
   for (const endMs = performance.now() + (seconds - 5) * 1000; performance.now() < endMs; kills++) {
-    await sleep(3000)
+    await sleep(kills > 0 && kills % 3 === 0 ? calmMs : 3000)
     const leader = await leaderOf(manager, servers, streams[kills % 2] ?? '')
     await leader.end('SIGKILL')
     await sleep(10_000)
