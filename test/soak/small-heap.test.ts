@@ -45,14 +45,21 @@ const serves = async (t: Test): Promise<void> => {
   t.equal(read.status, 200, 'others are served')
 }
 
-/** Each thousand come from another address, because one address may have only a part of all connections. */
+/**
+ * Each thousand come from another address, because one address may have only a part of all connections. Each makes one
+ * request at once, because the node closes a new connection that stays silent for `headerTimeoutMs`.
+ */
 const open = async (t: Test, count: number): Promise<RawConnection[]> => {
   const wires: RawConnection[] = []
   t.teardown(() => {
     for (const connection of wires) connection.close()
   })
-  while (wires.length < count)
-    wires.push(await RawConnection.open(port, `127.0.0.${2 + Math.floor(wires.length / 1000)}`))
+  while (wires.length < count) {
+    const connection = await RawConnection.open(port, `127.0.0.${2 + Math.floor(wires.length / 1000)}`)
+    wires.push(connection)
+    connection.send('GET', '/livez')
+    await connection.reply()
+  }
   return wires
 }
 
