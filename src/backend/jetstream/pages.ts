@@ -151,8 +151,8 @@ export const scanRaw = async (access: NatsAccess, stream: string, from: StreamSt
 
 /**
  * Builds a page (one fetch result) from consecutive stream messages. The page ends before the first sequence number
- * that is missing because its message was deleted. Throws if a lagging NATS replica has returned no messages, because
- * an empty page would wrongly mean that they were deleted.
+ * that is missing because its message was deleted. Throws if a NATS replica has left out the first message although the
+ * stream's leader has it, because the page would wrongly mean that it was deleted.
  */
 export const toPage = (
   scanned: readonly StreamMessage[],
@@ -163,8 +163,8 @@ export const toPage = (
   const messages = scanned.filter(({ seq }, i) => seq === start + i)
   const isLate =
     typeof from === 'number' ? Math.max(from, stream.first) > deletedUpTo(stream) : stream.lastMs >= from.sinceMs
-  if (messages.length === 0 && stream.messages > 0 && isLate)
-    throw new Error('a server has not caught up with the stream yet')
+  const lacksFirst = messages.length === 0 || (typeof from === 'number' && start > Math.max(from, stream.first))
+  if (lacksFirst && stream.messages > 0 && isLate) throw new Error('a server has not caught up with the stream yet')
   return { start, end: start + messages.length - 1, messages, stream }
 }
 
