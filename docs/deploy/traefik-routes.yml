@@ -96,6 +96,8 @@ http:
 
   serversTransports:
     nodes:
+      # The default of 2 would make Traefik open a new connection for almost every long poll.
+      maxIdleConnsPerHost: 200
       forwardingTimeouts:
         # A request to an unreachable node is delayed by this timeout before the next node is tried.
         dialTimeout: 1s
