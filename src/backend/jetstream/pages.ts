@@ -163,7 +163,8 @@ export const toPage = (
   const messages = scanned.filter(({ seq }, i) => seq === start + i)
   const isLate =
     typeof from === 'number' ? Math.max(from, stream.first) > deletedUpTo(stream) : stream.lastMs >= from.sinceMs
-  const lacksFirst = messages.length === 0 || (typeof from === 'number' && start > Math.max(from, stream.first))
+  // A replica may lack the leader's oldest messages, because each server expires messages on its own timer.
+  const lacksFirst = messages.length === 0 || (typeof from === 'number' && from > stream.first && start > from)
   if (lacksFirst && stream.messages > 0 && isLate) throw new Error('a server has not caught up with the stream yet')
   return { start, end: start + messages.length - 1, messages, stream }
 }

@@ -1,7 +1,9 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { parseReplySubject } from '../../../src/backend/jetstream/consumer.js'
-import { loadNats } from '../../../src/backend/jetstream/nats.js'
+import { loadNats, nanosPerMs } from '../../../src/backend/jetstream/nats.js'
 import { fetchPage, toPage } from '../../../src/backend/jetstream/pages.js'
 import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import { connect as connectClient } from '../../../src/client/index.js'
@@ -14,6 +16,7 @@ import { ask } from '../../support/request.js'
 import { publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
+import { startNatsCluster } from './elections.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
 
 tap.setTimeout(120_000)
@@ -67,7 +70,8 @@ test('the page of a replica that lacks messages does not end the history', (t) =
   t.throws(() => toPage([], 7, complete), /not caught up/)
   t.throws(() => toPage([], 2, complete), /not caught up/)
   t.throws(() => toPage([], { sinceMs: 10 }, { ...complete, lastMs: 10 }), /not caught up/)
-  t.throws(() => toPage(packets(6, 7), 5, complete), /not caught up/, 'only this replica lacks a message')
+  t.throws(() => toPage(packets(7, 8), 6, complete), /not caught up/, 'only this replica lacks a message')
+  t.match(toPage(packets(7, 8), 5, complete), { start: 7, end: 8 }, 'this replica has expired messages earlier')
   t.match(toPage(packets(5, 6), 2, complete), { start: 5, end: 6 }, 'older messages have expired')
   t.match(toPage(packets(7, 8), 7, complete), { start: 7, end: 8 })
   t.match(toPage(packets(7, 8), { sinceMs: 0 }, complete), { start: 7, end: 8 })
@@ -171,6 +175,26 @@ test('a page ends when its messages have exactly the size that was asked for', a
   // NATS counts subjects and headers, too. So this tries every size until a second message fits.
   for (let bytes = 100, end = 1; end === 1; bytes++) ({ end } = await fetchPage({ ...access, ...range, bytes }))
   t.pass()
+})
+
+test('the oldest messages can be read while each replica expires them on its own timer', async (t) => {
+  const { servers, manager } = await startNatsCluster(t)
+  const config = { name: stream, subjects: ['a'], num_replicas: 3, max_age: 3000 * nanosPerMs }
+  await until('the stream exists', () => manager.streams.add(config).catch(() => undefined), 60_000)
+  const connection = await connect({ servers: servers.map(({ url }) => url) })
+  const publishing = setInterval(() => connection.publish('a'), 5)
+  t.teardown(() => {
+    clearInterval(publishing)
+    return connection.close()
+  })
+  await until('messages expire', async () => (await manager.streams.info(stream)).state.first_seq > 1)
+  // Like a node, create and read consumers on one connection. Another server may not know a new consumer yet.
+  const access = { nats: await loadNats(), connection, manager: await jetstreamManager(connection) }
+  const range = { prefix: 'carillon', tenant: 'main', from: 1, until: 1, channels: undefined, bytes: 1000 }
+  const errors: string[] = []
+  for (let i = 0; i < 100; i++, await sleep(20))
+    await fetchPage({ ...access, ...range }).catch((error) => errors.push(String(error)))
+  t.strictSame(errors, [])
 })
 
 test('subscribers get a gap when a server has lost its newest messages, as in a power failure', async (t) => {
