@@ -28,6 +28,8 @@ interface Target {
   readonly pids: readonly number[]
   /** Behind a proxy, a node sheds with 429. So 503 means that the proxy has taken all nodes out of rotation. */
   readonly isProxied?: boolean
+  /** True if the overload is the first connection flood of these nodes, as after a restart. */
+  readonly isCold?: boolean
   /** What the nodes have logged. */
   said(): string
 }
@@ -65,8 +67,8 @@ const targets: { readonly [name: string]: (t: Test) => Promise<Target> } = {
 }
 
 /**
- * Opens some thousand short connections, so that V8 optimizes the accept path before the CPU is limited. At a tenth of a
- * core, the warm-up would otherwise take a third of the measured minute.
+ * Opens a few thousand short connections before the CPU is limited. A node that has accepted few connections has a lower
+ * goodput at first, probably because V8 has yet to optimize that code.
  */
 const warmUpAccepting = async ({ urls }: Target): Promise<void> => {
   for (let round = 0; round < 60; round++) {
@@ -84,7 +86,7 @@ const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: 
   const [target, twin] = [await start(t), await start(t)]
   const [publishers, reference] = [new Publishers(target.urls), new Publishers(twin.urls)]
   t.teardown(() => [publishers, reference].forEach((each) => void each.close()))
-  await Promise.all([target, twin].map(warmUpAccepting))
+  if (!target.isCold) await Promise.all([target, twin].map(warmUpAccepting))
   await Promise.all([publishers, reference].map((each) => each.measureCapacity(8)))
   t.teardown(limitCpu([target.pids, twin.pids], 0.1 * target.pids.length))
   await publishers.offer(0.5, reference, 5, 1)
@@ -112,6 +114,13 @@ for (const [name, start] of Object.entries(targets))
     compare(t, goodput, '>=', 0.7)
     compare(t, recovery, '<=', 5)
   })
+
+test('a newly started node: three times the capacity for a minute', { timeout }, async (t) => {
+  const { goodput, recovery } = await overload(t, async (t) => ({ ...(await launch(t, 1)), isCold: true }), 1, 10)
+  // It reaches about 0.65, as docs/operations/sizing.md says.
+  compare(t, goodput, '>=', 0.6)
+  compare(t, recovery, '<=', 5)
+})
 
 // With five attempts each, the node gets 13 times its capacity, and rejecting a batch costs a tenth of storing it.
 test('publishers that retry without a budget lower the goodput, but the node recovers', { timeout }, async (t) => {

@@ -46,8 +46,8 @@ const serves = async (t: Test): Promise<void> => {
 }
 
 /**
- * Each thousand come from another address, because one address may have only a part of all connections. Each makes one
- * request at once, because the node closes a new connection that stays silent for `headerTimeoutMs`.
+ * Opens idle connections, 1,000 per source address to stay below the per-address limit. Each connection sends one
+ * request immediately, because the node closes a new connection that stays silent for `headerTimeoutMs`.
  */
 const open = async (t: Test, count: number): Promise<RawConnection[]> => {
   const wires: RawConnection[] = []

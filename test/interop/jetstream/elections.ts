@@ -8,7 +8,10 @@ import { manage } from './conformance.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
 
 const electionMs = 60_000
-/** `verify` cannot see these kills, and expects a healthy cluster once a minute. So a pause follows every third. */
+/**
+ * The pause after every third kill. `verify` does not know about these kills, and fails if the cluster stays unavailable
+ * for a minute.
+ */
 const calmMs = 20_000
 
 /** Starts three servers, and waits until they have a leader. */
