@@ -60,7 +60,7 @@ test('10,000 users with 20 subscriptions and 5 rooms each meet no refusal', { ti
   t.strictSame(errors.slice(0, 3), [])
   t.strictSame(received, users)
   for (const node of cluster.nodes) {
-    const { counters = {}, gauges = {} } = (await node.status()) ?? {}
+    const { counters, gauges } = await until(`${node.name} reports its status`, () => node.status(), 60_000)
     const reached = Object.entries(counters).filter(([name, count]) => name.startsWith('limit_') && count > 0)
     t.same(reached, [], `${node.name} has reached no limit, with ${(gauges['resident_bytes'] ?? 0) >> 20} MiB`)
   }
