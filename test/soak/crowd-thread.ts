@@ -1,4 +1,4 @@
-// Runs a `Crowd` in a worker thread, and publishes to it at a steady pace.
+// Runs a `Crowd` in a worker thread, and keeps publishing to it.
 //
 // tap tracks every promise of its own thread with async hooks. There, thousands of clients saturate the event loop and
 // miss their own timeouts, which looks like a fault of the nodes.
@@ -20,18 +20,30 @@ export interface CrowdPlan {
  */
 export type CrowdResult = Pick<Crowd, 'left' | 'mostMoves'>
 
-const publishEveryMs = 3000
+const pauseMs = 3000
 
 const { url, nodes, clients } = workerData as CrowdPlan
 // The clients need no teardown, because their connections end with the thread.
 const crowd = new Crowd({ teardown() {} }, nodes)
+
+/**
+ * Publishes a message, waits for its delivery, and pauses. A fixed rate would saturate this thread on a slow machine, and
+ * its clients would miss their own timeouts.
+ */
+const broadcast = async (): Promise<void> => {
+  await crowd.publish()
+  await until('every client has every message once', () => sleep(100).then(() => crowd.wronged.length === 0), 60_000)
+  await sleep(pauseMs)
+}
+
 await crowd.open(url, clients)
 await until('all clients are connected', () => crowd.isReady, 120_000)
+await broadcast()
 let isOver = false
 parentPort?.once('message', () => {
   isOver = true
 })
 parentPort?.postMessage('connected')
-for (; !isOver; await sleep(publishEveryMs)) await crowd.publish()
+while (!isOver) await broadcast()
 await until('every client has every message once', () => crowd.wronged.length === 0, 60_000)
 parentPort?.postMessage({ left: crowd.left, mostMoves: crowd.mostMoves } satisfies CrowdResult)

@@ -93,7 +93,7 @@ for (const [policy, edit] of Object.entries({ ipHash, asDocumented }))
     await sleep(60_000)
     const moved = (await movedAt(three)) - before
     t.ok(moved < clients / 100, `${moved} moved in the third minute, ${before} before; ${await countsAt(three)}`)
-    const { skew } = (await three[0]?.status()) ?? {}
+    const { skew } = await until('the first node reports its status', () => three[0]?.status())
     t.equal(skew !== undefined, policy === 'ipHash', skew ?? 'no skew is shown')
     await finish()
   })
