@@ -1,4 +1,4 @@
-// Runs a part of a `Crowd` in a worker thread.
+// Runs a `Crowd` in a worker thread, and keeps publishing to it.
 //
 // tap tracks every promise of its own thread with async hooks. There, thousands of clients saturate the event loop and
 // miss their own timeouts, which looks like a fault of the nodes.
@@ -7,29 +7,43 @@ import { parentPort, workerData } from 'node:worker_threads'
 import { Crowd } from '../support/crowd.js'
 import { until } from '../support/until.js'
 
-/** The `workerData` of the thread. The clients connect to `url`, and the watcher of their rooms to `nodes`. */
+/** The `workerData` of the thread. The clients connect to `url`, and the publisher to `nodes`. */
 export interface CrowdPlan {
   readonly url: string
   readonly nodes: readonly string[]
   readonly clients: number
-  /** The number of the first client, which determines its member name and room. */
-  readonly first: number
 }
 
 /**
- * The thread first posts `'connected'`. Whenever it then receives the number of published messages, it posts this result
- * as soon as every client has each of them exactly once, and throws if that does not happen.
+ * The thread posts `'connected'`, and publishes until it receives any message. It posts this result when every client
+ * has every message exactly once, and throws if that does not happen.
  */
 export type CrowdResult = Pick<Crowd, 'left' | 'mostMoves'>
 
-const { url, nodes, clients, first } = workerData as CrowdPlan
+const pauseMs = 3000
+
+const { url, nodes, clients } = workerData as CrowdPlan
 // The clients need no teardown, because their connections end with the thread.
 const crowd = new Crowd({ teardown() {} }, nodes)
-await crowd.open(url, clients, undefined, first)
-await until('all clients are connected', () => crowd.isReady, 120_000)
-parentPort?.on('message', async (published: number) => {
-  crowd.published = published
+
+/**
+ * Publishes a message, waits for its delivery, and pauses. A fixed rate would saturate this thread on a slow machine, and
+ * its clients would miss their own timeouts.
+ */
+const broadcast = async (): Promise<void> => {
+  await crowd.publish()
   await until('every client has every message once', () => sleep(100).then(() => crowd.wronged.length === 0), 60_000)
-  parentPort?.postMessage({ left: crowd.left, mostMoves: crowd.mostMoves } satisfies CrowdResult)
+  await sleep(pauseMs)
+}
+
+await crowd.open(url, clients)
+await until('all clients are connected', () => crowd.isReady, 120_000)
+await broadcast()
+let isOver = false
+parentPort?.once('message', () => {
+  isOver = true
 })
 parentPort?.postMessage('connected')
+while (!isOver) await broadcast()
+await until('every client has every message once', () => crowd.wronged.length === 0, 60_000)
+parentPort?.postMessage({ left: crowd.left, mostMoves: crowd.mostMoves } satisfies CrowdResult)

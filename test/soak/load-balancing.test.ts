@@ -3,7 +3,6 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import tap, { type Test, test } from 'tap'
-import { connect } from '../../src/client/index.js'
 import { type Edit, type ProxyName, startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
@@ -13,10 +12,6 @@ import type { CrowdPlan, CrowdResult } from './crowd-thread.js'
 tap.setTimeout(1_190_000)
 
 const clients = 3000
-/** With all clients in one thread, a reconnect storm blocks its event loop for longer than their 5 s timeout. */
-const clientsPerThread = 1000
-/** The pause between the delivery of one message to all clients and the next publish. */
-const pauseMs = 3000
 
 const asDocumented: Edit = (text) => text
 const roundRobin: Edit = (text) => text.replace('least_conn;', '').replaceAll('leastconn', 'roundrobin')
@@ -47,45 +42,6 @@ const evensOut = async (t: Test, when: string, nodes: readonly TestProcess[]): P
   t.pass(`${when}: from ${before} to ${after} in ${Math.round((performance.now() - startMs) / 1000)} s`)
 }
 
-/** Connects the clients to `url`, and publishes to them until the returned function is called. */
-const startCrowd = async (t: Test, url: string, nodes: readonly string[]) => {
-  const threads: Worker[] = []
-  const bus = connect({ servers: nodes })
-  let published = 0
-  let isOver = false
-  t.teardown(() => {
-    isOver = true
-    return Promise.all([bus.close(), ...threads.map((thread) => thread.terminate())])
-  })
-  for (let first = 0; first < clients; first += clientsPerThread) {
-    const workerData: CrowdPlan = { url, nodes, clients: clientsPerThread, first }
-    const thread = new Worker(new URL('./crowd-thread.js', import.meta.url), { workerData })
-    threads.push(thread)
-    await once(thread, 'message')
-  }
-  const awaitDelivery = async (thread: Worker): Promise<CrowdResult> => {
-    thread.postMessage(published)
-    return (await once(thread, 'message'))[0]
-  }
-  const broadcast = async (): Promise<readonly CrowdResult[]> => {
-    await bus.publish('news', { n: ++published })
-    return Promise.all(threads.map(awaitDelivery))
-  }
-  const keepPublishing = async (): Promise<void> => {
-    for (; !isOver; await sleep(pauseMs)) await broadcast()
-  }
-  await broadcast()
-  const publishing = keepPublishing()
-  return async () => {
-    isOver = true
-    await publishing
-    const results = await broadcast()
-    const left = results.flatMap((result) => result.left)
-    t.strictSame(left, [], 'no member has left a room')
-    return { mostMoves: Math.max(...results.map(({ mostMoves }) => mostMoves)) }
-  }
-}
-
 /** Three running nodes and a fourth that the proxy knows already. Messages flow until `finish`. */
 const setUp = async (t: Test, proxy: ProxyName, edit: Edit) => {
   const cluster = await TestProcesses.launch(4)
@@ -97,7 +53,17 @@ const setUp = async (t: Test, proxy: ProxyName, edit: Edit) => {
   const url = await startProxy(Site.bare(t), proxy, cluster.urls, (text) =>
     edit(text).replace(/^.*:7402 ?.*$/gm, addFourth),
   )
-  return { three, fourth, finish: await startCrowd(t, url, cluster.urls) }
+  const workerData: CrowdPlan = { url, nodes: cluster.urls, clients }
+  const crowd = new Worker(new URL('./crowd-thread.js', import.meta.url), { workerData })
+  t.teardown(() => crowd.terminate())
+  await once(crowd, 'message')
+  const finish = async (): Promise<CrowdResult> => {
+    crowd.postMessage('finish')
+    const [result] = (await once(crowd, 'message')) as [CrowdResult]
+    t.strictSame(result.left, [], 'no member has left a room')
+    return result
+  }
+  return { three, fourth, finish }
 }
 
 for (const proxy of ['nginx', 'haproxy'] as const)

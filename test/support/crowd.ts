@@ -119,13 +119,13 @@ export class Crowd {
     t.teardown(() => Promise.all([this.#bus.close(), ...this.clients.map((client) => client.close())]))
   }
 
-  /** Opens clients of these kinds in turn, and numbers them from `first`. */
-  async open(url: string, count: number, kinds = Object.values(crowdKinds), first = 0): Promise<void> {
+  /** Opens clients of these kinds in turn. */
+  async open(url: string, count: number, kinds = Object.values(crowdKinds)): Promise<void> {
     const { id: start } = await this.#bus.publish('start', {})
     this.#bus.subscribe({ patterns: ['presence:crowd:*'] }, ({ message }) =>
       this.left.push(...(message?.['left'] ?? [])),
     )
-    for (let i = first; i < first + count; i++) {
+    for (let i = 0; i < count; i++) {
       this.clients.push((kinds[i % kinds.length] ?? eventSource)(url, i, start))
       if (i % 10 === 9) await sleep(30)
     }
