@@ -117,7 +117,7 @@ for (const [name, start] of Object.entries(targets))
 
 test('a newly started node: three times the capacity for a minute', { timeout }, async (t) => {
   const { goodput, recovery } = await overload(t, async (t) => ({ ...(await launch(t, 1)), isCold: true }), 1, 10)
-  // It reaches about 0.65, as docs/operations/sizing.md says.
+  // Runs have reached 0.65 to 0.81.
   compare(t, goodput, '>=', 0.6)
   compare(t, recovery, '<=', 5)
 })
