@@ -113,14 +113,35 @@ const lookUp = async (
   }
 }
 
-/** Reads a page of consecutive messages from the stream, whatever their channels, through a temporary consumer. */
+/**
+ * Reads a page of consecutive messages from the stream, whatever their channels, through a temporary consumer. The page
+ * ends before the first missing sequence number.
+ *
+ * A page that starts later than `from` means that the earlier messages were deleted. But NATS places the consumer on
+ * any replica, so this rejects if the stream's leader still has the last message that was skipped.
+ */
 const scan = async (options: PageOptions): Promise<StreamPage> => {
   const { manager, prefix, tenant, from, until, bytes } = options
-  const stream = formatStreamName(prefix, tenant)
-  const batch = Math.max(1, Math.min(pageLimits.scanned, until + 1 - (typeof from === 'number' ? from : 0)))
-  const scanned = await scanRaw(options, stream, from, { batch, max_bytes: bytes })
-  const messages = scanned.map(({ data, ...delivered }) => ({ ...delivered, batch: decodeBatch(data, tenant) }))
-  return toPage(messages, from, streamFrom(await manager.streams.info(stream)))
+  const name = formatStreamName(prefix, tenant)
+  const [fromSeq, sinceMs] = typeof from === 'number' ? [from, 0] : [0, from.sinceMs]
+  const batch = Math.max(1, Math.min(pageLimits.scanned, until + 1 - fromSeq))
+  const { page, serverMs } = await scanRaw(options, name, from, { batch, max_bytes: bytes })
+  const info = await manager.streams.info(name)
+  const stream = streamFrom(info)
+  const start = page[0]?.seq ?? stream.last + 1
+  const skipped =
+    start > Math.max(fromSeq, stream.first) && (await manager.streams.getMessage(name, { seq: start - 1 }))
+  // Each server expires messages on its own timer, so the leader may have messages that expired during the scan.
+  // An empty page has no such excuse: the leader's last message may be newer than the scan.
+  const maxAgeMs = info.config.max_age / nanosPerMs
+  const expiredMs = maxAgeMs > 0 && page.length > 0 ? serverMs + requestMs - maxAgeMs : 0
+  const isReplicaBehind = skipped && skipped.time.getTime() >= Math.max(sinceMs, expiredMs)
+  const isLeaderBehind = page.length === 0 && fromSeq > stream.last && stream.messages > 0
+  if (isReplicaBehind || isLeaderBehind) throw new Error('a server has not caught up with the stream yet')
+  const messages = page
+    .filter(({ seq }, i) => seq === start + i)
+    .map(({ data, ...delivered }) => ({ ...delivered, batch: decodeBatch(data, tenant) }))
+  return { start, end: start + messages.length - 1, messages, stream }
 }
 
 type RawMessage = Delivered & { readonly data: Uint8Array }
@@ -130,10 +151,13 @@ interface PullLimits {
   readonly max_bytes?: number
 }
 
-/** Returns the next messages of a stream, within `limits`. One message is returned even if it exceeds them. */
+/**
+ * Returns a `page` of the next messages of a stream, within `limits`. One message is returned even if it exceeds them.
+ * `serverMs` is when the read began, by the clock of the NATS servers.
+ */
 export const scanRaw = async (access: NatsAccess, stream: string, from: StreamStart, limits: PullLimits) => {
   const { manager } = access
-  const { name } = await manager.consumers.add(stream, {
+  const { name, created } = await manager.consumers.add(stream, {
     ...createStartConfig(from),
     ack_policy: 'none',
     replay_policy: 'instant',
@@ -143,30 +167,11 @@ export const scanRaw = async (access: NatsAccess, stream: string, from: StreamSt
   })
   try {
     const messages = await pull(access, `${stream}.${name}`, limits)
-    return messages.length > 0 ? messages : await pull(access, `${stream}.${name}`, { batch: 1 })
+    const page = messages.length > 0 ? messages : await pull(access, `${stream}.${name}`, { batch: 1 })
+    return { page, serverMs: Date.parse(created) }
   } finally {
     manager.consumers.delete(stream, name).catch(() => {})
   }
-}
-
-/**
- * Builds a page (one fetch result) from consecutive stream messages. The page ends before the first sequence number
- * that is missing because its message was deleted. Throws if a NATS replica has left out the first message although the
- * stream's leader has it, because the page would wrongly mean that it was deleted.
- */
-export const toPage = (
-  scanned: readonly StreamMessage[],
-  from: PageRange['from'],
-  stream: StreamPage['stream'],
-): StreamPage => {
-  const start = scanned[0]?.seq ?? stream.last + 1
-  const messages = scanned.filter(({ seq }, i) => seq === start + i)
-  const isLate =
-    typeof from === 'number' ? Math.max(from, stream.first) > deletedUpTo(stream) : stream.lastMs >= from.sinceMs
-  // A replica may lack the leader's oldest messages, because each server expires messages on its own timer.
-  const lacksFirst = messages.length === 0 || (typeof from === 'number' && from > stream.first && start > from)
-  if (lacksFirst && stream.messages > 0 && isLate) throw new Error('a server has not caught up with the stream yet')
-  return { start, end: start + messages.length - 1, messages, stream }
 }
 
 /**

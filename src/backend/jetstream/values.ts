@@ -69,7 +69,7 @@ export const restoreValues = async (
   const { seq: marker, error } = reply.json<Confirmation>()
   if (!marker && !noRoom.includes(error?.err_code)) throw new Error(error?.description)
   const last = marker || stream.last
-  const page = await scanRaw(access, stream.name, from, { batch: pageLimits.scanned, max_bytes: options.pageBytes })
+  const { page } = await scanRaw(access, stream.name, from, { batch: pageLimits.scanned, max_bytes: options.pageBytes })
   if (
     page.length === 0 &&
     (marker || (last > 0 && (await access.manager.streams.getMessage(stream.name, { seq: last }))))

@@ -2,12 +2,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
-import { parseReplySubject } from '../../../src/backend/jetstream/consumer.js'
+import { createStartConfig, parseReplySubject } from '../../../src/backend/jetstream/consumer.js'
 import { loadNats, nanosPerMs } from '../../../src/backend/jetstream/nats.js'
-import { fetchPage, toPage } from '../../../src/backend/jetstream/pages.js'
+import { fetchPage } from '../../../src/backend/jetstream/pages.js'
 import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import { connect as connectClient } from '../../../src/client/index.js'
-import type { StreamDescription, StreamMessage } from '../../../src/core/jetstream-messages.js'
+import type { StreamStart } from '../../../src/core/jetstream-messages.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { pollAt, publishTo } from '../../backend/conformance/live.js'
 import type { Page } from '../../backend/conformance/world.js'
@@ -63,21 +63,53 @@ test('reads delivery details of older and newer servers', (t) => {
   t.end()
 })
 
-test('the page of a replica that lacks messages does not end the history', (t) => {
-  const complete = { first: 5, last: 9, messages: 5 } as StreamDescription
-  const packets = (...seqs: number[]) => seqs.map((seq) => ({ seq }) as StreamMessage)
-  t.match(toPage(packets(5, 6), 5, complete), { start: 5, end: 6 })
-  t.throws(() => toPage([], 7, complete), /not caught up/)
-  t.throws(() => toPage([], 2, complete), /not caught up/)
-  t.throws(() => toPage([], { sinceMs: 10 }, { ...complete, lastMs: 10 }), /not caught up/)
-  t.throws(() => toPage(packets(7, 8), 6, complete), /not caught up/, 'only this replica lacks a message')
-  t.match(toPage(packets(7, 8), 5, complete), { start: 7, end: 8 }, 'this replica has expired messages earlier')
-  t.match(toPage(packets(5, 6), 2, complete), { start: 5, end: 6 }, 'older messages have expired')
-  t.match(toPage(packets(7, 8), 7, complete), { start: 7, end: 8 })
-  t.match(toPage(packets(7, 8), { sinceMs: 0 }, complete), { start: 7, end: 8 })
-  t.match(toPage(packets(6, 8, 9), 5, { ...complete, messages: 3 }), { start: 6, end: 6 }, 'a page ends at a deletion')
-  t.match(toPage([], 9, { ...complete, messages: 4 }), { start: 10, end: 9 }, 'the message may be deleted')
-  t.end()
+test('a page skips only messages that the leader lacks too, or that have expired', async (t) => {
+  const servers = await startNats(t)
+  const connection = await connect({ servers: servers.map(({ url }) => url) })
+  t.teardown(() => connection.close())
+  const manager = await jetstreamManager(connection)
+  const access = { nats: await loadNats(), connection, manager }
+  const hourMs = 3_600_000
+  await manager.streams.add({ name: stream, subjects: ['a'], max_age: hourMs * nanosPerMs })
+  for (let i = 0; i < 9; i++, await sleep(5)) await connection.request('a', '', { timeout: 10_000 })
+  await manager.streams.purge(stream, { seq: 5 })
+  const timeOf = async (seq: number) => ({ sinceMs: Number((await manager.streams.getMessage(stream, { seq }))?.time) })
+  const add = manager.consumers.add.bind(manager.consumers)
+  /** Reads as from a replica whose first message is `first`, and whose clock has advanced by `laterMs`. */
+  const scan = (from: StreamStart, first: number, laterMs = 0) => {
+    manager.consumers.add = async (name, { opt_start_time: _, ...config }) => ({
+      ...(await add(name, { ...config, ...createStartConfig(first) })),
+      created: new Date(Date.now() + laterMs).toISOString(),
+    })
+    return fetchPage({
+      ...access,
+      prefix: 'carillon',
+      tenant: 'main',
+      from,
+      until: 9,
+      channels: undefined,
+      bytes: 9000,
+    })
+  }
+  const behind = /not caught up/
+
+  t.match(await scan(2, 5), { start: 5, end: 9 }, 'older messages were deleted')
+  t.match(await scan(7, 7), { start: 7, end: 9 })
+  t.match(await scan(await timeOf(7), 7), { start: 7, end: 9 })
+  for (const from of [2, 5, 6, { sinceMs: 0 }, await timeOf(6)]) {
+    await t.rejects(scan(from, 7), behind, 'the replica lacks some messages')
+    await t.rejects(scan(from, 10, hourMs), behind, 'the replica lacks all messages')
+    t.match(await scan(from, 7, hourMs - 1000), { start: 7, end: 9 }, 'the replica has expired them first')
+  }
+  await t.rejects(scan(10, 10), behind, 'the leader lacks the newest messages')
+
+  await manager.streams.update(stream, { max_age: 0 })
+  await t.rejects(scan(5, 7, hourMs), behind, 'nothing expires without a maximum age')
+  for (const seq of [7, 9]) await manager.streams.deleteMessage(stream, seq)
+  t.match(await scan(5, 5), { start: 5, end: 6 }, 'a page ends at a deletion')
+  t.match(await scan(7, 7), { start: 8, end: 8 })
+  t.match(await scan(9, 9), { start: 10, end: 9 })
+  await t.rejects(scan(5, 6), behind, 'a deletion does not excuse other messages')
 })
 
 test('continues after the servers were away', async (t) => {
@@ -179,7 +211,7 @@ test('a page ends when its messages have exactly the size that was asked for', a
 
 test('the oldest messages can be read while each replica expires them on its own timer', async (t) => {
   const { servers, manager } = await startNatsCluster(t)
-  const config = { name: stream, subjects: ['a'], num_replicas: 3, max_age: 3000 * nanosPerMs }
+  const config = { name: stream, subjects: ['a'], num_replicas: 3, max_age: 5000 * nanosPerMs }
   await until('the stream exists', () => manager.streams.add(config).catch(() => undefined), 60_000)
   const connection = await connect({ servers: servers.map(({ url }) => url) })
   const publishing = setInterval(() => connection.publish('a'), 5)
