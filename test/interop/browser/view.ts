@@ -75,6 +75,8 @@ export const showInFirefox = (t: Pick<Test, 'teardown'>, url: string): void => {
 }
 
 const patience = 15_000
+/** The timeout for a first page load, which also starts browser processes. */
+const loadMs = 60_000
 
 /** The status page in a browser window. */
 export class View {
@@ -100,7 +102,9 @@ export class View {
       errors.push(`a dialog: ${dialog.message()}`)
       void dialog.dismiss()
     })
-    await page.goto(url)
+    // Two steps, so that a timeout shows whether the response or the rendering is missing.
+    await page.goto(url, { waitUntil: 'commit', timeout: loadMs })
+    await page.waitForLoadState('load', { timeout: loadMs })
     return new View(page, errors)
   }
 
