@@ -4,6 +4,7 @@
 // skips all other subjects, so it suits a quiet channel. A scan reads all consecutive messages through a temporary
 // consumer. A filtered consumer would be better than both, but NATS 2.9 can filter by only one subject, and a channel
 // needs two: its own, and the subject shared by batches for several channels.
+import { setTimeout as sleep } from 'node:timers/promises'
 import {
   deletedUpTo,
   type PageRange,
@@ -37,6 +38,8 @@ export const pageLimits = {
    * cheaper. It switches to that if the wanted messages lie close together.
    */
   probes: 8,
+  /** The delay before an unavailable consumer is tried again. A NATS 2.15 cluster may not route to a new one at once. */
+  retryMs: 50,
 }
 
 interface PageOptions extends NatsAccess, PageRange {
@@ -166,8 +169,9 @@ export const scanRaw = async (access: NatsAccess, stream: string, from: StreamSt
     num_replicas: 1,
   })
   try {
-    const messages = await pull(access, `${stream}.${name}`, limits)
+    const messages = (await pull(access, `${stream}.${name}`, limits)) ?? (await sleep(pageLimits.retryMs, []))
     const page = messages.length > 0 ? messages : await pull(access, `${stream}.${name}`, { batch: 1 })
+    if (!page) throw new Error('the consumer is unavailable')
     return { page, serverMs: Date.parse(created) }
   } finally {
     manager.consumers.delete(stream, name).catch(() => {})
@@ -176,24 +180,25 @@ export const scanRaw = async (access: NatsAccess, stream: string, from: StreamSt
 
 /**
  * Fetches the messages that a NATS pull consumer has ready. `consumer` has the form `<stream name>.<consumer name>`.
+ * Resolves with undefined if the consumer is unavailable, which must not be mistaken for the end of the stream.
  */
-const pull = ({ nats, connection }: NatsAccess, consumer: string, limits: PullLimits): Promise<readonly RawMessage[]> =>
-  new Promise((resolve, reject) => {
+const pull = ({ nats, connection }: NatsAccess, consumer: string, limits: PullLimits) =>
+  new Promise<readonly RawMessage[] | undefined>((resolve, reject) => {
     const inbox = nats.transport.createInbox()
     const messages: RawMessage[] = []
     let bytesLeft = limits.max_bytes ?? Number.POSITIVE_INFINITY
+    // NATS sends 404 or 408 when it has no more messages, and 409 when `max_bytes` is reached or the consumer is gone.
+    const endStatuses = limits.max_bytes ? [404, 408, 409] : [404, 408]
     const timer = setTimeout(() => end(new Error('the page took too long')), requestMs)
-    const end = (error?: Error | null): void => {
+    const end = (error?: Error | null, status?: number): void => {
       clearTimeout(timer)
       subscription.unsubscribe()
       if (error) reject(error)
-      else resolve(messages)
+      else resolve(!status || endStatuses.includes(status) ? messages : undefined)
     }
     const subscription = connection.subscribe(inbox, {
       callback: (error, message) => {
-        // End the pull on an error or a status message. NATS sends a status when it has no more messages, or when
-        // `max_bytes` is reached.
-        if (error || message.headers?.code) return end(error)
+        if (error || message.headers?.code) return end(error, message?.headers?.code)
         const delivered = parseReplySubject(message.reply)
         if (delivered) messages.push({ ...delivered, data: message.data })
         // Count the received bytes as NATS does, including subjects and headers, to detect the end of the pull request.

@@ -110,6 +110,14 @@ test('a page skips only messages that the leader lacks too, or that have expired
   t.match(await scan(7, 7), { start: 8, end: 8 })
   t.match(await scan(9, 9), { start: 10, end: 9 })
   await t.rejects(scan(5, 6), behind, 'a deletion does not excuse other messages')
+
+  const pull = connection.publish.bind(connection)
+  let unroutedPulls = 1
+  connection.publish = (subject, ...rest) =>
+    pull(subject.includes('.MSG.NEXT.') && unroutedPulls-- > 0 ? 'no.responders' : subject, ...rest)
+  t.match(await scan(5, 5), { start: 5 }, 'an unavailable consumer is tried again')
+  unroutedPulls = 2
+  await t.rejects(scan({ sinceMs: 0 }, 5), /unavailable/, 'and does not mean that the stream is empty')
 })
 
 test('continues after the servers were away', async (t) => {
