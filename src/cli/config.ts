@@ -145,6 +145,8 @@ function* findProblems(options: Options): Generator<string> {
     yield 'a single node loses its messages when it stops: run at least two nodes, and list their peer addresses in --join'
   if (jetstream === '' && observe.length === 0 && options.stateFile === '')
     yield 'bans, revocations and last values are lost when all nodes stop: set --state-file'
+  if (jetstream !== '' && options.jetstreamReplicas < 3)
+    yield 'streams do not tolerate the failure of a NATS server: set --jetstream-replicas 3'
   if (options.name === '') yield 'the node has no name: set --name to a value that is stable across restarts'
   if (isPlainRemote(jwksUrl))
     yield 'token verification keys are fetched without TLS, so an attacker could replace them: use https:// in --jwks-url'

@@ -51,7 +51,8 @@ const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<voi
   const where = tenant === allTenants ? 'all tenants' : `tenant ${tenant}`
   const [answered, missing] = [result.answered.join(', '), result.missing.join(', ')]
   await print(json ? JSON.stringify(result) : `${describe(user, flags)}, in ${where}.\nConfirmed by ${answered}.`)
-  if (ban && !result.saved) say('carillon: the ban is lost if all nodes stop: start them with --state-file to keep it')
+  if (ban && !result.saved)
+    say('carillon: the ban is lost if all nodes stop, unless they use --state-file or JetStream with file storage')
   const problems = [
     missing && `not confirmed by ${missing}. Those nodes apply the change when they rejoin.`,
     result.unsaved?.length && `not saved to disk by ${result.unsaved.join(', ')}. Read the logs of those nodes.`,

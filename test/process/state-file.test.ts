@@ -39,7 +39,10 @@ test('revoke warns if no node has a state file, and names the nodes that could n
   const folder = scratchFolder()
   const access = { auth: 'jwt', jwtSecret, secret } as const
   const a = await startNode(t, { ...access, name: 'a' })
-  t.match(await revoke(a.url, 'eve', '--ban', 'forever'), { code: 0, stderr: /lost if all nodes stop.*--state-file/ })
+  t.match(await revoke(a.url, 'eve', '--ban', 'forever'), {
+    code: 0,
+    stderr: /lost if all nodes stop.*--state-file or JetStream/,
+  })
   const joining = ['b', 'c'].map((name) =>
     startNode(t, { ...access, name, join: [a.address], stateFile: join(folder, name) }),
   )

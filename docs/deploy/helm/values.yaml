@@ -53,6 +53,7 @@ observers:
 
 jetstream:
   # servers makes the nodes store messages in NATS JetStream (experimental). Example: nats://nats:4222
+  # In production, also set the option jetstream-replicas to 3.
   servers: ""
 
 service:

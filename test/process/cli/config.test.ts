@@ -153,6 +153,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
     [{ jwksUrl: 'https://login.example/keys' }, '--jwt-audience'],
     [{ auth: 'trytond=http://10.0.0.9:8000' }, 'use https:// in --auth'],
     [{ corsOrigin: ['*'] }, '--cors-origin'],
+    [{ jetstream: 'nats://10.0.0.1:4222', jetstreamReplicas: 2 }, '--jetstream-replicas 3'],
     [{ apiKeyFile: join(folder, 'open') }, 'chmod 640'],
     [{ jetstreamTokenFile: join(folder, 'open') }, 'chmod 640'],
     [{ jetstreamCredentials: join(folder, 'open') }, 'chmod 640'],
@@ -163,6 +164,7 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
   }
   const good = { auth: 'jwt', name: 'a', join: ['10.0.0.2:7500'], publishRate: 100, stateFile: 'state' }
   t.equal(remediesFor({ ...good, jwtSecretFile: join(folder, 'key') }), '')
+  t.equal(remediesFor({ ...good, jetstream: 'nats://10.0.0.1:4222', jetstreamReplicas: 3 }), '')
   // It is valid for two days.
   const { cert: tlsCert } = new Authority(folder, 'ca').issue('a')
   t.match(remediesFor({ tlsCert }), /--tls-cert expires/)
