@@ -38,7 +38,7 @@ export const pageLimits = {
    * cheaper. It switches to that if the wanted messages lie close together.
    */
   probes: 8,
-  /** The delay before an unavailable consumer is tried again. A NATS 2.15 cluster may not route to a new one at once. */
+  /** The delay before a failed pull is retried. NATS 2.15 sometimes responds to a consumer's first pull with 503. */
   retryMs: 50,
 }
 
@@ -134,13 +134,15 @@ const scan = async (options: PageOptions): Promise<StreamPage> => {
   const start = page[0]?.seq ?? stream.last + 1
   const skipped =
     start > Math.max(fromSeq, stream.first) && (await manager.streams.getMessage(name, { seq: start - 1 }))
-  // Each server expires messages on its own timer, so the leader may have messages that expired during the scan.
-  // An empty page has no such excuse: the leader's last message may be newer than the scan.
+  // A page may skip messages that are about to expire, because a replica can expire them before the leader does.
+  // An empty page may not, because the skipped message could have been published after the scan.
   const maxAgeMs = info.config.max_age / nanosPerMs
   const expiredMs = maxAgeMs > 0 && page.length > 0 ? serverMs + requestMs - maxAgeMs : 0
   const isReplicaBehind = skipped && skipped.time.getTime() >= Math.max(sinceMs, expiredMs)
-  const isLeaderBehind = page.length === 0 && fromSeq > stream.last && stream.messages > 0
-  if (isReplicaBehind || isLeaderBehind) throw new Error('a server has not caught up with the stream yet')
+  // An empty page is also wrong if the leader has not reached `from` yet, or has stored a message since that time.
+  const expectsMessages = typeof from === 'number' ? from > stream.last : stream.lastMs >= sinceMs
+  const isWronglyEmpty = page.length === 0 && stream.messages > 0 && expectsMessages
+  if (isReplicaBehind || isWronglyEmpty) throw new Error('a server has not caught up with the stream yet')
   const messages = page
     .filter(({ seq }, i) => seq === start + i)
     .map(({ data, ...delivered }) => ({ ...delivered, batch: decodeBatch(data, tenant) }))

@@ -110,6 +110,8 @@ test('a page skips only messages that the leader lacks too, or that have expired
   t.match(await scan(7, 7), { start: 8, end: 8 })
   t.match(await scan(9, 9), { start: 10, end: 9 })
   await t.rejects(scan(5, 6), behind, 'a deletion does not excuse other messages')
+  await t.rejects(scan({ sinceMs: 0 }, 10), behind, 'nor an empty page of a read from a time')
+  t.match(await scan({ sinceMs: Date.now() + hourMs }, 10), { start: 10, end: 9 }, 'no message is that new')
 
   const pull = connection.publish.bind(connection)
   let unroutedPulls = 1
