@@ -7,10 +7,20 @@ import { type JetStreamOptions, type NatsAccess, requestMs } from './nats.js'
 import { pageLimits, scanRaw } from './pages.js'
 import { type Confirmation, formatStreamName, formatSubject, openStream, type TenantResult } from './streams.js'
 
-/** The JetStream error code for a write whose subject has another last message than expected. */
-const wrongLastSequence = 10071
+/** The JetStream error codes for a write whose subject has an unexpected last message, or another write in flight. */
+const conflicts: readonly unknown[] = [10071, 10164]
 /** The JetStream error codes for a stream or a message that exceeds a limit of the account or of the servers. */
 const noRoom: readonly unknown[] = [10002, 10023, 10027, 10028, 10047, 10113]
+
+/**
+ * Writes an empty marker message as a barrier: once it is confirmed, the stream's leader has applied all earlier writes.
+ * Returns the marker's sequence number, or nothing if NATS is full.
+ */
+const writeMarker = async ({ connection }: NatsAccess, subject: string): Promise<number | undefined> => {
+  const { seq, error } = (await connection.request(subject, '', { timeout: requestMs })).json<Confirmation>()
+  if (!seq && !noRoom.includes(error?.err_code)) throw new Error(error?.description)
+  return seq
+}
 
 /** Saves each value unless a later one is saved. Rejects if any value may still be unsaved. */
 export const saveValues = async (
@@ -19,10 +29,10 @@ export const saveValues = async (
   { tenant, ticket, values, expired, serverMs }: Extract<LogRequest, { type: 'save' }>,
 ): Promise<TenantResult> => {
   const { nats, connection, manager } = access
-  const prefix = options.jetstreamPrefix
-  const name = formatStreamName(prefix, valueTenantOf(tenant))
+  const [prefix, own] = [options.jetstreamPrefix, valueTenantOf(tenant)]
+  const name = formatStreamName(prefix, own)
   const find = async (channel: string) => {
-    const subject = formatSubject(prefix, valueTenantOf(tenant), channel)
+    const subject = formatSubject(prefix, own, channel)
     const last = await manager.streams.getMessage(name, { last_by_subj: subject })
     return { subject, seq: last?.seq ?? 0, saved: last && decodeValue(last.data, tenant) }
   }
@@ -32,21 +42,31 @@ export const saveValues = async (
     if (saved && (saved.message.lastValue?.untilMs ?? 0) <= serverMs)
       await manager.streams.deleteMessage(name, seq, false)
   }
-  const save = async (value: SavedValue): Promise<void> => {
+  /** Returns true if it had to write the value. */
+  const save = async (value: SavedValue, isRetry: boolean): Promise<boolean> => {
     const { subject, seq, saved } = await find(value.message.channel)
-    if (saved && !replaces(value, saved)) return
+    if (saved && !replaces(value, saved)) return false
+    if (isRetry && performance.now() > untilMs) throw new Error('other nodes keep writing the same last value')
     const headers = nats.transport.headers()
     headers.set('Nats-Expected-Last-Subject-Sequence', `${seq}`)
     const reply = await connection.request(subject, encodeValue(value), { timeout: requestMs, headers })
     const { error } = reply.json<Confirmation>()
-    if (error?.err_code === wrongLastSequence && performance.now() < untilMs) return save(value)
-    if (error) throw new Error(error.description)
+    if (error && !conflicts.includes(error.err_code)) throw new Error(error.description)
+    return !error || save(value, true)
   }
   // A deletion that fails is repeated by the next load.
   await Promise.allSettled(expired.map(drop))
-  if (values.length > 0) await openStream(access, options, { tenant: valueTenantOf(tenant), creates: true })
+  const stream = values.length > 0 && (await openStream(access, options, { tenant: own, creates: true }))
   const untilMs = performance.now() + requestMs
-  await Promise.all(values.map(save))
+  await Promise.all(values.map((value) => save(value, false)))
+  // On a replicated stream, NATS 2.9 compares before it replicates, so an older value that is in flight can still
+  // replace this one. See `findings/nats-compare-and-set-has-two-winners.sh`. Wait for such writes, and check again.
+  let unverified = stream && stream.replicas > 1 && connection.info?.version.startsWith('2.9.') ? values : []
+  while (unverified.length > 0) {
+    await writeMarker(access, formatSubject(prefix, own))
+    const written = await Promise.all(unverified.map((value) => save(value, true)))
+    unverified = unverified.filter((_, i) => written[i])
+  }
   return { type: 'saved', ticket }
 }
 
@@ -65,9 +85,7 @@ export const restoreValues = async (
   if (!stream) return { type: 'restored', epoch, values: [] }
   // Only a write shows where the stream ends, because a new leader responds to reads before it has applied its log.
   // While NATS is full, the leader's word must do.
-  const reply = await access.connection.request(formatSubject(prefix, own), '', { timeout: requestMs })
-  const { seq: marker, error } = reply.json<Confirmation>()
-  if (!marker && !noRoom.includes(error?.err_code)) throw new Error(error?.description)
+  const marker = await writeMarker(access, formatSubject(prefix, own))
   const last = marker || stream.last
   const { page } = await scanRaw(access, stream.name, from, { batch: pageLimits.scanned, max_bytes: options.pageBytes })
   if (

@@ -1,0 +1,114 @@
+// Concurrent saves of last values for the same channels, on real NATS servers.
+import { jetstreamManager } from '@nats-io/jetstream'
+import { connect, type Msg } from '@nats-io/transport-node'
+import tap, { type Test, test } from 'tap'
+import { decodeValue, encodeValue } from '../../../src/backend/jetstream/codec.js'
+import { type JetStreamOptions, loadNats } from '../../../src/backend/jetstream/nats.js'
+import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/streams.js'
+import { saveValues } from '../../../src/backend/jetstream/values.js'
+import { valueTenantOf } from '../../../src/core/channels/names.js'
+import type { SavedValue } from '../../../src/core/jetstream-messages.js'
+import { makeStreamId } from '../../../src/core/log/node-id.js'
+import { until } from '../../support/until.js'
+import { startNatsCluster } from './elections.js'
+import { type NatsServer, startNats } from './nats.js'
+
+tap.setTimeout(180_000)
+
+const tenant = 'main'
+const stream = formatStreamName('carillon', valueTenantOf(tenant))
+const subjectOf = (channel?: string): string => formatSubject('carillon', valueTenantOf(tenant), channel)
+
+const valueAt = (channel: string, offset: number): SavedValue => ({
+  stream: makeStreamId(1e12, 1),
+  offset,
+  storedMs: 1,
+  message: { tenant, channel, head: '', tail: '{}', lastValue: { untilMs: 2e12 } },
+})
+
+/** Connects to the servers as a node does, and creates the stream of saved values. */
+const open = async (t: Test, servers: readonly NatsServer[]) => {
+  const connection = await connect({ servers: servers.map(({ url }) => url) })
+  t.teardown(() => connection.close())
+  const access = {
+    nats: await loadNats(),
+    connection,
+    manager: await jetstreamManager(connection, { checkAPI: false }),
+  }
+  const options: Partial<JetStreamOptions> = {
+    jetstreamPrefix: 'carillon',
+    jetstreamReplicas: servers.length,
+    jetstreamStorage: 'file',
+    channelRetention: ['*=newest:1d'],
+  }
+  const request = { type: 'save', tenant, ticket: 1, expired: [], serverMs: 1 } as const
+  const save = (...values: SavedValue[]) => saveValues(access, options as JetStreamOptions, { ...request, values })
+  const readOffset = async (channel: string) => {
+    const last = await access.manager.streams.getMessage(stream, { last_by_subj: subjectOf(channel) })
+    return last && decodeValue(last.data, tenant)?.offset
+  }
+  const send = connection.request.bind(connection)
+  /** Calls `hook` before each request to `subject`. If it returns an error code, NATS seems to respond with that. */
+  const intercept = (subject: string, hook: () => Promise<number | undefined>): void => {
+    connection.request = async (to, ...rest) => {
+      const err_code = to === subject && (await hook())
+      return err_code ? ({ json: () => ({ error: { err_code, description: 'refused' } }) } as Msg) : send(to, ...rest)
+    }
+  }
+  const overwrite = async (value: SavedValue): Promise<undefined> => {
+    await send(subjectOf(value.message.channel), encodeValue(value), { timeout: 10_000 })
+  }
+  const pretendVersion = (version: string) =>
+    Object.defineProperty(connection, 'info', { value: { version }, configurable: true })
+  await until('the stream exists', () => save(valueAt('first', 1)).catch(() => undefined), 60_000)
+  return { save, readOffset, intercept, overwrite, pretendVersion }
+}
+
+test('three replicas', async (t) => {
+  const { servers } = await startNatsCluster(t)
+  const { save, readOffset, intercept, overwrite, pretendVersion } = await open(t, servers)
+
+  await t.test('the latest of several concurrent values is saved', async (t) => {
+    for (let latest = 10; latest <= 200; latest += 10) {
+      await Promise.all([0, 1, 2].map((older) => save(valueAt('a', latest - older), valueAt('b', latest + older - 2))))
+      t.strictSame([await readOffset('a'), await readOffset('b')], [latest, latest])
+    }
+  })
+
+  await t.test(
+    'on NATS 2.9, a value is saved again whenever an older write that was in flight replaces it',
+    async (t) => {
+      pretendVersion('2.9.10')
+      await save(valueAt('c', 9))
+      let late = 3
+      intercept(subjectOf(), async () => (late-- > 0 ? overwrite(valueAt('c', 1)) : undefined))
+      await save(valueAt('c', 9))
+      t.strictSame([await readOffset('c'), late], [9, -1])
+      late = Number.POSITIVE_INFINITY
+      await t.rejects(save(valueAt('c', 9)), /other nodes keep writing/)
+    },
+  )
+
+  await t.test('a save needs its marker only on NATS 2.9, and not while NATS is full', async (t) => {
+    intercept(subjectOf(), async () => 10002)
+    await t.resolves(save(valueAt('d', 1)))
+    intercept(subjectOf(), async () => 10077)
+    await t.rejects(save(valueAt('d', 2)), /refused/)
+    pretendVersion('2.10.0')
+    await t.resolves(save(valueAt('d', 3)))
+  })
+})
+
+test('a conflict is retried, but not forever, and no other error is', async (t) => {
+  const { save, readOffset, intercept } = await open(t, await startNats(t))
+  const errors = [10071, 10164]
+  intercept(subjectOf('a'), async () => errors.pop())
+  await save(valueAt('a', 1))
+  t.equal(await readOffset('a'), 1)
+  errors.push(10077)
+  await t.rejects(save(valueAt('a', 2)), /refused/)
+  intercept(subjectOf('a'), async () => 10071)
+  await t.rejects(save(valueAt('a', 2)), /other nodes keep writing/)
+  intercept(subjectOf(), async () => 10077)
+  await t.resolves(save(valueAt('a', 2)), 'a single replica needs no marker')
+})
