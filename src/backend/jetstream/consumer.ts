@@ -40,11 +40,20 @@ interface ConsumerOptions extends NatsAccess, Extract<LogRequest, { type: 'read'
   report(event: TenantResult): void
 }
 
-/** Converts the position at which to start reading a stream into NATS consumer settings. */
-export const createStartConfig = (from: StreamStart): Partial<ConsumerConfig> =>
-  typeof from === 'number'
+/**
+ * Returns the settings of an ephemeral consumer that starts at `from` and needs no acknowledgements. NATS deletes it
+ * after `inactiveMs` without a reader.
+ */
+export const createConsumerConfig = (from: StreamStart, inactiveMs = unusedMs): Partial<ConsumerConfig> => ({
+  ...(typeof from === 'number'
     ? { deliver_policy: 'by_start_sequence', opt_start_seq: Math.max(1, from) }
-    : { deliver_policy: 'by_start_time', opt_start_time: new Date(from.sinceMs).toISOString() }
+    : { deliver_policy: 'by_start_time', opt_start_time: new Date(from.sinceMs).toISOString() }),
+  ack_policy: 'none',
+  replay_policy: 'instant',
+  inactive_threshold: inactiveMs * nanosPerMs,
+  mem_storage: true,
+  num_replicas: 1,
+})
 
 /**
  * Reads a stream through an ephemeral push consumer, which the NATS server deletes when nobody listens. The server
@@ -76,22 +85,13 @@ export class StreamConsumer {
    */
   async start(): Promise<TenantResult> {
     const { manager, epoch, from } = this.#options
-    const {
-      name,
-      created,
-      delivered,
-      num_pending: pending,
-    } = await manager.consumers.add(this.#stream, {
-      ...createStartConfig(from),
+    const consumer = await manager.consumers.add(this.#stream, {
+      ...createConsumerConfig(from),
       deliver_subject: this.#subscription.getSubject(),
-      ack_policy: 'none',
-      replay_policy: 'instant',
       flow_control: true,
       idle_heartbeat: heartbeatMs * nanosPerMs,
-      inactive_threshold: unusedMs * nanosPerMs,
-      mem_storage: true,
-      num_replicas: 1,
     })
+    const { name, created, delivered, num_pending: pending } = consumer
     this.#name = name
     if (this.#closed) this.#delete()
     // Look up the stream's id again, because the stream may have been deleted and recreated since it was opened.

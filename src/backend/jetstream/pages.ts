@@ -14,7 +14,7 @@ import {
   unseenFrom,
 } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
-import { createStartConfig, type Delivered, parseReplySubject } from './consumer.js'
+import { createConsumerConfig, type Delivered, parseReplySubject } from './consumer.js'
 import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 import { formatStreamName, formatSubject, streamFrom } from './streams.js'
 
@@ -162,14 +162,7 @@ interface PullLimits {
  */
 export const scanRaw = async (access: NatsAccess, stream: string, from: StreamStart, limits: PullLimits) => {
   const { manager } = access
-  const { name, created } = await manager.consumers.add(stream, {
-    ...createStartConfig(from),
-    ack_policy: 'none',
-    replay_policy: 'instant',
-    inactive_threshold: 2 * requestMs * nanosPerMs,
-    mem_storage: true,
-    num_replicas: 1,
-  })
+  const { name, created } = await manager.consumers.add(stream, createConsumerConfig(from, 2 * requestMs))
   try {
     const messages = (await pull(access, `${stream}.${name}`, limits)) ?? (await sleep(pageLimits.retryMs, []))
     const page = messages.length > 0 ? messages : await pull(access, `${stream}.${name}`, { batch: 1 })

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
-import { createStartConfig, parseReplySubject } from '../../../src/backend/jetstream/consumer.js'
+import { createConsumerConfig, parseReplySubject } from '../../../src/backend/jetstream/consumer.js'
 import { loadNats, nanosPerMs } from '../../../src/backend/jetstream/nats.js'
 import { fetchPage } from '../../../src/backend/jetstream/pages.js'
 import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
@@ -78,7 +78,7 @@ test('a page skips only messages that the leader lacks too, or that have expired
   /** Reads as from a replica whose first message is `first`, and whose clock has advanced by `laterMs`. */
   const scan = (from: StreamStart, first: number, laterMs = 0) => {
     manager.consumers.add = async (name, { opt_start_time: _, ...config }) => ({
-      ...(await add(name, { ...config, ...createStartConfig(first) })),
+      ...(await add(name, { ...config, ...createConsumerConfig(first) })),
       created: new Date(Date.now() + laterMs).toISOString(),
     })
     return fetchPage({
