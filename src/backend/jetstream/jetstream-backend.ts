@@ -20,6 +20,7 @@ import { decodeAnnouncement, encodeAnnouncement } from './codec.js'
 import { StreamConsumer } from './consumer.js'
 import {
   connectionOptions,
+  hasUnsafeReplication,
   type JetStreamOptions,
   loadNats,
   type Nats,
@@ -52,7 +53,6 @@ interface JetStreamDependencies extends BackendOptions {
  */
 class JetStreamBackend implements Backend {
   readonly counters = {}
-  readonly warnings = []
   readonly founds = true
   readonly #dependencies: JetStreamDependencies
   readonly #consumers = new Map<string, StreamConsumer>()
@@ -67,6 +67,11 @@ class JetStreamBackend implements Backend {
   constructor(dependencies: JetStreamDependencies) {
     this.#dependencies = dependencies
     this.#secrets = dependencies
+  }
+
+  get warnings(): readonly string[] {
+    const isUnsafe = hasUnsafeReplication(this.#connection, this.#dependencies.options.jetstreamReplicas)
+    return isUnsafe ? ['NATS 2.9 can corrupt replicated streams after a crash: upgrade NATS to 2.10.27 or later'] : []
   }
 
   /** Nodes on JetStream have no peers, so there is no peer port. */

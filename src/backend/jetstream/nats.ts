@@ -24,6 +24,14 @@ export const nanosPerMs = 1_000_000
 /** The timeout for a request to the JetStream API. */
 export const requestMs = 3000
 
+/**
+ * True for a replicated stream on NATS 2.9. It can confirm two conflicting writes, and its replicas can diverge after a
+ * crash. See `nats-compare-and-set-has-two-winners.sh` and `nats-replicas-diverge-after-refused-writes.sh` in
+ * `findings/`.
+ */
+export const hasUnsafeReplication = (connection: Transport.NatsConnection | undefined, replicas = 1): boolean =>
+  replicas > 1 && Boolean(connection?.info?.version.startsWith('2.9.'))
+
 const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
 
 /** Imports the optional NATS packages. Tests pass their own `load` function. */

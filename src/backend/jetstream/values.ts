@@ -3,7 +3,7 @@
 import { valueTenantOf } from '../../core/channels/names.js'
 import { type LogRequest, replaces, type SavedValue } from '../../core/jetstream-messages.js'
 import { decodeValue, encodeValue } from './codec.js'
-import { type JetStreamOptions, type NatsAccess, requestMs } from './nats.js'
+import { hasUnsafeReplication, type JetStreamOptions, type NatsAccess, requestMs } from './nats.js'
 import { pageLimits, scanRaw } from './pages.js'
 import { type Confirmation, formatStreamName, formatSubject, openStream, type TenantResult } from './streams.js'
 
@@ -43,28 +43,30 @@ export const saveValues = async (
       await manager.streams.deleteMessage(name, seq, false)
   }
   /** Returns true if it had to write the value. */
-  const save = async (value: SavedValue, isRetry: boolean): Promise<boolean> => {
+  const save = async (value: SavedValue): Promise<boolean> => {
     const { subject, seq, saved } = await find(value.message.channel)
     if (saved && !replaces(value, saved)) return false
-    if (isRetry && performance.now() > untilMs) throw new Error('other nodes keep writing the same last value')
+    if (performance.now() > untilMs) throw new Error('saving a last value took too long')
     const headers = nats.transport.headers()
-    headers.set('Nats-Expected-Last-Subject-Sequence', `${seq}`)
+    // NATS 2.9 checks for an empty subject only after replication, where a refusal can make its replicas diverge.
+    if (seq > 0 || !isUnsafe) headers.set('Nats-Expected-Last-Subject-Sequence', `${seq}`)
     const reply = await connection.request(subject, encodeValue(value), { timeout: requestMs, headers })
     const { error } = reply.json<Confirmation>()
     if (error && !conflicts.includes(error.err_code)) throw new Error(error.description)
-    return !error || save(value, true)
+    return !error || save(value)
   }
   // A deletion that fails is repeated by the next load.
   await Promise.allSettled(expired.map(drop))
-  const stream = values.length > 0 && (await openStream(access, options, { tenant: own, creates: true }))
+  const stream = values.length > 0 ? await openStream(access, options, { tenant: own, creates: true }) : undefined
+  const isUnsafe = hasUnsafeReplication(connection, stream?.replicas)
   const untilMs = performance.now() + requestMs
-  await Promise.all(values.map((value) => save(value, false)))
-  // On a replicated stream, NATS 2.9 compares before it replicates, so an older value that is in flight can still
-  // replace this one. See `findings/nats-compare-and-set-has-two-winners.sh`. Wait for such writes, and check again.
-  let unverified = stream && stream.replicas > 1 && connection.info?.version.startsWith('2.9.') ? values : []
+  await Promise.all(values.map(save))
+  // NATS 2.9 ignores writes in flight when it compares, so an older value can still replace this one. Wait for such
+  // writes, and check again.
+  let unverified = isUnsafe ? values : []
   while (unverified.length > 0) {
     await writeMarker(access, formatSubject(prefix, own))
-    const written = await Promise.all(unverified.map((value) => save(value, true)))
+    const written = await Promise.all(unverified.map(save))
     unverified = unverified.filter((_, i) => written[i])
   }
   return { type: 'saved', ticket }

@@ -3,6 +3,7 @@ import { jetstreamManager } from '@nats-io/jetstream'
 import { connect, type Msg } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { decodeValue, encodeValue } from '../../../src/backend/jetstream/codec.js'
+import { createConsumerConfig } from '../../../src/backend/jetstream/consumer.js'
 import { type JetStreamOptions, loadNats } from '../../../src/backend/jetstream/nats.js'
 import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/streams.js'
 import { saveValues } from '../../../src/backend/jetstream/values.js'
@@ -10,10 +11,11 @@ import { valueTenantOf } from '../../../src/core/channels/names.js'
 import type { SavedValue } from '../../../src/core/jetstream-messages.js'
 import { makeStreamId } from '../../../src/core/log/node-id.js'
 import { until } from '../../support/until.js'
-import { startNatsCluster } from './elections.js'
+import { leaderOf, startNatsCluster } from './elections.js'
 import { type NatsServer, startNats } from './nats.js'
 
 tap.setTimeout(180_000)
+tap.jobs = 2
 
 const tenant = 'main'
 const stream = formatStreamName('carillon', valueTenantOf(tenant))
@@ -28,7 +30,7 @@ const valueAt = (channel: string, offset: number): SavedValue => ({
 
 /** Connects to the servers as a node does, and creates the stream of saved values. */
 const open = async (t: Test, servers: readonly NatsServer[]) => {
-  const connection = await connect({ servers: servers.map(({ url }) => url) })
+  const connection = await connect({ servers: servers.map(({ url }) => url), reconnectTimeWait: 100 })
   t.teardown(() => connection.close())
   const access = {
     nats: await loadNats(),
@@ -85,9 +87,16 @@ test('three replicas', async (t) => {
       await save(valueAt('c', 9))
       t.strictSame([await readOffset('c'), late], [9, -1])
       late = Number.POSITIVE_INFINITY
-      await t.rejects(save(valueAt('c', 9)), /other nodes keep writing/)
+      await t.rejects(save(valueAt('c', 9)), /took too long/)
     },
   )
+
+  await t.test('a slow save does not replace a later value', async (t) => {
+    await save(valueAt('e', 1))
+    intercept(subjectOf('e'), () => overwrite(valueAt('e', 3)))
+    await save(valueAt('e', 2))
+    t.equal(await readOffset('e'), 3)
+  })
 
   await t.test('a save needs its marker only on NATS 2.9, and not while NATS is full', async (t) => {
     intercept(subjectOf(), async () => 10002)
@@ -99,6 +108,39 @@ test('three replicas', async (t) => {
   })
 })
 
+test('replicas agree after concurrent first values and a crash', async (t) => {
+  const { servers, manager } = await startNatsCluster(t)
+  const { save, readOffset } = await open(t, servers)
+  for (const channel of 'abcde') {
+    await Promise.all([3, 2, 1].map((offset) => save(valueAt(channel, offset))))
+    t.equal(await readOffset(channel), 3)
+  }
+  for (let offset = 4; offset < 20; offset++) await save(valueAt('a', offset))
+  const leader = await leaderOf(manager, servers, stream)
+  const follower = servers.find((server) => server !== leader) as NatsServer
+  await follower.end('SIGKILL').then(() => follower.start())
+  await until('a value is saved', () => save(valueAt('last', 1)).catch(() => undefined), 60_000)
+
+  // NATS places each consumer on a random replica.
+  const seqs = new Map<string | undefined, number>()
+  const askReplica = async (): Promise<boolean> => {
+    const config = { ...createConsumerConfig(1), filter_subject: subjectOf('last') }
+    const { name, cluster } = await manager.consumers.add(stream, config)
+    const message = await (await manager.jetstream().consumers.get(stream, name)).next({ expires: 1000 })
+    if (message) seqs.set(cluster?.leader, message.seq)
+    return seqs.size === servers.length
+  }
+  await until('each replica has the value', () => askReplica().catch(() => false), 60_000)
+  t.equal(new Set(seqs.values()).size, 1, 'under the same sequence number')
+})
+
+test('a slow save does not replace a later first value', async (t) => {
+  const { save, readOffset, intercept, overwrite } = await open(t, await startNats(t))
+  intercept(subjectOf('a'), () => overwrite(valueAt('a', 2)))
+  await save(valueAt('a', 1))
+  t.equal(await readOffset('a'), 2)
+})
+
 test('a conflict is retried, but not forever, and no other error is', async (t) => {
   const { save, readOffset, intercept } = await open(t, await startNats(t))
   const errors = [10071, 10164]
@@ -108,7 +150,7 @@ test('a conflict is retried, but not forever, and no other error is', async (t) 
   errors.push(10077)
   await t.rejects(save(valueAt('a', 2)), /refused/)
   intercept(subjectOf('a'), async () => 10071)
-  await t.rejects(save(valueAt('a', 2)), /other nodes keep writing/)
+  await t.rejects(save(valueAt('a', 2)), /took too long/)
   intercept(subjectOf(), async () => 10077)
   await t.resolves(save(valueAt('a', 2)), 'a single replica needs no marker')
 })

@@ -1,4 +1,5 @@
 // Last values, bans and ages on real NATS servers. test/core/jetstream/values.slow.test.ts has the exact rules.
+import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/streams.js'
 import { valueTenantOf } from '../../../src/core/channels/names.js'
@@ -45,6 +46,9 @@ test('bans and last values survive a stop of all nodes and servers, after their 
   t.match(await a.bus.revoke('eve', { ban: 'forever' }), { missing: { length: 0 } })
   const values = await a.readValues()
   t.equal(values.length, 1201)
+  const connection = await connect({ servers: servers.map(({ url }) => url) })
+  t.equal(/upgrade NATS/.test(`${a.node.status().warnings}`), connection.info?.version.startsWith('2.9.'))
+  await connection.close()
   for (const { bus, node } of [a, b]) await bus.close().then(() => node.close())
   for (const tenant of ['main', revocationTenant]) await manager.streams.purge(formatStreamName('carillon', tenant))
   await Promise.all(servers.map((server) => server.end('SIGTERM')))
@@ -61,6 +65,7 @@ test('a stream keeps its identity if NATS changes its creation time, but not if 
   const manager = await manage(t, [server])
   const names = ['main', revocationTenant].map((tenant) => formatStreamName('carillon', tenant))
   const first = await start(t, [server], 'first')
+  t.notMatch(`${first.node.status().warnings}`, 'upgrade NATS', 'a single server of any version is fine')
   const { id } = await first.bus.publish('sensor:1', { n: 1 })
   await first.bus.revoke('eve', { ban: 'forever' })
   await first.bus.close().then(() => first.node.close())
