@@ -61,16 +61,19 @@ class JetStreamBackend implements Backend {
   #connection: NatsConnection | undefined
   /** The NATS connection and its API clients. Undefined while this node is not connected. */
   #access: NatsAccess | undefined
+  /** The highest replica count of the option and of the opened streams, which may have been created with another. */
+  #replicas: number
   #closed = false
   #timer: NodeJS.Timeout | undefined
 
   constructor(dependencies: JetStreamDependencies) {
     this.#dependencies = dependencies
     this.#secrets = dependencies
+    this.#replicas = dependencies.options.jetstreamReplicas
   }
 
   get warnings(): readonly string[] {
-    const isUnsafe = hasUnsafeReplication(this.#connection, this.#dependencies.options.jetstreamReplicas)
+    const isUnsafe = hasUnsafeReplication(this.#connection, this.#replicas)
     return isUnsafe ? ['NATS 2.9 can corrupt replicated streams after a crash: upgrade NATS to 2.10.27 or later'] : []
   }
 
@@ -219,6 +222,7 @@ class JetStreamBackend implements Backend {
     } catch (error) {
       result = createFailure(request, messageOf(error))
     }
+    if (result.type === 'opened') this.#replicas = Math.max(this.#replicas, result.stream?.replicas ?? 1)
     report(result)
   }
 

@@ -46,9 +46,6 @@ test('bans and last values survive a stop of all nodes and servers, after their 
   t.match(await a.bus.revoke('eve', { ban: 'forever' }), { missing: { length: 0 } })
   const values = await a.readValues()
   t.equal(values.length, 1201)
-  const connection = await connect({ servers: servers.map(({ url }) => url) })
-  t.equal(/upgrade NATS/.test(`${a.node.status().warnings}`), connection.info?.version.startsWith('2.9.'))
-  await connection.close()
   for (const { bus, node } of [a, b]) await bus.close().then(() => node.close())
   for (const tenant of ['main', revocationTenant]) await manager.streams.purge(formatStreamName('carillon', tenant))
   await Promise.all(servers.map((server) => server.end('SIGTERM')))
@@ -58,6 +55,16 @@ test('bans and last values survive a stop of all nodes and servers, after their 
   const reply = await askAnew(later.node.http.port, '/main/bus/publish', { channel: 'a', message: {} }, token)
   t.match(reply, { status: 401, text: /banned/ })
   t.strictSame(await later.readValues(), values)
+})
+
+test('nodes report replicated streams on NATS 2.9, whether they would create them or find them', async (t) => {
+  const { servers } = await startNatsCluster(t)
+  const connection = await connect({ servers: servers.map(({ url }) => url) })
+  t.teardown(() => connection.close())
+  for (const jetstreamReplicas of [3, 1]) {
+    const { node } = await start(t, servers, `with-${jetstreamReplicas}`, { jetstreamReplicas })
+    t.equal(/upgrade NATS/.test(`${node.status().warnings}`), connection.info?.version.startsWith('2.9.'))
+  }
 })
 
 test('a stream keeps its identity if NATS changes its creation time, but not if it is created again', async (t) => {
