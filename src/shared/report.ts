@@ -92,7 +92,7 @@ export const reportLevels = {
   config_mismatch: 'warn',
   /** The last member has stopped without a state file, so bans and last values are lost. */
   state_discarded: 'warn',
-  /** A JetStream stream cannot be read. */
+  /** A JetStream stream cannot be read. The node retries. */
   stream_lost: 'warn',
   /** A JetStream stream was deleted or replaced. Its subscribers receive a gap. */
   stream_replaced: 'warn',
