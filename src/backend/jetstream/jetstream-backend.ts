@@ -61,7 +61,7 @@ class JetStreamBackend implements Backend {
   #connection: NatsConnection | undefined
   /** The NATS connection and its API clients. Undefined while this node is not connected. */
   #access: NatsAccess | undefined
-  /** The highest replica count of the option and of the opened streams, which may have been created with another. */
+  /** `--jetstream-replicas`, or more if this node has opened an existing stream that has more replicas. */
   #replicas: number
   #closed = false
   #timer: NodeJS.Timeout | undefined

@@ -14,7 +14,7 @@ const noRoom: readonly unknown[] = [10002, 10023, 10027, 10028, 10047, 10113]
 
 /**
  * Writes an empty marker message as a barrier: once it is confirmed, the stream's leader has applied all earlier writes.
- * Returns the marker's sequence number, or nothing if NATS is full.
+ * Returns the marker's sequence number, which is 0 or undefined if NATS is full.
  */
 const writeMarker = async ({ connection }: NatsAccess, subject: string): Promise<number | undefined> => {
   const { seq, error } = (await connection.request(subject, '', { timeout: requestMs })).json<Confirmation>()
@@ -42,13 +42,14 @@ export const saveValues = async (
     if (saved && (saved.message.lastValue?.untilMs ?? 0) <= serverMs)
       await manager.streams.deleteMessage(name, seq, false)
   }
-  /** Returns true if it had to write the value. */
+  /** Writes a value and returns true, or returns false if the stream already has this value or a later one. */
   const save = async (value: SavedValue): Promise<boolean> => {
     const { subject, seq, saved } = await find(value.message.channel)
     if (saved && !replaces(value, saved)) return false
     if (performance.now() > untilMs) throw new Error('saving a last value took too long')
     const headers = nats.transport.headers()
-    // NATS 2.9 checks for an empty subject only after replication, where a refusal can make its replicas diverge.
+    // On a NATS 2.9 cluster, write a channel's first value (`seq` is 0) without compare-and-set. NATS would refuse a
+    // conflicting first write only after replicating it, which can make the replicas diverge after a crash.
     if (seq > 0 || !isUnsafe) headers.set('Nats-Expected-Last-Subject-Sequence', `${seq}`)
     const reply = await connection.request(subject, encodeValue(value), { timeout: requestMs, headers })
     const { error } = reply.json<Confirmation>()
