@@ -233,9 +233,11 @@ export const store = async (
   try {
     const reply = await connection.request(subject, data, { timeout: confirmMs, headers })
     const { seq, error }: Confirmation = reply.json()
-    if (seq !== undefined) return { type: 'stored', ticket, seq }
+    // NATS sends the sequence number 0 with an error.
+    if (seq) return { type: 'stored', ticket, seq }
     const reason = error?.description ?? 'NATS has refused it'
-    return error?.err_code === tooLarge ? refused(reason) : failed(reason)
+    // Other errors leave the outcome unknown: NATS also refuses a message whose duplicate it is still replicating.
+    return error?.err_code === tooLarge ? refused(reason) : failed(reason, false)
   } catch (error) {
     const isNobody = error instanceof nats.transport.RequestError && error.isNoResponders()
     return isNobody ? failed('no NATS server has the stream') : failed(messageOf(error), false)

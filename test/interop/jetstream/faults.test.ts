@@ -13,6 +13,7 @@ import { pollAt, publishTo } from '../../backend/conformance/live.js'
 import type { Page } from '../../backend/conformance/world.js'
 import { checkKeyConflicts, conflictSecret } from '../../support/key-conflicts.js'
 import { ask } from '../../support/request.js'
+import { askAnew } from '../../support/started-node.js'
 import { publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
@@ -264,4 +265,16 @@ test('subscribers get a gap when a server has lost its newest messages, as in a 
   const page = await read(later, cursor)
   t.match(page, { gap: 'unknown_cursor', texts: { length: 2 } }, 'a node that never had the lost messages')
   t.match(await read(later, page.cursor), { texts: { length: 0 }, gap: undefined }, 'it is told once')
+})
+
+test('a publish that the stream refuses fails with the reason from NATS', async (t) => {
+  const servers = await startNats(t)
+  const manager = await manage(t, servers)
+  const node = await startNode(t, { jetstream: urlsOf(servers) })
+  await until('the node is ready', () => node.ready)
+  const send = (text: string) => askAnew(node.http.port, '/main/bus/publish', { channel: 'a', message: { text } })
+  t.match(await send('small'), { status: 200 })
+  await manager.streams.update(stream, { max_msg_size: 1000 })
+  t.match(await send('x'.repeat(2000)), { status: 413, text: /too_large/ })
+  t.match(await send('small'), { status: 200 })
 })
