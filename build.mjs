@@ -113,22 +113,10 @@ const bundleExecutable = async () => {
   )
 }
 
-/** Properties that only the client's own code uses, and never as a string. Shortening them saves 4 % of its bundle. */
-const internalNames = `
-  askForNewer avoidUntilMs awaitedCall awaitsState backoffMs batchCount batchMs batchSize budgetMs
-  canRenew closeMs connectByMs endMs endsRoutinely failureOf fallBack freshMs hasAppealed
-  hasHealthy hasObserverFor hasReachedPresent hasRenewed hintMs inDoubt isCaughtUp isDue isEmpty isFromNode isFull
-  isInPage isLive isOpen isOutdated isOver isOverfull isOverloaded isPinged isRefusal isRemoved isRenumbered isReturn
-  isState isStream isTimeout lacksList limitMs limitSilence measureUpload nodesMax openSocket pageReturns perSuccess
-  provenSize queueCount queueSize reachPresent redirectedTo refillMs requestChecksMs reserveRetry
-  retriesWithNewerToken retryMs scanRate setPage sinceMs socketChecksMs steadyMs takeList timedOut timeoutMultiplier
-  timeoutMultiplierMax toProbe updateSocket uploadRate wakeAt wantsClients wasAccepted wasServed withText`
-
 const bundleForBrowsers = async () => {
   const options = { bundle: true, minify: true, target: 'es2022' }
-  const mangleProps = new RegExp(`^(${internalNames.trim().split(/\s+/).join('|')})$`)
   const client = { entryPoints: ['src/client/browser.ts'], format: 'esm', outfile: 'dist/client/carillon.js' }
-  await emit({ ...options, ...client, mangleProps })
+  await emit({ ...options, ...client })
   const names = ['page', 'example'].flatMap((name) => ['ts', 'css', 'html'].map((type) => `${name}.${type}`))
   const entryPoints = [...names, 'report.css'].map((name) => join(pages, name))
   await emit({ ...options, entryPoints, loader: { '.html': 'copy' }, outdir: 'dist/page' })
