@@ -285,14 +285,18 @@ test('the package, as it would be published', async (t) => {
   })
 
   await t.test('has types that compile without optional packages, whichever way a project looks for them', (t) => {
-    for (const name of ['@nats-io', 'pg', 'socket.io']) t.notOk(existsSync(join(folder, 'node_modules', name)), name)
-    writeFileSync(join(folder, 'main.ts'), typed)
+    for (const name of ['@nats-io', '@types/node', 'pg', 'socket.io'])
+      t.notOk(existsSync(join(folder, 'node_modules', name)), name)
     const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc')
-    for (const module of ['nodenext', 'preserve']) {
-      const args = [tsc, '--noEmit', '--strict', '--target', 'es2022', '--module', module, 'main.ts']
+    const compiles = (source: string, module: string, ...flags: string[]): void => {
+      writeFileSync(join(folder, 'main.ts'), source)
+      const args = [tsc, '--noEmit', '--strict', '--target', 'es2022', '--module', module, ...flags, 'main.ts']
       const { status, stdout } = spawnSync(process.execPath, args, { cwd: folder, encoding: 'utf8' })
-      t.match({ status, stdout }, { status: 0, stdout: '' }, module)
+      t.strictSame({ status, stdout }, { status: 0, stdout: '' }, module)
     }
+    compiles("export { connect } from 'carillon/client'", 'nodenext')
+    for (const module of ['nodenext', 'preserve'])
+      compiles(typed, module, '--typeRoots', join(checkout, 'node_modules/@types'), '--types', 'node')
     t.end()
   })
 })
