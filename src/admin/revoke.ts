@@ -49,10 +49,11 @@ const unconfirmed = createErrorResponse(
   { unknown: true },
 )
 
-const fields = new Fields<{ user: string; ban: string; key: string }, undefined>(
-  { user: readUser, ban: (reader) => readString(reader, 'ban'), key: (reader) => readString(reader, 'key') },
-  { subject: 'subject was renamed to user' },
-)
+const fields = new Fields<{ user: string; ban: string; key: string }, undefined>({
+  user: readUser,
+  ban: (reader) => readString(reader, 'ban'),
+  key: (reader) => readString(reader, 'key'),
+})
 
 /** Returns the end of a ban, in milliseconds since 1970. */
 const parseBan = (ban: string, atMs: number): number => {

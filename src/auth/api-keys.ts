@@ -45,7 +45,6 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
     const [name = '', value] = setting.split(/=(.*)/s)
     const isList = (lists as readonly string[]).includes(name)
     const isKnown = value === undefined ? switches.includes(name) : value !== '' && (isList || name === 'name')
-    if (name === 'databases') refuse('has the setting databases, which was renamed to tenants')
     if (!isKnown)
       refuse(`may have only ${lists.join('=LIST, ')}=LIST, ${switches.join(', ')} and name=TEXT after the key`)
     if (hiddenSetting.test(setting)) refuse(`has another setting inside ${name}: separate settings by spaces`)

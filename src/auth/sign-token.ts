@@ -72,7 +72,6 @@ export const signToken = async (
   if (typeof key !== 'string' && !(key instanceof KeyObject))
     throw new TypeError('the key must be the secret as a string, or a private KeyObject')
   if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')
-  if ('databases' in claims) throw new TypeError('the claim databases was renamed to tenants')
   const iat = Math.floor(Date.now() / 1000)
   const all = { iat, exp: iat + Math.ceil(expiresIn), ...claims }
   return sign(all, typeof key === 'string' ? parseFirstSecret(key) : key, keyId === undefined ? {} : { kid: keyId })

@@ -1,6 +1,6 @@
 // The `carillon` program: the list of commands, and the translation of their errors into messages and exit statuses.
 import { type Command, CommanderError, type OutputConfiguration } from 'commander'
-import { refuseRenamedVariables, renamedKeys } from '../config/sources.js'
+import { refuseRenamedVariables } from '../config/sources.js'
 import { version } from '../runtime/version.js'
 import { BusError } from '../shared/errors.js'
 import { createCommand, helpLayout } from './flags.js'
@@ -52,13 +52,6 @@ const neededFor = (word: string, all: Commands): Commands => {
   return entry && word !== 'completion' ? Object.fromEntries([entry]) : all
 }
 
-/** Gives Commander's errors the prefix of all other errors, and names the replacement of a renamed flag. */
-const rewordError = (error: string): string => {
-  const [, old = ''] = /^error: unknown option '--([\w-]+)/.exec(error) ?? []
-  if (renamedKeys.has(old)) return `carillon: --${old} was renamed to --${renamedKeys.get(old)}\n`
-  return error.replace(/^error:/, 'carillon:')
-}
-
 /**
  * Builds the Commander program. On wrong usage, parsing prints an error to `output` and throws CommanderError instead
  * of exiting. Errors of the commands themselves are thrown, too.
@@ -69,7 +62,7 @@ export const program = async (wanted = commands, output: OutputConfiguration = {
     .version(version, '-V, --version', 'print the version')
     .helpOption('-h, --help', 'show help')
     .exitOverride()
-    .configureOutput({ outputError: (error, write) => write(rewordError(error)), ...output })
+    .configureOutput({ outputError: (error, write) => write(error.replace(/^error:/, 'carillon:')), ...output })
     .hook('preAction', () => refuseRenamedVariables(process.env))
     .configureHelp(helpLayout)
     .commandsGroup('Other commands:')

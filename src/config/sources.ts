@@ -8,7 +8,6 @@ import { messageOf } from '../runtime/error-message.js'
 import { readTextSync } from '../runtime/text-file.js'
 import { BusError } from '../shared/errors.js'
 import { type OptionName, type Options, optionNames, specOf } from './options.js'
-import { renamedOptions } from './renamed.js'
 import { brokenRule, didYouMean, isSensitive, parseOption, refuse, resolveOptions } from './validate.js'
 
 export type Environment = { readonly [name: string]: string | undefined }
@@ -80,15 +79,13 @@ const findLine = (key: string, text: string): string => {
   return index < 0 ? '' : ` line ${index + 1}:`
 }
 
-/** The old and new names of the renamed flags and file keys, without dashes in front. */
-export const renamedKeys: ReadonlyMap<string, string> = new Map([
-  ...[...renamedOptions].map(([old, name]) => [kebab(old), kebab(name)] as const),
-  ...Object.entries({ databases: 'tenants', subject: 'user', 'min-copies': 'min-replicas' }),
-])
-
-/** Throws BusError `bad_option` if the variable of a renamed option is set. */
+/**
+ * Throws BusError `bad_option` for a variable of 1.0.0-rc.1 that is unsafe to ignore. Without it, a node would have no
+ * quorum or trust cached credentials for longer, and a command would use another tenant.
+ */
 export const refuseRenamedVariables = (environment: Environment): void => {
-  for (const [old, name] of renamedOptions)
+  const renamed = { minMembers: 'quorum', authCache: 'authCacheTtl', jwksCache: 'jwksCacheTtl', database: 'tenant' }
+  for (const [old, name] of Object.entries(renamed))
     if (toVariableName(old) in environment) refuse(toVariableName(old), `was renamed to ${toVariableName(name)}`)
 }
 
@@ -100,7 +97,6 @@ const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
  */
 const findOption = (key: string, location: string): OptionName => {
   const name = byKey.get(key)
-  if (renamedKeys.has(key)) throw badOption(`${location} ${key} was renamed to ${renamedKeys.get(key)}`)
   if (!name) throw badOption(`${location} ${key} is not an option${didYouMean(key, [...byKey.keys()])}`)
   if (!specOf(name).secret) return name
   throw badOption(`${location} ${key} is a secret and must not be in the config file: use ${key}-file`)

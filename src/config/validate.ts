@@ -16,7 +16,6 @@ import {
   type Spec,
   specOf,
 } from './options.js'
-import { renamedOptions } from './renamed.js'
 
 type Range = Pick<Spec, 'min' | 'max'>
 
@@ -327,7 +326,6 @@ const refuseContradictions = (options: Options): void => {
 export const resolveOptions = (given: Partial<Options>): Options => {
   const entries = Object.entries(given).filter(([, value]) => value !== undefined) as [OptionName, unknown][]
   for (const [name, value] of entries) {
-    if (renamedOptions.has(name)) refuse(name, `was renamed to ${renamedOptions.get(name)}`)
     if (!optionNames.includes(name))
       refuse(name, `is not an option${didYouMean(name, optionNames) || `; there are ${optionNames.join(', ')}`}`)
     const rule = brokenRule(name, value)

@@ -6,9 +6,6 @@ export const refuse = (message: string): never => {
   throw new BusError('bad_request', message)
 }
 
-/** The former names of request fields. They are refused, because ignoring `min_copies` would weaken durability. */
-const renamed = { min_copies: 'min_replicas', settled: 'acked_below', visit: 'presence_session' }
-
 type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 
 /**
@@ -18,7 +15,7 @@ type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 export class Fields<Values extends object, Source> {
   readonly names: readonly string[]
   readonly #readers: readonly FieldReader<unknown, Source>[]
-  readonly #refused: readonly (readonly [name: string, message: string])[]
+  readonly #refused: [name: string, message: string][]
 
   /**
    * `refused` maps each forbidden JSON property to the error message that a request with that property gets. Other
@@ -32,11 +29,9 @@ export class Fields<Values extends object, Source> {
   ) {
     this.names = Object.keys(readers)
     this.#readers = Object.values(readers)
-    const former = Object.entries(renamed).filter(([, name]) => name in readers)
-    this.#refused = [
-      ...Object.entries(refused),
-      ...former.map(([old, name]) => [old, `${old} was renamed to ${name}`] as const),
-    ]
+    this.#refused = Object.entries(refused)
+    // Skipping this name of 1.0.0-rc.1 would lower the durability of a publish.
+    if ('min_replicas' in readers) this.#refused.push(['min_copies', 'min_copies was renamed to min_replicas'])
   }
 
   /**

@@ -150,7 +150,6 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
   }
 
   on<Name extends keyof NodeEvents>(event: Name, listener: (...given: NodeEvents[Name]) => unknown): this {
-    if (/^member(Joined|Left)$/.test(event)) throw new TypeError(`${event} was renamed to peer${event.slice(6)}`)
     this.#events.on(event, listener as () => void)
     return this
   }

@@ -26,7 +26,6 @@ export interface Inspected {
 const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimits, extra: string) => {
   const [usual, most] = rowLimits[route]
   const { tenant, channel, limit = usual, [extra]: own, ...rest } = Object.fromEntries(new URLSearchParams(query))
-  if ('database' in rest) refuse('database was renamed to tenant')
   if (Object.keys(rest).length > 0) refuse(`the parameters are tenant, channel, limit and ${extra}`)
   if (!/^[1-9]\d*$/.test(`${limit}`) || Number(limit) > most) refuse(`limit must be a whole number from 1 to ${most}`)
   if (tenant !== undefined) checkTenant(tenant, context.options)

@@ -99,14 +99,6 @@ export const transportsFor: { readonly [choice in ClientOptions['transport']]: r
   poll: ['poll'],
 }
 
-/** The former names of options, each with its new name. */
-// biome-ignore format: a table
-const renamed: { readonly [old: string]: string } = {
-  database: 'tenant', minCopies: 'minReplicas', onPublishTrouble: 'onPublishRetry', publishMs: 'publishTimeoutMs',
-  connectMs: 'connectTimeoutMs', attemptMs: 'attemptTimeoutMs', silenceMs: 'idleTimeoutMs', waitMs: 'pollTimeoutMs',
-  checkMs: 'pingIntervalMs',
-}
-
 /**
  * Throws TypeError if `given` has an option that is not in `known`, so that a typo is not silently ignored. `what`
  * names the calling function in the error message. Options ending in `Ms` must be non-negative numbers, because `NaN`
@@ -117,7 +109,6 @@ export const checkOptions = (what: string, given: object, known: readonly string
   for (const name in given) {
     const value: unknown = given[name as keyof object]
     if (value === undefined) continue
-    if (known.includes(renamed[name] ?? '')) throw new TypeError(`${name} was renamed to ${renamed[name]}`)
     if (!known.includes(name)) throw new TypeError(`${what} has no option ${name}: it has ${known.join(', ')}`)
     if (name.endsWith('Ms') && !(typeof value === 'number' && value >= 0))
       throw new TypeError(`${name} must be a number of milliseconds`)

@@ -39,7 +39,6 @@ export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
       channels.add(checkChannel(decodeQueryValue(value), options))
       if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
     } else if (name === 'pattern') patterns.push(decodeQueryValue(value))
-    else if (name === 'visit') refuse('visit was renamed to presence_session')
     else if (name === 'from' || name === 'member' || name === 'presence_session' || name === 'info') {
       if (once[name] !== undefined) refuse(`${name} is given twice`)
       once[name] = decodeQueryValue(value)

@@ -1,13 +1,11 @@
 """The code that the blocking client and the asyncio client share: their options, and the building of requests."""
 from __future__ import annotations
 
-import functools
-import inspect
 import os
 import ssl
 import uuid
 from datetime import datetime
-from typing import Any, Awaitable, Callable, Iterable, Optional, Sequence, Tuple, TypeVar, Union, cast
+from typing import Any, Awaitable, Callable, Iterable, Optional, Sequence, Tuple, Union
 from urllib.parse import quote
 
 from ._failover import Call, Servers
@@ -28,24 +26,8 @@ CONFIRMATION_SECONDS = 8
 # How long a poll of a watcher waits for a change. A hung node goes unnoticed for at least as long.
 WATCH_SECONDS = 5
 
-_RENAMED = {'database': 'tenant', 'poll_wait': 'poll_timeout', 'min_copies': 'min_replicas', 'subject': 'user'}
-_Method = TypeVar('_Method', bound=Callable[..., Any])
-
-
-def refuse_renamed(method: _Method) -> _Method:
-    """Decorate a method so that passing an argument under its former name raises a TypeError that gives the new name."""
-    def call(*args: Any, **named: Any) -> Any:
-        for old in named.keys() & _RENAMED.keys():
-            raise TypeError(f'{old} was renamed to {_RENAMED[old]}')
-        return method(*args, **named)
-
-    async def call_async(*args: Any, **named: Any) -> Any:
-        return await call(*args, **named)
-    return cast(_Method, functools.wraps(method)(call_async if inspect.iscoroutinefunction(method) else call))
-
 
 class BaseClient:
-    @refuse_renamed
     def __init__(self, servers: Names, tenant: str = 'main',
                  token: str | Callable[[], str | Awaitable[str]] | None = None, *, attempt_timeout: float = 5,
                  poll_timeout: float = 10, ssl_context: ssl.SSLContext | None = None, dumps: Dumps = default_dumps) -> None:

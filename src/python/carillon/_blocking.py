@@ -8,7 +8,7 @@ import threading
 import time
 from typing import Any, Callable, Iterable, Sequence, TypeVar
 
-from ._base import Ban, BaseClient, BatchItem, Names, Users, describe_channels, identify_process, refuse_renamed
+from ._base import Ban, BaseClient, BatchItem, Names, Users, describe_channels, identify_process
 from ._failover import Call
 from ._json import JsonObject, encode
 from ._pools import STEP_SECONDS, Pools, raise_if_from_signal
@@ -22,7 +22,6 @@ _Self = TypeVar('_Self', bound='_Iterator[Any]')
 class Client(BaseClient):
     """A blocking client. All threads of a process can share it, and it keeps working after a fork."""
 
-    @refuse_renamed
     def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30, min_replicas: int = 1,
                 *, ttl: float | None = None, traceparent: str | None = None) -> Published:
         """Publish a message to one or more channels, and return once at least `min_replicas` nodes have stored it.
@@ -34,7 +33,6 @@ class Client(BaseClient):
         """
         return self.publish_batch([(channel, message, key)], timeout, min_replicas, ttl=ttl, traceparent=traceparent)[0]
 
-    @refuse_renamed
     def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_replicas: int = 1, *,
                       ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
         """Publish up to 1,000 messages in one request. If the request is refused, none of the messages is stored.
@@ -102,7 +100,6 @@ class Client(BaseClient):
         """Watch the users of the tenant for `online` and `offline`. Raises the same errors as occupancy()."""
         return Watcher('users')._open(self, timeout)
 
-    @refuse_renamed
     def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
         """Revoke all tokens issued to a user so far, and close the user's connections to this tenant on all nodes.
 
@@ -113,7 +110,6 @@ class Client(BaseClient):
         response = self._run(self._prepare_revoke(user, ban, timeout))
         return Revoked(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
 
-    @refuse_renamed
     def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:
         """Lift a user's ban in the client's tenant. Tokens that were revoked stay revoked."""
         return self.revoke(user, timeout, ban='lift')

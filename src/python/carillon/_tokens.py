@@ -27,8 +27,6 @@ def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float
     key = text.strip(_SPACES).split('\n')[0].strip(_SPACES)
     if not key:
         raise ValueError('the secret is empty')
-    if 'databases' in claims:
-        raise TypeError('the claim databases was renamed to tenants')
     now = int(time.time())
     parts = [{'alg': 'HS256', 'typ': 'JWT'}, {**claims, 'iat': now, 'exp': now + expires_in}]
     signed = b'.'.join(base64.urlsafe_b64encode(encode(part)).rstrip(b'=') for part in parts)

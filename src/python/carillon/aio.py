@@ -10,7 +10,7 @@ from typing import Any, AsyncGenerator, Awaitable, Callable, Generator, Iterable
 
 import aiohttp
 
-from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels, refuse_renamed
+from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels
 from ._failover import Call
 from ._json import Dumps, JsonObject, encode
 from ._queue import Batch, copy_item
@@ -37,14 +37,12 @@ _JOIN_SECONDS = 0.05
 class AsyncClient(BaseClient):
     """An asyncio client that all tasks can share. Its methods have the same arguments, results and errors as Client's."""
 
-    @refuse_renamed
     async def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30,
                       min_replicas: int = 1, *, ttl: float | None = None, traceparent: str | None = None) -> Published:
         """Publish a message, like Client.publish(). If the task is cancelled, the message may or may not be stored."""
         batch = [(channel, message, key)]
         return (await self.publish_batch(batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent))[0]
 
-    @refuse_renamed
     async def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_replicas: int = 1, *,
                             ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
         call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
@@ -88,13 +86,11 @@ class AsyncClient(BaseClient):
     def watch_users(self, timeout: float = 30) -> AsyncWatcher:
         return AsyncWatcher('users')._bind(self, timeout)
 
-    @refuse_renamed
     async def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
         loop_state = await self._get_loop_state()
         response = await loop_state.run(self._prepare_revoke(user, ban, timeout))
         return Revoked(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
 
-    @refuse_renamed
     async def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:
         return await self.revoke(user, timeout, ban='lift')
 

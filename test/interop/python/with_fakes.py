@@ -108,19 +108,6 @@ def attempts(*servers):
     return [len(server.requests) for server in servers]
 
 
-class FormerNames(unittest.TestCase):
-    def test_a_former_argument_gets_an_error_with_the_new_name(self):
-        client = connect(Server(STORED))
-        for name, call in [('tenant', lambda: Client('http://a', database='shop')),
-                           ('poll_timeout', lambda: Client('http://a', poll_wait=1)),
-                           ('min_replicas', lambda: client.publish('a', {}, min_copies=2)),
-                           ('min_replicas', lambda: client.publish_batch([('a', {})], min_copies=2)),
-                           ('tenants', lambda: carillon.sign_token({'databases': 'shop'}, 'secret')),
-                           ('user', lambda: client.revoke(subject='ann')),
-                           ('user', lambda: client.lift_ban(subject='ann'))]:
-            self.assertRaisesRegex(TypeError, f'was renamed to {name}$', call)
-
-
 class Failover(unittest.TestCase):
     def test_publishes_take_turns_and_a_read_follows_the_last_one(self):
         servers = [Server(STORED, STORED, EMPTY) for _ in range(3)]
