@@ -5,7 +5,7 @@ import { sign } from '../src/auth/jwt.js'
 import { connect } from '../src/client/index.js'
 import { createNode } from '../src/index.js'
 import { run } from './support/cli.js'
-import { StreamingNode } from './support/streaming-node.js'
+import { NodeClient } from './support/node-client.js'
 import { startNode } from './support/test-nodes.js'
 
 test('a variable that is unsafe to ignore stops a command, and the error has its new name', async (t) => {
@@ -45,7 +45,7 @@ test('a token with the claim databases is refused, and so is a revocation that n
 })
 
 test('a publish with min_copies is refused, by HTTP and on a WebSocket', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const message = { channel: 'a', message: {} }
   for (const [body, error] of [
     [{ ...message, min_copies: 2 }, /min_copies was renamed to min_replicas/],

@@ -1,17 +1,47 @@
+// The quick suite's one test with real processes. The process and interop suites have the thorough ones.
 import { test } from 'tap'
-import type { Verdict } from '../src/verify/checker/verdict.js'
+import { connect } from '../src/client/index.js'
 import { run } from './support/cli.js'
-import { compare } from './support/compare.js'
-import { foundIn } from './verify/story.js'
+import { type TestProcess, TestProcesses } from './support/node-processes.js'
+import { unhurried } from './support/unhurried.js'
+import { until } from './support/until.js'
 
-// `carillon verify` starts each node with `carillon start`, kills with SIGKILL, and checks what all clients saw.
-test('three node processes keep the promises while one is killed under load', async (t) => {
-  const flags = '--nodes 3 --faults kill --duration 4 --rate 300 --seed 1 --json'
-  const { code, stdout, stderr } = await run(['verify', ...flags.split(' ')])
-  t.equal(code, 0, 'the command succeeds', { stderr })
-  const verdict: Verdict = JSON.parse(stdout)
-  t.strictSame(foundIn(verdict), {}, 'no promise is broken')
-  t.equal(verdict.complete, true)
-  compare(t, verdict.faults['kill'] ?? 0, '>', 0, 'a node was killed')
-  compare(t, verdict.counts['acknowledged'] ?? 0, '>', 0, 'messages were published')
+test('a subscriber gets each message once and in order, although its node is killed', async (t) => {
+  const cluster = await TestProcesses.launch(3)
+  const [first, second, third] = cluster.nodes as [TestProcess, TestProcess, TestProcess]
+  const bus = connect({ ...unhurried, servers: [first.url], onError: () => {} })
+  t.teardown(() => bus.close().finally(() => cluster.stop()))
+  const received: unknown[] = []
+  await bus.subscribe('news', (event) => received.push(event.message?.['n'] ?? event.type)).ready
+  await until('the client has discovered all nodes', () => bus.servers.length === 3)
+  const publish = (numbers: readonly number[]) => Promise.all(numbers.map((n) => bus.publish('news', { n })))
+  const numbers = Array.from({ length: 201 }, (_, n) => n)
+
+  await publish(numbers.slice(0, 100))
+  await Promise.all([publish(numbers.slice(100, 200)), first.kill()])
+  t.match(await run(['publish', 'news', '{"n":200}', '--server', second.url]), { code: 0 })
+  await until('the last message has arrived', () => received.includes(200))
+  t.strictSame(received, numbers)
+
+  first.start()
+  await cluster.joined()
+  for (const { name, url } of [first, third]) {
+    const { stdout } = await run([
+      'subscribe',
+      'news',
+      '--from',
+      'earliest',
+      '--count',
+      '201',
+      '--json',
+      '--server',
+      url,
+    ])
+    const lines = stdout.trim().split('\n')
+    t.strictSame(
+      lines.map((line) => JSON.parse(line).message.n),
+      numbers,
+      `${name} has the whole history`,
+    )
+  }
 })

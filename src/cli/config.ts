@@ -3,6 +3,7 @@
 // always matches the code. Secrets are never printed.
 import { statSync } from 'node:fs'
 import { Argument, type Command } from 'commander'
+import { limitsVariable } from '../config/limits.js'
 import {
   defaults,
   type OptionName,
@@ -168,7 +169,7 @@ function* findProblems(options: Options): Generator<string> {
 export const missingForProduction = (options: Options): readonly string[] => [...findProblems(options)]
 
 /** The `CARILLON_` variables that are not options of a node, and so must not be reported as unknown. */
-const otherVariables = ['CARILLON_SERVER', 'CARILLON_TENANT', 'CARILLON_CONFIG', 'CARILLON_TOKEN']
+const otherVariables = ['CARILLON_SERVER', 'CARILLON_TENANT', 'CARILLON_CONFIG', 'CARILLON_TOKEN', limitsVariable]
 
 /**
  * Warns about `CARILLON_` variables that match no option, which are probably typos. They are not errors, because users

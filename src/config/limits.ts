@@ -62,8 +62,11 @@ export interface Limits {
   readonly monitor: MonitorLimits
 }
 
-/** Replacements for fixed limits. Only tests use them, to reach a limit quickly. */
+/** Replacements for fixed limits. Only tests use them: to reach a limit quickly, or to tolerate a busy machine. */
 export type LimitOverrides = { readonly [Part in keyof Limits]?: Partial<Limits[Part]> }
+
+/** The environment variable with `LimitOverrides` as JSON. It also reaches workers and embedded nodes. Not public. */
+export const limitsVariable = 'CARILLON_TEST_LIMITS'
 
 /** Converts seconds to milliseconds, rounded to microseconds to remove floating-point errors. */
 const toMs = (seconds: number): number => Math.round(seconds * 1e6) / 1000

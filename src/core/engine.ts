@@ -234,7 +234,7 @@ export class Engine {
    */
   step(input: Input, now: Now): readonly Effect[] {
     this.#effects = nothing
-    this.#results.begin(now.ms)
+    this.#results.begin(now.ms, this.#options)
     this.#usage.eviction.work = 0
     this.#log.begin(now)
     this.#take(input, now.ms)

@@ -34,6 +34,18 @@ export const coreDefaults = {
   /** A peer that has been silent for this long is suspected to have failed. */
   suspectTimeoutMs: 3000,
   /**
+   * A running node takes several steps a second. If more than this time passes between two, its process was paused, and
+   * it must not suspect its peers for being silent meanwhile.
+   */
+  pauseMs: 1000,
+  /** After a longer pause than this, the node refuses the publishes that have waited for it. See `Results.isStale`. */
+  stalePauseMs: 1000,
+  /**
+   * After such a pause, how long the node takes to read the requests that have waited in its sockets, which it cannot
+   * tell from new ones.
+   */
+  pauseBacklogMs: 1000,
+  /**
    * A node that has been silent for this long is forgotten. Until then, the cluster assumes that the node may be
    * running behind a network partition, and still serving clients.
    */

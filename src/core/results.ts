@@ -4,6 +4,7 @@ import { internalError, type Refusal } from '../shared/errors.js'
 import { missing } from '../shared/missing.js'
 import type { Report } from '../shared/report.js'
 import type { NodeId } from './log/node-id.js'
+import type { CoreOptions } from './options.js'
 import type { ForwardId } from './peer-messages.js'
 import type { HistogramData } from './status.js'
 import type {
@@ -57,12 +58,6 @@ export class OwnPublisher {
 }
 
 /**
- * A running node takes several steps a second. If more than `stepMs` passes between two, its process was paused. It
- * then allows `backlogMs` for reading the requests that have waited in its sockets, which it cannot tell from new ones.
- */
-export const pauseLimits = { stepMs: 1000, backlogMs: 1000 }
-
-/**
  * Turns the results of polls and publishes into effects (actions for the engine's caller to perform), and counts the
  * results for the metrics.
  */
@@ -100,8 +95,8 @@ export class Results {
   constructor(readonly emit: (effect: Effect) => void) {}
 
   /** Starts a step at this time of the monotonic clock. */
-  begin(nowMs: number): void {
-    if (nowMs - this.nowMs > pauseLimits.stepMs && this.#hasStepped) this.#staleBeforeMs = nowMs + pauseLimits.backlogMs
+  begin(nowMs: number, { stalePauseMs, pauseBacklogMs }: CoreOptions): void {
+    if (nowMs - this.nowMs > stalePauseMs && this.#hasStepped) this.#staleBeforeMs = nowMs + pauseBacklogMs
     this.#hasStepped = true
     this.nowMs = nowMs
     this.work = 0

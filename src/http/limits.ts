@@ -3,7 +3,8 @@
 /**
  * The limits and settings of the client port, with their defaults. The limits bound the memory and time that one
  * client, and all clients together, can take.
- */
+ */ import { sheddingDefaults } from '../runtime/work-queue.js'
+
 export const httpDefaults = {
   /**
    * The maximum size in bytes of one message, and of the body of any request other than a publish. A larger one gets
@@ -142,6 +143,7 @@ export const httpDefaults = {
    * limits. See `WorkQueue`.
    */
   turnMs: 0.25,
+  shedding: sheddingDefaults,
   /**
    * The maximum number of publishes in flight on one WebSocket. Further publishes get the error `too_many_requests`.
    */

@@ -8,7 +8,7 @@ import { detachString } from '../core/log/block.js'
 import type { Delivery } from '../core/step.js'
 import { JsonReader } from '../json/reader.js'
 import { type Output, plain } from '../runtime/rope.js'
-import { type Sheddable, sheddingLimits } from '../runtime/work-queue.js'
+import type { Sheddable } from '../runtime/work-queue.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
 import { BusError } from '../shared/errors.js'
 import { anonymous, type Identity, type Permission } from './access/authenticator.js'
@@ -291,7 +291,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     const isWhole = this.missingBytes === 0 && !this.#body && end - from <= options[bodyLimit]
     if (isWhole && !this.#isAuthenticating && this.tryNow(() => this.#handle(bytes, from, end))) return
     if (!this.#body && this.#isSheddable && this.context.workQueue.rejects(this.principal)) {
-      this.shed(sheddingLimits.holdMs)
+      this.shed(options.shedding.holdMs)
       return
     }
     try {

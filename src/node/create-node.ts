@@ -2,7 +2,7 @@
 // node.
 import type { CreateBackend } from '../backend/backend.js'
 import { Mesh, type MeshOptions } from '../backend/mesh/mesh.js'
-import { type LimitOverrides, type Limits, limitsFor } from '../config/limits.js'
+import { type LimitOverrides, type Limits, limitsFor, limitsVariable } from '../config/limits.js'
 import type { Options } from '../config/options.js'
 import { readSecrets } from '../config/secrets.js'
 import { resolveOptions } from '../config/validate.js'
@@ -56,7 +56,7 @@ export const startWith = async (options: Options, { overrides, ...parts }: Given
       'a node cannot run on Bun: start it with Node.js, and connect with carillon/client',
     )
   if (options.trytonListen.length > 0) await loadPg()
-  const limits = limitsFor(options, overrides)
+  const limits = limitsFor(options, overrides ?? JSON.parse(process.env[limitsVariable] || '{}'))
   const createBackend = await backendFor(options, limits, parts.role)
   const secrets = parts.secrets ?? (await readSecrets(options))
   const node = new NodeRuntime({ ...parts, options, limits, secrets, createBackend })

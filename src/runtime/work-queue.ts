@@ -30,7 +30,8 @@ interface Task {
   readonly queuedMs: number
 }
 
-export const sheddingLimits = {
+/** The limits of load shedding. */
+export const sheddingDefaults = {
   /**
    * A request that has waited this long in the queue is rejected (load shedding). The time is long enough for a short
    * burst to be served, but less than half of the client libraries' 5 s timeout.
@@ -151,7 +152,7 @@ export class WorkQueue {
   #longestWait = { ms: 0, untilMs: 0 }
 
   constructor(
-    private readonly options: { readonly turnMs: number },
+    private readonly options: { readonly turnMs: number; readonly shedding: typeof sheddingDefaults },
     private readonly now = () => performance.now(),
   ) {}
 
@@ -166,7 +167,7 @@ export class WorkQueue {
    * overflows and drops the excess.
    */
   get isFlooded(): boolean {
-    return this.now() - this.#acceptingSinceMs >= sheddingLimits.floodMs
+    return this.now() - this.#acceptingSinceMs >= this.options.shedding.floodMs
   }
 
   /** True if the queue has shed a request within the last `overloadMs`. */
@@ -242,8 +243,8 @@ export class WorkQueue {
    */
   rejects(principal: string): boolean {
     const oldest = this.isBusy ? this.#accounts.get(principal)?.tasks.first : undefined
-    if (!oldest || !this.#isOverloaded || this.now() - oldest.queuedMs < sheddingLimits.targetMs) return false
-    this.#overloadedUntilMs = this.now() + sheddingLimits.overloadMs
+    if (!oldest || !this.#isOverloaded || this.now() - oldest.queuedMs < this.options.shedding.targetMs) return false
+    this.#overloadedUntilMs = this.now() + this.options.shedding.overloadMs
     return true
   }
 
@@ -311,8 +312,8 @@ export class WorkQueue {
 
   #isLate({ request, queuedMs }: Task, nowMs: number): boolean {
     if (!request) return false
-    if (!request.isAbandoned) return nowMs - queuedMs >= sheddingLimits.delayMaxMs
-    return this.#isOverloaded || nowMs - queuedMs >= sheddingLimits.targetMs
+    if (!request.isAbandoned) return nowMs - queuedMs >= this.options.shedding.delayMaxMs
+    return this.#isOverloaded || nowMs - queuedMs >= this.options.shedding.targetMs
   }
 
   /**
@@ -324,11 +325,11 @@ export class WorkQueue {
     const oldest = tasks.first ?? missing()
     const ms = nowMs - oldest.queuedMs
     if (ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs)
-      this.#longestWait = { ms, untilMs: nowMs + sheddingLimits.windowMs }
+      this.#longestWait = { ms, untilMs: nowMs + this.options.shedding.windowMs }
     const isLifo = principal === ownWork.connections && this.#isOverloaded && !this.#isLate(oldest, nowMs)
     const task = (isLifo ? tasks.takeLast() : tasks.take()) ?? missing()
     if (this.#isLate(task, nowMs)) {
-      this.#overloadedUntilMs = nowMs + sheddingLimits.overloadMs
+      this.#overloadedUntilMs = nowMs + this.options.shedding.overloadMs
       task.request?.shed()
     } else task.work()
   }
@@ -352,13 +353,13 @@ export class WorkQueue {
   }
 
   readonly #run = (): void => {
-    const { turnMs } = this.options
+    const { turnMs, shedding } = this.options
     let nowMs = this.now()
     const hasAccepted = this.#hasAccepted
     this.#hasAccepted = false
     this.#acceptingSinceMs = hasAccepted ? Math.min(this.#acceptingSinceMs, nowMs) : Number.POSITIVE_INFINITY
     const subscribers = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
-    const isServingFlood = subscribers >= sheddingLimits.floodWaiting && this.isFlooded
+    const isServingFlood = subscribers >= shedding.floodWaiting && this.isFlooded
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
@@ -366,7 +367,7 @@ export class WorkQueue {
     // skipped turns. If pings or deliveries are waiting, or in a flood, time limits them instead: tasks then run as
     // long as accepting has taken.
     const sharesTime = this.isFlooded || this.#own.tasks.length > 0
-    const maySkip = sharesTime ? sliceMs < stretchMax * turnMs : this.#skippedTurns < sheddingLimits.skippedTurnsMax
+    const maySkip = sharesTime ? sliceMs < stretchMax * turnMs : this.#skippedTurns < shedding.skippedTurnsMax
     this.#skippedTurns = hasAccepted && maySkip && !this.#mustServe ? this.#skippedTurns + 1 : 0
     this.#mustServe = false
     if (this.#skippedTurns > 0) return

@@ -5,8 +5,8 @@ import type { NodeRuntime } from '../../src/node/node.js'
 import { talk } from '../node/raw-requests.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { freePort, host } from '../support/free-port.js'
-import { StreamingNode } from '../support/streaming-node.js'
-import { reload } from '../support/test-nodes.js'
+import { NodeClient } from '../support/node-client.js'
+import { reload, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 /** Returns a list that receives the details of each event `access`. */
@@ -20,7 +20,7 @@ test('the log tells who did what on which channel, from which address, on all tr
   const folder = t.testdir({ revoked: '# none' })
   const revokedTokens = join(folder, 'revoked')
   const options = { auth: 'jwt', jwtSecret: secret, revokedTokens, trustProxy: ['127.0.0.1'] } as const
-  const server = await StreamingNode.set(t, options)
+  const server = new NodeClient(t, await startNode(t, options))
   const lines = watchAccess(t, server.node)
   const token = await mint({ sub: 'ann', publish: ['a', 'c'], subscribe: ['a'] })
   const post = (path: string, body: string, by: string): Promise<Response> =>
@@ -67,7 +67,7 @@ test('the log tells who did what on which channel, from which address, on all tr
 test('a refusal names the client if its token is genuine, and always a reason', async (t) => {
   const folder = t.testdir({ revoked: 'sub eve' })
   const revokedTokens = join(folder, 'revoked')
-  const { node } = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, revokedTokens })
+  const { node } = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, revokedTokens }))
   const lines = watchAccess(t, node)
   const events = '/main/bus/events?channel=a'
   const cases = [
@@ -88,7 +88,7 @@ test('a refusal names the client if its token is genuine, and always a reason', 
 test('a new token, its expiry and a refused ticket are recorded', async (t) => {
   const key = 'k'.repeat(32)
   const apiKeyFile = join(t.testdir({ keys: key }), 'keys')
-  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, apiKeyFile })
+  const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, apiKeyFile }))
   const lines = watchAccess(t, server.node)
   await fetch(`${server.node.url}/main/bus/ticket`, { method: 'POST', headers: { Authorization: `Bearer ${key}` } })
   const claims = { sub: 'ann', subscribe: ['a'] }
@@ -105,7 +105,10 @@ test('a new token, its expiry and a refused ticket are recorded', async (t) => {
 
 test('requests for the state of the node at --admin-listen are recorded, and health checks are not', async (t) => {
   const port = await freePort()
-  const { node } = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, adminListen: `${host}:${port}` })
+  const { node } = new NodeClient(
+    t,
+    await startNode(t, { auth: 'jwt', jwtSecret: secret, adminListen: `${host}:${port}` }),
+  )
   const lines = watchAccess(t, node)
   const get = (path: string, name: string): Promise<unknown> =>
     talk(port, `GET ${path} HTTP/1.1\r\nHost: ${name}\r\nConnection: close\r\n\r\n`)

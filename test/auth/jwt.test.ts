@@ -175,7 +175,7 @@ test('a checked token is remembered until it expires', async (t) => {
     t.equal(await repeat(), 200)
   }
   t.match(server.server.counters(), { auth_checks: 1, auth_failures: 0 })
-  await until('it has expired', async () => (await poll(server, token)).status === 401, 10_000)
+  await until('it has expired', async () => (await poll(server, token)).status === 401)
   t.equal(await repeat(), 401, 'also on a connection that has sent it before')
 })
 

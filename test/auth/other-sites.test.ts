@@ -3,13 +3,15 @@ import { join } from 'node:path'
 import { test } from 'tap'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { freePort } from '../support/free-port.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { NodeClient } from '../support/node-client.js'
+import { startNode } from '../support/test-nodes.js'
+import { overTls } from '../support/tls-client.js'
 
 const poll = '{"channels":["a"],"timeout":0}'
 const publish = '{"channel":"a","message":{}}'
 
 /** Statuses of all transports for one set of headers. The second poll is read by node:http. */
-const statusesFor = async (server: StreamingNode, headers: readonly string[]): Promise<readonly number[]> => {
+const statusesFor = async (server: NodeClient, headers: readonly string[]): Promise<readonly number[]> => {
   const post = (path: string, body: string, more: readonly string[] = []): Promise<number> =>
     statusOf(server, `POST /main/bus${path} HTTP/1.1`, [...headers, ...more, 'Content-Type: application/json'], body)
   const upgrade = ['Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13']
@@ -28,12 +30,7 @@ const statusesFor = async (server: StreamingNode, headers: readonly string[]): P
   ]
 }
 
-const statusOf = async (
-  server: StreamingNode,
-  line: string,
-  headers: readonly string[],
-  body = '',
-): Promise<number> => {
+const statusOf = async (server: NodeClient, line: string, headers: readonly string[], body = ''): Promise<number> => {
   const socket = connect(server.port, '127.0.0.1')
   const length = body === '' ? [] : [`Content-Length: ${body.length}`]
   socket.write([line, ...headers, ...length, '', body].join('\r\n'))
@@ -48,7 +45,10 @@ const all = (status: number): readonly number[] => served.map(() => status)
 test('without --auth, a site that lets its name point to the node gets nothing', async (t) => {
   const port = await freePort()
   const url = `http://public.site.example:${port}`
-  const server = await StreamingNode.set(t, { listen: `127.0.0.1:${port}`, url, allowHost: ['push.site.example'] })
+  const server = new NodeClient(
+    t,
+    await startNode(t, { listen: `127.0.0.1:${port}`, url, allowHost: ['push.site.example'] }),
+  )
   const hosts = ['127.0.0.1', '[::1]:7400', 'localhost', 'a.localhost', 'node-1', 'carillon.default.svc.cluster.local']
   for (const host of [...hosts, 'push.site.example:7400', 'PUSH.site.example', 'public.site.example'])
     t.strictSame(await statusesFor(server, [`Host: ${host}`]), served, host)
@@ -58,21 +58,24 @@ test('without --auth, a site that lets its name point to the node gets nothing',
 })
 
 test('with --auth, every name will do, and pages that may use the node may do so under their own name', async (t) => {
-  const guarded = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
+  const guarded = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret }))
   const token = bearer(await mint({ publish: ['a'], subscribe: ['a'] }))
   t.strictSame(await statusesFor(guarded, ['Host: any.example', token]), served)
-  const open = await StreamingNode.set(t, { corsOrigin: ['https://app.example'] })
+  const open = new NodeClient(t, await startNode(t, { corsOrigin: ['https://app.example'] }))
   t.strictSame(await statusesFor(open, ['Host: app.example']), served)
   t.strictSame(await statusesFor(open, ['Host: other.example']), all(421))
 })
 
 test('a cookie counts for pages of the same origin only, scheme included', async (t) => {
-  const server = await StreamingNode.set(t, {
-    auth: 'jwt',
-    jwtSecret: secret,
-    corsOrigin: ['*'],
-    trustProxy: ['127.0.0.1'],
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      auth: 'jwt',
+      jwtSecret: secret,
+      corsOrigin: ['*'],
+      trustProxy: ['127.0.0.1'],
+    }),
+  )
   const cookie = `Cookie: carillon=${await mint({ publish: ['a'], subscribe: ['a'] })}`
   const host = 'Host: site.example:7400'
   const own = [
@@ -104,7 +107,7 @@ test('a cookie counts for pages of the same origin only, scheme included', async
 test('the settings of an API key count on all transports', async (t) => {
   const keys = ['publish=a subscribe=a tenants=main', 'tenants=other', 'publish=b subscribe=b']
   const apiKeyFile = join(t.testdir({ keys: keys.map((rest, i) => `a-key-of-server-${i} ${rest}`).join('\n') }), 'keys')
-  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, apiKeyFile })
+  const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, apiKeyFile }))
   const statuses = (i: number): Promise<readonly number[]> =>
     statusesFor(server, ['Host: h', bearer(`a-key-of-server-${i}`)])
   t.strictSame(await statuses(0), served)
@@ -115,7 +118,7 @@ test('the settings of an API key count on all transports', async (t) => {
 })
 
 test('over TLS, a cookie counts for pages of the https:// origin only', async (t) => {
-  const server = await StreamingNode.setTls(t, { auth: 'jwt', jwtSecret: secret })
+  const server = await overTls(t, { auth: 'jwt', jwtSecret: secret })
   const cookie = `Cookie: carillon=${await mint({ publish: ['a'], subscribe: ['a'] })}`
   const headers = ['Host: site.example:7400', cookie]
   t.strictSame(await statusesFor(server, [...headers, 'Origin: https://site.example:7400']), served)

@@ -1,7 +1,7 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { Patterns } from '../../src/auth/permissions.js'
 import { Glob } from '../../src/core/channels/glob.js'
+import { fc } from '../support/seed.js'
 
 const isLike = (pattern: string, text: string): boolean => new Glob(pattern).matches(text)
 

@@ -3,21 +3,16 @@ import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import { bearer, ec, mint, secret } from '../support/auth-server.js'
 import { FakeServer } from '../support/fake-server.js'
+import { NodeClient } from '../support/node-client.js'
 import { RawConnection } from '../support/raw-connection.js'
-import { StreamingNode } from '../support/streaming-node.js'
-import { reload } from '../support/test-nodes.js'
+import { reload, startNode } from '../support/test-nodes.js'
+import { overTls } from '../support/tls-client.js'
 import { until } from '../support/until.js'
 
 const claims = { subscribe: ['a'], publish: ['a'] }
 const young = 'n'.repeat(32)
 
-const post = (
-  server: StreamingNode,
-  path: string,
-  token: string,
-  body: object,
-  headers: object = {},
-): Promise<Response> =>
+const post = (server: NodeClient, path: string, token: string, body: object, headers: object = {}): Promise<Response> =>
   fetch(`${server.url}/main/bus${path && `/${path}`}`, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${token}`, ...headers },
@@ -26,11 +21,11 @@ const post = (
 
 /** A client on each transport, all with one token. */
 class Clients {
-  readonly events: ReturnType<StreamingNode['events']>
-  readonly socket: ReturnType<StreamingNode['socket']>
+  readonly events: ReturnType<NodeClient['events']>
+  readonly socket: ReturnType<NodeClient['socket']>
   readonly polls: readonly Promise<Response>[]
 
-  constructor(server: StreamingNode, token: string, ticket?: string) {
+  constructor(server: NodeClient, token: string, ticket?: string) {
     this.events = server.events('channel=a', [bearer(token)])
     this.socket = ticket
       ? server.socket(`?channel=a&ticket=${ticket}`)
@@ -45,7 +40,7 @@ class Clients {
   }
 
   /** Three polls wait for each of `all`. */
-  static async open(server: StreamingNode, all: readonly Clients[]): Promise<void> {
+  static async open(server: NodeClient, all: readonly Clients[]): Promise<void> {
     for (const { events, socket } of all) await Promise.all([events.events.first(1), socket.frames.first(1)])
     const waiting = (): boolean => (server.node.status().gauges.subscribers ?? 0) >= 5 * all.length
     await until('all wait', waiting)
@@ -72,13 +67,13 @@ class Clients {
 
 const ended = { events: 'unauthorized', socket: 4401, polls: [401, 401, 401] }
 
-const ticketFor = async (server: StreamingNode, token: string): Promise<string> =>
+const ticketFor = async (server: NodeClient, token: string): Promise<string> =>
   ((await (await post(server, 'ticket', token, {})).json()) as { ticket: string }).ticket
 
 /** Runs a test with a node that speaks HTTP, and with one that speaks HTTPS. */
-const bothWays = (name: string, run: (t: Test, start: typeof StreamingNode.set) => Promise<void>): void => {
-  test(name, (t) => run(t, (...given) => StreamingNode.set(...given)))
-  test(`${name}, over TLS`, (t) => run(t, (...given) => StreamingNode.setTls(...given)))
+const bothWays = (name: string, run: (t: Test, start: typeof overTls) => Promise<void>): void => {
+  test(name, (t) => run(t, async (t, options) => new NodeClient(t, await startNode(t, options))))
+  test(`${name}, over TLS`, (t) => run(t, overTls))
 }
 
 bothWays('with another secret, streams, sockets and waiting polls of the old one end at once', async (t, start) => {
@@ -177,7 +172,10 @@ test('a node that has only seen tickets also watches the key set, and reports an
   const server = await FakeServer.listen(() => ({ body }))
   t.teardown(() => server.close())
   const options = { auth: 'jwt', jwksUrl: server.url, jwksCacheTtl: 1, secret } as const
-  const [issuer, other] = [await StreamingNode.set(t, options), await StreamingNode.set(t, options)]
+  const [issuer, other] = [
+    new NodeClient(t, await startNode(t, options)),
+    new NodeClient(t, await startNode(t, options)),
+  ]
   const ticket = await ticketFor(issuer, await mint(claims, { key: privateKey, alg: 'ES256', kid: '1' }))
   const socket = other.socket(`?channel=a&ticket=${ticket}`)
   await socket.frames.first(1)
@@ -193,7 +191,10 @@ test('a node that never got the key set refuses tickets with 503', async (t) => 
   const server = await FakeServer.listen(() => ({ body }))
   t.teardown(() => server.close())
   const options = { auth: 'jwt', jwksUrl: server.url, secret } as const
-  const [issuer, other] = [await StreamingNode.set(t, options), await StreamingNode.set(t, options)]
+  const [issuer, other] = [
+    new NodeClient(t, await startNode(t, options)),
+    new NodeClient(t, await startNode(t, options)),
+  ]
   const ticket = await ticketFor(issuer, await mint(claims, { key: privateKey, alg: 'ES256', kid: '1' }))
   body = 'out of order'
   const response = await fetch(`${other.node.url}/main/bus/events?channel=a&ticket=${ticket}`)
@@ -210,7 +211,7 @@ test('a connection that repeats its request loses its rights like any other', as
     join(folder, 'keys'),
   ]
   const options = { auth: 'jwt', jwtSecretFile, revokedTokens, apiKeyFile } as const
-  const server = await StreamingNode.set(t, options)
+  const server = new NodeClient(t, await startNode(t, options))
   const rows = [
     [await mint({ ...claims, sub: 'ann' }), revokedTokens, 'sub ann'],
     [await mint(claims), jwtSecretFile, young],

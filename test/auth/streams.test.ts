@@ -1,6 +1,7 @@
 import tap, { test } from 'tap'
 import { bearer, mint, secret } from '../support/auth-server.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { NodeClient } from '../support/node-client.js'
+import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 // Tokens and tickets expire in whole seconds, so the tests wait at the same time.
@@ -8,14 +9,14 @@ tap.jobs = 4
 
 const options = { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0 } as const
 
-const ticketFor = async (server: StreamingNode, token: string): Promise<string> => {
+const ticketFor = async (server: NodeClient, token: string): Promise<string> => {
   const headers = { Authorization: `Bearer ${token}` }
   const reply = await fetch(`${server.node.url}/main/bus/ticket`, { method: 'POST', headers })
   const told = (await reply.json()) as { ticket: string; expires_in: number }
   return told.ticket
 }
 
-const publish = (server: StreamingNode, token: string, message: object): Promise<Response> =>
+const publish = (server: NodeClient, token: string, message: object): Promise<Response> =>
   fetch(`${server.node.url}/main/bus/publish`, {
     method: 'POST',
     headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${token}` },
@@ -23,7 +24,7 @@ const publish = (server: StreamingNode, token: string, message: object): Promise
   })
 
 test('a stream by header, cookie and ticket; none without, and none of other channels', async (t) => {
-  const server = await StreamingNode.set(t, options)
+  const server = new NodeClient(t, await startNode(t, options))
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
   const ticket = await ticketFor(server, token)
   const streams = [
@@ -46,7 +47,7 @@ test('a stream by header, cookie and ticket; none without, and none of other cha
 })
 
 test('a bad token where no stream would be opened anyway is refused like any other', async (t) => {
-  const server = await StreamingNode.set(t, options)
+  const server = new NodeClient(t, await startNode(t, options))
   const good = await mint({ subscribe: ['a'] })
   const ask = async (method: string, path: string, token: string): Promise<number> => {
     const headers = { Authorization: `Bearer ${token}` }
@@ -60,20 +61,20 @@ test('a bad token where no stream would be opened anyway is refused like any oth
 })
 
 test('a ticket expires soon, but its stream stays open', async (t) => {
-  const server = await StreamingNode.set(t, { ...options, limits: { auth: { ticketTimeout: 3 } } })
+  const server = new NodeClient(t, await startNode(t, { ...options, limits: { auth: { ticketTimeout: 3 } } }))
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
   const ticket = await ticketFor(server, token)
   const stream = server.events(`channel=a&ticket=${ticket}`)
   await stream.events.first(1)
   const isRefused = async (): Promise<boolean> =>
     /^HTTP\/1.1 401/.test(await server.events(`channel=a&ticket=${ticket}`).head)
-  await until('the ticket is good for nothing', isRefused, 10_000)
+  await until('the ticket is good for nothing', isRefused)
   await publish(server, token, { n: 1 })
   t.match((await stream.events.nth(1)).data, '"n":1')
 })
 
 test('streams end with the token', async (t) => {
-  const server = await StreamingNode.set(t, options)
+  const server = new NodeClient(t, await startNode(t, options))
   const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: 4 })
   const stream = server.events('channel=a', [bearer(token)])
   const socket = server.socket(`?channel=a&ticket=${await ticketFor(server, token)}`)
@@ -84,7 +85,7 @@ test('streams end with the token', async (t) => {
 })
 
 test('a socket publishes and subscribes as its ticket allows, also when that has run out', async (t) => {
-  const server = await StreamingNode.set(t, { ...options, limits: { auth: { ticketTimeout: 3 } } })
+  const server = new NodeClient(t, await startNode(t, { ...options, limits: { auth: { ticketTimeout: 3 } } }))
   const token = await mint({ subscribe: ['a'], publish: ['b'] })
   const ticket = await ticketFor(server, token)
   const socket = server.socket(`?ticket=${ticket}`)
@@ -93,7 +94,7 @@ test('a socket publishes and subscribes as its ticket allows, also when that has
     const late = server.socket(`?ticket=${ticket}`)
     return (await Promise.race([late.refused, late.opened])) === 401
   }
-  await until('the ticket has run out', isRefused, 10_000)
+  await until('the ticket has run out', isRefused)
   const ask = async (request: { readonly [name: string]: unknown }): Promise<object> => {
     await socket.send(request)
     return socket.frames.find(

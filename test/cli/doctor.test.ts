@@ -3,7 +3,7 @@
 import type { ServerResponse } from 'node:http'
 import { type Test, test } from 'tap'
 import { examineCluster } from '../../src/cli/doctor.js'
-import { serve } from '../support/embedded.js'
+import { serve } from '../support/serve.js'
 
 interface Trouble {
   /** Changes to the reports of the nodes a and b. A number is the status of a refusal. */

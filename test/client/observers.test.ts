@@ -7,9 +7,9 @@ test('a client at one observer learns of another one', async (t) => {
   const member = await startNode(t)
   const first = await startNode(t, { observe: [member.address] })
   const second = await startNode(t, { observe: [member.address] })
-  await until('both are ready', () => first.ready && second.ready, 60_000)
+  await until('both are ready', () => first.ready && second.ready)
   const client = connect({ servers: [first.url], pingIntervalMs: 100 })
   t.teardown(() => client.close())
   await client.subscribe(['a'], () => {}).ready
-  t.ok(await until('it knows the second', () => client.servers.includes(second.url), 60_000))
+  t.ok(await until('it knows the second', () => client.servers.includes(second.url)))
 })

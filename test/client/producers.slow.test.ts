@@ -5,7 +5,6 @@ import { ClientMachine } from '../../src/client/core/machine.js'
 import { withDefaults } from '../../src/client/core/options.js'
 import { outboxLimits } from '../../src/client/core/outbox.js'
 import { connect } from '../../src/client/index.js'
-import { pauseLimits } from '../../src/core/results.js'
 import { signToken } from '../../src/index.js'
 import type { NodeRuntime } from '../../src/node/node.js'
 import { ask } from '../support/request.js'
@@ -119,10 +118,6 @@ test('a page stays one producer however long it pauses', async (t) => {
 })
 
 test('in a burst with bad messages, only one request waits at the node for a refused predecessor', async (t) => {
-  // On a busy machine, the burst blocks this process for so long that the node would take it for a pause.
-  const { stepMs } = pauseLimits
-  t.teardown(() => Object.assign(pauseLimits, { stepMs }))
-  pauseLimits.stepMs = Number.POSITIVE_INFINITY
   const node = await startNode(t)
   const bus = connect({ servers: [node.url], discover: false })
   t.teardown(() => bus.close())

@@ -1,7 +1,7 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { textMax } from '../../src/http/fast-path.js'
 import type { RawConnection } from '../support/raw-connection.js'
+import { fc } from '../support/seed.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 import { compare, good, message, pair, post, publishing, smuggled, waits } from './compare-paths.js'

@@ -7,7 +7,7 @@ import { type Test, test } from 'tap'
 import { Handshakes, handshakePace } from '../../src/http/connections/handshakes.js'
 import { Counters } from '../../src/http/counters.js'
 import { httpDefaults } from '../../src/http/limits.js'
-import { sheddingLimits } from '../../src/runtime/work-queue.js'
+import { sheddingDefaults } from '../../src/runtime/work-queue.js'
 import { stopClock } from '../support/clock.js'
 import { compare } from '../support/compare.js'
 import { until } from '../support/until.js'
@@ -48,7 +48,7 @@ test('after a long turn more handshakes begin, and the newest of an address with
   t.capture(Server.prototype, 'emit', (_, socket) => started.push(sockets.indexOf(socket)) > 0)
   const sockets = Array.from({ length: 2 * handshakePace.turnMax }, () => connect('127.0.0.2'))
   await Promise.all(sockets.map((socket) => socket.write('hello') && once(socket, 'readable')))
-  clock.ms += sheddingLimits.targetMs
+  clock.ms += sheddingDefaults.targetMs
   await nextTurn()
   t.strictSame(started, [...sockets.keys()].slice(handshakePace.turnMax).reverse())
   for (const socket of sockets) socket.destroy()
@@ -61,7 +61,7 @@ test('no handshake is spent on a client that has gone, or has waited too long', 
   for (const socket of [late, gone]) socket.write('hello')
   await once(gone, 'readable')
   gone.destroy()
-  clock.ms += sheddingLimits.delayMaxMs
+  clock.ms += sheddingDefaults.delayMaxMs
   connect('127.0.0.4').write('hello')
   while (started.length === 0) await nextTurn()
   t.strictSame(started, ['127.0.0.4'])

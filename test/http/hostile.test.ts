@@ -1,7 +1,7 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import type { HttpOptions } from '../../src/http/limits.js'
 import { codeOf, type RawConnection, type Reply } from '../support/raw-connection.js'
+import { fc } from '../support/seed.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 

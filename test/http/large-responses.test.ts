@@ -1,7 +1,8 @@
 import { once } from 'node:events'
 import { test } from 'tap'
 import type { Delivery } from '../../src/core/step.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { NodeClient } from '../support/node-client.js'
+import { startNode } from '../support/test-nodes.js'
 import { TestServer } from '../support/test-server.js'
 
 const tail = `,"x":"${'x'.repeat(2 ** 20)}"}`
@@ -40,7 +41,7 @@ test('a busy node refuses the poll of a client that leaves too much unread, and 
 })
 
 test('a stream waits while its client leaves too much unread elsewhere, and then gets every message', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const { connections, context } = server.node.http.server
   const socket = server.socket('?channel=a')
   await socket.frames.nth(0)

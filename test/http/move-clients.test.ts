@@ -1,9 +1,10 @@
 import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
+import { NodeClient } from '../support/node-client.js'
 import { RawConnection } from '../support/raw-connection.js'
-import { askAnew } from '../support/started-node.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { askAnew } from '../support/request.js'
+import { startNode } from '../support/test-nodes.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 
@@ -23,7 +24,7 @@ test('a poll that is moved gets an early response, and its connection closes', a
 })
 
 test('the oldest event stream ends with the code moved, and the others stay', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const older = server.events('channel=a', [eventSource])
   await older.events.first(1)
   const newer = server.events('channel=a', [eventSource])
@@ -36,7 +37,7 @@ test('the oldest event stream ends with the code moved, and the others stay', as
 })
 
 test('clients that could not resume are never moved', async (t) => {
-  const testServer = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
+  const testServer = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret }))
   const { server } = testServer.node.http
   const token = await mint({ subscribe: ['a'] })
   const { ticket } = JSON.parse((await askAnew(testServer.port, '/main/bus/ticket', {}, token)).text)
@@ -53,7 +54,7 @@ test('clients that could not resume are never moved', async (t) => {
 
 for (const transport of ['ws', 'sse', 'poll'] as const)
   test(`the library continues after a move without a word to the program: ${transport}`, async (t) => {
-    const testServer = await StreamingNode.set(t, { presenceGrace: 0.5 })
+    const testServer = new NodeClient(t, await startNode(t, { presenceGrace: 0.5 }))
     const { server } = testServer.node.http
     const bus = connect({ servers: [testServer.url], transport, discover: false, backoff: { firstMs: 1, maxMs: 1 } })
     t.teardown(() => bus.close())
@@ -73,7 +74,7 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
   })
 
 test('a moved member stays in its room, although it takes longer than the grace to return', async (t) => {
-  const server = await StreamingNode.set(t, { presenceGrace: 0.5 })
+  const server = new NodeClient(t, await startNode(t, { presenceGrace: 0.5 }))
   const lists = server.events('channel=presence:r')
   const members = ['ann', 'bo'].map((member) => server.events(`channel=presence:r&member=${member}`, [eventSource]))
   await lists.events.find(({ data }) => data.includes('"count":2'))
@@ -88,7 +89,7 @@ test('a moved member stays in its room, although it takes longer than the grace 
 })
 
 test('a move closes the idle connections of browsers, and no others', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const browser = 'User-Agent: Mozilla/5.0'
   const open = async (...headers: string[]): Promise<RawConnection> => {
     const connection = await RawConnection.open(server.port)

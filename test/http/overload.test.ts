@@ -4,13 +4,13 @@ import { type Test, test } from 'tap'
 import { anonymous } from '../../src/http/access/authenticator.js'
 import type { HttpOptions } from '../../src/http/limits.js'
 import { freeBodyBytes, type HttpRequest } from '../../src/http/request.js'
-import { sheddingLimits } from '../../src/runtime/work-queue.js'
+import { sheddingDefaults } from '../../src/runtime/work-queue.js'
 import { empty } from '../support/fake-bus.js'
 import { frame } from '../support/raw-socket.js'
 import { until } from '../support/until.js'
 import { get, type MemorySocket, openPort, poll, post, publish, rest } from './in-memory.js'
 
-const { delayMaxMs, targetMs } = sheddingLimits
+const { delayMaxMs, targetMs } = sheddingDefaults
 const eventSource = (query = ''): string => get(`/main/bus/events?channel=a${query}`, 'Accept: text/event-stream')
 /** The key and the expected answer are the example of RFC 6455, section 1.3. */
 const upgrade = (...headers: readonly string[]): string =>

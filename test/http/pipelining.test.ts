@@ -3,9 +3,10 @@ import { test } from 'tap'
 import { emptyLinesMax } from '../../src/http/parser.js'
 import { upgrade } from '../node/raw-requests.js'
 import { compare } from '../support/compare.js'
+import { NodeClient } from '../support/node-client.js'
 import { codeOf, jsonOf, RawConnection } from '../support/raw-connection.js'
 import { frame } from '../support/raw-socket.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { startNode } from '../support/test-nodes.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 import { message, post, waits } from './compare-paths.js'
@@ -97,7 +98,7 @@ test('a bad request behind a waiting poll is refused after that poll has its res
 })
 
 test('a stream behind a poll begins when that poll has its response', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const request = JSON.stringify({ type: 'publish', id: 7, channel: 'b', message: {} })
   const socket = upgrade(['Sec-WebSocket-Version: 13'], 'GET /main/bus/socket?channel=a HTTP/1.1')
   const rows = [

@@ -6,8 +6,9 @@ import { httpDefaults } from '../../src/http/limits.js'
 import { isNetwork } from '../../src/runtime/address.js'
 import { bearer, mint, startAuthServer } from '../support/auth-server.js'
 import { compare } from '../support/compare.js'
+import { NodeClient } from '../support/node-client.js'
 import { codeOf, jsonOf, type Reply } from '../support/raw-connection.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { startNode } from '../support/test-nodes.js'
 import { TestServer } from '../support/test-server.js'
 
 const from = (address: string, forwarded?: string) => ({
@@ -206,11 +207,14 @@ test('a refused client that goes on is not read for a while, and others are serv
 })
 
 test('a socket is not read for a while after a refusal', async (t) => {
-  const server = await StreamingNode.set(t, {
-    publishRate: 1,
-    publishBurst: 1,
-    limits: { http: { publishPauseMs: 60_000 } },
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      publishRate: 1,
+      publishBurst: 1,
+      limits: { http: { publishPauseMs: 60_000 } },
+    }),
+  )
   const socket = server.socket()
   const messages = new Array(1000).fill({ channel: 'a', message: {} })
   await socket.send({ type: 'publish', id: 0, messages })
@@ -225,7 +229,7 @@ test('a socket is not read for a while after a refusal', async (t) => {
 
 test('sockets and requests share one rate, and refusals are counted', async (t) => {
   const burst = { publishRate: 1, publishBurst: 1, limits: { http: { publishPauseMs: 0 } } }
-  const server = await StreamingNode.set(t, burst)
+  const server = new NodeClient(t, await startNode(t, burst))
   const socket = server.socket()
   const messages = new Array(1000).fill({ channel: 'a', message: {} })
   socket.send({ type: 'publish', id: 1, messages })

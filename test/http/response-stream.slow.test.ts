@@ -4,8 +4,9 @@ import { type ResponseFormat, ResponseStream } from '../../src/http/response-str
 import type { Streams } from '../../src/http/stream.js'
 import { authorize } from '../../src/protocols/subscribing.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
+import { NodeClient } from '../support/node-client.js'
 import { RawConnection } from '../support/raw-connection.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 // The smallest front end with a stream. ARCHITECTURE.md names it as the example.
@@ -30,7 +31,7 @@ const linesRoute = (streams: Streams): Route => ({
 })
 
 test('a route and a format make a front end, with access control', async (t) => {
-  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
+  const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret }))
   const { context, streams } = server.node.http.server
   context.router.add([linesRoute(streams)])
   const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: 3 })

@@ -2,8 +2,9 @@ import { test } from 'tap'
 import { Streams } from '../../src/http/stream.js'
 import { upgrade } from '../node/raw-requests.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
+import { NodeClient } from '../support/node-client.js'
 import { RawConnection } from '../support/raw-connection.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const token = await mint({ subscribe: ['a'], publish: ['a'] })
@@ -19,7 +20,7 @@ const requests = {
 for (const [name, bytes] of Object.entries(requests))
   test(`${name} keeps only the client's address from its request`, async (t) => {
     const added = t.capture(Streams.prototype, 'add', Streams.prototype.add)
-    const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, trustProxy: ['127.0.0.1'] })
+    const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, trustProxy: ['127.0.0.1'] }))
     const connection = (await RawConnection.open(server.port)).write(bytes)
     try {
       await until('the stream has begun', () => connection.rest.includes('cursor'))

@@ -1,6 +1,7 @@
 import { type Test, test } from 'tap'
+import { NodeClient } from '../support/node-client.js'
 import { RawConnection, type Reply } from '../support/raw-connection.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { startNode } from '../support/test-nodes.js'
 import { TestServer } from '../support/test-server.js'
 import { until } from '../support/until.js'
 import { message, post } from './compare-paths.js'
@@ -82,7 +83,7 @@ test('it changes no answer behind another request, nor in pieces', async (t) => 
 })
 
 test('a WebSocket may be one protocol of a list', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   for (const upgrade of ['WebSocket', 'h2c, websocket', 'websocket ,h2c']) {
     const connection = await RawConnection.open(server.port)
     t.teardown(() => connection.close())

@@ -1,4 +1,5 @@
 // What a port does with the identity of a request: who pays, who may pose as a member, and how a refusal is told.
+
 import { type Test, test } from 'tap'
 import { invalidToken, refusing } from '../../src/auth/bearer.js'
 import { secretKeys } from '../../src/auth/keys.js'
@@ -12,7 +13,8 @@ import { createAuthenticator } from '../../src/node/node.js'
 import { BusError } from '../../src/shared/errors.js'
 import { bearer, secret } from '../support/auth-server.js'
 import { empty } from '../support/fake-bus.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { NodeClient } from '../support/node-client.js'
+import { startNode } from '../support/test-nodes.js'
 import { get, openPort, poll, post, publish, rest } from './in-memory.js'
 
 const apiKey = 'a-key-of-a-server'
@@ -202,7 +204,7 @@ test('when memory for bodies is full, the user who holds most loses its oldest u
 })
 
 test("a socket's new token must keep its user, the channels of its URL, and a member's info", async (t) => {
-  const node = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret })
+  const node = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret }))
   const sign = (more = {}) => signToken({ sub: 'ann', subscribe: '*', publish: '*', ...more }, secret)
   const [reader, member] = ['?channel=a', '?channel=presence:room&member=ann']
   const cases = [

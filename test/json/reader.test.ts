@@ -1,9 +1,9 @@
 import { inspect, isDeepStrictEqual } from 'node:util'
-import fc from 'fast-check'
 import { test } from 'tap'
 import { JsonReader } from '../../src/json/reader.js'
 import { shared } from '../../src/json/string-end.js'
 import { BusError } from '../../src/shared/errors.js'
+import { fc } from '../support/seed.js'
 
 const depthMax = 64
 const limits = { jsonDepth: depthMax, jsonValues: 2 ** 30 }

@@ -1,9 +1,9 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import loadWabt from 'wabt'
 import { compiled, decodeIndex, findStringEnd, registerReader, shared, walk } from '../../src/json/string-end.js'
 import { compare } from '../support/compare.js'
 import { readText } from '../support/paths.js'
+import { fc } from '../support/seed.js'
 
 /** Bytes that are nearly all allowed in a string, so the first other byte is far away. Sometimes 64 KiB and more. */
 const texts = fc

@@ -13,8 +13,9 @@ import { type ConnectOptions, connect } from '../../src/client/index.js'
 import { overNetwork } from '../../src/client/io.js'
 import { describeNetworkError } from '../../src/client/node-errors.js'
 import type { Authenticate, NodeOptions, TokenClaims } from '../../src/index.js'
-import { embed, serve } from '../support/embedded.js'
+import { serve } from '../support/serve.js'
 import { Inbox } from '../support/stream-clients.js'
+import { embed } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const json = { 'content-type': 'application/json' }

@@ -9,9 +9,8 @@ import { Arena } from '../../src/core/log/arena.js'
 import { OrderedLog } from '../../src/core/log/ordered-log.js'
 import { Entry } from '../../src/core/log/record-store.js'
 import { Gossip } from '../../src/core/mesh/gossip.js'
-import { embed } from '../support/embedded.js'
 import { ask } from '../support/request.js'
-import { agreed, poll, publish, secret, startNode, startNodes } from '../support/test-nodes.js'
+import { agreed, embed, poll, publish, secret, startNode, startNodes } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 // The tests change prototypes, so they need a process of their own.

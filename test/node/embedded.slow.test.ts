@@ -9,9 +9,10 @@ import { WebSocket, WebSocketServer } from 'ws'
 import { type Client, type ConnectOptions, connect } from '../../src/client/index.js'
 import { type Authenticate, createNode, type NodeOptions, type TokenClaims } from '../../src/index.js'
 import { Authority } from '../support/certificates.js'
-import { embed, embedCluster, serve } from '../support/embedded.js'
 import { freePort } from '../support/free-port.js'
+import { serve } from '../support/serve.js'
 import { Inbox } from '../support/stream-clients.js'
+import { embed, embedCluster } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 // test/client/client.slow.test.ts runs the delivery tests of the client against an embedded and an attached node.

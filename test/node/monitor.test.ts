@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import type { NodeRuntime } from '../../src/node/node.js'
 import { reservePort } from '../../src/runtime/listening.js'
+import { NodeClient } from '../support/node-client.js'
 import { ask } from '../support/request.js'
-import { StreamingNode } from '../support/streaming-node.js'
 import { agreed, reload, secret, startNode, startNodes, statusOf, type TestOptions } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
@@ -59,7 +59,7 @@ test('a reload that makes the settings equal ends the warning', async (t) => {
 })
 
 test('with --balance off nobody is moved, and a skew that lasts is shown', async (t) => {
-  const crowded = await StreamingNode.set(t, { name: 'a', secret, limits, balance: 'off' })
+  const crowded = new NodeClient(t, await startNode(t, { name: 'a', secret, limits, balance: 'off' }))
   const empty = await startNode(t, { name: 'b', secret, limits, join: [crowded.node.address] })
   await agreed([crowded.node, empty])
   const moves = t.capture(crowded.node.http.server, 'move')

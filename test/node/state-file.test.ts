@@ -6,10 +6,9 @@ import { type Test, test } from 'tap'
 import { resolveOptions } from '../../src/config/validate.js'
 import { createNode } from '../../src/index.js'
 import { lockFile } from '../../src/runtime/file-lock.js'
-import { embed } from '../support/embedded.js'
 import { ask } from '../support/request.js'
 import { scratchFolder } from '../support/scratch-folder.js'
-import { agreed, publish, reload, startNode, startNodes, type TestOptions } from '../support/test-nodes.js'
+import { agreed, embed, publish, reload, startNode, startNodes, type TestOptions } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const channelRetention = ['v:*=newest:30d']

@@ -3,8 +3,9 @@ import { type Test, test } from 'tap'
 import type { NodeRuntime } from '../../src/node/node.js'
 import { secret as jwtSecret, mint } from '../support/auth-server.js'
 import { run } from '../support/cli.js'
-import { askAnew, StartedNode } from '../support/started-node.js'
-import { StreamingNode } from '../support/streaming-node.js'
+import { NodeClient } from '../support/node-client.js'
+import { startProcess } from '../support/node-processes.js'
+import { askAnew } from '../support/request.js'
 import { agreed, reload, secret, startNode, startNodes, type TestOptions } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
@@ -112,7 +113,7 @@ test('if all nodes differ, each serves those it knows, and the oldest stays with
 })
 
 test('a full node steps aside only while the others have capacity for its subscribers', async (t) => {
-  const small = await StreamingNode.set(t, { secret, limits, maxStreamingConnections: 10 })
+  const small = new NodeClient(t, await startNode(t, { secret, limits, maxStreamingConnections: 10 }))
   await agreed([small.node])
   for (let i = 0; i < 9; i++) await small.events('channel=a').events.first(1)
   await until('it is full', () => ownInfo(small.node)?.weight === 0)
@@ -125,7 +126,10 @@ test('a full node steps aside only while the others have capacity for its subscr
   t.notMatch(stdout, /not ready|lack capacity for about/)
   t.equal(await statusAt(small.node), 200, 'alone')
   t.equal((await fetch(`${small.url}/main/bus/events?channel=a`)).headers.get('connection'), 'close')
-  const other = await StreamingNode.set(t, { secret, limits, maxStreamingConnections: 11, join: [small.node.address] })
+  const other = new NodeClient(
+    t,
+    await startNode(t, { secret, limits, maxStreamingConnections: 11, join: [small.node.address] }),
+  )
   await until('it steps aside', async () => (await statusAt(small.node)) === 503)
   other.events('channel=a')
   await until('it is needed again', async () => (await statusAt(small.node)) === 200)
@@ -147,7 +151,7 @@ for (const [name, options] of Object.entries({
   connections: { limits, maxConnections: 20 },
 }))
   test(`a node is full at its limit of ${name}`, async (t) => {
-    const server = await StreamingNode.set(t, options)
+    const server = new NodeClient(t, await startNode(t, options))
     t.equal(ownInfo(server.node)?.weight, 1)
     for (let i = 0; i < 30; i++) server.events('channel=a')
     await until('it is full', () => ownInfo(server.node)?.weight === 0)
@@ -158,7 +162,7 @@ test('workers add up their capacity, and share the standing of their node', asyn
   const older = await startNode(t, shared)
   const folder = t.testdir({ secret, jwtSecret })
   const access = ['--secret-file', `${folder}/secret`, '--auth', 'jwt', '--jwt-secret-file', `${folder}/jwtSecret`]
-  const node = await StartedNode.start(t, [
+  const node = await startProcess(t, [
     ...access,
     '--workers',
     '2',
@@ -169,7 +173,7 @@ test('workers add up their capacity, and share the standing of their node', asyn
   ])
   await node.workers(2)
   await node.answers('/readyz', 200)
-  t.match(await node.publish(token), { status: 503, text: /auth_unavailable/ })
+  t.match(await node.tryPublish(token), { status: 503, text: /auth_unavailable/ })
   await until('it has capacity for 18', () =>
     older.status().members.some((it) => it.processes === 2 && it.capacity === 18),
   )

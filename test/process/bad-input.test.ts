@@ -1,11 +1,10 @@
 import { connect } from 'node:net'
 import { pack } from 'msgpackr'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import type { PeerHandshake } from '../../src/backend/mesh/handshake.js'
 import { closeCodes } from '../../src/backend/wire/peer-error.js'
 import { formatPosition } from '../../src/core/log/cursor.js'
 import { coreDefaults } from '../../src/core/options.js'
-import { pauseLimits } from '../../src/core/results.js'
 import type { NodeRuntime } from '../../src/node/node.js'
 import { handshakeOf } from '../backend/mesh/raw.js'
 import { idOf } from '../backend/mesh/support.js'
@@ -15,11 +14,6 @@ import { compare } from '../support/compare.js'
 import { ask } from '../support/request.js'
 import { poll, publish, startNodes, statusOf } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(120_000)
-
-// The nodes share this process with the attackers. On a busy machine they would take that for a pause of their own.
-pauseLimits.stepMs = Number.POSITIVE_INFINITY
 
 const attackPorts = async (t: Test, node: NodeRuntime): Promise<void> => {
   const { client, peer } = assault.portsOf(node)

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { readSecrets } from '../../src/config/secrets.js'
 import { resolveOptions } from '../../src/config/validate.js'
 import type { Options } from '../../src/index.js'
@@ -10,8 +10,6 @@ import { requirePackage } from '../interop/debian.js'
 import { Authority, type Certificate } from '../support/certificates.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(120_000)
 
 const optionsOf = ({ cert, key }: Certificate): Partial<Options> => ({ tlsCert: cert, tlsKey: key })
 
@@ -46,7 +44,7 @@ test('silent connections before the TLS handshake keep no node out', async (t) =
     await once(socket.resume(), 'connect')
   }
   const two = await startNode(t, { ...tls, join: [one.address] })
-  await until('the new node is ready', () => two.ready, 60_000)
+  await until('the new node is ready', () => two.ready)
   t.equal(two.status().view.members.length, 2)
 })
 

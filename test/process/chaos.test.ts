@@ -8,12 +8,8 @@ import { faultKinds } from '../../src/verify/faults.js'
 import { type RunProgress, verify } from '../../src/verify/run.js'
 import { compare } from '../support/compare.js'
 import { carillon as command } from '../support/paths.js'
+import { seed } from '../support/seed.js'
 import { foundIn } from '../verify/story.js'
-
-// For the file as a whole: the runner's own limit is shorter.
-tap.setTimeout(300_000)
-
-const seed = process.env['CARILLON_CHAOS_SEED'] ?? '20260101'
 
 test(`real processes killed, paused and cut off: every promise is kept (seed ${seed})`, async (t) => {
   const dir = tap.testdir()
@@ -23,7 +19,7 @@ test(`real processes killed, paused and cut off: every promise is kept (seed ${s
     ...{
       nodes: await ownNodes({ members: 3, observers: 0, areCut: true }, [command, 'start']),
       tenant: 'main',
-      seed,
+      seed: `${seed}`,
       faults: faultKinds,
       history,
     },

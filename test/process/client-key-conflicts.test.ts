@@ -1,9 +1,8 @@
 // A refused batch has stored nothing, and a batch that is stored in part says which part.
 import { test } from 'tap'
 import type { Node } from '../../src/index.js'
-import { embedCluster } from '../support/embedded.js'
 import { checkKeyConflicts, checkLibraryConflicts, conflictSecret } from '../support/key-conflicts.js'
-import { secret, startNode, startNodes } from '../support/test-nodes.js'
+import { embedCluster, secret, startNode, startNodes } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const withTokens = { secret, auth: 'jwt', jwtSecret: conflictSecret }

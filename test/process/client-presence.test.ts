@@ -9,29 +9,22 @@ import { type Client, connect, type PresenceOptions, type SubscriptionStatus } f
 import { freePort, host } from '../support/free-port.js'
 import { clientAt, startWays } from '../support/kinds-of-nodes.js'
 import { TestProcesses } from '../support/node-processes.js'
-import { ask as askWithin } from '../support/request.js'
+import { ask, expectStatus } from '../support/request.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNode } from '../support/test-nodes.js'
 import { unhurried } from '../support/unhurried.js'
-import { until as untilWithin } from '../support/until.js'
+import { until } from '../support/until.js'
 
 // Presence through the library, on every transport and kind of node.
-
-// The only time limit is that of the whole file, because these tests share the machine with many nodes.
-const fileMs = 600_000
-tap.setTimeout(fileMs)
-const until: typeof untilWithin = (what, question) => untilWithin(what, question, fileMs)
-const ask: typeof askWithin = (url, method, path, body) => askWithin(url, method, path, body, fileMs)
 
 // A busy client may read the first frame of a stream just before its routine end, which must not count as a failure.
 feedLimits.steadyMs = 0
 
-/** Sets a state without the library, and returns its version. A node that was just paused refuses states for a while. */
-const sendState = (url: string, member: string, more: object): Promise<number> =>
-  until('the state is accepted', async () => {
-    const { status, text } = await ask(url, 'POST', '/main/bus/publish', { channel: 'presence:room', member, ...more })
-    return status !== 503 && JSON.parse(text).version
-  })
+/** Sets a state without the library, and returns its version. */
+const sendState = async (url: string, member: string, more: object): Promise<number> => {
+  const body = { channel: 'presence:room', member, ...more }
+  return JSON.parse((await expectStatus(ask(url, 'POST', '/main/bus/publish', body))).text).version
+}
 
 /** Records joins as `+id`, leaves as `-id`, and updates as `id=status`. */
 const watch = (bus: Client, room: string, options: PresenceOptions = {}) => {

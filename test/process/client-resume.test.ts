@@ -24,13 +24,13 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
     const room = other.presence('room', { onLeave: () => seen.push('left') })
     await phone.presence('room', { member: 'ann' }).ready
     await phone.subscribe('news', ({ type }) => seen.push(type), { onStatus: ({ type }) => seen.push(type) }).ready
-    await until('the phone has joined', () => room.count === 1, 60_000)
+    await until('the phone has joined', () => room.count === 1)
 
     phone.checkConnection()
     await sleep(Math.max(...feedLimits.socketChecksMs, ...feedLimits.requestChecksMs) + 500)
     proxy.silence()
     await publish(node, 'news', {})
     phone.checkConnection()
-    await until('the missed message', () => seen.includes('message'), 60_000)
+    await until('the missed message', () => seen.includes('message'))
     t.strictSame(seen, ['connected', 'message'])
   })

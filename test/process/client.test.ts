@@ -1,12 +1,9 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { run } from '../support/cli.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { check, roll } from '../support/rolling-restart.js'
 import { publish, startNodes } from '../support/test-nodes.js'
-
-// Several processes from source, on a machine that may be busy.
-tap.setTimeout(600_000)
 
 test('a rolling restart of all nodes: clients lose nothing, get nothing twice, and see no error', async (t) => {
   const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])

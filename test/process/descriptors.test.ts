@@ -1,9 +1,7 @@
 import { connect, type Socket } from 'node:net'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { Cli } from '../support/cli.js'
 import { carillon } from '../support/paths.js'
-
-tap.setTimeout(60_000)
 
 test('a node without free file descriptors reports it once and runs on', async (t) => {
   const program = [process.execPath, carillon]

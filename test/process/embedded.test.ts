@@ -1,10 +1,8 @@
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { run } from '../support/cli.js'
 import { fromRoot } from '../support/paths.js'
-
-tap.setTimeout(120_000)
 
 const program = `
 import { createServer } from 'node:http'

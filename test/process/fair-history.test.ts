@@ -76,7 +76,7 @@ test('messages to 1,000 channels that expire together all go, without a gap', as
     const ttl = Math.max(1, endMs - performance.now()) / 1000
     await post(node, '/main/bus/publish', eve, { channels, message: {}, ttl })
   }
-  await until('all have gone', () => gauge(node, 'retained_messages') === 0, 60_000)
+  await until('all have gone', () => gauge(node, 'retained_messages') === 0)
   const answer = await read(node, 'main', ['user:eve:999'], cursor)
   t.strictSame(answer.messages, [])
   t.equal(answer.gap, undefined)

@@ -6,7 +6,7 @@ import { signToken, type TokenClaims } from '../../src/index.js'
 import type { NodeRuntime } from '../../src/node/node.js'
 import type { ClientList, HistoryPage, Top } from '../../src/shared/inspection.js'
 import { freePort, host } from '../support/free-port.js'
-import { askAnew } from '../support/started-node.js'
+import { askAnew } from '../support/request.js'
 import { startNode, startNodes } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 

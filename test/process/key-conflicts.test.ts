@@ -1,9 +1,7 @@
 // Workers pass on which messages of a batch have conflicting keys, and which are stored.
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { checkKeyConflicts, conflictSecret } from '../support/key-conflicts.js'
 import { TestProcesses } from '../support/node-processes.js'
-
-tap.setTimeout(120_000)
 
 test('conflicting keys at workers', async (t) => {
   const cluster = await TestProcesses.launch(2, ['--workers', '1', '--auth', 'jwt'], [], {

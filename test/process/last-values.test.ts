@@ -1,26 +1,22 @@
 // Last values as an application meets them: with tokens and the client library, at each kind of node.
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { examineCluster } from '../../src/cli/doctor.js'
 import { connect } from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
-import { embed } from '../support/embedded.js'
 import { clientAt, startWays, type Way } from '../support/kinds-of-nodes.js'
 import { rollProcesses } from '../support/last-value-processes.js'
 import { SocketReader } from '../support/stream-clients.js'
-import { secret, startNode } from '../support/test-nodes.js'
+import { embed, secret, startNode } from '../support/test-nodes.js'
 import { unhurried } from '../support/unhurried.js'
 import { until } from '../support/until.js'
-
-const timeout = 300_000
-tap.setTimeout(2 * timeout)
 
 const rule = 'sensor:*=newest:30d'
 const options = { channelRetention: [rule], retentionSeconds: 1 }
 const permissions = { publish: ['*'], subscribe: ['*'], patterns: true }
 const sensors = { patterns: ['sensor:*'] }
 
-test('a dashboard opens with its values long after the retention time', { timeout }, async (t) => {
+test('a dashboard opens with its values long after the retention time', async (t) => {
   const ways = await startWays(t, options, ['--channel-retention', rule, '--retention-seconds', '1'])
   const embedded = await embed(t, options)
   const numbers = Array.from({ length: 1200 }, (_, n) => n)
@@ -48,7 +44,7 @@ test('a dashboard opens with its values long after the retention time', { timeou
   }
 })
 
-test('a token that fills its share harms nobody else', { timeout }, async (t) => {
+test('a token that fills its share harms nobody else', async (t) => {
   const jwtSecret = 'k'.repeat(32)
   const shared = { channelRetention: [rule], retentionBytes: 2 ** 20, auth: 'jwt', jwtSecret, secret } as const
   const member = await startNode(t, shared)
@@ -79,7 +75,7 @@ test('a token that fills its share harms nobody else', { timeout }, async (t) =>
   t.equal((await reader.history(sensors, { from: 'last' })).messages.length, count + 2, 'other traffic evicts no value')
 })
 
-test('a full quota refuses only the values that do not fit, and the doctor warns before', { timeout }, async (t) => {
+test('a full quota refuses only the values that do not fit, and the doctor warns before', async (t) => {
   const shared = { channelRetention: [rule], maxChannels: 2000, retentionCount: 5000, secret }
   const member = await startNode(t, shared)
   const observer = await startNode(t, { ...shared, observe: [member.address] })
@@ -129,4 +125,4 @@ test('a full quota refuses only the values that do not fit, and the doctor warns
   t.match(await socket.frames.find(({ id }) => id === 'chat'), { type: 'published' })
 })
 
-test('values survive the replacement of every node', { timeout }, (t) => rollProcesses(t, 2000, 1))
+test('values survive the replacement of every node', (t) => rollProcesses(t, 2000, 1))

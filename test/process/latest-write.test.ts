@@ -1,16 +1,18 @@
 // The latest write wins, with real sockets: in reads at every kind of node, and over requests to a paused process.
 // test/core/mesh/latest-write.test.ts has the exact timings.
+
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
 import { WebSocket } from 'ws'
-import { pauseLimits } from '../../src/core/results.js'
+import { coreDefaults } from '../../src/core/options.js'
 import { signToken } from '../../src/index.js'
 import { clientAt, startWays, type Way } from '../support/kinds-of-nodes.js'
-import { askAnew, StartedNode } from '../support/started-node.js'
+import { limitsEnv, production } from '../support/limits.js'
+import { startProcess } from '../support/node-processes.js'
+import { askAnew } from '../support/request.js'
 import { until } from '../support/until.js'
 
-tap.setTimeout(180_000)
 tap.jobs = 2
 
 const rule = 'v:*=newest:1d'
@@ -36,10 +38,10 @@ test('a paused process refuses the writes that have waited in its sockets', asyn
   const jwtSecret = 'k'.repeat(32)
   const files = t.testdir({ jwtSecret, secret: 's'.repeat(32) })
   const secrets = ['--jwt-secret-file', `${files}/jwtSecret`, '--secret-file', `${files}/secret`]
-  const { cli, port } = await StartedNode.start(t, ['--auth', 'jwt', ...secrets])
+  const { cli, port } = await startProcess(t, ['--auth', 'jwt', ...secrets], limitsEnv(production.pauseDetection))
   const token = await signToken({ admin: true, ...everything }, jwtSecret)
   const revoke = (ban: string) => askAnew(port, '/main/bus/revoke', { user: 'eve', ban }, token)
-  await until('the ban is stored', async () => (await revoke('forever')).status === 200, 60_000)
+  await until('the ban is stored', async () => (await revoke('forever')).status === 200)
   const socket = new WebSocket(`ws://127.0.0.1:${port}/main/bus/socket`, {
     headers: { authorization: `Bearer ${token}` },
   })
@@ -52,7 +54,7 @@ test('a paused process refuses the writes that have waited in its sockets', asyn
   await sleep(200)
   const waiting = [revoke('lift'), askAnew(port, '/main/bus/publish', { channel: 'a', message: {} }, token)]
   socket.send(JSON.stringify({ type: 'publish', id: 1, channel: 'a', message: {} }))
-  await sleep(pauseLimits.stepMs + 200)
+  await sleep(coreDefaults.stalePauseMs + 200)
   cli.process.kill('SIGCONT')
   for (const reply of await Promise.all(waiting)) t.match(reply, { status: 503, text: /this node was paused/ })
   await until('the frame is refused', () => frames.some((frame) => frame.includes('this node was paused')))

@@ -1,12 +1,10 @@
 // Real nodes that start, restart and stop in an awkward order.
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import type { NodeRuntime } from '../../src/node/node.js'
 import { freePort } from '../support/free-port.js'
 import { EventReader } from '../support/stream-clients.js'
 import { agreed, poll, publish, secret, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(120_000)
 
 const portOf = (address: string): number => Number(address.split(':').at(-1))
 

@@ -1,35 +1,31 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { freePort, host } from '../support/free-port.js'
 import { TestProcess, TestProcesses } from '../support/node-processes.js'
 import { carillon } from '../support/paths.js'
 import { ask, hangUp, type Reply } from '../support/request.js'
 import { until } from '../support/until.js'
 
-tap.setTimeout(400_000)
-
 const program = carillon
 const memberCount = 3
 const countBefore = 20
 const countAfter = 20
-/** For processes that start on a busy machine. */
-const waitLimitMs = 120_000
 
 const observerOf = async (name: string, sources: readonly TestProcess[]): Promise<TestProcess> => {
   const [port, peerPort] = await Promise.all([freePort(), freePort()])
   const observe = sources.map((source) => `${host}:${source.peerPort}`).join(',')
   const args = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:${peerPort}`, '--observe', observe]
-  return new TestProcess(
+  return new TestProcess({
     name,
     port,
     peerPort,
-    [...args, '--name', name],
-    { CARILLON_SECRET: 'a secret that only the tests know' },
+    args: [...args, '--name', name],
+    env: { CARILLON_SECRET: 'a secret that only the tests know' },
     program,
-  )
+  })
 }
 
 const publish = (node: TestProcess, n: number): Promise<Reply> =>
-  ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n }, key: `key ${n}` }, 20_000)
+  ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n }, key: `key ${n}` })
 
 /** An observer never passes a publish to a second member. It reports the outcome as unknown, and the key allows a retry. */
 const publishSurely = async (node: TestProcess, n: number): Promise<Reply> => {
@@ -60,7 +56,6 @@ test('observers serve clients, and go on when the member that they follow is kil
     await until(
       `${observer.name} is ready`,
       async () => (await ask(observer.url, 'GET', '/readyz').catch(() => undefined))?.status === 200,
-      waitLimitMs,
     )
 
   const first = await publish(far, 0)
@@ -78,7 +73,7 @@ test('observers serve clients, and go on when the member that they follow is kil
 
   const others = cluster.nodes.filter((node) => node !== source)
   const areTwo = async (): Promise<boolean> => (await Promise.all(others.map((node) => node.joined(2)))).every(Boolean)
-  await until('the members go on', areTwo, waitLimitMs)
+  await until('the members go on', areTwo)
   const next = (await near.status())?.observer?.source
   t.not(next, followed, 'it follows another member')
   const [expected = []] = await Promise.all(others.map(keptAt))

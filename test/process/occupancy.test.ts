@@ -9,7 +9,6 @@ import type { OccupancyTable } from '../../src/core/occupancy/table.js'
 import { trackingLimits } from '../../src/core/occupancy/tracker.js'
 import { signToken } from '../../src/index.js'
 import { occupancyLimits } from '../../src/protocols/native/occupancy.js'
-import { embed } from '../support/embedded.js'
 import { freePort, host } from '../support/free-port.js'
 import { startWays } from '../support/kinds-of-nodes.js'
 import {
@@ -21,7 +20,7 @@ import {
   untilUserIs,
   watchAll,
 } from '../support/occupancy.js'
-import { agreed, secret, startNode, startNodes } from '../support/test-nodes.js'
+import { agreed, embed, secret, startNode, startNodes } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 tap.jobs = 4
@@ -47,7 +46,7 @@ test('every transport counts, at a member, an observer and workers', async (t) =
   for (const user of users) user.subscribe({ channels: 'feed:all', patterns: 'feed:a*' }, () => {})
   for (const bus of backends) {
     const count = async () => Object.values((await bus.occupancy({ channels: ['feed:all', 'feed:a*'] })).channels)
-    await t.resolves(until('all are counted', async () => `${await count()}` === '9,0', 60_000))
+    await t.resolves(until('all are counted', async () => `${await count()}` === '9,0'))
   }
   await Promise.all(users.map((user) => user.close()))
   for (const { shows } of watchers) await shows([])
@@ -144,7 +143,7 @@ test('any connection makes its user online, but an API key or a short poll does 
   await untilUserIs(backend, '__proto__', 'online')
   await until('the event', () => events.length > 0)
   socket.close()
-  await until('the second event', () => events.length > 1, 60_000)
+  await until('the second event', () => events.length > 1)
   t.strictSame(events, ['+__proto__', '-__proto__'])
 })
 

@@ -1,13 +1,11 @@
 import { connect, createServer } from 'node:net'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { run } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
 import { carillon, fromRoot } from '../support/paths.js'
 import { agreed, startNode } from '../support/test-nodes.js'
-
-tap.setTimeout(180_000)
 
 const twoProcesses = `
 import cluster from 'node:cluster'

@@ -10,7 +10,7 @@ import { ProxyNetwork } from '../../src/verify/fault-network.js'
 import { secret as jwtSecret } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
-import { StartedNode } from '../support/started-node.js'
+import { startProcess } from '../support/node-processes.js'
 import { agreed, poll, publish, secret, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
@@ -37,7 +37,7 @@ const openConnections = async (t: Test, port: number): Promise<() => readonly st
 for (const workers of ['0', '1'])
   test(`with ${workers} workers, a view change ends no connection, and a lost quorum ends all`, async (t) => {
     const flags = ['--quorum', '2', '--workers', workers, '--balance', 'off', '--keep-alive-timeout', '3600']
-    const node = await StartedNode.start(t, [...flags, '--suspect-timeout', '30', '--max-observer-lag', '3600'])
+    const node = await startProcess(t, [...flags, '--suspect-timeout', '30', '--max-observer-lag', '3600'])
     const options = { quorum: 2, suspectTimeout: 30, join: [`${host}:${node.peerPort}`] }
     await node.answers('/livez', 200)
     const second = await startNode(t, options)
@@ -46,15 +46,15 @@ for (const workers of ['0', '1'])
     const readHeader = async () => (await fetch(`http://${host}:${node.port}/livez`)).headers.get('connection')
 
     const third = await startNode(t, options)
-    await until('the third node has joined', () => third.ready, 60_000)
+    await until('the third node has joined', () => third.ready)
     await third.close()
-    t.equal((await node.publish()).status, 200)
+    t.equal((await node.tryPublish()).status, 200)
     t.equal(listOpen().length, 4)
     t.not(await readHeader(), 'close')
 
     await second.close()
     await node.answers('/readyz', 503)
-    await until('all connections are closed', () => listOpen().length === 0, 60_000)
+    await until('all connections are closed', () => listOpen().length === 0)
     t.equal(await readHeader(), 'close')
   })
 
@@ -137,6 +137,6 @@ test('a partition while a cluster grows from three nodes to five leaves one side
   await agreed(nodes.slice(2))
   await t.resolves(until('the nodes with the old quorum stop', () => nodes.slice(0, 2).every(({ ready }) => !ready)))
   await network.heal()
-  await until('all nodes are ready', () => nodes.every(({ ready }) => ready), 60_000)
+  await until('all nodes are ready', () => nodes.every(({ ready }) => ready))
   await agreed(nodes)
 })

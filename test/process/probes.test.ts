@@ -1,18 +1,17 @@
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { freePort, host } from '../support/free-port.js'
-import { askAnew, StartedNode, waitLimitMs } from '../support/started-node.js'
+import { startProcess } from '../support/node-processes.js'
+import { askAnew } from '../support/request.js'
 import { EventReader } from '../support/stream-clients.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
-tap.setTimeout(300_000)
-
 for (const workers of [0, 2])
   test(`a stopping node with ${workers} workers fails /readyz on each port, and then still serves`, async (t) => {
-    const node = await StartedNode.start(t, ['--workers', `${workers}`, '--max-streaming-connections', '10'])
+    const node = await startProcess(t, ['--workers', `${workers}`, '--max-streaming-connections', '10'])
     await node.answers('/readyz', 200)
     await node.workers(workers)
     t.match(
@@ -25,7 +24,7 @@ for (const workers of [0, 2])
     const replies = await Promise.all([
       askAnew(node.adminPort, '/readyz'),
       askAnew(node.port, '/livez'),
-      node.publish(),
+      node.tryPublish(),
     ])
     t.match(replies, [{ status: 503, text: /draining/ }, { status: 200 }, { status: 200 }])
     t.match(await node.cli.ended, { code: 0 })
@@ -33,26 +32,19 @@ for (const workers of [0, 2])
 
 test('a worker is not ready as soon as its member is not, and gives its reason', async (t) => {
   const proxy = await TcpProxy.open(t)
-  const node = await StartedNode.start(t, [
-    '--workers',
-    '1',
-    '--max-observer-lag',
-    '600',
-    '--join',
-    `${host}:${proxy.port}`,
-  ])
+  const node = await startProcess(t, ['--workers', '1', '--max-observer-lag', '600', '--join', `${host}:${proxy.port}`])
   await node.answers('/readyz', 200)
   const stranger = await startNode(t, { cluster: 'another' })
   proxy.lay(Number(stranger.address.split(':')[1]))
   const { text } = await node.answers('/readyz', 503)
   t.match(text, 'no link with the node at')
   t.strictSame(await askAnew(node.adminPort, '/readyz'), { status: 503, text })
-  t.equal((await node.publish()).status, 503)
+  t.equal((await node.tryPublish()).status, 503)
   t.equal((await askAnew(node.port, '/livez')).status, 200)
 })
 
 test('a member that hangs fails both probes, and a stopped worker does not outlive it', async (t) => {
-  const node = await StartedNode.start(t, ['--workers', '1', '--max-observer-lag', '1'])
+  const node = await startProcess(t, ['--workers', '1', '--max-observer-lag', '1'])
   const [worker = 0] = await node.workers(1)
   node.cli.process.kill('SIGSTOP')
   await node.answers('/livez', 503)
@@ -74,33 +66,29 @@ test('a member that hangs fails both probes, and a stopped worker does not outli
 })
 
 test('a worker that is not ready leaves new connections to the others', async (t) => {
-  const node = await StartedNode.start(t, ['--workers', '2'])
+  const node = await startProcess(t, ['--workers', '2'])
   const [worker = 0] = await node.workers(2)
   process.kill(worker, 'SIGTERM')
-  await until('it is not ready', async () => (await node.status())?.workers?.some(({ ready }) => !ready), waitLimitMs)
+  await until('it is not ready', async () => (await node.status())?.workers?.some(({ ready }) => !ready))
   const statuses = new Set<number>()
-  await until(
-    'it has ended',
-    async () => {
-      statuses.add((await node.publish()).status)
-      return node.cli.stderr.includes('worker_exited')
-    },
-    waitLimitMs,
-  )
+  await until('it has ended', async () => {
+    statuses.add((await node.tryPublish()).status)
+    return node.cli.stderr.includes('worker_exited')
+  })
   // The system resets a connection that waits at a socket when that closes.
   statuses.delete(0)
   t.strictSame([...statuses], [200])
 })
 
 test('SIGTERM drains the first worker while the second one still starts', async (t) => {
-  const node = await StartedNode.start(t, ['--workers', '2', '--drain-timeout', '1'])
+  const node = await startProcess(t, ['--workers', '2', '--drain-timeout', '1'])
   const { pid } = node.cli
   const startedWorkers = (): readonly number[] =>
     readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
       .split(' ')
       .filter((child) => child !== '' && readFileSync(`/proc/${child}/cmdline`, 'utf8').includes('--tethered'))
       .map(Number)
-  process.kill(await until('both are forked', () => startedWorkers()[1], waitLimitMs), 'SIGSTOP')
+  process.kill(await until('both are forked', () => startedWorkers()[1]), 'SIGSTOP')
   await node.answers('/readyz', 200)
   const reader = new EventReader(node.port, '/main/bus/events?channel=a')
   await reader.events.first(1)
@@ -113,7 +101,7 @@ test('SIGTERM drains the first worker while the second one still starts', async 
 
 test('of two nodes with workers that start on one port at once, one fails', async (t) => {
   const listen = `${host}:${await freePort()}`
-  const start = () => StartedNode.start(t, ['--workers', '1', '--listen', listen])
+  const start = () => startProcess(t, ['--workers', '1', '--listen', listen])
   const nodes = await Promise.all([start(), start()])
   t.match(await Promise.race(nodes.map(({ cli }) => cli.ended)), { code: 1, stderr: /is in use/ })
 })

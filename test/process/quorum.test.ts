@@ -1,12 +1,9 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
-import { TestProcesses } from '../support/node-processes.js'
+import { TestCluster, TestProcesses } from '../support/node-processes.js'
 import { ask } from '../support/request.js'
 import { Inbox } from '../support/stream-clients.js'
-import { TestCluster } from '../support/test-cluster.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(180_000)
 
 test('a node with too few members says so, also through its workers, and serves again with a majority', async (t) => {
   const cluster = await TestProcesses.launch(2, ['--quorum', '2', '--workers', '1'])

@@ -1,15 +1,14 @@
 import { copyFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { ec, mint, secret } from '../support/auth-server.js'
 import { Authority } from '../support/certificates.js'
 import { FakeServer } from '../support/fake-server.js'
-import { askAnew, StartedNode } from '../support/started-node.js'
+import { startProcess } from '../support/node-processes.js'
+import { askAnew } from '../support/request.js'
 import { EventReader } from '../support/stream-clients.js'
 import { reload, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(300_000)
 
 const claims = { publish: ['a'], subscribe: ['a'] }
 
@@ -21,7 +20,7 @@ test('a reload fails if old and new options do not fit, or a protection is gone'
   const revoked = `revoked-tokens = "${folder}/revoked"`
   const configure = (...lines: string[]): void => writeFileSync(file, lines.join('\n'))
   configure(secretFile, auth, revoked)
-  const node = await StartedNode.start(t, ['--config', file])
+  const node = await startProcess(t, ['--config', file])
   await node.answers('/readyz', 200)
   const { secret_fingerprint: fingerprint } = JSON.parse((await askAnew(node.adminPort, '/cluster')).text)
   for (const lines of [[], [secretFile], [auth, revoked], [secretFile, auth]]) {
@@ -29,7 +28,7 @@ test('a reload fails if old and new options do not fit, or a protection is gone'
     t.match(await node.reload(), /restart.*reload_failed/, lines.join())
   }
   t.match(await node.status(), { secret_fingerprint: fingerprint })
-  t.equal((await node.publish(await mint({ ...claims, sub: 'eve' }))).status, 401)
+  t.equal((await node.tryPublish(await mint({ ...claims, sub: 'eve' }))).status, 401)
   configure(secretFile, auth, revoked, 'jwt-audience = "bus"')
   t.match(JSON.parse(await node.reload()), { level: 40, needs_restart: ['jwtAudience'] }, 'a warning')
   const open = await startNode(t)
@@ -57,14 +56,14 @@ test('later workers get the files, the keys and the ticket key of their member',
   const folder = t.testdir({ revoked: '# none', 'node.json': JSON.stringify({ 'jwks-url': provider.url }) })
   const [revoked, config] = [join(folder, 'revoked'), join(folder, 'node.json')]
   const flags = ['--workers', '1', '--auth', 'jwt', '--revoked-tokens', revoked, '--config', config]
-  const node = await StartedNode.start(t, flags)
+  const node = await startProcess(t, flags)
   const [worker = 0] = await node.workers(1)
   const { ticket } = JSON.parse((await askAnew(node.port, '/main/bus/ticket', {}, await tokenOf('ann'))).text)
   isUp = false
   writeFileSync(revoked, 'sub eve')
   t.match(await node.reload(), '"reloaded"')
-  await until('eve is out', async () => (await node.publish(await tokenOf('eve'))).status === 401)
-  t.equal((await node.publish(await tokenOf('ben'))).status, 200, 'the known key stays')
+  await until('eve is out', async () => (await node.tryPublish(await tokenOf('eve'))).status === 401)
+  t.equal((await node.tryPublish(await tokenOf('ben'))).status, 200, 'the known key stays')
 
   writeFileSync(revoked, 'sub ben')
   writeFileSync(config, JSON.stringify({ 'jwks-url': `${provider.url}/other` }))
@@ -73,8 +72,8 @@ test('later workers get the files, the keys and the ticket key of their member',
   t.match(await node.reload(), 'reload_failed')
   process.kill(worker, 'SIGKILL')
   await node.workers(1, worker)
-  t.equal((await node.publish(await tokenOf('eve'))).status, 401)
-  t.equal((await node.publish(await tokenOf('ben'))).status, 200)
+  t.equal((await node.tryPublish(await tokenOf('eve'))).status, 401)
+  t.equal((await node.tryPublish(await tokenOf('ben'))).status, 200)
   const reader = new EventReader(node.port, `/main/bus/events?channel=a&ticket=${ticket}`)
   t.teardown(() => reader.close())
   t.match(await reader.head, /^HTTP\/1.1 200/)
@@ -82,10 +81,10 @@ test('later workers get the files, the keys and the ticket key of their member',
 
 test('a later worker proves the secret of its member, not that of the file', async (t) => {
   const file = join(t.testdir({ secret: 'a'.repeat(32) }), 'secret')
-  const node = await StartedNode.start(t, ['--workers', '1', '--secret-file', file])
+  const node = await startProcess(t, ['--workers', '1', '--secret-file', file])
   const [worker = 0] = await node.workers(1)
   writeFileSync(file, 'b'.repeat(32))
   process.kill(worker, 'SIGKILL')
   await node.workers(1, worker)
-  t.equal((await node.publish()).status, 200)
+  t.equal((await node.tryPublish()).status, 200)
 })

@@ -1,6 +1,6 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { defaults } from '../../src/config/options.js'
 import { planReload } from '../../src/config/sources.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
@@ -8,9 +8,6 @@ import { Cli } from '../support/cli.js'
 import { freePort } from '../support/free-port.js'
 import { EventReader } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
-
-// A process from source.
-tap.setTimeout(120_000)
 
 test('reloads what can change at run time, and reports the rest', (t) => {
   const after = { ...defaults, corsOrigin: ['*'], logLevel: 'debug', maxStreamingConnections: 7 } as const
@@ -48,7 +45,7 @@ test('SIGHUP: other tokens and origins apply, and clients of old tokens are disc
   const cli = new Cli(['start', '--config', file])
   t.teardown(() => cli.kill())
   const [, url = ''] = await cli.shows(/"url":"([^"]+)"/, 'stderr')
-  await until('ready', async () => (await fetch(`${url}/readyz`)).ok, 30_000)
+  await until('ready', async () => (await fetch(`${url}/readyz`)).ok)
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
   const stream = new EventReader(Number(new URL(url).port), '/main/bus/events?channel=a', [bearer(token)])
   t.teardown(() => stream.close())
@@ -106,7 +103,7 @@ test('SIGHUP: secrets of peers are changed one by one, and no client is dropped'
     for (const cli of nodes) {
       const times = cli.stderr.split('"msg":"reloaded"').length
       cli.process.kill('SIGHUP')
-      await until('it has reloaded', () => cli.stderr.split('"msg":"reloaded"').length > times, 30_000)
+      await until('it has reloaded', () => cli.stderr.split('"msg":"reloaded"').length > times)
     }
   }
   const urlOf = async (cli: Cli): Promise<string> => (await cli.shows(/"url":"([^"]+)"/, 'stderr'))[1] ?? ''
@@ -115,7 +112,7 @@ test('SIGHUP: secrets of peers are changed one by one, and no client is dropped'
     const { ready, view } = (await (await fetch(`${url}/cluster`)).json()) as { ready: boolean; view: { members: [] } }
     return ready && view.members.length === size
   }
-  for (const url of urls) await until('two in a view', () => joined(url, 2), 30_000)
+  for (const url of urls) await until('two in a view', () => joined(url, 2))
   const unlinked = (): number => nodes.flatMap(({ stderr }) => stderr.match(/"unlinked"/g) ?? []).length
   // Two that dial each other at once drop one of their links.
   const before = unlinked()
@@ -141,7 +138,7 @@ test('SIGHUP: secrets of peers are changed one by one, and no client is dropped'
   await late.shows(/the secrets differ/, 'stderr')
   const guest = start('guest', '127.0.0.1:0', { CARILLON_SECRET: young })
   const url = await urlOf(guest)
-  await until('it is let in', () => joined(url, 3), 30_000)
+  await until('it is let in', () => joined(url, 3))
   for (const stream of streams) {
     await stream.events.first(1 + 3 + 6)
     t.notOk(stream.ended || stream.socket.destroyed, 'who reads stays')

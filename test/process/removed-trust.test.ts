@@ -5,7 +5,7 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { connect as connectTls } from 'node:tls'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { WebSocket } from 'ws'
 import { closeCodes } from '../../src/backend/wire/peer-error.js'
 import { checkAddress } from '../../src/config/validate.js'
@@ -17,8 +17,6 @@ import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import { agreed, reload, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(120_000)
 
 const [old, young] = ['the secret that counted last year', 'the secret that counts this year']
 
@@ -97,7 +95,7 @@ test('a worker links again when a secret is removed, and refuses no publish', as
         .on('error', () => resolve(undefined))
         .end('{"channel":"a","message":{}}')
     })
-  await until('the worker serves', async () => (await publish()) === 200, 60_000)
+  await until('the worker serves', async () => (await publish()) === 200)
   writeFileSync(secretFile, young)
   cli.process.kill('SIGHUP')
   const reloads = (): readonly string[] => cli.stderr.match(/^.*"msg":"reloaded".*$/gm) ?? []

@@ -1,18 +1,16 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { pino } from 'pino'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { redaction } from '../../src/node/logger.js'
 import { talk } from '../node/raw-requests.js'
 import { mint, rsa } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
 import { compare } from '../support/compare.js'
 import { freePort, host } from '../support/free-port.js'
+import { limitsEnv } from '../support/limits.js'
 import { SocketReader } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
-
-// Two processes, on a machine that may be busy. They take 5 s on a quiet one.
-tap.setTimeout(120_000)
 
 test('a value logged under the name of a secret is removed', (t) => {
   const lines: string[] = []
@@ -123,7 +121,10 @@ const talkBriefly = async (port: number, request: string): Promise<void> => {
 
 const start = async (t: Test, args: readonly string[], env: NodeJS.ProcessEnv): Promise<Cli> => {
   const limits = { http: { reportMs: 0 }, peer: { reportMs: 0 } }
-  const cli = Cli.start(limits, ['--log-level', 'debug', '--long-poll-timeout', '0.1', ...args], env)
+  const cli = new Cli(['start', '--log-level', 'debug', '--long-poll-timeout', '0.1', ...args], {
+    ...env,
+    ...limitsEnv(limits),
+  })
   t.teardown(() => cli.kill())
   await cli.shows(/started/, 'stderr')
   return cli

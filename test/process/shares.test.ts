@@ -1,11 +1,13 @@
 // Whoever holds most gives way: real nodes, real tokens, and one user who takes all that she can get.
+
 import { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { bearer, type Claims, mint, secret } from '../support/auth-server.js'
 import { compare } from '../support/compare.js'
+import { NodeClient } from '../support/node-client.js'
 import { RawConnection } from '../support/raw-connection.js'
-import { StreamingNode } from '../support/streaming-node.js'
 import type { TestOptions } from '../support/test-nodes.js'
+import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const apiKey = 'an-api-key-without-a-name'
@@ -13,7 +15,7 @@ const range = (count: number): number[] => Array.from({ length: count }, (_, i) 
 const tokenOf = (sub?: string, more?: Claims) => mint({ sub, subscribe: '*', publish: '*', patterns: true, ...more })
 
 const start = async (t: Test, options: TestOptions = {}) => {
-  const node = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, apiKey, ...options })
+  const node = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, apiKey, ...options }))
   const open = async (): Promise<RawConnection> => {
     const connection = await RawConnection.open(node.port)
     t.teardown(() => connection.close())
@@ -134,7 +136,7 @@ test('the library continues a subscription that had to give way, and misses noth
     t.equal(gauge('subscriptions'), 1)
     for (const n of range(3)) await post(apiKey, 'publish', { channel: 'a', message: { n } })
     other.close()
-    await until('all messages have arrived', () => received.length >= 3, 25_000)
+    await until('all messages have arrived', () => received.length >= 3)
     t.strictSame(received, [0, 1, 2], transport)
   }
   await Promise.all([run('ws'), run('sse'), run('poll')])

@@ -1,16 +1,14 @@
-import tap, { test } from 'tap'
-import { StreamingNode } from '../support/streaming-node.js'
+import { test } from 'tap'
+import { NodeClient } from '../support/node-client.js'
+import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-
-// For the file as a whole: the runner's own limit is shorter than a busy machine needs.
-tap.setTimeout(180_000)
 
 const filler = 'x'.repeat(60_000)
 /** Longer than any test, so a closed connection was not closed by this limit. */
 const never = 600
 
 /** Publishes until the stream's buffer is full. */
-const fill = async (server: StreamingNode, channel: string, isFull: () => Promise<boolean>): Promise<string[]> => {
+const fill = async (server: NodeClient, channel: string, isFull: () => Promise<boolean>): Promise<string[]> => {
   const ids: string[] = []
   await until('the streams are full', async () => {
     for (let i = 0; i < 10; i++) ids.push(await server.publish(channel, { n: ids.length, filler }))
@@ -20,10 +18,13 @@ const fill = async (server: StreamingNode, channel: string, isFull: () => Promis
 }
 
 test('a client that does not read is disconnected, and can resume without loss', async (t) => {
-  const server = await StreamingNode.set(t, {
-    limits: { http: { slowMs: never * 1000, slowBytes: 100_000 } },
-    retentionCount: 10_000,
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      limits: { http: { slowMs: never * 1000, slowBytes: 100_000 } },
+      retentionCount: 10_000,
+    }),
+  )
   const slow = server.events('channel=a')
   const socket = server.socket('?channel=a')
   await Promise.all([slow.events.first(1), socket.frames.first(1)])
@@ -45,9 +46,12 @@ test('a client that does not read is disconnected, and can resume without loss',
 })
 
 test('a client that reads too slowly is disconnected after a time limit', async (t) => {
-  const server = await StreamingNode.set(t, {
-    limits: { http: { slowMs: 100, streamCheckMs: 50, writeBytesPerSecond: 2 ** 30, slowBytes: 2 ** 30 } },
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      limits: { http: { slowMs: 100, streamCheckMs: 50, writeBytesPerSecond: 2 ** 30, slowBytes: 2 ** 30 } },
+    }),
+  )
   const slow = server.events('channel=a')
   await slow.events.first(1)
   slow.socket.pause()
@@ -56,10 +60,13 @@ test('a client that reads too slowly is disconnected after a time limit', async 
 })
 
 test('a client that pauses misses nothing, and uses no memory meanwhile', async (t) => {
-  const server = await StreamingNode.set(t, {
-    limits: { http: { slowMs: never * 1000, slowBytes: 2 ** 30 } },
-    retentionCount: 10_000,
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      limits: { http: { slowMs: never * 1000, slowBytes: 2 ** 30 } },
+      retentionCount: 10_000,
+    }),
+  )
   const slow = server.events('channel=a&channel=b')
   const quick = server.events('channel=a&channel=b')
   await Promise.all([slow.events.first(1), quick.events.first(1)])
@@ -79,9 +86,12 @@ test('a client that pauses misses nothing, and uses no memory meanwhile', async 
 })
 
 test('a WebSocket client that does not read its answers is not read either', async (t) => {
-  const server = await StreamingNode.set(t, {
-    limits: { http: { slowMs: 100, streamCheckMs: 50, writeBytesPerSecond: 2 ** 30 } },
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      limits: { http: { slowMs: 100, streamCheckMs: 50, writeBytesPerSecond: 2 ** 30 } },
+    }),
+  )
   const socket = server.socket()
   await socket.opened
   socket.ws.pause()

@@ -3,9 +3,9 @@ import tap, { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { startServer, Visitor } from '../socket-io/servers.js'
 import { checkTwoNodes, nodeOptions } from '../socket-io/two-nodes.js'
-import { embed, embedCluster } from '../support/embedded.js'
 import { host } from '../support/free-port.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
+import { embed, embedCluster } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 tap.jobs = 2

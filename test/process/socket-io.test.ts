@@ -2,7 +2,7 @@ import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { io } from 'socket.io-client'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { freePort, host } from '../support/free-port.js'
 import { fromRoot } from '../support/paths.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
@@ -10,10 +10,6 @@ import { until } from '../support/until.js'
 import type { Command } from './socket-io-server.js'
 
 // Unchanged clients of Socket.IO behind a balancer, and servers that die, restart, or lose each other.
-
-tap.setTimeout(240_000)
-
-const withinMs = 45_000
 
 /** A process with a server and its node. Other nodes reach it through a proxy that the test can cut. */
 class Process {
@@ -102,19 +98,19 @@ test('clients recover exactly, or are told that they did not', async (t) => {
   const clients = Array.from({ length: 20 }, (_, i) => watch(t, url, i % 2 === 0 ? 'x' : 'y'))
   const askAll = (command: Command) => Promise.all(servers.map((server) => server.ask(command)))
   const membersAre = (count: number) =>
-    until(`${count} members`, async () => (await askAll('members')).every((each) => each === count), withinMs)
+    until(`${count} members`, async () => (await askAll('members')).every((each) => each === count))
   /** Waits until each client has new events. */
   const flowing = async (some = clients): Promise<void> => {
     const before = some.map(({ events }) => events.length)
-    await until('new events', () => some.every(({ events }, i) => events.length > (before[i] ?? 0) + 30), withinMs)
+    await until('new events', () => some.every(({ events }, i) => events.length > (before[i] ?? 0) + 30))
   }
   /** Waits until all clients have the last event of each running server. Returns how their returns went. */
   const check = async (t: Test): Promise<boolean[]> => {
-    await until('all clients', () => clients.every(({ client }) => client.connected), withinMs)
+    await until('all clients', () => clients.every(({ client }) => client.connected))
     await flowing()
     const counts = await askAll('stop')
     const hasAll = ({ last }: (typeof clients)[0]) => servers.every(({ name }, i) => last.get(name) === counts[i])
-    await until('the last events', () => clients.every(hasAll), withinMs)
+    await until('the last events', () => clients.every(hasAll))
     t.strictSame(
       clients.flatMap(({ faults }) => faults),
       [],
@@ -127,13 +123,13 @@ test('clients recover exactly, or are told that they did not', async (t) => {
     t.equal(new Set(clients.map(({ events }) => events.join())).size, 1, 'all have the same events in one order')
   }
   const phase = (name: string, run: (t: Test) => Promise<void>) =>
-    t.test(name, { timeout: 120_000 }, async (t) => {
+    t.test(name, async (t) => {
       await askAll('start')
       await flowing()
       await run(t)
     })
   await membersAre(3)
-  await until('all sockets', async () => (await askAll('sockets')).every((count) => count === 20), withinMs)
+  await until('all sockets', async () => (await askAll('sockets')).every((count) => count === 20))
 
   await phase('a cut at the client only', async (t) => {
     cutAtClients()
@@ -155,7 +151,7 @@ test('clients recover exactly, or are told that they did not', async (t) => {
       servers.push(next)
       const old = name === 'f' ? undefined : servers.shift()
       const count = await old?.ask('close')
-      if (old) await until('its last event', () => clients.every(({ last }) => last.get(old.name) === count), withinMs)
+      if (old) await until('its last event', () => clients.every(({ last }) => last.get(old.name) === count))
       await flowing()
     }
     await allRecover(inner, 20)

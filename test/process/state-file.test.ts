@@ -1,41 +1,39 @@
 // `--state-file` with signals, workers and the commands.
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
 import { run } from '../support/cli.js'
+import { startProcess, TestCluster } from '../support/node-processes.js'
+import { askAnew } from '../support/request.js'
 import { scratchFolder } from '../support/scratch-folder.js'
-import { askAnew, StartedNode } from '../support/started-node.js'
-import { TestCluster } from '../support/test-cluster.js'
 import { agreed, secret, startNode } from '../support/test-nodes.js'
 
-tap.setTimeout(300_000)
-const slow = { timeout: 120_000 }
 const jwtSecret = 'k'.repeat(32)
 const admin = await signToken({ sub: 'ops', admin: true }, jwtSecret)
 const revoke = (url: string, ...args: string[]) =>
   run(['revoke', ...args, '--server', url], '', { CARILLON_TOKEN: admin })
 
-test('a ban survives SIGKILL as soon as a worker has confirmed it', slow, async (t) => {
+test('a ban survives SIGKILL as soon as a worker has confirmed it', async (t) => {
   const folder = t.testdir({ jwtSecret })
   const file = join(folder, 'state')
   const flags = ['--name', 'a', '--auth', 'jwt', '--jwt-secret-file', join(folder, 'jwtSecret'), '--state-file', file]
-  const first = await StartedNode.start(t, [...flags, '--workers', '1'])
+  const first = await startProcess(t, [...flags, '--workers', '1'])
   await first.answers('/readyz', 200)
   const { text } = await askAnew(first.port, '/main/bus/revoke', { user: 'eve', ban: 'forever' }, admin)
   await first.cli.kill()
   t.strictSame(JSON.parse(text), { answered: ['a', 'a worker 1'], missing: [], saved: ['a'], unsaved: [] })
-  const second = await StartedNode.start(t, flags)
+  const second = await startProcess(t, flags)
   await second.answers('/readyz', 200)
-  t.match(await second.publish(await signToken({ sub: 'eve', publish: '*' }, jwtSecret)), { text: /banned/ })
+  t.match(await second.tryPublish(await signToken({ sub: 'eve', publish: '*' }, jwtSecret)), { text: /banned/ })
   await second.cli.kill()
   writeFileSync(file, 'other content')
-  t.match(await (await StartedNode.start(t, flags)).cli.ended, { code: 2, stderr: /state file .* is damaged/ })
+  t.match(await (await startProcess(t, flags)).cli.ended, { code: 2, stderr: /state file .* is damaged/ })
   t.equal(readFileSync(file, 'utf8'), 'other content')
 })
 
-test('revoke warns if no node has a state file, and names the nodes that could not save', slow, async (t) => {
+test('revoke warns if no node has a state file, and names the nodes that could not save', async (t) => {
   const folder = scratchFolder()
   const access = { auth: 'jwt', jwtSecret, secret } as const
   const a = await startNode(t, { ...access, name: 'a' })
@@ -57,7 +55,7 @@ test('revoke warns if no node has a state file, and names the nodes that could n
   t.ok(b?.ready && c?.ready)
 })
 
-test('carillon cluster gives each node a file, and nothing is missing after SIGTERM', slow, async (t) => {
+test('carillon cluster gives each node a file, and nothing is missing after SIGTERM', async (t) => {
   const folder = scratchFolder()
   const flags = ['--state-file', join(folder, 'state'), '--channel-retention', 'v=newest:1d']
   const first = await TestCluster.start(t, 2, undefined, flags)

@@ -1,12 +1,9 @@
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { carillon } from '../support/paths.js'
 import { ask, hangUp } from '../support/request.js'
 import { EventReader, SocketReader } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
-
-// Several processes, on a machine that may be busy. They take 6 s on a quiet one.
-tap.setTimeout(180_000)
 
 const program = carillon
 
@@ -24,13 +21,13 @@ const pair = async (t: Test, drainTimeout: number): Promise<readonly [TestProces
 }
 
 const publish = (node: TestProcess) =>
-  ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n: 1 } }, 120_000).catch(() => undefined)
+  ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n: 1 } }).catch(() => undefined)
 
 const isPublishing = async (node: TestProcess): Promise<boolean> => (await node.status())?.gauges.publishing === 1
 
 test('SIGTERM: a publish under way gets its answer, readers are told, the exit code is 0', async (t) => {
   const [one, two] = await pair(t, 300)
-  const poll = ask(one.url, 'POST', '/main/bus/poll', { channels: ['quiet'], timeout: 300 }, 120_000)
+  const poll = ask(one.url, 'POST', '/main/bus/poll', { channels: ['quiet'], timeout: 300 })
   const events = new EventReader(one.port, '/main/bus/events?channel=quiet')
   const socket = new SocketReader(one.port, '/main/bus/socket?channel=quiet')
   t.teardown(() => {

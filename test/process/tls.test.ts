@@ -2,17 +2,16 @@ import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:https'
 import { join } from 'node:path'
 import { connect, type TLSSocket } from 'node:tls'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { WebSocket } from 'ws'
 import type { Status } from '../../src/core/status.js'
 import type { NodeRuntime } from '../../src/node/node.js'
 import { Authority, type Certificate } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
+import { limitsEnv } from '../support/limits.js'
 import type { TestOptions } from '../support/test-nodes.js'
 import { agreed, namesInView, reload, secret, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(120_000)
 
 const optionsOf = ({ cert, key }: Certificate): TestOptions => ({ tlsCert: cert, tlsKey: key })
 
@@ -101,7 +100,7 @@ test('peers with certificates of one CA need no secret; others are refused', asy
   const trusting = await make('trusting', foreign.issue('trusting'), quick)
   const plain = await startNode(t, { name: 'plain', ...quick })
   for (const node of [forged, trusting, plain]) {
-    await until('it knows why', () => node.status().refusals?.length === 1, 20_000)
+    await until('it knows why', () => node.status().refusals?.length === 1)
     t.match(node.status().refusals, [{ reason: node === plain ? /--tls-cert/ : /--peer-ca/ }])
     t.notOk(node.ready)
   }
@@ -196,7 +195,10 @@ test('peers by certificates that machines trust, and a secret: names are checked
     const files = ['--tls-cert', good.cert, '--tls-key', good.key, '--secret-file', `${folder}/secret`]
     const ports = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--join', to]
     const flags = ['--log-format', 'json', ...files, ...ports]
-    const cli = Cli.start({ core: { bootstrapMs: 500 } }, flags, { NODE_EXTRA_CA_CERTS: authority.file })
+    const cli = new Cli(['start', ...flags], {
+      NODE_EXTRA_CA_CERTS: authority.file,
+      ...limitsEnv({ core: { bootstrapMs: 500 } }),
+    })
     t.teardown(() => cli.kill())
     const [, url = ''] = await cli.shows(/"url":"([^"]+)"/, 'stderr')
     return async (): Promise<Status> => JSON.parse((await ask({ url }, authority.pem, 'GET', '/cluster')).text)

@@ -9,8 +9,6 @@ import { ask, hangUp } from '../support/request.js'
 import { check, roll } from '../support/rolling-restart.js'
 import { until } from '../support/until.js'
 
-tap.setTimeout(600_000)
-
 /** Returns the command line of a copy of this build in which a text is replaced. */
 const buildEdited = (from: string, to: string): string => {
   const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
@@ -115,14 +113,10 @@ test('a node without a common protocol reports it and does not serve alone', asy
   three.program = later
   three.start()
   for (const node of [one, two]) await until('the others go on', () => node.joined(2))
-  const seen = await until(
-    'it has met both',
-    async () => {
-      const status = await three.status()
-      return status?.refusals?.length === 2 ? status : undefined
-    },
-    30_000,
-  )
+  const seen = await until('it has met both', async () => {
+    const status = await three.status()
+    return status?.refusals?.length === 2 ? status : undefined
+  })
   t.match(seen, {
     ready: false,
     state: 'joining',

@@ -3,12 +3,13 @@ import { isTemporary, resolveHost } from '../../src/backend/mesh/dialer.js'
 import { certificateWarnings } from '../../src/runtime/tls.js'
 import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
+import { limitsEnv } from '../support/limits.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 test('a name that does not resolve is a warning in the log and in the status', async (t) => {
   const ports = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0']
-  const cli = Cli.start({ core: { bootstrapMs: 100 } }, [...ports, '--join', 'nowhere.invalid:7500'])
+  const cli = new Cli(['start', ...ports, '--join', 'nowhere.invalid:7500'], limitsEnv({ core: { bootstrapMs: 100 } }))
   t.teardown(() => cli.kill())
   // On a machine without a DNS server, the failure is temporary.
   const effect = (await resolveHost('nowhere.invalid').catch(isTemporary)) ? 'waits for a DNS server' : 'runs alone'

@@ -2,22 +2,18 @@ import { writeFile } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { text as textOf } from 'node:stream/consumers'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { freePort, host } from '../support/free-port.js'
 import { TestProcess } from '../support/node-processes.js'
 import { carillon } from '../support/paths.js'
 import { ask, hangUp } from '../support/request.js'
 import { until } from '../support/until.js'
 
-tap.setTimeout(400_000)
-
 const program = carillon
 const workerCount = 2
 const messageCount = 40
 /** As long as a name can be. */
 const name = 'n'.repeat(128)
-/** For processes that start on a busy machine. */
-const waitLimitMs = 120_000
 
 interface Page {
   readonly messages: readonly { readonly message: { readonly n: number } }[]
@@ -27,7 +23,7 @@ interface Page {
 const publish = async (url: string, n: number): Promise<void> => {
   const body = { channel: 'a', message: { n }, key: `key ${n}` }
   await until(`message ${n} is published`, async () => {
-    const reply = await ask(url, 'POST', '/main/bus/publish', body, 20_000).catch(() => undefined)
+    const reply = await ask(url, 'POST', '/main/bus/publish', body).catch(() => undefined)
     return reply?.status === 200
   })
 }
@@ -62,20 +58,16 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
     '--workers',
     String(workerCount),
   ]
-  const node = new TestProcess('node', port, peerPort, args, {}, program)
+  const node = new TestProcess({ name: 'node', port, peerPort, args, program })
   t.teardown(async () => {
     hangUp()
     await node.kill()
   })
   const workers = () =>
-    until(
-      'all workers serve clients',
-      async () => {
-        const now = (await node.status())?.workers?.filter(({ ready }) => ready) ?? []
-        return now.length === workerCount && now
-      },
-      waitLimitMs,
-    )
+    until('all workers serve clients', async () => {
+      const now = (await node.status())?.workers?.filter(({ ready }) => ready) ?? []
+      return now.length === workerCount && now
+    })
   node.start()
   const before = await workers()
   const subscribers = Promise.all(Array.from({ length: 6 }, () => readAll(node.url)))
@@ -85,19 +77,11 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
     await publish(node.url, n)
   }
   for (const read of await subscribers) t.strictSame(read, numbers, 'each message came once, in order')
-  await until(
-    'the dead worker is replaced',
-    async () => (await workers()).every(({ pid }) => pid !== before[0]?.pid),
-    waitLimitMs,
-  )
-  const status = await until(
-    'the status adds up all processes',
-    async () => {
-      const now = await node.status()
-      return now?.counters['published'] === messageCount && now
-    },
-    waitLimitMs,
-  )
+  await until('the dead worker is replaced', async () => (await workers()).every(({ pid }) => pid !== before[0]?.pid))
+  const status = await until('the status adds up all processes', async () => {
+    const now = await node.status()
+    return now?.counters['published'] === messageCount && now
+  })
   t.match(status.members, [{ in_view: true }])
   t.equal(status.observers, undefined, 'workers are not listed as observers')
   const wanted = [
@@ -106,15 +90,11 @@ test('a worker that dies is replaced, and its clients go on', async (t) => {
       (each) => `\nprocess_cpu_seconds_total{process="${each.slice(-name.length)}"} `,
     ),
   ]
-  await until(
-    'the metrics add up all processes',
-    async () => {
-      const { text } = await ask(node.url, 'GET', '/metrics')
-      return wanted.every((line) => text.includes(line))
-    },
-    waitLimitMs,
-  )
-  await until('the workers use fast sockets', async () => (await node.status())?.node_internals, waitLimitMs)
+  await until('the metrics add up all processes', async () => {
+    const { text } = await ask(node.url, 'GET', '/metrics')
+    return wanted.every((line) => text.includes(line))
+  })
+  await until('the workers use fast sockets', async () => (await node.status())?.node_internals)
   const body = '{"channel":"b","message":{}}'
   const head = `Host: ${host}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`
   const socket = connect(port, host).end(`POST /main/bus/publish HTTP/1.1\r\n${head}\r\n\r\n${body}`)
@@ -127,7 +107,7 @@ test('a hung worker is replaced with the options of its node, and SIGHUP meanwhi
   const config = join(t.testdir({ 'node.json': '{"workers":1}' }), 'node.json')
   const ports = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:${peerPort}`]
   const args = [...ports, '--admin-listen', `${host}:${adminPort}`, '--config', config, '--max-observer-lag', '3']
-  const node = new TestProcess('node', adminPort, peerPort, args, {}, program)
+  const node = new TestProcess({ name: 'node', port: adminPort, peerPort, args, program })
   t.teardown(async () => {
     hangUp()
     await node.kill()
@@ -136,13 +116,12 @@ test('a hung worker is replaced with the options of its node, and SIGHUP meanwhi
     until(
       'a new worker is ready',
       async () => (await node.status())?.workers?.find(({ ready, pid }) => ready && pid !== old)?.pid,
-      waitLimitMs,
     )
   node.start()
   const first = await workerAfter(0)
   process.kill(first, 'SIGSTOP')
   t.match((await ask(node.url, 'GET', '/metrics')).text, 'process_cpu_seconds_total', 'the metrics do not hang')
-  await until('the worker has ended', () => node.said.includes('worker_exited'), waitLimitMs)
+  await until('the worker has ended', () => node.said.includes('worker_exited'))
   process.kill(node.pid, 'SIGHUP')
   const second = await workerAfter(first)
   await writeFile(config, '{"wrokers":1}')

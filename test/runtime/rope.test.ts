@@ -1,6 +1,6 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { framed, type Output, plain, Rope, RopeBuilder } from '../../src/runtime/rope.js'
+import { fc } from '../support/seed.js'
 
 const letters = fc.string({
   unit: fc.integer({ min: 0, max: 255 }).map((code) => String.fromCharCode(code)),

@@ -1,14 +1,16 @@
 // The rules by which the work queue sheds load, with a clock that only the tasks and the test move.
+
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { test } from 'tap'
-import { sheddingLimits, WorkQueue } from '../../src/runtime/work-queue.js'
+import { httpDefaults } from '../../src/http/limits.js'
+import { sheddingDefaults, WorkQueue } from '../../src/runtime/work-queue.js'
 import { compare } from '../support/compare.js'
 
-const { delayMaxMs, targetMs, overloadMs, windowMs } = sheddingLimits
+const { delayMaxMs, targetMs, overloadMs, windowMs } = sheddingDefaults
 
 const setUp = () => {
   const clock = { ms: 0 }
-  const queue = new WorkQueue({ turnMs: 1 }, () => clock.ms)
+  const queue = new WorkQueue({ ...httpDefaults, turnMs: 1 }, () => clock.ms)
   /** The names of the tasks that have run. That of a shed one begins with a minus. */
   const log: string[] = []
   const work = (name: string, ms: number) => (): void => {
@@ -133,7 +135,7 @@ test('queued work yields to a burst of connections however long turns take, but 
     }
     return counts
   }
-  const { skippedTurnsMax, floodMs } = sheddingLimits
+  const { skippedTurnsMax, floodMs } = sheddingDefaults
   t.strictSame(await accept(skippedTurnsMax + 2, 10), [...Array<number>(skippedTurnsMax).fill(0), 20, 0])
   queue.defer(() => log.push('ping'))
   t.strictSame(await accept(1, 10), [21], 'a ping waits for no burst')
@@ -155,11 +157,11 @@ test('in a flood of connections, the queue stops leaving turns empty until the a
     return log.splice(0).length
   }
   await turn(0)
-  await turn(sheddingLimits.floodMs - 1)
+  await turn(sheddingDefaults.floodMs - 1)
   t.notOk(queue.isFlooded)
   await turn(1)
   for (let i = 0; i < 100; i++) add('ann', 'a')
-  for (let i = 1; i < sheddingLimits.floodWaiting; i++) add('new', 'a')
+  for (let i = 1; i < sheddingDefaults.floodWaiting; i++) add('new', 'a')
   t.strictSame([await turn(1), queue.isFlooded], [0, true], 'unless few subscribers wait')
   for (let i = 0; i < 100; i++) add('new', 'a')
   t.strictSame([await turn(0), await turn(0)], [20, 20])

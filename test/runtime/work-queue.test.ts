@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { httpDefaults } from '../../src/http/limits.js'
 import { immediateMs, WorkQueue } from '../../src/runtime/work-queue.js'
 import { compare } from '../support/compare.js'
 import { codeOf, type RawConnection } from '../support/raw-connection.js'
@@ -20,7 +21,7 @@ const allGood = async (connection: RawConnection, count: number): Promise<boolea
 
 test('runs as many tasks in order as the time budget allows', async (t) => {
   let nowMs = 0
-  const turns = new WorkQueue({ turnMs: 2 }, () => nowMs)
+  const turns = new WorkQueue({ ...httpDefaults, turnMs: 2 }, () => nowMs)
   const order: string[] = []
   const work = (name: string, more?: string): void =>
     turns.defer(() => {
@@ -41,7 +42,7 @@ test('runs as many tasks in order as the time budget allows', async (t) => {
 
 test('waiting work gets as much time as other events, up to 20 times its own', async (t) => {
   let nowMs = 0
-  const turns = new WorkQueue({ turnMs: 1 }, () => nowMs)
+  const turns = new WorkQueue({ ...httpDefaults, turnMs: 1 }, () => nowMs)
   let done = 0
   for (let i = 0; i < 100; i++)
     turns.defer(() => {
@@ -59,7 +60,7 @@ test('waiting work gets as much time as other events, up to 20 times its own', a
 })
 
 test('runs many tasks in order and releases them', async (t) => {
-  const turns = new WorkQueue({ turnMs: 0 }, () => 0)
+  const turns = new WorkQueue({ ...httpDefaults, turnMs: 0 }, () => 0)
   const done: number[] = []
   for (let n = 0; n < 1000; n++) turns.defer(() => done.push(n))
   for (let n = 0; n < 600; n++) await nextTurn()
@@ -73,7 +74,7 @@ test('runs many tasks in order and releases them', async (t) => {
 
 test('new tasks alternate with older ones', async (t) => {
   const order: string[] = []
-  const turns = new WorkQueue({ turnMs: 10 }, () => order.length / 4)
+  const turns = new WorkQueue({ ...httpDefaults, turnMs: 10 }, () => order.length / 4)
   for (const name of ['x', 'y']) turns.deferConnection(() => order.push(name))
   for (const name of ['a', 'b', 'c', 'd']) turns.defer(() => order.push(name), 'ann')
   await nextTurn()
@@ -98,7 +99,7 @@ test('new tasks alternate with older ones', async (t) => {
 
 test('requests run at once until their time in the turn is spent, and never overtake their own client', async (t) => {
   let nowMs = 0
-  const queue = new WorkQueue({ turnMs: 2 }, () => nowMs)
+  const queue = new WorkQueue({ ...httpDefaults, turnMs: 2 }, () => nowMs)
   const work = (): void => {
     nowMs += 0.6 * immediateMs
   }
@@ -116,7 +117,7 @@ test('requests run at once until their time in the turn is spent, and never over
 
 test('clients that wait get equal time, however many or long their tasks are', async (t) => {
   let nowMs = 0
-  const queue = new WorkQueue({ turnMs: 1000 }, () => nowMs)
+  const queue = new WorkQueue({ ...httpDefaults, turnMs: 1000 }, () => nowMs)
   let order = ''
   const add = (client: string, count: number, ms: number): void => {
     for (let i = 0; i < count; i++)
@@ -133,7 +134,7 @@ test('clients that wait get equal time, however many or long their tasks are', a
 
 test('all tasks share one time budget', async (t) => {
   let nowMs = 0
-  const turns = new WorkQueue({ turnMs: 2 }, () => nowMs)
+  const turns = new WorkQueue({ ...httpDefaults, turnMs: 2 }, () => nowMs)
   /** Moves the clock until the budget is used up, and returns that time. */
   const useUp = (): number => {
     while (!turns.isTurnOver()) nowMs++

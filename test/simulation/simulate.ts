@@ -1,4 +1,4 @@
-import { pauseLimits } from '../../src/core/results.js'
+import { coreDefaults } from '../../src/core/options.js'
 import { keptByAll, stillKept, unsettled } from './final-checks.js'
 import { askEveryNode } from './final-publishes.js'
 import { vectorOf } from './model.js'
@@ -67,8 +67,8 @@ const unfold = (run: Run): void => {
   run.occupants?.finish()
   // A node refuses publishes for a moment after a pause, and a suspended machine may resume after the other faults end.
   const resumedMs = Math.max(...run.world.hosts.map(({ pausedUntilMs }) => pausedUntilMs))
-  if (schedule.nowMs < resumedMs + pauseLimits.backlogMs + stepMs)
-    schedule.run(resumedMs + pauseLimits.backlogMs + stepMs)
+  if (schedule.nowMs < resumedMs + coreDefaults.pauseBacklogMs + stepMs)
+    schedule.run(resumedMs + coreDefaults.pauseBacklogMs + stepMs)
   const agree = askEveryNode(run)
   settle(run, schedule.nowMs + settleMs)
   agree()

@@ -1,7 +1,8 @@
 import { test } from 'tap'
+import { seed as firstSeed } from '../support/seed.js'
 import { type Done, runAll, type Task, tasksFor } from './jobs.js'
 
-/** Seeds of each kind: for a pull request. `npm run simulate -- --seeds 20000 --profile all` is for the night. */
+/** How many consecutive seeds run with each profile. */
 const shares: readonly (readonly [profile: string, count: number])[] = [
   ['swarm', 50],
   ['crashes', 30],
@@ -52,7 +53,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
 ]
 
 test('no seed breaks a promise', async (t) => {
-  const tasks: Task[] = shares.flatMap(([profile, count]) => tasksFor(profile, 1, count))
+  const tasks: Task[] = shares.flatMap(([profile, count]) => tasksFor(profile, firstSeed, count))
   // An observer changes sides in a partition, and drops a message that it has delivered to other subscribers.
   tasks.push(...tasksFor('agesshort', 940_018, 1))
   let runs = 0

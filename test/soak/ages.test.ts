@@ -1,9 +1,7 @@
 // A whole day in virtual time, with the default options.
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { coreDefaults } from '../../src/core/options.js'
 import { awayForADay } from '../core/channels/aged-cluster.js'
-
-tap.setTimeout(1_200_000)
 
 test('a subscriber that was away through 23 hourly rolling restarts gets its notifications', (t) => {
   const { retentionMs, maxObserverLagMs } = coreDefaults

@@ -3,14 +3,12 @@
 import { availableParallelism } from 'node:os'
 import { join } from 'node:path'
 import { Worker } from 'node:worker_threads'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { upTo } from '../../bench/plan.js'
 import { brief, startDelayer, unwrap } from '../support/bench.js'
 import { run } from '../support/cli.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { fromRoot } from '../support/paths.js'
-
-tap.setTimeout(1_200_000)
 
 const trials = upTo(10)
 
@@ -52,7 +50,7 @@ for (const trial of trials)
   })
 
 for (const trial of trials)
-  test(`kill on a busy machine, trial ${trial}`, { timeout: 300_000 }, async (t) => {
+  test(`kill on a busy machine, trial ${trial}`, async (t) => {
     const hogs = upTo(availableParallelism()).map(() => new Worker('for (;;);', { eval: true }))
     t.teardown(() => Promise.all(hogs.map((hog) => hog.terminate())))
     const bench = [process.execPath, fromRoot('dist/bin/carillon.js'), 'bench', ...brief, '--kill']

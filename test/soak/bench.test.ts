@@ -1,12 +1,10 @@
 // The time limits of `carillon bench`, which take too long for the other suites.
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { brief, startDropper, startProxy, unwrap } from '../support/bench.js'
 import { Cli, run } from '../support/cli.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { startNode } from '../support/test-nodes.js'
-
-tap.setTimeout(300_000)
 
 test('a lost message is caught even if no later one follows it', async (t) => {
   const dropper = await startDropper(t, (await startNode(t)).url, (n) => n === 50)

@@ -3,7 +3,7 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { heapOption } from '../../src/runtime/supervised-process.js'
 import { compare } from '../support/compare.js'
@@ -13,9 +13,6 @@ import { ask } from '../support/request.js'
 import { until } from '../support/until.js'
 import type { LinePlan } from './line.js'
 import type { PacedPlan, PacedResult } from './paced-publisher.js'
-
-const timeout = 600_000
-tap.setTimeout(3 * timeout)
 
 const call = async <Result>(worker: Worker): Promise<Result> => {
   worker.postMessage('report')
@@ -29,7 +26,7 @@ const startWorker = (t: Test, file: string, workerData: LinePlan | PacedPlan): W
 }
 
 const joined = (node: TestProcess, size: number): Promise<unknown> =>
-  until(`${node.name} is in a view of ${size}`, () => sleep(200).then(() => node.joined(size)), 180_000)
+  until(`${node.name} is in a view of ${size}`, () => sleep(200).then(() => node.joined(size)))
 
 /** Starts two members. The third node is not started yet, and reaches them over the given line. */
 const startMembers = async (t: Test, line?: Omit<LinePlan, 'ports'>, flags: readonly string[] = [], heapMib = 512) => {
@@ -42,7 +39,13 @@ const startMembers = async (t: Test, line?: Omit<LinePlan, 'ports'>, flags: read
   const [a, b, c] = ports.map(([port, peer], i) => {
     const listen = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:${peer}`, '--advertise', `${addresses[i]}`]
     const cluster = ['--join', addresses.slice(0, 2).join(), '--name', `node-${i + 1}`]
-    return new TestProcess(`node-${i + 1}`, port, peer, [...listen, ...cluster, ...(i === 2 ? flags : [])], env)
+    return new TestProcess({
+      name: `node-${i + 1}`,
+      port,
+      peerPort: peer,
+      args: [...listen, ...cluster, ...(i === 2 ? flags : [])],
+      env,
+    })
   }) as [TestProcess, TestProcess, TestProcess]
   const proxies = line && startWorker(t, './line.js', { ...line, ports: ports.map(([, peer, proxy]) => [proxy, peer]) })
   if (proxies) await once(proxies, 'message')
@@ -88,7 +91,7 @@ const settings = {
 } as const
 
 for (const [name, [line, plan]] of Object.entries(settings))
-  test(`a node joins under load, and returns after it has missed 160 MB: ${name}`, { timeout }, async (t) => {
+  test(`a node joins under load, and returns after it has missed 160 MB: ${name}`, async (t) => {
     const { a, c } = await startMembers(t, line)
     const report = await startLoad(t, a, plan, 30 * plan.perSecond)
     const admit = async (how: string): Promise<void> => {
@@ -113,7 +116,7 @@ for (const [name, [line, plan]] of Object.entries(settings))
     await admit('returned')
   })
 
-test('a node that can never catch up stays unready, says why, and changes no view', { timeout }, async (t) => {
+test('a node that can never catch up stays unready, says why, and changes no view', async (t) => {
   const { a, c } = await startMembers(t, { roundTripMs: 20, bytesPerSecond: 500_000 })
   const report = await startLoad(t, a, { perSecond: 1000, bytes: 1000, channels: 1000 }, 5000)
   const views = await countViews(a)
@@ -135,7 +138,7 @@ for (const [bytes, bytesPerSecond] of [
   [1_000_000, 500_000],
   [1_000_000, 200_000],
 ] as const)
-  test(`a line of ${bytesPerSecond} B/s carries each byte once: messages of ${bytes} bytes`, { timeout }, async (t) => {
+  test(`a line of ${bytesPerSecond} B/s carries each byte once: messages of ${bytes} bytes`, async (t) => {
     const { a, c, countBytes } = await startMembers(t, { roundTripMs: 2, bytesPerSecond })
     await fill(a, 6e6 / bytes, bytes - 11)
     c.start()
@@ -146,7 +149,7 @@ for (const [bytes, bytesPerSecond] of [
   })
 
 for (const bytes of [200, 4000])
-  test(`a worker with a heap of 192 MiB copies 240 MB: messages of ${bytes} bytes`, { timeout }, async (t) => {
+  test(`a worker with a heap of 192 MiB copies 240 MB: messages of ${bytes} bytes`, async (t) => {
     const { a, c } = await startMembers(t, undefined, ['--workers', '1'], 192)
     await fill(a, 240e6 / (bytes + 220), bytes)
     c.start()
@@ -154,7 +157,7 @@ for (const bytes of [200, 4000])
     const findWorker = async () => (await c.status())?.workers?.find(({ ready }) => ready)?.pid
     const first = await until('a worker serves', findWorker)
     process.kill(first, 'SIGKILL')
-    await until('its successor serves', async () => ((await findWorker()) ?? first) !== first, 120_000)
+    await until('its successor serves', async () => ((await findWorker()) ?? first) !== first)
     const client = connect({ servers: [c.url], discover: false })
     t.teardown(() => client.close())
     compare(t, (await client.history('user:0')).messages.length, '>=', 50)

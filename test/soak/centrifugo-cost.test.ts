@@ -2,7 +2,7 @@
 // its CPU time for a broadcast. Each kind of client has a node of its own, and the nodes take turns.
 import { readdirSync, readFileSync } from 'node:fs'
 import protobuf from 'protobufjs'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { WebSocket } from 'ws'
 import { median } from '../../bench/histogram.js'
 import { connect } from '../../src/client/index.js'
@@ -14,11 +14,8 @@ import { freePort, host } from '../support/free-port.js'
 import { until } from '../support/until.js'
 import { Inspector } from './inspector.js'
 
-const timeout = 900_000
 const [clients, broadcasts, rounds] = [1000, 100, 5]
 const [jwtSecret, apiKey] = ['k'.repeat(32), 'a'.repeat(32)]
-
-tap.setTimeout(timeout)
 
 /** Returns a Protobuf command whose method has a string as its first field. */
 const encodeCommand = (id: number, method: number, text: string): Uint8Array => {
@@ -101,7 +98,7 @@ const startKind = async (t: Test, open: (typeof kinds)[keyof typeof kinds]) => {
     for (let i = 0; i < broadcasts; i++) {
       const goal = received + clients
       await bus.publish('all', { text: 'x'.repeat(180) })
-      await until('all have the message', () => received >= goal, 60_000)
+      await until('all have the message', () => received >= goal)
     }
     return (readCpuNs(node.pid) - startNs) / broadcasts / clients
   }
@@ -109,7 +106,7 @@ const startKind = async (t: Test, open: (typeof kinds)[keyof typeof kinds]) => {
   return { bytes: perConnection('heapUsed') + perConnection('external'), rss: perConnection('rss'), broadcast }
 }
 
-test('a Centrifugo client costs little more than a native one', { timeout }, async (t) => {
+test('a Centrifugo client costs little more than a native one', async (t) => {
   const native = await startKind(t, kinds.native)
   for (const name of ['json', 'protobuf'] as const) {
     const other = await startKind(t, kinds[name])

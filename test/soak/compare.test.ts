@@ -1,10 +1,8 @@
 // Runs each comparison of `npm run compare` that needs no other server, briefly. The documentation quotes their results.
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { fromRoot } from '../support/paths.js'
-
-tap.setTimeout(600_000)
 
 for (const name of ['ws', 'tokens', 'workers'])
   test(`the comparison "${name}" measures both servers`, async (t) => {

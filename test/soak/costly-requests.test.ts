@@ -3,7 +3,7 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { signToken } from '../../src/auth/sign-token.js'
 import { connect } from '../../src/client/index.js'
 import { TestProcesses } from '../support/node-processes.js'
@@ -11,8 +11,6 @@ import { fromRoot } from '../support/paths.js'
 import { until } from '../support/until.js'
 import type { Found, Genes, Order } from './costly-requests.js'
 import { quantile } from './soak.js'
-
-tap.setTimeout(1_190_000)
 
 const secret = 'a secret that signs the tokens of this test'
 const users = 20
@@ -30,7 +28,7 @@ const known: readonly Genes[] = [
 ]
 
 for (const heapMib of [2048, 192])
-  test(`one user cannot spoil a cluster with heaps of ${heapMib} MiB`, { timeout: 590_000 }, async (t) => {
+  test(`one user cannot spoil a cluster with heaps of ${heapMib} MiB`, async (t) => {
     process.env['NODE_OPTIONS'] = `--max-old-space-size=${heapMib}`
     const cluster = await TestProcesses.launch(3, ['--auth', 'jwt'], [], { CARILLON_JWT_SECRET: secret })
     t.teardown(() => cluster.stop())

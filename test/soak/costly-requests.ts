@@ -104,7 +104,7 @@ const measure = async (genes: Genes): Promise<Found> => {
   await sleep(0)
   while (!isDone) {
     const startMs = performance.now()
-    await ask(url, 'GET', '/livez', undefined, 60_000)
+    await ask(url, 'GET', '/livez', undefined)
     stallMs = Math.max(stallMs, performance.now() - startMs)
   }
   await sent

@@ -32,12 +32,12 @@ const crowd = new Crowd({ teardown() {} }, nodes)
  */
 const broadcast = async (): Promise<void> => {
   await crowd.publish()
-  await until('every client has every message once', () => sleep(100).then(() => crowd.wronged.length === 0), 60_000)
+  await until('every client has every message once', () => sleep(100).then(() => crowd.wronged.length === 0))
   await sleep(pauseMs)
 }
 
 await crowd.open(url, clients)
-await until('all clients are connected', () => crowd.isReady, 120_000)
+await until('all clients are connected', () => crowd.isReady)
 await broadcast()
 let isOver = false
 parentPort?.once('message', () => {
@@ -45,5 +45,5 @@ parentPort?.once('message', () => {
 })
 parentPort?.postMessage('connected')
 while (!isOver) await broadcast()
-await until('every client has every message once', () => crowd.wronged.length === 0, 60_000)
+await until('every client has every message once', () => crowd.wronged.length === 0)
 parentPort?.postMessage({ left: crowd.left, mostMoves: crowd.mostMoves } satisfies CrowdResult)

@@ -3,19 +3,16 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 import type { Tally, UsersPlan } from './lean-users.js'
 
-tap.setTimeout(2_400_000)
-
 const secret = 'a secret that signs the tokens of this test'
 const apiKey = 'the-API-key-of-the-backend-of-this-test'
 /** A process may open only so many files. */
 const usersPerProcess = 17_000
-const waitLimitMs = 600_000
 
 const startUsers = (users: number, ports: readonly number[]) => {
   const length = Math.ceil(users / usersPerProcess)
@@ -41,14 +38,14 @@ for (const { users, workers, rate } of [
   { users: 30_000, workers: 0, rate: 1000 },
   { users: 100_000, workers: 3, rate: 100 },
 ])
-  test(`${users} users fail over between nodes with ${workers} workers`, { timeout: 2 * waitLimitMs }, async (t) => {
+  test(`${users} users fail over between nodes with ${workers} workers`, async (t) => {
     const flags = ['--auth', 'jwt', '--workers', `${workers}`, '--max-streaming-connections', '60000']
     const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey })
     t.teardown(() => cluster.stop())
     const ports = cluster.nodes.map(({ port }) => port)
     const { count, delays, stop } = startUsers(users, ports)
     t.teardown(stop)
-    await until('all are online', async () => (await count('online')) === users, waitLimitMs)
+    await until('all are online', async () => (await count('online')) === users)
 
     const bus = connect({ servers: cluster.urls, token: apiKey })
     t.teardown(() => bus.close())
@@ -70,13 +67,13 @@ for (const { users, workers, rate } of [
     const [victim, ...survivors] = cluster.nodes
     const killedMs = Date.now()
     await victim?.kill()
-    await until('users have left', async () => (await count('online')) < users, waitLimitMs)
-    await until('all are back', async () => (await count('online')) === users, waitLimitMs)
+    await until('users have left', async () => (await count('online')) < users)
+    await until('all are back', async () => (await count('online')) === users)
     const p99 = delays.sort((a, b) => a - b)[Math.floor(delays.length * 0.99)]
     t.comment(`all were back after ${(Date.now() - killedMs) / 1000} s; p99 of the others meanwhile: ${p99} ms`)
 
     clearInterval(publisher)
-    await until('all messages have arrived', async () => (await count('received')) + errors.length >= sent, waitLimitMs)
+    await until('all messages have arrived', async () => (await count('received')) + errors.length >= sent)
     t.strictSame(errors.slice(0, 3), [])
     t.equal(await count('received'), sent)
     t.equal(await count('faults'), 0, 'no gap, and no message twice or out of order')

@@ -1,10 +1,7 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { fromRoot } from '../support/paths.js'
-
-// Whole clusters in memory, on a machine that may be busy.
-tap.setTimeout(300_000)
 
 interface Growth {
   readonly work: readonly { readonly members: number; readonly blocks: number }[]

@@ -39,7 +39,7 @@ test('the chart installs and upgrades under the Pod Security level restricted', 
     kubectl config set-credentials test --token "$(cut -d , -f 1 tokens)"
     kubectl config set-context test --cluster test --user test --namespace push
     kubectl config use-context test`)
-  await until('the API server', () => shell('sleep 1; kubectl get --raw /readyz').catch(() => false as const), 120_000)
+  await until('the API server', () => shell('sleep 1; kubectl get --raw /readyz').catch(() => false as const))
   await shell(`
     kubectl create namespace push
     kubectl label namespace push pod-security.kubernetes.io/enforce=restricted

@@ -5,14 +5,12 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { signToken } from '../../src/auth/sign-token.js'
 import { connect } from '../../src/client/index.js'
 import { fromRoot } from '../support/paths.js'
 import { SocketReader } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(600_000)
 
 const secret = 'a secret that signs the tokens of this test'
 const users = 300
@@ -31,7 +29,7 @@ const startNode = async (t: Test, join: readonly string[]) => {
   const child = fork(fromRoot('dist/test/soak/timed-node.js'), [options], { execArgv: ['--max-old-space-size=512'] })
   t.teardown(() => void child.kill())
   const [{ url, address }] = await once(child, 'message')
-  await until('the node is ready', async () => (await fetch(`${url}/readyz`)).ok, 60_000)
+  await until('the node is ready', async () => (await fetch(`${url}/readyz`)).ok)
   return { child, url: url as string, address: address as string }
 }
 
@@ -56,7 +54,7 @@ const attacks: { readonly [user: string]: readonly [number, (n: number) => reado
   ],
 }
 
-test('hostile users get nobody refused, and cost nobody their history', { timeout: 590_000 }, async (t) => {
+test('hostile users get nobody refused, and cost nobody their history', async (t) => {
   const first = await startNode(t, [])
   const nodes = [first, await startNode(t, [first.address])]
   const { url } = first
@@ -95,7 +93,7 @@ test('hostile users get nobody refused, and cost nobody their history', { timeou
     await Promise.race([socket.opened, socket.refused])
   }
   const isFull = (): boolean => Number(counts.get('reader')?.refused) > 0 && Number(counts.get('typist')?.sent) > 300
-  await until('the attackers have filled the node', isFull, 200_000)
+  await until('the attackers have filled the node', isFull)
 
   // The users do not follow `typing`: 300 copies of the flood would only measure this process.
   let received = 0
@@ -115,7 +113,7 @@ test('hostile users get nobody refused, and cost nobody their history', { timeou
     await publish(token, { channel: 'typing', message: { isTyping: true }, ttl: 4 })
     await publish(backend, { channels: [`user:${id}`, `user:new-${id}`], message: {} })
   }
-  await until('all messages have arrived', () => received >= users * 53 || faults.length > 0, 60_000).catch(() => {})
+  await until('all messages have arrived', () => received >= users * 53 || faults.length > 0).catch(() => {})
   isOver = true
   t.strictSame(faults.slice(0, 5), [], `no refusal beside ${JSON.stringify([...counts])}`)
   t.equal(received, users * 53, 'each user has the chat, the metric and both notifications')

@@ -2,14 +2,12 @@
 // serves the same load alone at the same time. docs/integrations/jetstream.md quotes the results.
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { WebSocket } from 'ws'
 import { startNats } from '../interop/jetstream/nats.js'
 import { routeByTenant } from '../interop/jetstream/routing.js'
-import { StartedNode } from '../support/started-node.js'
+import { startProcess, type TestProcess } from '../support/node-processes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(900_000)
 
 const tenants = Array.from({ length: 200 }, (_, i) => `tenant-${i}`)
 /**
@@ -19,21 +17,21 @@ const tenants = Array.from({ length: 200 }, (_, i) => `tenant-${i}`)
 const rounds = { warmUp: 30, measured: 20, messages: 5 }
 
 /** Returns the CPU time of all threads of a process, in clock ticks. */
-const cpuOf = ({ cli }: StartedNode): number => {
+const cpuOf = ({ cli }: TestProcess): number => {
   const fields = readFileSync(`/proc/${cli.pid}/stat`, 'utf8').split(') ')[1]?.split(' ') ?? []
   return Number(fields[11]) + Number(fields[12])
 }
 
 test('each of four nodes needs a third of the CPU time and memory of one that serves all tenants', async (t) => {
   const jetstream = (await startNats(t))[0]?.url ?? ''
-  const start = async (name: string, prefix: string): Promise<StartedNode> => {
-    const node = await StartedNode.start(t, ['--jetstream', jetstream, '--name', name, '--jetstream-prefix', prefix])
+  const start = async (name: string, prefix: string): Promise<TestProcess> => {
+    const node = await startProcess(t, ['--jetstream', jetstream, '--name', name, '--jetstream-prefix', prefix])
     await node.answers('/readyz', 200)
     return node
   }
   const routed = await Promise.all(['a', 'b', 'c', 'd'].map((name) => start(name, 'routed')))
   const alone = await start('alone', 'alone')
-  const urlOf = ({ port }: StartedNode): string => `http://127.0.0.1:${port}`
+  const urlOf = ({ port }: TestProcess): string => `http://127.0.0.1:${port}`
   const proxies = [await routeByTenant(t, routed.map(urlOf)), await routeByTenant(t, Array(4).fill(urlOf(alone)))]
   let [published, received] = [0, 0]
   const errors: string[] = []
@@ -58,11 +56,11 @@ test('each of four nodes needs a third of the CPU time and memory of one that se
     pairs.push(pair)
     for (const socket of pair) publish(socket)
   }
-  await until('all tenants have a stream', () => received === published, 60_000)
+  await until('all tenants have a stream', () => received === published)
   const run = async (count: number): Promise<void> => {
     for (let round = 0; round < count; round++) {
       for (const socket of pairs.flat()) for (let i = 0; i < rounds.messages; i++) publish(socket)
-      await until('all messages have arrived', () => received === published || errors.length > 0, 60_000)
+      await until('all messages have arrived', () => received === published || errors.length > 0)
     }
   }
   await run(rounds.warmUp)

@@ -1,13 +1,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { leaderOf, startNatsCluster, verifyUnderElections } from '../interop/jetstream/elections.js'
 import { urlsOf } from '../interop/jetstream/nats.js'
 import { compare } from '../support/compare.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(900_000)
 
 // docs/integrations/jetstream.md quotes the pauses that this test prints.
 test('while NATS elects a leader, some node stays ready, and subscribers lose nothing', async (t) => {
@@ -42,7 +40,7 @@ test('while NATS elects a leader, some node stays ready, and subscribers lose no
       await (signal === 'SIGKILL' ? leader.end() : leader.pause())
       await sleep(1000)
       const before = published
-      await until('delivery goes on', () => received.every(({ count }) => count > before + 10), 60_000)
+      await until('delivery goes on', () => received.every(({ count }) => count > before + 10))
       pauses.push((longestMs / 1000).toFixed(1))
       await leader.end()
       await leader.start()

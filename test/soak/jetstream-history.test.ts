@@ -1,15 +1,13 @@
 // Measures how long the history of a quiet channel takes behind a million messages of other channels.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect as connectNats } from '@nats-io/transport-node'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { encodeBatch } from '../../src/backend/jetstream/codec.js'
 import { formatSubject } from '../../src/backend/jetstream/streams.js'
 import { connect } from '../../src/client/index.js'
 import { startNats } from '../interop/jetstream/nats.js'
+import { startProcess } from '../support/node-processes.js'
 import { message } from '../support/single-node.js'
-import { StartedNode } from '../support/started-node.js'
-
-tap.setTimeout(1_800_000)
 
 const total = 1_000_000
 /** NATS drops a block of its file from memory after five seconds. Each measurement begins without them. */
@@ -49,12 +47,12 @@ const measure = async (t: Test, batchSize: number): Promise<ReadonlyMap<string, 
   const url = (await startNats(t))[0]?.url ?? ''
   const retention = ['--retention-seconds', '1', '--jetstream-retention-seconds', '3600']
   const start = async () => {
-    const node = await StartedNode.start(t, ['--jetstream', url, ...retention, '--jetstream-retention-bytes', '1GiB'])
+    const node = await startProcess(t, ['--jetstream', url, ...retention, '--jetstream-retention-bytes', '1GiB'])
     await node.answers('/readyz', 200)
     return node
   }
   const creator = await start()
-  await creator.publish()
+  await creator.tryPublish()
   await creator.cli.kill()
   await fill(url, batchSize)
   const bus = connect({ servers: [`http://127.0.0.1:${(await start()).port}`] })

@@ -8,11 +8,11 @@ import { urlsOf } from '../interop/jetstream/nats.js'
 import { freePort, host } from '../support/free-port.js'
 import { TestProcess } from '../support/node-processes.js'
 import { clientOf, jwtSecret } from '../support/occupancy.js'
-import { askAnew } from '../support/started-node.js'
+import { askAnew } from '../support/request.js'
 import { until } from '../support/until.js'
 
 const minutes = Number(process.env['CARILLON_SOAK_MINUTES'] ?? 2)
-tap.setTimeout((minutes + 10) * 60_000)
+
 tap.jobs = 2
 
 /** Each round publishes this many ordinary messages, and five last values. */
@@ -28,12 +28,14 @@ test('no confirmed message, last value or ban is lost', async (t) => {
   for (const name of ['a', 'b', 'c']) {
     const port = await freePort()
     const own = ['--name', name, '--listen', `${host}:${port}`]
-    nodes.push(new TestProcess(name, port, 0, [...own, ...flags, ...rules], { CARILLON_JWT_SECRET: jwtSecret }))
+    nodes.push(
+      new TestProcess({ name, port, args: [...own, ...flags, ...rules], env: { CARILLON_JWT_SECRET: jwtSecret } }),
+    )
   }
   t.teardown(() => Promise.all(nodes.map((node) => node.kill())))
   const start = async (node: TestProcess): Promise<void> => {
     node.start()
-    await until(`${node.name} is ready`, async () => (await askAnew(node.port, '/readyz')).status === 200, 120_000)
+    await until(`${node.name} is ready`, async () => (await askAnew(node.port, '/readyz')).status === 200)
   }
   await Promise.all(nodes.map(start))
   const claims = { sub: 'backend', publish: '*', subscribe: '*', patterns: true, revoke: true }
@@ -75,7 +77,7 @@ test('no confirmed message, last value or ban is lost', async (t) => {
       const { status } = await askAnew(port, '/main/bus/publish', { channel: 'a', message: {} }, token)
       return status !== 0 && status !== 503 && status
     }
-    const status = await until(`${name} decides`, ask, 120_000)
+    const status = await until(`${name} decides`, ask)
     if (status !== 401) faults.push(`${name} has answered banned user ${user} with ${status}`)
   }
   const restart = (node: TestProcess) =>
@@ -93,14 +95,13 @@ test('no confirmed message, last value or ban is lost', async (t) => {
         .names()
         .next()
         .catch(() => undefined)
-    for (const name of await until('NATS lists its streams', listStreams, 60_000))
-      await leaderOf(manager, servers, name)
+    for (const name of await until('NATS lists its streams', listStreams)) await leaderOf(manager, servers, name)
   }
   isRunning = false
   await load
   const wrongIn = (values: Map<string, unknown>) => [...confirmed].filter(([name, n]) => values.get(name) !== n)
   const hasAll = (): boolean => received >= rounds * eventsPerRound && wrongIn(shown).length === 0
-  await until('all messages have arrived', hasAll, 120_000).catch(() => {})
+  await until('all messages have arrived', hasAll).catch(() => {})
   t.equal(received, rounds * eventsPerRound, 'the subscriber has each event once')
   t.strictSame(wrongIn(shown), [], 'the subscriber has the last values')
 

@@ -1,14 +1,12 @@
 // Restarts two nodes in turn while their stream has a million recent messages, and measures how long clients of the
 // library are held up.
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { type Client, connect } from '../../src/client/index.js'
 import { startNats, urlsOf } from '../interop/jetstream/nats.js'
 import { freePort, host } from '../support/free-port.js'
 import { TestProcess } from '../support/node-processes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(900_000)
 
 const total = 1_000_000
 /** During the restarts, a further 2,000 messages a second are published. */
@@ -22,14 +20,14 @@ test('a rolling restart with a million recent messages makes no client wait for 
   const createNode = async (name: string): Promise<TestProcess> => {
     const port = await freePort()
     const flags = ['--listen', `${host}:${port}`, '--name', name, '--jetstream', jetstream]
-    const node = new TestProcess(name, port, 0, [...flags, '--retention-seconds', '900'], {})
+    const node = new TestProcess({ name, port, args: [...flags, '--retention-seconds', '900'] })
     t.teardown(() => node.kill())
     return node
   }
   const start = async (node: TestProcess): Promise<void> => {
     const startMs = performance.now()
     node.start()
-    const status = await until('it is ready', () => node.status().then((each) => each?.ready && each), 300_000)
+    const status = await until('it is ready', () => node.status().then((each) => each?.ready && each))
     t.comment(`${node.name} was ready after ${((performance.now() - startMs) / 1000).toFixed(1)} s`)
     if (status.log.kind === 'jetstream') readAtReady.push(status.log.streams[0]?.committed ?? 0)
   }
@@ -83,7 +81,7 @@ test('a rolling restart with a million recent messages makes no client wait for 
   await sleep(3000)
   isRunning = false
   await running
-  await until('all messages have arrived', () => received.length >= published, 60_000)
+  await until('all messages have arrived', () => received.length >= published)
   for (const [what, ms] of Object.entries(longestMs)) t.comment(`longest wait, ${what}: ${ms.toFixed(0)} ms`)
   t.strictSame(
     received,

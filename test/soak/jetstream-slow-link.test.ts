@@ -2,15 +2,14 @@
 import { once } from 'node:events'
 import { type AddressInfo, connect as connectTcp, createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { startNats } from '../interop/jetstream/nats.js'
 import { host } from '../support/free-port.js'
-import { askAnew, StartedNode } from '../support/started-node.js'
+import { startProcess } from '../support/node-processes.js'
+import { askAnew } from '../support/request.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(600_000)
 
 const bytesPerSecond = 100_000
 const messagesPerSecond = 20
@@ -42,7 +41,7 @@ const narrow = async (t: Test, port: number, line: { isNarrow: boolean }): Promi
 test('a node on a narrow line from NATS is not ready while it is behind', async (t) => {
   const [server] = await startNats(t)
   const start = async (name: string, jetstream: string) => {
-    const node = await StartedNode.start(t, ['--jetstream', jetstream, '--name', name])
+    const node = await startProcess(t, ['--jetstream', jetstream, '--name', name])
     await node.answers('/readyz', 200)
     const bus = connect({ servers: [`http://${host}:${node.port}`], discover: false })
     t.teardown(() => bus.close())
@@ -73,6 +72,6 @@ test('a node on a narrow line from NATS is not ready while it is behind', async 
   t.equal(whileReady.filter((ms) => ms > coreDefaults.maxObserverLagMs + 1000).length, 0)
   t.equal((await askAnew(slow.node.port, '/readyz')).status, 503)
   line.isNarrow = false
-  await until('the subscriber has all messages', () => received.length >= storedMs.length, 60_000)
+  await until('the subscriber has all messages', () => received.length >= storedMs.length)
   t.strictSame(received, [...storedMs.keys()])
 })

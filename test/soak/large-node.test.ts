@@ -1,10 +1,7 @@
 import tap from 'tap'
 import { run } from '../support/cli.js'
 
-const timeout = 600_000
-
-tap.setTimeout(timeout)
-tap.test('a node with 50,000 users and a million channels answers an operator', { timeout }, async (t) => {
+tap.test('a node with 50,000 users and a million channels answers an operator', async (t) => {
   const { stdout, stderr } = await run([], '', { NODE_OPTIONS: '--max-old-space-size=8192' }, 'test/soak/large-node.ts')
   t.equal(stderr, '')
   const results = stdout

@@ -4,7 +4,7 @@ import type { Socket } from 'node:net'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { Duplex } from 'node:stream'
 import { signToken } from '../../src/index.js'
-import { askAnew } from '../support/started-node.js'
+import { askAnew } from '../support/request.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
@@ -29,8 +29,7 @@ for (let user = 0; user < users; user++) {
   node.http.server.adopt(socket as Socket, `127.0.0.${1 + (user % 200)}`)
   socket.push(`GET /main/bus/events?channel=user:${user} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer ${token}\r\n\r\n`)
   // The node would shed a flood of new connections.
-  if ((user + 1) % 100 === 0)
-    await until('the users are connected', () => node.http.server.streams.connections > user, 120_000)
+  if ((user + 1) % 100 === 0) await until('the users are connected', () => node.http.server.streams.connections > user)
 }
 
 const measure = async (name: string, ask: () => Promise<unknown>): Promise<void> => {

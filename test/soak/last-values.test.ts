@@ -1,14 +1,11 @@
 // 100,000 last values through rolling restarts. Smaller versions are in test/core and test/process.
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { rollValues } from '../core/channels/last-value-cluster.js'
 import { rollProcesses } from '../support/last-value-processes.js'
 
-const timeout = 3_000_000
-tap.setTimeout(timeout)
+test('two rolling restarts of real nodes', (t) => rollProcesses(t, 100_000, 2))
 
-test('two rolling restarts of real nodes', { timeout }, (t) => rollProcesses(t, 100_000, 2))
-
-test('100 rolling restarts in virtual time', { timeout }, (t) => {
+test('100 rolling restarts in virtual time', (t) => {
   const { origins, ...rest } = rollValues(100_000, 100, 20_000)
   t.strictSame(rest, { complete: [true, true, true], repeated: 0, broken: [] })
   t.ok(origins <= 12, `at most ${origins} origins in a cursor or id`)

@@ -2,14 +2,12 @@
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { type Edit, type ProxyName, startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 import type { CrowdPlan, CrowdResult } from './crowd-thread.js'
-
-tap.setTimeout(1_190_000)
 
 const clients = 3000
 
@@ -38,7 +36,7 @@ const evensOut = async (t: Test, when: string, nodes: readonly TestProcess[]): P
       mean * counts.length > 0.95 * clients && counts.every((count) => Math.abs(count - mean) <= 0.15 * mean) && counts
     )
   }
-  const after = await until(`the load is even ${when}`, check, 180_000)
+  const after = await until(`the load is even ${when}`, check)
   t.pass(`${when}: from ${before} to ${after} in ${Math.round((performance.now() - startMs) / 1000)} s`)
 }
 
@@ -68,17 +66,17 @@ const setUp = async (t: Test, proxy: ProxyName, edit: Edit) => {
 
 for (const proxy of ['nginx', 'haproxy'] as const)
   for (const [policy, edit] of Object.entries({ asDocumented, roundRobin }))
-    test(`the load evens out behind ${proxy}: ${policy}`, { timeout: 600_000 }, async (t) => {
+    test(`the load evens out behind ${proxy}: ${policy}`, async (t) => {
       const { three, fourth, finish } = await setUp(t, proxy, edit)
       for (const node of three) {
         await node.stop()
         node.start()
-        await until(`${node.name} is back`, () => node.joined(3), 60_000)
+        await until(`${node.name} is back`, () => node.joined(3))
       }
       await evensOut(t, 'after a rolling restart', three)
       await sleep(10_000)
       fourth.start()
-      await until('the fourth node has joined', () => fourth.joined(4), 60_000)
+      await until('the fourth node has joined', () => fourth.joined(4))
       await evensOut(t, 'after a fourth node has joined', [...three, fourth])
       await sleep(20_000)
       const { mostMoves } = await finish()
@@ -86,7 +84,7 @@ for (const proxy of ['nginx', 'haproxy'] as const)
     })
 
 for (const [policy, edit] of Object.entries({ ipHash, asDocumented }))
-  test(`few clients move if moving is useless: ${policy}`, { timeout: 600_000 }, async (t) => {
+  test(`few clients move if moving is useless: ${policy}`, async (t) => {
     const { three, finish } = await setUp(t, 'nginx', edit)
     await sleep(120_000)
     const before = await movedAt(three)

@@ -5,7 +5,7 @@
 // node. V8 measures it, so a mistake in the node's own accounts cannot hide a leak. The *retained* bytes are computed
 // from what was published, as `--retention-bytes` counts them: the payload and 200 bytes for each message.
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { heapOption } from '../../src/runtime/supervised-process.js'
 import { compare } from '../support/compare.js'
@@ -15,7 +15,6 @@ import { ask, hangUp } from '../support/request.js'
 import { Inspector } from './inspector.js'
 
 const minutes = Number(process.env['CARILLON_SOAK_MINUTES'] ?? 3)
-const timeout = 60_000 * (2 * minutes + 5)
 const batchesPerMinute = 600
 const channels = 100
 const retentionCount = 2000
@@ -23,8 +22,6 @@ const payloadBytes = 200
 const overheadBytes = 200
 /** What one more long-lived message may add, with its channel. The payloads of its batch are a hundred times that. */
 const longLivedBytes = 2000
-
-tap.setTimeout(timeout)
 
 const message = { text: 'x'.repeat(payloadBytes - '{"text":""}'.length) }
 const shortLived = Array.from({ length: 999 }, (_, i) => ({ channel: `busy:${i % channels}`, message }))
@@ -66,7 +63,7 @@ const watch = async (t: Test, node: TestProcess): Promise<(batches: number) => P
   }
 }
 
-test('long-lived messages do not keep their batches in memory', { timeout }, async (t) => {
+test('long-lived messages do not keep their batches in memory', async (t) => {
   const retention = ['--retention-seconds', '24h', '--retention-count', `${retentionCount}`]
   const flags = [...retention, '--channel-retention', 'value:*=newest:30d', '--suspect-timeout', '30']
   const cluster = await TestProcesses.launch(3, flags, [], { NODE_OPTIONS: `${heapOption} --inspect=${host}:0` })
@@ -79,7 +76,7 @@ test('long-lived messages do not keep their batches in memory', { timeout }, asy
     for (; batches < minute * batchesPerMinute; batches++) {
       await sleep(Math.max(0, startMs + (60_000 * batches) / batchesPerMinute - performance.now()))
       const url = cluster.urls[batches % cluster.urls.length] ?? ''
-      const { status, text } = await ask(url, 'POST', '/main/bus/publish', { messages: createBatch(batches) }, 60_000)
+      const { status, text } = await ask(url, 'POST', '/main/bus/publish', { messages: createBatch(batches) })
       if (status !== 200) throw new Error(text)
     }
     t.comment(`minute ${minute}: ${batches} batches`)

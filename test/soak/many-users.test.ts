@@ -1,12 +1,10 @@
 // A large site with default options: the budgets that restrain a hostile user must refuse none of its ordinary users.
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { signToken } from '../../src/auth/sign-token.js'
 import { type Client, connect } from '../../src/client/index.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(900_000)
 
 const secret = 'a secret that signs the tokens of this test'
 const users = 10_000
@@ -16,7 +14,7 @@ const usersPerRoom = 5
 /** Users that log in at the same moment. */
 const wave = 100
 
-test('10,000 users with 20 subscriptions and 5 rooms each meet no refusal', { timeout: 890_000 }, async (t) => {
+test('10,000 users with 20 subscriptions and 5 rooms each meet no refusal', async (t) => {
   // All users of this test share one address, as they would behind a proxy.
   const flags = ['--auth', 'jwt', '--trust-proxy', '127.0.0.0/8']
   const cluster = await TestProcesses.launch(3, flags, [], { CARILLON_JWT_SECRET: secret })
@@ -56,11 +54,11 @@ test('10,000 users with 20 subscriptions and 5 rooms each meet no refusal', { ti
   await sleep(30_000)
   const backend = open(await signToken({ sub: 'backend', publish: ['*'] }, secret), 0)
   await Promise.all(Array.from({ length: users }, (_, user) => backend.publish(`user${user}:0`, {})))
-  await until('every user has a message', () => received >= users, 60_000)
+  await until('every user has a message', () => received >= users)
   t.strictSame(errors.slice(0, 3), [])
   t.strictSame(received, users)
   for (const node of cluster.nodes) {
-    const { counters, gauges } = await until(`${node.name} reports its status`, () => node.status(), 60_000)
+    const { counters, gauges } = await until(`${node.name} reports its status`, () => node.status())
     const reached = Object.entries(counters).filter(([name, count]) => name.startsWith('limit_') && count > 0)
     t.same(reached, [], `${node.name} has reached no limit, with ${(gauges['resident_bytes'] ?? 0) >> 20} MiB`)
   }

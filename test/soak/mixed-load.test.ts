@@ -1,6 +1,6 @@
 // Loads that a count of connections alone does not even out.
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { launch } from '../interop/browser/view.js'
 import { startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
@@ -10,9 +10,7 @@ import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNodes } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
-tap.setTimeout(600_000)
-
-test('behind nginx, a restarted node does not keep all long polls', { timeout: 300_000 }, async (t) => {
+test('behind nginx, a restarted node does not keep all long polls', async (t) => {
   const cluster = await TestProcesses.launch(3)
   t.teardown(() => cluster.stop())
   const [first, , last] = cluster.nodes
@@ -20,7 +18,7 @@ test('behind nginx, a restarted node does not keep all long polls', { timeout: 3
   const url = await startProxy(Site.bare(t), 'nginx', cluster.urls)
   const crowd = new Crowd(t, cluster.urls)
   await crowd.open(url, 270, [crowdKinds.ws, crowdKinds.eventSource, crowdKinds.longPoll])
-  await until('all clients are connected', () => crowd.isReady, 60_000)
+  await until('all clients are connected', () => crowd.isReady)
   last?.start()
   await cluster.joined()
   const isEven = async (): Promise<boolean> => {
@@ -29,11 +27,11 @@ test('behind nginx, a restarted node does not keep all long polls', { timeout: 3
     t.comment(members.map(({ subscribers, polls }) => `${polls} polls of ${subscribers}`).join(', '))
     return members.filter(({ subscribers = 0, polls = 0 }) => polls <= 42 && subscribers - polls >= 50).length === 3
   }
-  await until('streams and polls are both even', isEven, 180_000)
+  await until('streams and polls are both even', isEven)
   await t.resolves(until('every client has every message once', () => crowd.wronged.length === 0))
 })
 
-test('pages that also publish spread behind a TCP balancer', { timeout: 300_000 }, async (t) => {
+test('pages that also publish spread behind a TCP balancer', async (t) => {
   const nodes = await startNodes(t, 3, { corsOrigin: ['*'], suspectTimeout: 30 })
   // Each client has a port of its own, because a browser shares the connections to one port.
   const ports = await Promise.all(Array.from({ length: 90 }, () => TcpProxy.open(t)))
@@ -56,6 +54,6 @@ test('pages that also publish spread behind a TCP balancer', { timeout: 300_000 
     chooseAmong(3)
     return nodes.every(({ http }) => http.server.subscribers >= 24)
   }
-  await until('the load is even', isEven, 180_000)
+  await until('the load is even', isEven)
   t.strictSame(await page.evaluate('failures'), [])
 })

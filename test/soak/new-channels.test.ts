@@ -4,23 +4,21 @@ import tap from 'tap'
 import { signToken } from '../../src/index.js'
 import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
-import { askAnew, waitLimitMs } from '../support/started-node.js'
+import { askAnew } from '../support/request.js'
 import { until } from '../support/until.js'
 
 const minutes = Number(process.env['MINUTES'] ?? 20)
 const batchSize = 300
 const batchesPerSecond = 10
-const timeout = (minutes + 3) * 60_000
 const jwtSecret = 'k'.repeat(32)
 
-tap.setTimeout(timeout)
-tap.test('3,000 new channels a second, kept for 10 s, fit a heap of 192 MiB', { timeout }, async (t) => {
+tap.test('3,000 new channels a second, kept for 10 s, fit a heap of 192 MiB', async (t) => {
   const port = await freePort()
   const flags = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, '--retention-seconds', '10']
   const env = { CARILLON_JWT_SECRET: jwtSecret, NODE_OPTIONS: '--max-old-space-size=192' }
   const node = new Cli(['start', '--tethered', '--auth', 'jwt', ...flags], env, 'tethered')
   t.teardown(() => node.kill())
-  await until('the node is ready', async () => (await askAnew(port, '/readyz')).status === 200, waitLimitMs)
+  await until('the node is ready', async () => (await askAnew(port, '/readyz')).status === 200)
   const refusals = new Set<string>()
   const post = async (route: string, sub: string, body: object): Promise<string> => {
     const token = await signToken({ sub, publish: '*', subscribe: '*' }, jwtSecret)

@@ -3,7 +3,7 @@ import { execFile, spawn } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { launch, View } from '../interop/browser/view.js'
 import { requireFile } from '../interop/debian.js'
 import { blockWith } from '../interop/docs/markdown.js'
@@ -11,8 +11,6 @@ import { emptyFolder } from '../interop/packaging/installed.js'
 import { freePort } from '../support/free-port.js'
 import { fromRoot } from '../support/paths.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(400_000)
 
 const recipe = (text: string): string => blockWith('docs/integrations/frameworks.md', text)
 
@@ -75,7 +73,7 @@ const createProject = (t: Test, port: number): string => {
   return folder
 }
 
-test('the recipe for Next.js builds, and its page gets messages', { timeout: 390_000 }, async (t) => {
+test('the recipe for Next.js builds, and its page gets messages', async (t) => {
   const port = await freePort()
   const [cwd, url] = [createProject(t, port), `http://127.0.0.1:${port}`]
   const env = {
@@ -89,11 +87,7 @@ test('the recipe for Next.js builds, and its page gets messages', { timeout: 390
     await promisify(execFile)(process.execPath, ['node_modules/next/dist/bin/next', 'build', bundler], { cwd, env })
     const server = spawn(process.execPath, ['server.js'], { cwd, env, stdio: ['ignore', 'ignore', 'inherit'] })
     t.teardown(() => server.kill('SIGKILL'))
-    await until(
-      'the server',
-      async () => (await fetch(`${url}/push/readyz`).catch(() => undefined))?.ok === true,
-      60_000,
-    )
+    await until('the server', async () => (await fetch(`${url}/push/readyz`).catch(() => undefined))?.ok === true)
     t.match(await (await fetch(url)).text(), 'Nothing new', `${bundler}: the page is prerendered`)
     const view = await View.open(browser, url)
     const body = JSON.stringify({ title: bundler })

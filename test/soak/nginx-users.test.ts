@@ -1,6 +1,6 @@
 // nginx with the limits and the site of docs/operations/load-balancing.md, and with the two workers that it has on a
 // small machine.
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { eventSource, type PlainClient } from '../interop/proxies/plain-clients.js'
 import { Site } from '../interop/tryton/site.js'
@@ -8,13 +8,11 @@ import { TestProcesses } from '../support/node-processes.js'
 import { readText } from '../support/paths.js'
 import { until } from '../support/until.js'
 
-tap.setTimeout(900_000)
-
 const users = 10_000
 /** Users that connect at the same moment. */
 const wave = 100
 
-test('the documented nginx holds 10,000 users, also through a restart of a node', { timeout: 890_000 }, async (t) => {
+test('the documented nginx holds 10,000 users, also through a restart of a node', async (t) => {
   const cluster = await TestProcesses.launch(3, ['--trust-proxy', '127.0.0.1'])
   t.teardown(() => cluster.stop())
   const site = Site.bare(t)
@@ -28,7 +26,7 @@ test('the documented nginx holds 10,000 users, also through a restart of a node'
     await bus.close()
   })
   const untilAllHave = (n: string) =>
-    until(`${clients.length} users have "${n}"`, () => clients.every(({ seen }) => seen.includes(n)), 120_000)
+    until(`${clients.length} users have "${n}"`, () => clients.every(({ seen }) => seen.includes(n)))
 
   await bus.publish('news', { n: 'first' })
   while (clients.length < users) {

@@ -1,7 +1,7 @@
 // Occupancy through the faults of real processes: three members, one of them with workers, and an observer, behind
 // HAProxy. The simulated tests in test/simulation check the deadlines; this one prints how long each step took.
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
 import { freePort, host } from '../support/free-port.js'
@@ -18,9 +18,7 @@ import {
 import { ask } from '../support/request.js'
 import { until } from '../support/until.js'
 
-tap.setTimeout(900_000)
-
-test('a watcher is right after each fault, and users who stay cause no event', { timeout: 900_000 }, async (t) => {
+test('a watcher is right after each fault, and users who stay cause no event', async (t) => {
   const flags = [
     '--auth',
     'jwt',
@@ -39,13 +37,13 @@ test('a watcher is right after each fault, and users who stay cause no event', {
   const [first, second, third] = cluster.nodes as [TestProcess, TestProcess, TestProcess]
   const [port, peers] = [await freePort(), cluster.nodes.map(({ peerPort }) => `${host}:${peerPort}`)]
   const own = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, '--observe', peers.join()]
-  const observer = new TestProcess('observer', port, 0, [...flags, ...own], first.env)
+  const observer = new TestProcess({ name: 'observer', port, args: [...flags, ...own], env: first.env })
   t.teardown(() => observer.kill())
   const nodes = [...cluster.nodes, observer]
   const start = async (...some: TestProcess[]): Promise<void> => {
     for (const node of some) node.start()
     const isReady = async (url: string) => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200
-    for (const { url } of some) await until(`${url} is ready`, () => isReady(url), 120_000)
+    for (const { url } of some) await until(`${url} is ready`, () => isReady(url))
   }
   await start(observer)
   const proxy = await startProxy(Site.bare(t), 'haproxy', cluster.urls)

@@ -3,7 +3,7 @@
 import { once } from 'node:events'
 import { connect as connectTcp } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { outboxLimits } from '../../src/client/core/outbox.js'
 import { connect, UnknownOutcomeError } from '../../src/client/index.js'
 import { poll } from '../http/in-memory.js'
@@ -15,13 +15,10 @@ import { bearer, mint, secret } from '../support/auth-server.js'
 import { compare } from '../support/compare.js'
 import { limitCpu } from '../support/cpu-share.js'
 import { host } from '../support/free-port.js'
-import { type TestProcess, TestProcesses } from '../support/node-processes.js'
-import { askAnew, StartedNode } from '../support/started-node.js'
+import { startProcess, type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { askAnew } from '../support/request.js'
 import { until } from '../support/until.js'
 import { Publishers } from './open-loop.js'
-
-tap.setTimeout(2_400_000)
-const timeout = 400_000
 
 interface Target {
   readonly urls: readonly string[]
@@ -55,12 +52,12 @@ const targets: { readonly [name: string]: (t: Test) => Promise<Target> } = {
     return { ...nodes, urls: [await startProxy(Site.bare(t), 'haproxy', nodes.urls)], isProxied: true }
   },
   'a node with a worker': async (t) => {
-    const node = await StartedNode.start(t, ['--workers', '1'])
+    const node = await startProcess(t, ['--workers', '1'])
     const pids = [node.cli.pid, ...(await node.workers(1))]
     return { urls: [`http://${host}:${node.port}`], pids, said: () => node.cli.stderr }
   },
   'a node on JetStream': async (t) => {
-    const node = await StartedNode.start(t, ['--jetstream', (await startNats(t))[0]?.url ?? ''])
+    const node = await startProcess(t, ['--jetstream', (await startNats(t))[0]?.url ?? ''])
     await node.answers('/readyz', 200)
     return { urls: [`http://${host}:${node.port}`], pids: [node.cli.pid], said: () => node.cli.stderr }
   },
@@ -108,14 +105,14 @@ const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: 
 }
 
 for (const [name, start] of Object.entries(targets))
-  test(`${name}: three times the capacity for a minute`, { timeout }, async (t) => {
+  test(`${name}: three times the capacity for a minute`, async (t) => {
     const { goodput, recovery } = await overload(t, start, 1, 10)
     // One node reaches about 0.8, and runs differ by a tenth.
     compare(t, goodput, '>=', 0.7)
     compare(t, recovery, '<=', 5)
   })
 
-test('a newly started node: three times the capacity for a minute', { timeout }, async (t) => {
+test('a newly started node: three times the capacity for a minute', async (t) => {
   const { goodput, recovery } = await overload(t, async (t) => ({ ...(await launch(t, 1)), isCold: true }), 1, 10)
   // Runs have reached 0.65 to 0.81.
   compare(t, goodput, '>=', 0.6)
@@ -123,15 +120,13 @@ test('a newly started node: three times the capacity for a minute', { timeout },
 })
 
 // With five attempts each, the node gets 13 times its capacity, and rejecting a batch costs a tenth of storing it.
-test('publishers that retry without a budget lower the goodput, but the node recovers', { timeout }, async (t) => {
+test('publishers that retry without a budget lower the goodput, but the node recovers', async (t) => {
   const { goodput, recovery } = await overload(t, (t) => launch(t, 1), 5, 50)
   compare(t, goodput, '>=', 0.3)
   compare(t, recovery, '<=', 40)
 })
 
-test('a library client that offers too much keeps its goodput, and knows what was not stored', {
-  timeout,
-}, async (t) => {
+test('a library client that offers too much keeps its goodput, and knows what was not stored', async (t) => {
   const { urls, pids } = await launch(t, 1)
   const bus = connect({ servers: urls, publishTimeoutMs: 6000 })
   t.teardown(() => bus.close())
@@ -154,7 +149,7 @@ test('a library client that offers too much keeps its goodput, and knows what wa
     return (counts.confirmed - confirmed) / seconds
   }
   await measure(3)
-  // At a smaller share, one batch or garbage collection counts as a pause (`pauseLimits`), and publishes are refused.
+  // At a smaller share, one batch or garbage collection counts as a pause (`stalePauseMs`), and publishes are refused.
   t.teardown(limitCpu([pids], 0.05))
   const capacity = await measure(10)
   await offer(2 * capacity, 20)
@@ -169,7 +164,7 @@ test('a library client that offers too much keeps its goodput, and knows what wa
   t.equal(counts.rejected, rejected, 'it has recovered')
 })
 
-test('800 library clients and 200 EventSources that connect at once are all served', { timeout }, async (t) => {
+test('800 library clients and 200 EventSources that connect at once are all served', async (t) => {
   const withTokens = await launch(t, 1, ['--auth', 'jwt'])
   const open = await launch(t, 1)
   const tokens = await Promise.all(Array.from({ length: 800 }, (_, i) => mint({ sub: `${i}`, subscribe: ['news'] })))
@@ -187,15 +182,13 @@ test('800 library clients and 200 EventSources that connect at once are all serv
     await Promise.all(clients.map((client) => client.close()))
   })
   await Promise.all(clients.map((client) => client.subscribe(['news'], () => {}).ready))
-  await until('each EventSource has the message', () => sources.every(({ seen }) => seen.length === 1), timeout)
+  await until('each EventSource has the message', () => sources.every(({ seen }) => seen.length === 1))
   t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms`)
   t.pass('all are served')
 })
 
-test('800 Tryton clients that connect at once are all served, and the probes pass meanwhile', {
-  timeout,
-}, async (t) => {
-  const node = await StartedNode.start(t, [])
+test('800 Tryton clients that connect at once are all served, and the probes pass meanwhile', async (t) => {
+  const node = await startProcess(t, [])
   await node.answers('/readyz', 200)
   // A Tryton client that has had no message gets no old ones, so the test keeps publishing.
   const timer = setInterval(() => askAnew(node.port, '/main/bus/publish', { channel: 'news', message: {} }), 30_000)
@@ -213,15 +206,15 @@ test('800 Tryton clients that connect at once are all served, and the probes pas
     for (const path of ['/livez', '/readyz']) statuses.add((await askAnew(node.adminPort, path)).status)
     return clients.every(({ seen }) => seen.length > 0)
   }
-  await until('each client has a message', areServed, timeout)
+  await until('each client has a message', areServed)
   t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms`)
   t.strictSame([...statuses], [200])
 })
 
-test('subscribers at an observer keep up as well as those at a member', { timeout }, async (t) => {
+test('subscribers at an observer keep up as well as those at a member', async (t) => {
   const { urls, first } = await launch(t, 2)
   const secretFile = `${t.testdir({ secret: String(first.env['CARILLON_SECRET']) })}/secret`
-  const observer = await StartedNode.start(t, ['--observe', `${host}:${first.peerPort}`, '--secret-file', secretFile])
+  const observer = await startProcess(t, ['--observe', `${host}:${first.peerPort}`, '--secret-file', secretFile])
   await observer.answers('/readyz', 200)
   const bus = connect({ servers: urls.slice(1), discover: false })
   t.teardown(() => bus.close())
@@ -252,7 +245,7 @@ test('subscribers at an observer keep up as well as those at a member', { timeou
   t.notMatch(observer.cli.stderr, 'not_ready')
 })
 
-test('refusing an expired token costs less than serving a valid one', { timeout }, async (t) => {
+test('refusing an expired token costs less than serving a valid one', async (t) => {
   const { first } = await launch(t, 1, ['--auth', 'jwt'])
   /** Returns how long the node needs for 200 connections that pipeline 250 polls each. */
   const measure = async (expires: number): Promise<number> => {

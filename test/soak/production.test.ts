@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { median } from '../../bench/histogram.js'
 import { heapOption } from '../../src/runtime/supervised-process.js'
 import { Site } from '../interop/tryton/site.js'
@@ -20,8 +20,6 @@ const durationMs = 60_000 * Number(process.env['CARILLON_SOAK_MINUTES'] ?? 5)
 const fifthMs = durationMs / 5
 /** The memory is full well before the second fifth, which is compared with the fourth. */
 const retentionSeconds = Math.min(60, Math.round(fifthMs / 1500))
-const rejoinMs = 240_000
-const timeout = durationMs + 6 * rejoinMs
 /**
  * Few subscribers and large batches need the least processor time. Behind a round robin, a publisher's batch waits
  * until the one before it is replicated, so a single publisher would fall behind on a busy machine.
@@ -30,12 +28,10 @@ const load = { subscribers: 100, publishers: 5, tickMs: 200, tokenSeconds: 20 }
 /** A backlog of this many messages is one second. */
 const caughtUp = 10_000
 
-tap.setTimeout(timeout)
-
 const [secret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(24).toString('hex')]
 
 const untilReady = (node: TestProcess): Promise<unknown> =>
-  until(`${node.name} is ready`, () => sleep(1000).then(async () => (await node.status())?.ready), rejoinMs)
+  until(`${node.name} is ready`, () => sleep(1000).then(async () => (await node.status())?.ready))
 
 /** Returns the observer, followed by the members. */
 const startNodes = async (t: Test): Promise<readonly [TestProcess, TestProcess, ...TestProcess[]]> => {
@@ -49,7 +45,7 @@ const startNodes = async (t: Test): Promise<readonly [TestProcess, TestProcess, 
   const ports = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, '--admin-listen', `${host}:${adminPort}`]
   const sources = members.map(({ peerPort }) => `${host}:${peerPort}`).join(',')
   const args = [...flags, ...ports, '--name', 'observer', '--observe', sources]
-  const observer = new TestProcess('observer', port, 0, args, members[0].env, undefined, adminPort)
+  const observer = new TestProcess({ name: 'observer', port, args, env: members[0].env, adminPort })
   observer.start()
   t.teardown(() => observer.kill())
   await untilReady(observer)
@@ -73,7 +69,7 @@ const measure = async (node: TestProcess) => {
 }
 
 const checkLimits = async (t: Test, node: TestProcess): Promise<void> => {
-  const { counters } = await until(`${node.name} answers`, () => node.status(), rejoinMs)
+  const { counters } = await until(`${node.name} answers`, () => node.status())
   // A request that has overtaken a failed one is sent back to keep the order, and the library repeats both.
   const { limit_publish_queue: sentBack, ...others } = counters
   if (sentBack) t.comment(`${node.name} has made a publisher repeat ${sentBack} requests`)
@@ -81,7 +77,7 @@ const checkLimits = async (t: Test, node: TestProcess): Promise<void> => {
   t.strictSame(reached, [], `${node.name} has reached no limit`)
 }
 
-test('a deployment loses, repeats and refuses nothing, and its memory is flat', { timeout }, async (t) => {
+test('a deployment loses, repeats and refuses nothing, and its memory is flat', async (t) => {
   const nodes = await startNodes(t)
   const [observer, oldest] = nodes
   const urls = nodes.map(({ url }) => url)
@@ -124,7 +120,7 @@ test('a deployment loses, repeats and refuses nothing, and its memory is flat', 
     node.start()
     await untilReady(node)
     say(`${node.name} is back after a ${how}`)
-    await until('the clients have caught up', () => hasEnded || Atomics.load(backlog, 0) < caughtUp, rejoinMs)
+    await until('the clients have caught up', () => hasEnded || Atomics.load(backlog, 0) < caughtUp)
   }
 
   await passFifth(1)

@@ -1,12 +1,10 @@
 import { once } from 'node:events'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { WebSocket } from 'ws'
 import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
 import { ask } from '../support/request.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(300_000)
 
 // Each test sends more than the heap holds, within the default limits. The node would end if it kept that on its heap.
 
@@ -16,10 +14,10 @@ const port = await freePort()
 const url = `http://${host}:${port}`
 const args = ['start', '--tethered', '--listen', `${host}:${port}`, '--peer-listen', `${host}:0`]
 const cli = new Cli(args, { NODE_OPTIONS: `--max-old-space-size=${heapMib}` }, 'tethered')
-await until('ready', async () => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200, 120_000)
+await until('ready', async () => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200)
 
 const send = async (action: string, body: object): Promise<string> => {
-  const { status, text } = await ask(url, 'POST', `/main/bus/${action}`, body, 60_000)
+  const { status, text } = await ask(url, 'POST', `/main/bus/${action}`, body)
   if (status !== 200) throw new Error(text)
   return text
 }

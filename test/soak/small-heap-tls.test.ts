@@ -6,22 +6,19 @@ import { bearer, mint, secret } from '../support/auth-server.js'
 import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
+import { limitsEnv } from '../support/limits.js'
 import { RawConnection, type Reply } from '../support/raw-connection.js'
 import { until } from '../support/until.js'
 
-tap.setTimeout(600_000)
-
 // One node with TLS, tokens and a heap of 192 MiB serves all tests of this file. Its shares are the defaults.
-
-const eventually = (what: string, ask: () => Promise<boolean>): Promise<true> =>
-  until<true>(what, async () => (await ask()) && true, 120_000)
 
 const { cert, key } = new Authority(tap.testdir(), 'ca').issue('node')
 RawConnection.tls = { cert: readFileSync(`${tap.testdirName}/ca.pem`, 'utf8'), key: '' }
 const port = await freePort()
-const cli = Cli.start(
-  { core: { subscribersMax: 100 }, http: { headerTimeoutMs: 300_000, bodyTimeoutMs: 300_000 } },
+const cli = new Cli(
   [
+    'start',
+    '--tethered',
     '--listen',
     `${host}:${port}`,
     '--peer-listen',
@@ -37,7 +34,11 @@ const cli = Cli.start(
     '--max-connections-per-address',
     '120',
   ],
-  { NODE_OPTIONS: '--max-old-space-size=192', CARILLON_JWT_SECRET: secret },
+  {
+    NODE_OPTIONS: '--max-old-space-size=192',
+    CARILLON_JWT_SECRET: secret,
+    ...limitsEnv({ core: { subscribersMax: 100 }, http: { headerTimeoutMs: 300_000, bodyTimeoutMs: 300_000 } }),
+  },
   'tethered',
 )
 
@@ -67,10 +68,10 @@ const open = (length: number): Promise<RawConnection[]> =>
 
 const leave = async (wires: readonly RawConnection[]): Promise<void> => {
   for (const connection of wires) connection.close()
-  await eventually('the memory returns', async () => (await count('memory_bytes')) + (await count('streams')) === 0)
+  await until('the memory returns', async () => (await count('memory_bytes')) + (await count('streams')) === 0)
 }
 
-await eventually('ready', async () => (await ask('/readyz').catch(() => undefined))?.status === 200)
+await until('ready', async () => (await ask('/readyz').catch(() => undefined))?.status === 200)
 
 test('connections count before their handshake', async (t) => {
   const localAddress = '127.0.0.3'
@@ -83,13 +84,13 @@ test('connections count before their handshake', async (t) => {
   t.equal(await count('limit_connections_per_address'), 1)
   await serves(t)
   for (const socket of silent) socket.destroy()
-  await eventually('there is capacity again', async () => (await poll()).status === 200)
+  await until('there is capacity again', async () => (await poll()).status === 200)
 })
 
 test('one user leaves polls to others in its tenant', async (t) => {
   const wires = await open(100)
   for (const connection of wires) connection.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
-  await eventually(
+  await until(
     'all are taken or refused',
     async () => (await count('subscribers')) + (await count('limit_user_quota')) === 100,
   )
@@ -117,7 +118,7 @@ test('what comes behind a stream or behind the last response is not kept', async
   for (const connection of streams) connection.send('GET', '/main/bus/events?channel=a', undefined, greedy).write(more)
   for (const connection of refused) connection.send('POST', '/nowhere', 'x'.repeat(70_000)).write(more)
   await Promise.all(refused.map(({ closed }) => closed))
-  await eventually('the streams are open', async () => (await count('streams')) === streams.length)
+  await until('the streams are open', async () => (await count('streams')) === streams.length)
   await serves(t)
   await leave(streams)
 })

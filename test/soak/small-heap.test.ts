@@ -1,17 +1,12 @@
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import type { Status } from '../../src/core/status.js'
 import { Cli } from '../support/cli.js'
 import { compare } from '../support/compare.js'
 import { freePort, host } from '../support/free-port.js'
+import { limitsEnv } from '../support/limits.js'
 import { RawConnection } from '../support/raw-connection.js'
 import { ask, type Reply } from '../support/request.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(600_000)
-
-/** Waits for thousands of requests, also on a busy machine. */
-const eventually = (what: string, ask: () => Promise<boolean>): Promise<true> =>
-  until<true>(what, async () => (await ask()) && true, 120_000)
 
 // Each test goes on with the node of the one before.
 
@@ -19,23 +14,22 @@ const eventually = (what: string, ask: () => Promise<boolean>): Promise<true> =>
 const start = async (): Promise<{ readonly cli: Cli; readonly port: number; readonly url: string }> => {
   const port = await freePort()
   const args = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, '--max-channels', '5000']
-  const cli = Cli.start(
-    { core: { subscriptionsMax: 100_000 } },
-    args,
-    { NODE_OPTIONS: '--max-old-space-size=192' },
+  const cli = new Cli(
+    ['start', '--tethered', ...args],
+    { NODE_OPTIONS: '--max-old-space-size=192', ...limitsEnv({ core: { subscriptionsMax: 100_000 } }) },
     'tethered',
   )
   const url = `http://${host}:${port}`
-  await eventually('ready', async () => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200)
+  await until('ready', async () => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200)
   return { cli, port, url }
 }
 
 const { cli, port, url } = await start()
 
-const statusOf = async (): Promise<Status> => JSON.parse((await ask(url, 'GET', '/cluster', undefined, 20_000)).text)
+const statusOf = async (): Promise<Status> => JSON.parse((await ask(url, 'GET', '/cluster', undefined)).text)
 const gauge = async (name: string): Promise<number> => (await statusOf()).gauges[name] ?? Number.NaN
 const refusals = async (limit: string): Promise<number> => (await statusOf()).counters[`limit_${limit}`] ?? 0
-const send = (path: string, body: unknown): Promise<Reply> => ask(url, 'POST', path, body, 20_000)
+const send = (path: string, body: unknown): Promise<Reply> => ask(url, 'POST', path, body)
 
 /** Checks that another client can publish and read. */
 const serves = async (t: Test): Promise<void> => {
@@ -69,16 +63,16 @@ const names = (count: number, of = ''): readonly string[] => Array.from({ length
 test('what comes behind an event stream is not kept', async (t) => {
   const connection = await RawConnection.open(port)
   connection.send('GET', '/main/bus/events?channel=behind')
-  await eventually('it begins', async () => connection.rest.includes('position'))
+  await until('it begins', async () => connection.rest.includes('position'))
   const requests = Buffer.alloc(16 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n')
   const before = await gauge('resident_bytes')
   for (let i = 0; i < 32; i++) await new Promise((written) => connection.socket.write(requests, written))
   compare(t, await gauge('resident_bytes'), '<', before + 8 * requests.length)
   await serves(t)
   t.equal((await send('/main/bus/publish', { channel: 'behind', message: { comes: 'afterwards' } })).status, 200)
-  await eventually('the stream goes on', async () => connection.rest.includes('afterwards'))
+  await until('the stream goes on', async () => connection.rest.includes('afterwards'))
   connection.close()
-  await eventually('it is gone', async () => (await gauge('streams')) === 0)
+  await until('it is gone', async () => (await gauge('streams')) === 0)
 })
 
 test('subscriptions: polls on many channels are refused, and a message to all of them costs little', async (t) => {
@@ -86,12 +80,12 @@ test('subscriptions: polls on many channels are refused, and a message to all of
   for (const [i, connection] of wires.entries())
     connection.send('POST', '/main/bus/poll', pollOf(['all', ...names(999, `${i % 25}`)]))
   const taken = async (): Promise<number> => (await gauge('subscribers')) + (await refusals('subscriptions'))
-  await eventually('all are taken or refused', async () => (await taken()) === wires.length)
+  await until('all are taken or refused', async () => (await taken()) === wires.length)
   compare(t, await refusals('subscriptions'), '>', 0)
   compare(t, await gauge('subscriptions'), '<=', 100_000)
   await serves(t)
   t.equal((await send('/main/bus/publish', { channel: 'all', message: {} })).status, 200)
-  await eventually('all are answered', async () => (await gauge('subscriptions')) === 0)
+  await until('all are answered', async () => (await gauge('subscriptions')) === 0)
   t.equal((await send('/main/bus/poll', { channels: ['a'], timeout: 0 })).status, 200)
 })
 
@@ -100,13 +94,13 @@ test('a batch for subscribers with different channels keeps nobody else waiting'
   const all = names(1000)
   for (const [i, connection] of wires.entries())
     connection.send('POST', '/main/bus/poll', pollOf(all.filter((_, k) => k !== i)))
-  await eventually('all wait', async () => (await gauge('subscribers')) === 90)
+  await until('all wait', async () => (await gauge('subscribers')) === 90)
   const batch = send('/main/bus/publish', { messages: all.map((channel) => ({ channel, message: {} })) })
   await serves(t)
   t.equal((await batch).status, 200)
   const replies = await Promise.all(wires.map((connection) => connection.reply()))
   for (const { body } of replies) t.equal(JSON.parse(body).messages.length, 100, 'as many as it asked for')
-  await eventually('none waits', async () => (await gauge('subscribers')) === 0)
+  await until('none waits', async () => (await gauge('subscribers')) === 0)
 })
 
 test('polls that end in the same moment are taken up to a limit, and all are answered', async (t) => {
@@ -121,10 +115,10 @@ test('polls that end in the same moment are taken up to a limit, and all are ans
       connection.send('POST', '/crowd/bus/poll', poll)
     }
     await serves(t)
-    await eventually('the moment has come', async () => performance.now() > endMs && (await gauge('subscribers')) === 0)
+    await until('the moment has come', async () => performance.now() > endMs && (await gauge('subscribers')) === 0)
     for (const connection of wires) await connection.reply()
   }
-  await eventually('the memory returns', async () => (await gauge('memory_bytes')) < bytes + 65_536)
+  await until('the memory returns', async () => (await gauge('memory_bytes')) < bytes + 65_536)
 })
 
 test('channels: a tenant that creates ever new ones loses its own, and leaves capacity for others', async (t) => {
@@ -147,9 +141,9 @@ test('memory: subscribers and channels are refused before the heap is full, and 
     connection.send('POST', '/main/bus/poll', pollOf(['a']), [cookie])
     // The node would shed a flood of new subscribers before its memory is full.
     if (i % 200 === 0)
-      await eventually('taken or refused', async () => (await gauge('subscribers')) + (await refusals('memory')) > i)
+      await until('taken or refused', async () => (await gauge('subscribers')) + (await refusals('memory')) > i)
   }
-  await eventually('refused', async () => (await refusals('memory')) > 0)
+  await until('refused', async () => (await refusals('memory')) > 0)
   await serves(t)
   t.equal((await send('/modest/bus/publish', { channel: 'newer', message: {} })).status, 200, 'others have capacity')
   // The room that is left may hold a few channels, but not a subscriber.
@@ -160,7 +154,7 @@ test('memory: subscribers and channels are refused before the heap is full, and 
   for (const connection of wires) connection.close()
   const isTaken = async (): Promise<boolean> =>
     (await send('/main/bus/publish', { channel: 'new', message: {}, key: 'new' })).status === 200
-  await eventually('there is capacity again', isTaken)
+  await until('there is capacity again', isTaken)
 })
 
 test('the node has not ended, and said at the start that its limits exceed the memory', async (t) => {

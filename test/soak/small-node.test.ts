@@ -1,7 +1,5 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { soakSmallNode } from './small-node.js'
-
-tap.setTimeout(600_000)
 
 test('a small node counts each attack by its limit, serves others, and gets its memory back', async (t) => {
   // A slow machine must fill the memory before the first keys expire, so the budget is small.

@@ -27,7 +27,6 @@ interface Sample {
 }
 
 const secret = 'a secret for tokens that only the tests know'
-const waitLimitMs = 120_000
 /** Compiled code and pools stay after an attack. */
 const keptBytesMax = 24 * 2 ** 20
 
@@ -89,12 +88,12 @@ const drive = async (node: AttackedNode, target: SecureTarget, seconds: number):
           names.length > 0
             ? (await countDefences()) > earlier
             : Number((await node.status()).counters.http_connections) >= connections * target.scale
-        await until(`${name}: counted by ${names.join(' or ') || 'nothing'}`, hasBegun, waitLimitMs)
+        await until(`${name}: counted by ${names.join(' or ') || 'nothing'}`, hasBegun)
         await pause(seconds * 1000)
       })
       results.set(name, samples)
       await countsAfter(attackers, 'stop')
-      await until(`${name}: the memory returns`, isFree, waitLimitMs)
+      await until(`${name}: the memory returns`, isFree)
     }
     return results
   } finally {

@@ -1,9 +1,6 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { compare } from '../support/compare.js'
 import { bytesInUse, type Plan, soak } from './soak.js'
-
-// For the file as a whole: it lasts about two minutes, on a busy machine longer.
-tap.setTimeout(900_000)
 
 /** Limits that the attackers reach, and the refusals that they must get. */
 const counted = ['limit_publish_rate', 'limit_channels', 'http_refused', 'http_cut', 'streams_slow']

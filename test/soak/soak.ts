@@ -105,10 +105,10 @@ export class AttackedNode {
   static async launch(setup: Setup, env: NodeJS.ProcessEnv, core?: string): Promise<AttackedNode> {
     const node = new AttackedNode(await freePort(), await freePort(), await freePort(), setup, env)
     try {
-      const url = await until('the inspector', () => /ws:\/\/\S+/.exec(node.log)?.[0], 30_000)
+      const url = await until('the inspector', () => /ws:\/\/\S+/.exec(node.log)?.[0])
       node.inspector = await Inspector.attach(url)
       const isReady = async (): Promise<boolean> => (await node.status().catch(() => undefined))?.ready === true
-      await until('it is ready', isReady, 60_000)
+      await until('it is ready', isReady)
     } catch (error) {
       await node.kill()
       throw new Error(`the node did not start:\n${node.log}`, { cause: error })
@@ -119,7 +119,7 @@ export class AttackedNode {
   }
 
   async status(): Promise<Status> {
-    return JSON.parse((await ask(`http://${host}:${this.adminPort}`, 'GET', '/cluster', undefined, 20_000)).text)
+    return JSON.parse((await ask(`http://${host}:${this.adminPort}`, 'GET', '/cluster', undefined)).text)
   }
 
   async kill(): Promise<void> {
@@ -151,7 +151,7 @@ const settled = async (node: AttackedNode, connections: number): Promise<void> =
     const isGone = counters.http_connections === connections && gauges.publishing === 0
     return isGone && Number(gauges.channels) <= normalClientPairs
   }
-  await until('all is given back', isSettled, 180_000).catch(async () => {
+  await until('all is given back', isSettled).catch(async () => {
     throw new Error(`after three minutes, the node still holds ${JSON.stringify(await left())}`)
   })
 }
@@ -225,7 +225,7 @@ const drive = async (
     stretches.push({ quiet: before, attacked, counts, memory })
   }
   await clients.stopPublishing()
-  await until('all is read', () => clients.hasReadAll, 10_000).catch(() => {})
+  await until('all is read', () => clients.hasReadAll).catch(() => {})
   const { faults } = clients
   clients.close()
   await settled(node, 0)

@@ -1,16 +1,14 @@
 // Starts a Socket.IO server behind 400,000 recent batches, and measures how long live events and recoveries wait.
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import type { Bus } from '../../src/index.js'
 import { encode } from '../../src/socket-io/entry.js'
 import { startNats, urlsOf } from '../interop/jetstream/nats.js'
 import { startServer, Visitor } from '../socket-io/servers.js'
-import { embed } from '../support/embedded.js'
 import { freePort, host } from '../support/free-port.js'
 import { TestProcess } from '../support/node-processes.js'
+import { embed } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
-
-tap.setTimeout(900_000)
 
 const total = 400_000
 const setups = ['a client of a node', 'a client of a node on JetStream', 'a new embedded node on JetStream']
@@ -29,7 +27,7 @@ for (const setup of setups)
     const jetstream = setup.includes('JetStream') ? urlsOf(await startNats(t)) : undefined
     const flags = jetstream ? ['--jetstream', jetstream] : ['--channel-retention', `socket.io=${2 * total}`]
     const port = await freePort()
-    const node = new TestProcess('a', port, 0, ['--listen', `${host}:${port}`, ...flags], {})
+    const node = new TestProcess({ name: 'a', port, args: ['--listen', `${host}:${port}`, ...flags] })
     t.teardown(() => node.kill())
     node.start()
     await until('it is ready', () => node.status().then((each) => each?.ready))
@@ -40,21 +38,21 @@ for (const setup of setups)
     }
     const emitter = await startServer(t, open())
     await fill(open())
-    await until('the old server is current', () => emitter.io.fetchSockets().catch(() => false), 120_000)
+    await until('the old server is current', () => emitter.io.fetchSockets().catch(() => false))
     const startMs = performance.now()
     const note = (what: string): void => t.comment(`${what} after ${(performance.now() - startMs).toFixed(0)} ms`)
     const embedded = setup.includes('embedded') ? await embed(t, { jetstream }) : undefined
-    await until('the node is ready', () => embedded?.ready ?? true, 120_000)
+    await until('the node is ready', () => embedded?.ready ?? true)
     note('bus ready')
     const server = await startServer(t, embedded ?? open())
     const visitor = await new Visitor(t).visit(server)
     let emitted = 0
     const timer = setInterval(() => emitter.io.emit('e', emitted++), 20)
     t.teardown(() => clearInterval(timer))
-    await until('an event', () => visitor.got.length > 0, 120_000)
+    await until('an event', () => visitor.got.length > 0)
     note('first event')
     t.equal(visitor.session._lastOffset, '', 'the first event does not wait for the history')
-    await until('an offset', () => visitor.session._lastOffset !== '', 300_000)
+    await until('an offset', () => visitor.session._lastOffset !== '')
     note('recovery possible')
     await visitor.cut()
     t.equal((await visitor.visit(server)).client.recovered, true)

@@ -1,14 +1,11 @@
 // 100,000 last values and 10,000 bans through 20 stops of all nodes, half of them by SIGKILL.
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { scratchFolder } from '../support/scratch-folder.js'
 import { until } from '../support/until.js'
-
-const timeout = 3_000_000
-tap.setTimeout(timeout)
 
 const stops = Number(process.env['CARILLON_SOAK_STOPS'] ?? 20)
 const [valueCount, banCount] = [100_000, 10_000]
@@ -26,7 +23,7 @@ const inGroups = async (count: number, size: number, run: (n: number) => Promise
     await Promise.all(Array.from({ length: size }, (_, i) => run(first + i)))
 }
 
-test('values and bans survive every stop', { timeout }, async (t) => {
+test('values and bans survive every stop', async (t) => {
   const folder = scratchFolder()
   const programs = [0, 1, 2].map(() => 'test/soak/saving-node.ts')
   const cluster = await TestProcesses.launch(3, flags, programs, secrets, (name) => [
@@ -53,7 +50,7 @@ test('values and bans survive every stop', { timeout }, async (t) => {
       if (result.saved?.length !== 3) t.comment(`before stop ${stop}: ${JSON.stringify(result)}`)
       return result.saved?.length === 3
     }
-    await until('all nodes have saved the ban', isSaved, 60_000)
+    await until('all nodes have saved the ban', isSaved)
     // The nodes are busy with further saves when they are killed.
     const noise = inGroups(1000, 1000, (n) => bus.publish(`sensor:${n}`, { n, version: versions[n] })).catch(() => {})
     await sleep(Math.random() * 1000)

@@ -95,7 +95,7 @@ for (; !isStopped && faults.length === 0; await sleep(tickMs)) {
     clients[published % publishers]?.publish(`user:${published % subscribers}`, { n: published, text }).catch(refuse)
   Atomics.store(backlog, 0, published - received)
 }
-await until('every message has arrived', () => received >= published || faults.length > 0, 60_000).catch(refuse)
+await until('every message has arrived', () => received >= published || faults.length > 0).catch(refuse)
 
 parentPort?.postMessage({
   published,

@@ -5,7 +5,7 @@ import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { heapOption } from '../../src/runtime/supervised-process.js'
 import { compare } from '../support/compare.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
@@ -20,20 +20,15 @@ const windows = [
   { fromMs: 3 * retentionMs, toMs: durationMs },
   { fromMs: durationMs, toMs: Number.POSITIVE_INFINITY },
 ]
-/** A restarted node must copy all retained messages, and those that arrive meanwhile, before it is ready. */
-const rejoinMs = 240_000
 /** A backlog of this many messages is a fifth of a second. */
 const caughtUp = 2000
-const timeout = durationMs + 5 * rejoinMs
-
-tap.setTimeout(timeout)
 
 const mean = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0) / numbers.length
 
 const readResidentBytes = async (node: TestProcess): Promise<number> =>
   (await node.status())?.gauges['resident_bytes'] ?? 0
 
-test('a steady load neither fills the memory nor loses a message', { timeout }, async (t) => {
+test('a steady load neither fills the memory nor loses a message', async (t) => {
   const [secret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(24).toString('hex')]
   const heap = `--max-old-space-size=512 ${heapOption}`
   const env = { NODE_OPTIONS: heap, CARILLON_JWT_SECRET: secret, CARILLON_API_KEY: apiKey }
@@ -67,10 +62,10 @@ test('a steady load neither fills the memory nor loses a message', { timeout }, 
     await node[how]()
     node.start()
     // Ask only once a second, because more frequent requests for the status would slow the joining node down.
-    await until(`${node.name} is back`, () => sleep(1000).then(() => node.joined(3)), rejoinMs)
+    await until(`${node.name} is back`, () => sleep(1000).then(() => node.joined(3)))
     t.comment(`${node.name} was back ${Math.round(elapsedMs() - stoppedMs)} ms after a ${how}`)
     // On two cores, the copy takes processor time from the clients. They must make up for that before the next restart.
-    await until('the clients have caught up', () => hasEnded || Atomics.load(backlog, 0) < caughtUp, rejoinMs)
+    await until('the clients have caught up', () => hasEnded || Atomics.load(backlog, 0) < caughtUp)
   }
   for (const node of hasEnded ? [] : cluster.nodes) await restart(node, 'stop')
   // Kill the node that takes the publishes, because its death leaves their outcome unknown.

@@ -14,11 +14,8 @@ import { ask, hangUp } from '../support/request.js'
 import { check, roll } from '../support/rolling-restart.js'
 import { until } from '../support/until.js'
 
-const timeout = 900_000
 /** A node that has found no cluster founds one long before it has run for this time. */
 const refusedSeconds = 15
-
-tap.setTimeout(timeout)
 
 const git = (...args: string[]): string => execFileSync('git', args, { cwd: root, encoding: 'utf8' }).trim()
 
@@ -79,7 +76,7 @@ const refuse = async (t: Test, ofCluster: string, ofStranger: string): Promise<v
   await stranger.stop()
   stranger.program = ofStranger
   stranger.start()
-  await until('the stranger runs', () => stranger.status(), 60_000)
+  await until('the stranger runs', () => stranger.status())
   const statuses = new Set<number>()
   const replicas = new Set<number>()
   const publishAtBoth = async (): Promise<boolean> => {
@@ -88,7 +85,7 @@ const refuse = async (t: Test, ofCluster: string, ofStranger: string): Promise<v
     const self = (await stranger.status())?.members.find(({ self }) => self)
     return (self?.uptime_seconds ?? 0) > refusedSeconds
   }
-  await until('the stranger has run for a while', publishAtBoth, 120_000)
+  await until('the stranger has run for a while', publishAtBoth)
   t.strictSame([...statuses], [503], 'the stranger accepts no publish')
   t.strictSame([...replicas], [2], 'the other two accept every publish together')
   const { status, text } = await ask(stranger.url, 'GET', '/readyz')
@@ -104,8 +101,8 @@ const refuse = async (t: Test, ofCluster: string, ofStranger: string): Promise<v
 }
 
 if (earlierProtocols.max >= protocols.min) {
-  test(`an upgrade from ${from} and back loses nothing under load`, { timeout }, upgradeAndReturn)
+  test(`an upgrade from ${from} and back loses nothing under load`, upgradeAndReturn)
 } else {
-  test(`a cluster of ${from} refuses this build`, { timeout }, (t) => refuse(t, earlier, carillon))
-  test(`a cluster of this build refuses ${from}`, { timeout }, (t) => refuse(t, carillon, earlier))
+  test(`a cluster of ${from} refuses this build`, (t) => refuse(t, earlier, carillon))
+  test(`a cluster of this build refuses ${from}`, (t) => refuse(t, carillon, earlier))
 }

@@ -7,7 +7,8 @@ import { historyLimits } from '../../src/socket-io/history.js'
 import { logLimits } from '../../src/socket-io/log.js'
 import { peerLimits } from '../../src/socket-io/peers.js'
 import { sessionLimits } from '../../src/socket-io/sessions.js'
-import { embed, serve } from '../support/embedded.js'
+import { serve } from '../support/serve.js'
+import { embed } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 import { reconnectionAt, type Served, startServer, startServers, Visitor } from './servers.js'
 
@@ -328,7 +329,7 @@ test('a quiet client stays recoverable for longer than the history is kept', asy
   withLimit(t, historyLimits, { refreshMs: 100 })
   const { b, visitor } = await twoServers(t, { maxDisconnectionDuration: 2000 })
   const offsets = new Set()
-  await until('new offsets', () => offsets.add(visitor.session._lastOffset).size > 22, 30_000)
+  await until('new offsets', () => offsets.add(visitor.session._lastOffset).size > 22)
   await visitor.cut()
   t.equal((await visitor.visit(b)).client.recovered, true)
 })

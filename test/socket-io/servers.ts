@@ -3,7 +3,7 @@ import { type Socket as ClientSocket, io } from 'socket.io-client'
 import type { Test } from 'tap'
 import type { Bus } from '../../src/index.js'
 import { createAdapter } from '../../src/socket-io/index.js'
-import { serve } from '../support/embedded.js'
+import { serve } from '../support/serve.js'
 import { until } from '../support/until.js'
 
 export interface Served {

@@ -3,7 +3,7 @@ import { type Test, test } from 'tap'
 import type { Bus, BusEvent } from '../../src/index.js'
 import { timeouts } from '../../src/socket-io/adapter.js'
 import { logLimits } from '../../src/socket-io/log.js'
-import { embed } from '../support/embedded.js'
+import { embed } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 import { reconnectionAt, startServer, Visitor } from './servers.js'
 

@@ -1,6 +1,7 @@
+// Runs the command line, or another program, as a process.
 import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process'
 import { isAbsolute } from 'node:path'
-import type { LimitOverrides } from '../../src/config/limits.js'
+import { limitsEnv, testDefaults } from './limits.js'
 import { fromRoot } from './paths.js'
 import { until } from './until.js'
 
@@ -10,9 +11,17 @@ const bin = 'bin/carillon.ts'
 const commandOf = (program: string): readonly [string, ...string[]] =>
   isAbsolute(program) ? [program] : [process.execPath, fromRoot('dist', program.replace(/\.ts$/, '.js'))]
 
-/** The environment of the test without the user's own Carillon variables. */
-const environment = (): NodeJS.ProcessEnv =>
-  Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(CARILLON_|NO_COLOR|FORCE_COLOR)/.test(name)))
+/** The commands that start nodes with the options of the environment. */
+const startsNodes = ([command]: readonly string[]): boolean => command === 'start' || command === 'cluster'
+
+/** Returns the environment of the test, with the defaults of test nodes in place of the user's own Carillon variables. */
+const environmentFor = (args: readonly string[]): NodeJS.ProcessEnv => ({
+  ...Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => !/^(CARILLON_|NO_COLOR|FORCE_COLOR)/.test(name)),
+  ),
+  ...limitsEnv(),
+  ...(startsNodes(args) && { CARILLON_SUSPECT_TIMEOUT: `${testDefaults.suspectTimeout}` }),
+})
 
 export interface Ended {
   readonly code: number | null
@@ -35,7 +44,7 @@ export class Cli {
   constructor(args: readonly string[], env: NodeJS.ProcessEnv = {}, manner?: 'detached' | 'tethered', program = bin) {
     const ipc = manner === 'tethered' ? (['ipc'] as const) : []
     const stdio: StdioOptions = ['pipe', 'pipe', 'pipe', ...ipc]
-    const options = { env: { ...environment(), ...env }, detached: manner === 'detached', stdio }
+    const options = { env: { ...environmentFor(args), ...env }, detached: manner === 'detached', stdio }
     const [command, ...before] = commandOf(program)
     this.process = spawn(command, [...before, ...args], options)
     this.process.stdout?.setEncoding('utf8').on('data', (text: string) => {
@@ -49,12 +58,6 @@ export class Cli {
         resolve({ code, signal, stdout: this.#stdout, stderr: this.#stderr })
       })
     })
-  }
-
-  /** Runs `carillon start` with other fixed limits. It has no workers. */
-  static start(limits: LimitOverrides, args: readonly string[], env?: NodeJS.ProcessEnv, manner?: 'tethered'): Cli {
-    const all = [JSON.stringify(limits), ...args, ...(manner ? ['--tethered'] : [])]
-    return new Cli(all, env, manner, 'test/support/start-with-limits.ts')
   }
 
   get stdout(): string {
@@ -72,7 +75,7 @@ export class Cli {
   /** Waits until the output matches. Its error shows the real output. */
   async shows(pattern: RegExp, stream: 'stdout' | 'stderr' = 'stdout'): Promise<RegExpMatchArray> {
     try {
-      return await until(String(pattern), () => this[stream].match(pattern) ?? undefined, 30_000)
+      return await until(String(pattern), () => this[stream].match(pattern) ?? undefined)
     } catch (error) {
       throw new Error(`${stream} does not show ${pattern}:\n${this.#stdout}\n${this.#stderr}`, { cause: error })
     }

@@ -1,21 +1,15 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import tap, { type Test } from 'tap'
+import type { Test } from 'tap'
 import { Prng } from '../../src/verify/prng.js'
+import { seed } from './seed.js'
+import { waitLimitMs } from './until.js'
 
-const { CARILLON_FUZZ_SEED: given, CARILLON_FUZZ_LONG: long = '0' } = process.env
-
-/**
- * `seed`, or `seed/round` to run that round alone. `random` takes a new seed. Without one, the rounds are always the
- * same, so a new failure comes from the change under test.
- */
-const [seed = '', round] = (given === 'random' ? String(Date.now() % 1_000_000_000) : (given ?? '20261125')).split('/')
+/** `CARILLON_FUZZ_ROUND` runs only the round with that number. */
+const { CARILLON_FUZZ_ROUND: round, CARILLON_FUZZ_LONG: long = '0' } = process.env
 
 /** 0 runs the short number of rounds, 1 the long one, and 100 a hundred times that. */
 const factor = Number(long)
-
-// The limit for the whole file.
-tap.setTimeout((factor + 2) * 90_000)
 
 /** The long rounds of one file take about 12 s together. */
 interface Rounds {
@@ -26,13 +20,10 @@ interface Rounds {
 /** Lets timers and sockets run after this many synchronous rounds. */
 const stretch = 200
 
-/** A round takes milliseconds. One that takes this long hangs. */
-const hangMs = 30_000
-
 const inTime = async (played: Promise<void>): Promise<void> => {
   let timer: NodeJS.Timeout | undefined
   const hang = new Promise<never>((_, reject) => {
-    timer = setTimeout(() => reject(new Error('it hangs')), hangMs)
+    timer = setTimeout(() => reject(new Error('it hangs')), waitLimitMs)
   })
   await Promise.race([played, hang]).finally(() => clearTimeout(timer))
 }
@@ -50,7 +41,7 @@ export const heapUsed = (): number => {
 
 const failed = (name: string, n: number, error: unknown): Error => {
   const why = error instanceof Error ? (error.stack ?? error.message) : String(error)
-  return new Error(`${name}: CARILLON_FUZZ_SEED=${seed}/${n} repeats it: ${why}`, { cause: error })
+  return new Error(`${name}: CARILLON_TEST_SEED=${seed} CARILLON_FUZZ_ROUND=${n} repeats it: ${why}`, { cause: error })
 }
 
 /** Runs rounds. Each has its own random numbers, so it can be repeated alone. A round fails by throwing. */
@@ -60,7 +51,6 @@ export const fuzz = async (
   play: (prng: Prng, n: number) => void | Promise<void>,
 ): Promise<void> => {
   const { name } = t
-  t.comment(`CARILLON_FUZZ_SEED=${seed}`)
   const first = Number(round ?? 0)
   const count = round === undefined ? rounds.long * factor || rounds.short : 1
   let heap: number | undefined

@@ -98,7 +98,7 @@ export const checkKeyConflicts = async (t: Test, [first = '', second = '']: read
     if (texts.size !== (partial ? 5 : 3)) t.fail(`${texts.size} messages are stored`, { replies })
     return partial && { ...partial, texts }
   }
-  const { url, ids, verdict, texts } = await until('a conflict is found at the commit', race, 30_000)
+  const { url, ids, verdict, texts } = await until('a conflict is found at the commit', race)
   t.strictSame(verdict, { status: 409, outcome: 'partial', errors: [1] })
   t.strictSame(texts.get(ids[0]), `${url} 0`, 'the stored messages have their ids')
   t.strictSame(texts.get(ids[2]), `${url} 2`, 'the stored messages have their ids')

@@ -1,8 +1,7 @@
 import type { Test } from 'tap'
 import { type Client, connect, type TransportName } from '../../src/client/index.js'
 import { signToken, type TokenClaims } from '../../src/index.js'
-import { Cli } from './cli.js'
-import { freePort, host } from './free-port.js'
+import { startProcess } from './node-processes.js'
 import { ask } from './request.js'
 import { secret, startNode } from './test-nodes.js'
 import { unhurried } from './unhurried.js'
@@ -42,13 +41,11 @@ export const startWays = async (
   const shared = { ...options, auth: 'jwt', jwtSecret, apiKey, secret } as const
   const member = await startNode(t, shared)
   const observer = await startNode(t, { ...shared, observe: [member.address] })
-  const address = `${host}:${await freePort()}`
-  const own = ['--listen', address, '--peer-listen', `${host}:0`, '--join', member.address, '--workers', '2']
-  const workers = new Cli(['start', '--tethered', '--auth', 'jwt', ...own, ...flags], secrets, 'tethered')
-  t.teardown(() => workers.kill())
-  const urls = { 'a member': member.url, 'an observer': observer.url, workers: `http://${address}` }
+  const own = ['--join', member.address, '--workers', '2', '--auth', 'jwt']
+  const workers = await startProcess(t, [...own, ...flags], secrets)
+  const urls = { 'a member': member.url, 'an observer': observer.url, workers: workers.url }
   const isReady = async (url: string) => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200
-  for (const url of Object.values(urls)) await until(`${url} is ready`, () => isReady(url), 120_000)
+  for (const url of Object.values(urls)) await until(`${url} is ready`, () => isReady(url))
   return Object.entries(urls).flatMap(([kind, url]) =>
     (['ws', 'sse', 'poll'] as const).map((transport) => ({ name: `${transport} at ${kind}`, url, transport })),
   )

@@ -31,7 +31,7 @@ export const rollProcesses = async (t: Test, count: number, rounds: number): Pro
       const { id } = await bus.publish('other', {})
       return !old.some((origin) => id.includes(origin))
     }
-    await until('the old origins are forgotten', areForgotten, 180_000)
+    await until('the old origins are forgotten', areForgotten)
   }
   t.equal(seen.message, 0, 'a subscriber gets no value again')
   t.comment(`${seen.gap} gaps, which a busy machine may cause at this short retention time`)

@@ -48,10 +48,10 @@ export const watchAll = (t: Test, bus: Bus) => {
   const shows = (users: readonly string[]): Promise<unknown> => {
     const names = users.flatMap((user) => [user, `feed:${user}`])
     const isRight = () => present.size === names.length && names.every((name) => present.has(name))
-    return until(`online: ${users}`, isRight, 90_000).catch((error) => t.fail(`${error}; events: ${events}`))
+    return until(`online: ${users}`, isRight).catch((error) => t.fail(`${error}; events: ${events}`))
   }
   return { events, shows, ready: Promise.all(watchers.map(({ ready }) => ready)) }
 }
 
 export const untilUserIs = (bus: Bus, user: string, status: string): Promise<boolean> =>
-  until(`${user} is ${status}`, async () => (await bus.occupancy({ users: [user] })).users[user] === status, 90_000)
+  until(`${user} is ${status}`, async () => (await bus.occupancy({ users: [user] })).users[user] === status)

@@ -1,4 +1,7 @@
+// HTTP requests to a node, without the client library.
 import { Agent, request } from 'node:http'
+import { host } from './free-port.js'
+import { waitLimitMs } from './until.js'
 
 export interface Reply {
   readonly status: number
@@ -13,7 +16,7 @@ export const ask = (
   method: 'GET' | 'POST' | 'DELETE',
   path: string,
   body?: unknown,
-  timeoutMs = 4000,
+  timeoutMs = waitLimitMs,
 ): Promise<Reply> =>
   new Promise((resolve, reject) => {
     const text = body === undefined ? undefined : JSON.stringify(body)
@@ -30,6 +33,29 @@ export const ask = (
     asked.on('error', reject)
     asked.end(text)
   })
+
+/** One request on a new connection, so that any worker may get it. The status is 0 if there is no response. */
+export const askAnew = (port: number, path: string, body?: object, token?: string): Promise<Reply> =>
+  new Promise((resolve) => {
+    const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) }
+    const options = { host, port, path, method: body ? 'POST' : 'GET', headers, agent: false }
+    const asked = request({ ...options, signal: AbortSignal.timeout(waitLimitMs) }, async (response) => {
+      const chunks = await response.toArray().catch(() => [])
+      resolve({ status: response.statusCode ?? 0, text: chunks.join('') })
+    })
+    asked.on('error', ({ message }) => resolve({ status: 0, text: message })).end(JSON.stringify(body))
+  })
+
+/** Resolves with the reply if it has this status, and otherwise throws with its text. */
+export const expectStatus = async <Given extends Reply | Response>(
+  given: Given | Promise<Given>,
+  status = 200,
+): Promise<Given> => {
+  const reply: Reply | Response = await given
+  if (reply.status === status) return reply as Given
+  const text = typeof reply.text === 'string' ? reply.text : await reply.text()
+  throw new Error(`expected status ${status}, but got ${reply.status}: ${text}`)
+}
 
 /** Closes the kept connections. */
 export const hangUp = (): void => agent.destroy()

@@ -117,12 +117,12 @@ export const roll = async (plan: Plan): Promise<Course> => {
       const before = sources.map(({ published }) => published.length)
       const isFlowing = (source: Source, i: number): boolean =>
         source.errors.length > 0 || source.published.length >= (before[i] ?? 0) + 2 * handful
-      await until('all publish through it', () => sources.every(isFlowing), 60_000)
+      await until('all publish through it', () => sources.every(isFlowing))
     }
     await Promise.all(sources.map((source) => source.end()))
     const last = sources.map(({ name }) => `${name}-last`)
     const isDone = ({ seen, error }: Subscriber): boolean => error !== undefined || last.every((n) => seen.includes(n))
-    await until('all have all', () => subscribers.every(isDone), 60_000)
+    await until('all have all', () => subscribers.every(isDone))
     return {
       published: sources.flatMap(({ published }) => published),
       subscribers,

@@ -61,11 +61,17 @@ export const startPartitionable = async (t: Test, flags: readonly string[] = [])
       addressOf(name),
     ]
     const cluster = ['--name', name, '--quorum', '2', '--balance', 'off', '--join', [...'abc'].map(addressOf).join()]
-    const node = new TestProcess(name, port, peerPort, [...ports, ...cluster, ...flags], { CARILLON_SECRET: secret })
+    const node = new TestProcess({
+      name,
+      port,
+      peerPort,
+      args: [...ports, ...cluster, ...flags],
+      env: { CARILLON_SECRET: secret },
+    })
     node.start()
     t.teardown(() => node.kill())
     return node
   }) as [TestProcess, TestProcess, TestProcess]
-  for (const node of nodes) await until(`${node.name} has joined`, () => node.joined(3), 120_000)
+  for (const node of nodes) await until(`${node.name} has joined`, () => node.joined(3))
   return { nodes, isolate: () => network.cut({ kind: 'hold', node: 'a', others: ['b', 'c'], ms: 0 }) }
 }

@@ -1,14 +1,16 @@
+// Starts nodes in the test's own process. `node-processes.ts` starts them as processes. Both use `limits.ts`.
 import type { LimitOverrides } from '../../src/config/limits.js'
 import { resolveOptions } from '../../src/config/validate.js'
 import type { Status } from '../../src/core/status.js'
-import type { Options } from '../../src/index.js'
+import { createNode, type Node, type NodeOptions, type Options } from '../../src/index.js'
 import { startNode as start } from '../../src/node/create-node.js'
 import type { NodeRuntime } from '../../src/node/node.js'
-import { ask, type Reply } from './request.js'
+import { limitsEnv, testDefaults, withDefaults } from './limits.js'
+import { ask, expectStatus, type Reply } from './request.js'
 import { until } from './until.js'
 
-interface Teardown {
-  teardown(end: () => Promise<void>): void
+export interface Teardown {
+  teardown(end: () => unknown): void
 }
 
 /** Options of a node, and other values for its fixed limits. */
@@ -16,18 +18,19 @@ export type TestOptions = Partial<Options> & { readonly limits?: LimitOverrides 
 
 export const secret = 'a secret that only the tests know'
 
-const quiet = { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'silent', drainTimeout: 0.2 } as const
+const quiet = { logLevel: 'silent', drainTimeout: 0.2, suspectTimeout: testDefaults.suspectTimeout } as const
+const freePorts = { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0' }
 
 /** Starts a node in this process on free ports. It closes when the test ends. */
 export const startNode = async (t: Teardown, { limits, ...options }: TestOptions = {}): Promise<NodeRuntime> => {
-  const node = await start({ ...quiet, ...options }, { overrides: limits })
+  const node = await start({ ...quiet, ...freePorts, ...options }, { overrides: withDefaults(limits) })
   t.teardown(() => node.close())
   return node
 }
 
 /** Reloads secrets and certificates, like SIGHUP. */
 export const reload = async (node: NodeRuntime, { limits: _, ...given }: TestOptions): Promise<void> => {
-  await node.reload(resolveOptions({ ...quiet, ...given }))
+  await node.reload(resolveOptions({ ...quiet, ...freePorts, ...given }))
 }
 
 export const namesInView = (node: NodeRuntime): readonly string[] => [...node.status().view.members].sort()
@@ -54,8 +57,34 @@ export const startNodes = async (
   return nodes
 }
 
-export const publish = (node: NodeRuntime, channel: string, message: object): Promise<Reply> =>
-  ask(node.url, 'POST', '/main/bus/publish', { channel, message }, 30_000)
+/** Starts a node with `createNode`, as an application does. It has no port by default, and closes when the test ends. */
+export const embed = async (
+  t: Teardown,
+  { limits, ...options }: NodeOptions & Pick<TestOptions, 'limits'> = {},
+): Promise<Node> => {
+  // `createNode` has no parameter for limits. It reads them from the environment before it first yields.
+  Object.assign(process.env, limitsEnv(limits))
+  const starting = createNode({ ...quiet, ...options })
+  Object.assign(process.env, limitsEnv())
+  const node = await starting
+  t.teardown(() => node.close())
+  return node
+}
+
+/** Starts the members of one cluster, and waits until each sees all. */
+export const embedCluster = async (t: Teardown, count: number, options: NodeOptions = {}): Promise<Node[]> => {
+  const nodes: Node[] = []
+  for (let i = 1; i <= count; i++) {
+    const join = nodes.map(({ address }) => address)
+    nodes.push(await embed(t, { name: `node-${i}`, peerListen: '127.0.0.1:0', join, ...options }))
+  }
+  await until('one view', () => nodes.every(({ ready, peers }) => ready && peers.length === count))
+  return nodes
+}
+
+/** Publishes one message. Throws unless the response has this status. */
+export const publish = (node: NodeRuntime, channel: string, message: object, status = 200): Promise<Reply> =>
+  expectStatus(ask(node.url, 'POST', '/main/bus/publish', { channel, message }), status)
 
 export interface Batch {
   readonly messages: readonly { readonly channel: string; readonly message: { readonly [name: string]: unknown } }[]
@@ -63,18 +92,15 @@ export interface Batch {
   readonly gap?: boolean
 }
 
-export interface PublishRequest {
+export interface PollRequest {
   readonly channels: readonly string[]
   readonly cursor?: string
   readonly limit?: number
   readonly timeout?: number
 }
 
-export const poll = async (node: NodeRuntime, request: PublishRequest): Promise<Batch> => {
-  const reply = await ask(node.url, 'POST', '/main/bus/poll', request, 20_000)
-  if (reply.status !== 200) throw new Error(`${reply.status} ${reply.text}`)
-  return JSON.parse(reply.text)
-}
+export const poll = async (node: NodeRuntime, request: PollRequest): Promise<Batch> =>
+  JSON.parse((await expectStatus(ask(node.url, 'POST', '/main/bus/poll', request))).text)
 
 export const statusOf = async (node: NodeRuntime): Promise<Status> =>
-  JSON.parse((await ask(node.url, 'GET', '/cluster')).text)
+  JSON.parse((await expectStatus(ask(node.url, 'GET', '/cluster'))).text)

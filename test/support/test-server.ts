@@ -2,6 +2,7 @@ import type { Authenticator } from '../../src/http/access/authenticator.js'
 import { type HttpOptions, httpDefaults } from '../../src/http/limits.js'
 import { ClientPort } from '../../src/node/client-port.js'
 import { FakeBus } from './fake-bus.js'
+import { testDefaults } from './limits.js'
 import { RawConnection, type Reply } from './raw-connection.js'
 
 interface Teardown {
@@ -21,7 +22,7 @@ export class TestServer {
   private constructor(options: Partial<HttpOptions>, authenticator: Authenticator | undefined) {
     // Node.js sees later that a client has closed a TLS connection. The test need not wait for that.
     const lingerMs = RawConnection.tls ? 20 : httpDefaults.lingerMs
-    const all = { ...httpDefaults, lingerMs, ...TestServer.options, ...options }
+    const all = { ...httpDefaults, ...testDefaults.loadShedding.http, lingerMs, ...TestServer.options, ...options }
     this.server = new ClientPort({ bus: this.bus, authenticator, options: all, tls: RawConnection.tls })
   }
 

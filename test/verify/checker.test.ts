@@ -1,4 +1,3 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { verdictLines } from '../../src/cli/verify.js'
 import { formatPosition } from '../../src/core/log/cursor.js'
@@ -6,6 +5,7 @@ import { makeNodeId } from '../../src/core/log/node-id.js'
 import { readHistory } from '../../src/verify/checker/history.js'
 import { judge } from '../../src/verify/checker/verdict.js'
 import { Prng } from '../../src/verify/prng.js'
+import { fc } from '../support/seed.js'
 import { corruptions, randomStory } from './random-story.js'
 import { foundIn, nodes, Story } from './story.js'
 

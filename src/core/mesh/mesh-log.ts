@@ -54,11 +54,6 @@ const busyCheckMs = 20
 /** The interval between two slices of a state file that is being restored. */
 const restoreMs = 1
 /**
- * If this much time passes between two engine steps, this process is assumed to have been paused, and must not suspect
- * its peers for being silent during the pause.
- */
-const pauseMs = 1000
-/**
  * If a record has waited this long to be committed, some member is not acknowledging it, and replication counts as
  * stalled.
  */
@@ -229,7 +224,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, MemberContext 
   override begin(now: Now): void {
     const lostMs = now.ms - this.now.ms
     if (lostMs > this.options.retentionMs) this.viewChange.pausedTooLong = true
-    if (lostMs > pauseMs) {
+    if (lostMs > this.options.pauseMs) {
       this.detector.resetTimers(now.ms)
       this.replication.replicator.resetTimers(now.ms)
     }

@@ -56,12 +56,6 @@ interface Candidate {
 }
 
 /**
- * Up to this much time between two engine steps is normal for a busy process, and does not count as the process having
- * been suspended.
- */
-const pauseMs = 1000
-
-/**
  * An observer buffers incoming commits until they total this many records, and then applies them together. A larger
  * batch would save little, and could exceed a channel's retention limit before its subscribers are woken.
  */
@@ -194,7 +188,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog {
    * suspended.
    */
   override begin(now: Now): void {
-    const { retentionMs, maxObserverLagMs } = this.options
+    const { retentionMs, maxObserverLagMs, pauseMs } = this.options
     const lostMs = Math.max(now.ms - this.now.ms, now.wall - this.now.wall)
     super.begin(now)
     if (lostMs > Math.min(retentionMs + pauseMs, maxObserverLagMs)) {

@@ -3,7 +3,6 @@ import type { Socket } from 'node:net'
 import { createServer, type Server } from 'node:tls'
 import { Queue } from '../../runtime/queue.js'
 import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
-import { sheddingLimits } from '../../runtime/work-queue.js'
 import { missing } from '../../shared/missing.js'
 import { addressKey } from '../access/client-address.js'
 import type { BusContext } from '../bus-request.js'
@@ -126,11 +125,12 @@ export class Handshakes {
    */
   readonly #next = (): void => {
     const nowMs = performance.now()
+    const { targetMs, delayMaxMs } = this.context.options.shedding
     let left = Math.min(handshakePace.turnMax, Math.max(1, (nowMs - this.#scheduledMs) / handshakePace.everyMs))
     while (left >= 1 && this.#turns.size > 0) {
       const [customer, queue] = this.#turns.entries().next().value ?? missing()
       const waitedMs = nowMs - (queue.first ?? missing()).queuedMs
-      const isLifo = waitedMs >= sheddingLimits.targetMs && waitedMs < sheddingLimits.delayMaxMs
+      const isLifo = waitedMs >= targetMs && waitedMs < delayMaxMs
       const waiting = (isLifo ? queue.takeLast() : queue.take()) ?? missing()
       this.#turns.delete(customer)
       if (queue.length > 0) this.#turns.set(customer, queue)
@@ -142,7 +142,8 @@ export class Handshakes {
   /** Starts a handshake and returns true, unless its client has gone or it has waited too long. */
   #start({ socket, address, queuedMs }: Waiting): boolean {
     if (socket.destroyed) return false
-    if (performance.now() - queuedMs < sheddingLimits.delayMaxMs) return this.#server.emit('connection', socket)
+    const isInTime = performance.now() - queuedMs < this.context.options.shedding.delayMaxMs
+    if (isInTime) return this.#server.emit('connection', socket)
     this.context.counters.refuse(shedding, { address, tenant: '' })
     socket.destroy()
     return false

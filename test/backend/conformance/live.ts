@@ -31,7 +31,7 @@ interface PublishBody {
 /** A client that waits longer than the node's own limit. A node that is restarted refuses connections for a moment. */
 const post = async (url: string, path: string, body: object): Promise<Reply> => {
   try {
-    return await ask(url, 'POST', path, body, 15_000)
+    return await ask(url, 'POST', path, body)
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ECONNREFUSED') throw error
     return { status: 503, text: '{"error":{"code":"not_ready"}}' }

@@ -10,9 +10,6 @@ const isDone = (published: Published): published is Exclude<Published, { code: s
 
 const isPage = (page: Page | Refused): page is Page => 'cursor' in page
 
-/** On a busy machine, servers may take this long to elect a leader after a kill. */
-const electionMs = 60_000
-
 /** One tenant of a world and its client. */
 class Desk {
   constructor(
@@ -32,7 +29,7 @@ class Desk {
       const published = await this.world.publish(node, this.tenant, [wanted])
       return isDone(published) && published.ids[0]
     }
-    return until('it is published', ask, electionMs)
+    return until('it is published', ask)
   }
 
   async poll(node: number, from: string, channels: readonly string[] = ['a'], limit = 1000): Promise<Page> {
@@ -220,7 +217,7 @@ const loss: Scenario = async (t, desk) => {
   await until('some are there', () => taken.length > 5)
   await desk.world.lose()
   const then = taken.length
-  await until('it goes on', () => taken.length > then + 5, electionMs)
+  await until('it goes on', () => taken.length > then + 5)
   going = false
   await publishing
   const hops = await Promise.all(

@@ -1,10 +1,10 @@
 import { deepStrictEqual } from 'node:assert'
-import fc from 'fast-check'
 import { pack, unpack } from 'msgpackr'
 import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { closeCodes, PeerError } from '../../../src/backend/wire/peer-error.js'
 import type { RecordBatch } from '../../../src/core/peer-messages.js'
+import { fc } from '../../support/seed.js'
 import { idOf } from '../mesh/support.js'
 import { anyMessage, toPlain } from './messages.js'
 

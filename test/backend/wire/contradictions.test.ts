@@ -1,12 +1,13 @@
 // Frames that are well formed, but contradict themselves. The core asserts what these checks promise, so a frame that
 // slipped through would stop the node.
-import fc from 'fast-check'
+
 import { test } from 'tap'
 import { decode, encode } from '../../../src/backend/wire/codec.js'
 import { bytes, count, list, oneOf, text, wholeMs } from '../../../src/backend/wire/fields.js'
 import { PeerError } from '../../../src/backend/wire/peer-error.js'
 import { packRecords, parseRecords } from '../../../src/backend/wire/records.js'
 import type { LinkMessage } from '../../../src/core/peer-messages.js'
+import { fc } from '../../support/seed.js'
 import { idOf } from '../mesh/support.js'
 import { anyMessage } from './messages.js'
 

@@ -1,4 +1,4 @@
-import fc, { type Arbitrary } from 'fast-check'
+import type { Arbitrary } from 'fast-check'
 import { makeNodeId, type NodeId } from '../../../src/core/log/node-id.js'
 import {
   type DedupKey,
@@ -10,6 +10,7 @@ import {
   sharePosition,
 } from '../../../src/core/log/record.js'
 import type { Direct, Floor, MemberState, PeerMessage, ViewId } from '../../../src/core/peer-messages.js'
+import { fc } from '../../support/seed.js'
 
 import { observerMessages } from './observer-messages.js'
 

@@ -1,9 +1,10 @@
-import fc, { type Arbitrary } from 'fast-check'
+import type { Arbitrary } from 'fast-check'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import type { LogEnd, Owned, StampedBlock } from '../../../src/core/log/record.js'
 import type { ObserverMessage, ObserverState } from '../../../src/core/peer-messages.js'
 import type { Outcome } from '../../../src/core/step.js'
 import { refusalLimits } from '../../../src/shared/errors.js'
+import { fc } from '../../support/seed.js'
 
 interface Parts {
   readonly id: Arbitrary<NodeId>

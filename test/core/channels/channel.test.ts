@@ -1,8 +1,8 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { groupAudiences, Ring, WaitingSubscription } from '../../../src/core/channels/channel.js'
 import { byOrder } from '../../../src/core/log/lamport-order.js'
 import { type Entry, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
+import { fc } from '../../support/seed.js'
 import { entry, message, nodeId } from '../../support/single-node.js'
 import { TestStore, times } from './test-store.js'
 
@@ -42,7 +42,7 @@ test('a ring is a sorted list, however it is filled and emptied', (t) => {
       }
       return twin.every((each, i) => ring.at(i)?.is(each) && ring.find(each) === i && ring.since(each.time) <= i)
     }),
-    { seed: 3, numRuns: 300 },
+    { numRuns: 300 },
   )
   t.pass('300 rings agreed with their twins')
   t.end()

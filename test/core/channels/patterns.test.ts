@@ -1,4 +1,3 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import type { Pattern } from '../../../src/core/channels/channel.js'
 import { NameIndex } from '../../../src/core/channels/name-index.js'
@@ -6,6 +5,7 @@ import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { costs } from '../../../src/core/channels/usage.js'
 import { compare } from '../../support/compare.js'
 import { play } from '../../support/play.js'
+import { fc } from '../../support/seed.js'
 import { message, SingleNode } from '../../support/single-node.js'
 import * as all from './scenarios.js'
 import { blockOn, TestStore, times } from './test-store.js'
@@ -34,7 +34,7 @@ test('the index of names finds what a filter finds', (t) => {
         .join()
     )
   })
-  t.doesNotThrow(() => fc.assert(property, { seed: 1, numRuns: 30 }))
+  t.doesNotThrow(() => fc.assert(property, { numRuns: 30 }))
   t.end()
 })
 

@@ -1,10 +1,11 @@
 // A commit serves the subscribers of small channels directly. They must see exactly what the general way gives them.
-import fc from 'fast-check'
+
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { directMax } from '../../../src/core/delivery/direct-push.js'
 import { formatPosition } from '../../../src/core/log/cursor.js'
 import type { Delivery, Subscriber } from '../../../src/core/step.js'
+import { fc } from '../../support/seed.js'
 import { message, SingleNode, textsOf } from '../../support/single-node.js'
 import { LastValueCluster } from '../channels/last-value-cluster.js'
 

@@ -1,9 +1,10 @@
 // A subscriber that starts from `last` and reads in pages: old losses cause no gap, and every new loss does.
-import fc from 'fast-check'
+
 import { test } from 'tap'
 import { patternName } from '../../../src/core/channels/names.js'
 import { hashedChannelsMax } from '../../../src/core/delivery/gaps.js'
 import type { CoreOptions } from '../../../src/core/options.js'
+import { fc } from '../../support/seed.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
 const eve = { publisher: 'eve' }

@@ -1,6 +1,6 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import type { From } from '../../../src/core/step.js'
+import { fc } from '../../support/seed.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
 const channels = ['a', 'b']
@@ -52,7 +52,7 @@ test('equal polls and differently written ones get the same answer', (t) => {
       }
       return node.engine.audit().length === 0
     }),
-    { seed: 4, numRuns: 300 },
+    { numRuns: 300 },
   )
   t.pass('300 histories agreed')
   t.end()

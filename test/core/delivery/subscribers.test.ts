@@ -1,5 +1,5 @@
-import fc from 'fast-check'
 import { test } from 'tap'
+import { fc } from '../../support/seed.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
 /** What a subscriber should get, said in the plainest way: all messages ever, and which of them are still kept. */
@@ -93,7 +93,7 @@ test('subscribers get each message once and in order, or a gap, like the model',
       }
       return node.engine.audit().length === 0
     }),
-    { seed: 11, numRuns: 400 },
+    { numRuns: 400 },
   )
   t.pass('400 histories agreed')
   t.end()

@@ -1,5 +1,5 @@
 // Reads that the rings cannot serve continue from the stream, by the same rules.
-import fc from 'fast-check'
+
 import { test } from 'tap'
 import { joinNames, namesIn, patternName } from '../../../src/core/channels/names.js'
 import { historyLimits } from '../../../src/core/jetstream/history.js'
@@ -9,6 +9,7 @@ import type { CoreOptions } from '../../../src/core/options.js'
 import type { Delivery, From } from '../../../src/core/step.js'
 import { missing } from '../../../src/shared/missing.js'
 import { compare } from '../../support/compare.js'
+import { fc } from '../../support/seed.js'
 import { type MessageFields, message, SingleNode, textsOf } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
@@ -77,7 +78,7 @@ test('the stream gives what rings without a limit would give', (t) => {
       }
     },
   )
-  fc.assert(property, { seed: 3, numRuns: 60 })
+  fc.assert(property, { numRuns: 60 })
   t.pass()
   t.end()
 })

@@ -1,8 +1,8 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import type { Owned } from '../../../src/core/log/record.js'
 import type { Delivery } from '../../../src/core/step.js'
 import { asRead } from '../../support/pieces.js'
+import { fc } from '../../support/seed.js'
 import { message, textsOf } from '../../support/single-node.js'
 import type { FakeStream } from './fake-log.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
@@ -312,7 +312,7 @@ test('on a log that loses, breaks and forgets: each message once, in order, or a
       const wrong = play.end()
       if (wrong !== undefined) throw new Error(wrong)
     }),
-    { seed: 7, numRuns: 400 },
+    { numRuns: 400 },
   )
   t.pass('400 histories agreed')
   t.end()

@@ -7,7 +7,6 @@ import type { Announcement } from '../../../src/core/jetstream-messages.js'
 import { sizeOf } from '../../../src/core/log/block.js'
 import type { NodeId } from '../../../src/core/log/node-id.js'
 import { coreDefaults } from '../../../src/core/options.js'
-import { pauseLimits } from '../../../src/core/results.js'
 import { noInfo } from '../../../src/core/status.js'
 import type { Delivery, Poll, Subscriber } from '../../../src/core/step.js'
 import { message, messageText, textsOf } from '../../support/single-node.js'
@@ -104,7 +103,7 @@ test('a user creates and opens a limited number of tenants, and only it is refus
   t.match(read('further', 'bob'), { code: 'too_many_requests', reason: /may open at most/ })
   t.equal(read('further', 'ann'), undefined)
   site.pass(creationMs + 1, creationMs / 4)
-  site.pass(pauseLimits.backlogMs)
+  site.pass(coreDefaults.pauseBacklogMs)
   t.match(publish(node, 'tomorrow', 'eve'), { ok: true })
   t.end()
 })

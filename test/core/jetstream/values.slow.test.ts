@@ -1,5 +1,5 @@
 // Last values, revocations and the ages of retention rules, on a stream that deletes its old messages.
-import fc from 'fast-check'
+
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../src/core/channels/names.js'
 import { revocationTenant, toMessage } from '../../../src/core/channels/revocations.js'
@@ -11,6 +11,7 @@ import { makeStreamId } from '../../../src/core/log/node-id.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { Delivery, From } from '../../../src/core/step.js'
+import { fc } from '../../support/seed.js'
 import { message, textsOf } from '../../support/single-node.js'
 import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
@@ -117,7 +118,7 @@ test('through restarts, outages and deletions, a chain of cursors gets one order
         if (String(found) !== String(expected)) throw new Error(`${JSON.stringify(from)}: ${found}, not ${expected}`)
       }
   })
-  fc.assert(property, { seed: 1, numRuns: 60 })
+  fc.assert(property, { numRuns: 60 })
   t.pass()
   t.end()
 })

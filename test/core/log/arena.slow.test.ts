@@ -1,8 +1,8 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { longMost } from '../../../src/core/log/arena.js'
 import { OriginLog, RecordStore, type Slab } from '../../../src/core/log/record-store.js'
 import { compare } from '../../support/compare.js'
+import { fc } from '../../support/seed.js'
 import { nodeId } from '../../support/single-node.js'
 
 const region = 2 ** 20

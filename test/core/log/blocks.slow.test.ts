@@ -1,6 +1,5 @@
 // Blocks are only a way to do less work: nobody may be able to tell whether a batch was handled as a block.
 import { deepStrictEqual } from 'node:assert'
-import fc from 'fast-check'
 import { test } from 'tap'
 import { runShare } from '../../../src/core/channels/accounts.js'
 import { joinNames } from '../../../src/core/channels/names.js'
@@ -19,6 +18,7 @@ import type { Delivery, From } from '../../../src/core/step.js'
 import { missing } from '../../../src/shared/missing.js'
 import { toPlain } from '../../backend/wire/messages.js'
 import { compare } from '../../support/compare.js'
+import { fc } from '../../support/seed.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { type MessageFields, message, SingleNode, textsOf } from '../../support/single-node.js'
 
@@ -105,7 +105,7 @@ test('a cluster gives the same outcomes, ids, messages and gaps whatever the siz
     const singly = play(script, 1)
     for (const frameBytes of [5000, 2 ** 19]) deepStrictEqual(play(script, frameBytes), singly)
   }
-  fc.assert(fc.property(scripts, isSame), { seed: 1, numRuns: 25, endOnFailure: true })
+  fc.assert(fc.property(scripts, isSame), { numRuns: 25, endOnFailure: true })
   t.pass()
   t.end()
 })

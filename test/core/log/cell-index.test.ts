@@ -1,7 +1,7 @@
 import { deepStrictEqual } from 'node:assert'
-import fc from 'fast-check'
 import { test } from 'tap'
 import { CellIndex } from '../../../src/core/log/cell-index.js'
+import { fc } from '../../support/seed.js'
 
 const moves = fc.array(
   fc.oneof(

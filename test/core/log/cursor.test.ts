@@ -1,4 +1,3 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import {
   type Cursor,
@@ -14,10 +13,10 @@ import {
 } from '../../../src/core/log/cursor.js'
 import { alphabet } from '../../../src/core/log/node-id.js'
 import { OrderedLog } from '../../../src/core/log/ordered-log.js'
+import { fc } from '../../support/seed.js'
 import { entry, nodeId } from '../../support/single-node.js'
 
 const originsMax = 64
-const seed = 2
 
 const marks = fc.constantFrom<OriginMark>(0, 1, 2)
 
@@ -44,7 +43,6 @@ test('a cursor is the same after a journey as text', (t) => {
     fc.property(cursors, (cursor) => {
       t.strictSame(parseCursor(formatCursor(cursor), originsMax), cursor)
     }),
-    { seed },
   )
   t.end()
 })
@@ -58,7 +56,6 @@ test('the text of a position does not depend on positions written before', (t) =
         t.equal(formatPosition(position), formatCursor({ ...position, marks: [] }))
       }
     }),
-    { seed },
   )
   t.end()
 })
@@ -73,7 +70,6 @@ test('a cursor of the known origins has their list, any other one its own', (t) 
       t.strictSame(parsed, cursor)
       t.equal(parsed?.origins === known, more === 0 && origins.length === known.length)
     }),
-    { seed },
   )
   t.end()
 })
@@ -99,7 +95,7 @@ test('whatever is read as a cursor is written the same', (t) => {
       const cursor = parseCursor(text, originsMax)
       return cursor === undefined || formatCursor(cursor) === text
     }),
-    { seed, numRuns: 2000 },
+    { numRuns: 2000 },
   )
   t.end()
 })

@@ -1,6 +1,6 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { Int32Ring } from '../../../src/core/log/arena.js'
+import { fc } from '../../support/seed.js'
 
 type Move =
   | { readonly push: number }

@@ -1,6 +1,6 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { type Entry, OriginLog, RecordStore } from '../../../src/core/log/record-store.js'
+import { fc } from '../../support/seed.js'
 import { entry, nodeId } from '../../support/single-node.js'
 
 type Move = { readonly append: number } | { readonly skip: number } | { readonly drop: number }
@@ -60,7 +60,7 @@ test('a log agrees with a map of its records', (t) => {
       for (let seq = 0; seq <= twin.have + 2; seq++) if (!isSame(origin.at(seq), twin.held.get(seq))) return false
       return true
     }),
-    { seed: 5, numRuns: 500 },
+    { numRuns: 500 },
   )
   t.pass('500 logs agreed')
   t.end()
@@ -72,7 +72,7 @@ test('how far a log is at a time: the last record held that is not later', (t) =
       const { origin, twin } = play(list)
       return origin.upTo(time) === twin.upTo(time)
     }),
-    { seed: 6, numRuns: 500 },
+    { numRuns: 500 },
   )
   t.pass('500 logs agreed')
   t.end()
@@ -90,7 +90,7 @@ test('the time of an evicted record lies between its neighbours', (t) => {
       }
       return true
     }),
-    { seed: 7, numRuns: 300 },
+    { numRuns: 300 },
   )
   t.pass('300 logs agreed')
   t.end()

@@ -1,10 +1,10 @@
-import fc from 'fast-check'
 import { test } from 'tap'
 import { slabCells } from '../../../src/core/log/arena.js'
 import { detachBlock, joinMessages } from '../../../src/core/log/block.js'
 import { type NewMessage, Piece, type StampedBlock } from '../../../src/core/log/record.js'
 import { type Entry, OriginLog, RecordStore, type Run } from '../../../src/core/log/record-store.js'
 import { missing } from '../../../src/shared/missing.js'
+import { fc } from '../../support/seed.js'
 import { message, nodeId } from '../../support/single-node.js'
 
 type Move = { readonly come: number; readonly to: number } | { readonly go: number; readonly count: number } | 'step'

@@ -1,6 +1,7 @@
 // The latest write wins: over a request that has waited in a paused node, over a wrong clock, and in every read.
+
 import { barrierMs } from '../../../src/core/cluster/read-barrier.js'
-import { pauseLimits } from '../../../src/core/results.js'
+import { coreDefaults } from '../../../src/core/options.js'
 import type { Subscriber } from '../../../src/core/step.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
 import { message, textsOf } from '../../support/single-node.js'
@@ -41,7 +42,7 @@ export const pausedNodeRefuses: Scenario = () => {
       const publisher = isInProcess ? { isInProcess } : {}
       node.publish(message('a', 'waited'), { publisher })
       const result = resultOf(node, publisher)
-      net.pass(pauseLimits.backlogMs)
+      net.pass(coreDefaults.pauseBacklogMs)
       const later = resultOf(node, node.publish(message('a', 'later')))
       if (result !== wanted || later !== 'stored' || a.texts().includes('waited') !== (wanted === 'stored'))
         return `after ${pauseMs} ms at ${paused}, a write at ${asked} is ${result}, and a later one is ${later}`
@@ -58,7 +59,7 @@ export const queuedWriteIsStale: Scenario = () => {
   net.until(() => b.state === 'frozen')
   const publisher = b.publish(message('a', 'waited'))
   pause(b, 1200)
-  net.pass(pauseLimits.backlogMs + 300)
+  net.pass(coreDefaults.pauseBacklogMs + 300)
   if (b.outcomes.has(publisher)) return 'the write was not queued'
   net.lose = () => false
   const result = resultOf(b, publisher)

@@ -4,7 +4,7 @@ import { isLeaseTenant, joinPresenceName, splitPresenceName } from '../../../src
 import { coreDefaults } from '../../../src/core/options.js'
 import { Leases } from '../../../src/core/presence/leases.js'
 import { OwnPublishes } from '../../../src/core/presence/own-publishes.js'
-import { type OwnPublisher, pauseLimits } from '../../../src/core/results.js'
+import type { OwnPublisher } from '../../../src/core/results.js'
 import type { Poll, Subscriber } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
 import { message, SingleNode } from '../../support/single-node.js'
@@ -160,7 +160,7 @@ test('a disconnect shortens a lease whose publish has an unknown outcome, and gi
 })
 
 /** Lets the time pass in which a node refuses every write after a pause. */
-const passBacklog = (node: SingleNode): void => node.pass(pauseLimits.backlogMs + 10)
+const passBacklog = (node: SingleNode): void => node.pass(coreDefaults.pauseBacklogMs + 10)
 
 test('a state is refused after a pause beyond the grace period, or beyond half of the timeout', (t) => {
   const isTaken = (pauseMs: number, presenceTimeoutMs: number): boolean | undefined => {

@@ -1,10 +1,8 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch } from './view.js'
-
-tap.setTimeout(120_000)
 
 for (const transport of ['sse', 'poll'])
   test(`a page that also publishes lets a TCP balancer choose again when it is moved: ${transport}`, async (t) => {
@@ -27,7 +25,7 @@ for (const transport of ['sse', 'poll'])
       server.move({ streams: 1, polls: 1 })
       return server.moved > 0
     })
-    await until('the page is at the other node', () => added.http.server.subscribers === 1, 30_000)
+    await until('the page is at the other node', () => added.http.server.subscribers === 1)
     await page.evaluate("bus.publish('a', { n: 1 })")
     await page.waitForFunction('seen.length > 0')
     t.strictSame(await page.evaluate('seen'), [1])

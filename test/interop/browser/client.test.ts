@@ -3,7 +3,7 @@ import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import type { TransportName } from '../../../src/client/core/options.js'
 import { connect } from '../../../src/client/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
@@ -12,8 +12,6 @@ import { fromRoot } from '../../support/paths.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch } from './view.js'
-
-tap.setTimeout(120_000)
 
 /** Results that the page's script leaves for the test. */
 interface World {

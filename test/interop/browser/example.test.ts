@@ -2,7 +2,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type { Locator } from 'playwright-core'
 import { type Test, test } from 'tap'
-import { TestCluster } from '../../support/test-cluster.js'
+import { TestCluster } from '../../support/node-processes.js'
 import { launch, View } from './view.js'
 
 /** Serves a page at another port of this machine. */

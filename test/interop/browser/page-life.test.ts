@@ -1,18 +1,13 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { startNode, statusOf } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launchPlain } from './view.js'
 
 // What a page does when the user leaves it and returns, and when the browser freezes it.
-
-tap.setTimeout(300_000)
-
-/** Far less than the presence timeout of this test, so the node must have seen the connection close. */
-const waitLimitMs = 40_000
 
 /** Playwright cannot look into a page that has come back from the cache, so the page reports through its status. */
 const pageFor = (node: string, transport: string): string => `<!doctype html>
@@ -45,16 +40,16 @@ test('a page that is left or frozen is in no room, and misses nothing', async (t
       const room = bus.presence('room')
       const shows = (seen: readonly number[], isRestored: boolean) => {
         const text = JSON.stringify({ seen, isRestored })
-        return until(text, () => JSON.stringify(room.members[0]?.state) === text, waitLimitMs)
+        return until(text, () => JSON.stringify(room.members[0]?.state) === text)
       }
       const leaves = async (why: string): Promise<void> => {
         const sinceMs = performance.now()
-        await until(why, () => room.count === 0, waitLimitMs)
+        await until(why, () => room.count === 0)
         t.comment(`${why}: out of the room after ${Math.round(performance.now() - sinceMs)} ms`)
       }
       const subscribers = async () => (await statusOf(node)).gauges['subscribers']
       // A page that stops between two polls has no connection to close, and stays for the presence timeout.
-      const isWaiting = () => until('the page waits', async () => (await subscribers()) === 3, waitLimitMs)
+      const isWaiting = () => until('the page waits', async () => (await subscribers()) === 3)
 
       const page = await browser.newPage()
       const devTools = await page.context().newCDPSession(page)

@@ -1,13 +1,11 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { blockWith } from '../docs/markdown.js'
 import { launch, View } from './view.js'
-
-tap.setTimeout(300_000)
 
 test('two pages with the chat of the recipes see each other, and no leave while all nodes restart', async (t) => {
   let html = ''

@@ -79,11 +79,11 @@ for (const [browser, open] of Object.entries(browsers))
     const tell = (action: string) => publish(node, 'actions', { action })
     const tab = await open(t, url, tell)
     const receives = (transport: string, n: number) =>
-      until(`message ${n} by ${transport}`, () => seen.includes(transport + n), 80_000)
+      until(`message ${n} by ${transport}`, () => seen.includes(transport + n))
     await publish(node, 'news', { n: 0 })
     for (const transport of transports) await receives(transport, 0)
     await tab.hide()
-    await until('the tab is hidden', () => state === 'hidden', 80_000)
+    await until('the tab is hidden', () => state === 'hidden')
     for (const [i, action] of ['show', 'online'].entries()) {
       for (const { silence } of relays) silence()
       await publish(node, 'news', { n: i + 1 })

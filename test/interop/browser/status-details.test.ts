@@ -5,8 +5,6 @@ import { publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch, View } from './view.js'
 
-tap.setTimeout(120_000)
-
 const browser = await launch(tap)
 
 const open = async (t: Test) => {

@@ -8,8 +8,6 @@ import { namesInView, publish, secret, startNode, startNodes } from '../../suppo
 import { until } from '../../support/until.js'
 import { launch, View } from './view.js'
 
-tap.setTimeout(120_000)
-
 /** One browser for all tests. */
 const browser = await launch(tap)
 
@@ -20,13 +18,19 @@ const three = async (t: Test): Promise<{ node: TestProcess; other: string }> => 
   others.push(await startNode(t, { name: 'node-3', secret, join: [join] }))
   const [port, peerPort] = [await freePort(), await freePort()]
   const addresses = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:${peerPort}`, '--join', join]
-  const node = new TestProcess('node-1', port, peerPort, [...addresses, '--name', 'node-1'], {
-    CARILLON_SECRET: secret,
+  const node = new TestProcess({
+    name: 'node-1',
+    port,
+    peerPort,
+    args: [...addresses, '--name', 'node-1'],
+    env: {
+      CARILLON_SECRET: secret,
+    },
   })
   t.teardown(() => node.kill())
   node.start()
-  await until('one view of three', () => others.every((node) => namesInView(node).length === 3), 60_000)
-  await until('it is ready', () => node.joined(3), 60_000)
+  await until('one view of three', () => others.every((node) => namesInView(node).length === 3))
+  await until('it is ready', () => node.joined(3))
   return { node, other: others[0]?.url ?? '' }
 }
 
@@ -74,7 +78,7 @@ test('pages of members and of observers show observers as ready', async (t) => {
   const second = await startNode(t, { name: 'node-2', secret, join: [first.address] })
   const observer = await startNode(t, { name: 'web-1', secret, observe: [second.address] })
   const other = await startNode(t, { name: 'web-2', secret, observe: [second.address] })
-  await until('the observers are ready', () => observer.ready && other.ready, 60_000)
+  await until('the observers are ready', () => observer.ready && other.ready)
   for (const { url } of [first, observer]) {
     const view = await View.open(browser, url)
     await view.shows('#sentence', /^All 2 nodes and 2 observers are ready\.$/)

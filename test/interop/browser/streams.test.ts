@@ -4,16 +4,16 @@ import type { Locator, Page } from 'playwright-core'
 import { type Test, test } from 'tap'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { host } from '../../support/free-port.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { NodeClient } from '../../support/node-client.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
-import { startNodes } from '../../support/test-nodes.js'
+import { startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { launch } from './view.js'
 
 /** A node behind a connection that the test can cut. */
-const stageBehindProxy = async (t: Test): Promise<{ server: StreamingNode; proxy: TcpProxy; url: string }> => {
-  const server = await StreamingNode.set(t, { limits: { http: { retryMs: 0 } } })
+const stageBehindProxy = async (t: Test): Promise<{ server: NodeClient; proxy: TcpProxy; url: string }> => {
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { retryMs: 0 } } }))
   const proxy = await TcpProxy.open(t)
   proxy.lay(server.port)
   return { server, proxy, url: `http://${host}:${proxy.port}` }
@@ -40,7 +40,7 @@ test('eventsource from npm reconnects with the last id', async (t) => {
 })
 
 test('curl -N shows each event at once', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const curl = spawn(requirePackage('curl'), ['-sN', `${server.node.url}/main/bus/events?channel=a`])
   t.teardown(() => curl.kill())
   let text = ''
@@ -75,7 +75,7 @@ const pageScripts = {
     follow()`,
 }
 
-test('a browser', { timeout: 60_000 }, async (t) => {
+test('a browser', async (t) => {
   const browser = await launch(t)
   for (const [name, script] of Object.entries(pageScripts)) {
     await t.test(`its ${name} reconnects after a cut`, async (t) => {
@@ -94,7 +94,7 @@ test('a browser', { timeout: 60_000 }, async (t) => {
   }
 })
 
-test('the example', { timeout: 60_000 }, async (t) => {
+test('the example', async (t) => {
   const browser = await launch(t)
   const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
   const proxy = await TcpProxy.open(t)

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import axe from 'axe-core'
 import { type Browser, type BrowserContext, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
 import type { Test } from 'tap'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 
 /** Chromium has no sandbox for root. The other flags disable its own network requests. */
@@ -58,7 +58,7 @@ export const launchPlain = async (t: Pick<Test, 'teardown'>): Promise<BrowserCon
   child.stderr.setEncoding('utf8').on('data', (text) => {
     output += text
   })
-  const address = await until('Chromium listens', () => /DevTools listening on (\S+)\n/.exec(output)?.[1], 60_000)
+  const address = await until('Chromium listens', () => /DevTools listening on (\S+)\n/.exec(output)?.[1])
   return (await chromium.connectOverCDP(address, { noDefaults: true })).contexts()[0] as BrowserContext
 }
 
@@ -74,7 +74,6 @@ export const showInFirefox = (t: Pick<Test, 'teardown'>, url: string): void => {
   t.teardown(createCleanup(child, 'SIGKILL', folder))
 }
 
-const patience = 15_000
 /** The timeout for a first page load, which also starts browser processes. */
 const loadMs = 60_000
 
@@ -89,7 +88,7 @@ export class View {
   static async open(browser: Browser, url: string, options: BrowserContextOptions = {}): Promise<View> {
     const context = await browser.newContext(options)
     const page = await context.newPage()
-    page.setDefaultTimeout(patience)
+    page.setDefaultTimeout(waitLimitMs)
     const errors: string[] = []
     page.on('pageerror', (error) => errors.push(error.message))
     page.on('console', (message) => {

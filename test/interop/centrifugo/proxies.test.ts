@@ -8,7 +8,7 @@ import { Site } from '../tryton/site.js'
 
 /** Retries, because a node on a busy machine may refuse a publish. The `message_id` is the idempotency key. */
 const store = (node: NodeRuntime, n: number): Promise<boolean> =>
-  until('it is stored', async () => (await publish(node, 'a', { n, message_id: `${n}` })).status === 200, 60_000)
+  until('it is stored', async () => (await publish(node, 'a', { n, message_id: `${n}` })).status === 200)
 
 for (const proxy of proxies)
   test(`behind ${proxy}, an SDK loses nothing when it is moved, and when its node stops`, async (t) => {

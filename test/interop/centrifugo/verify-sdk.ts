@@ -15,6 +15,7 @@ import { faultKinds } from '../../../src/verify/faults.js'
 import { verify } from '../../../src/verify/run.js'
 import { type Encoding, encodings, Sdk, textOf } from '../../support/centrifugo.js'
 import { compare } from '../../support/compare.js'
+import { seed } from '../../support/seed.js'
 import { until } from '../../support/until.js'
 import { startProxy } from '../proxies/proxy.js'
 import { Site } from '../tryton/site.js'
@@ -151,13 +152,19 @@ export const verifySdk = async (t: Test, { seconds, retentionSeconds, tokenSecon
   }
   const sum = (name: keyof Guest['counts']): number => guests.reduce((total, { counts }) => total + counts[name], 0)
   const end = async (): Promise<void> => {
-    await until('each SDK is done', () => guests.every(({ isDone }) => isDone), 120_000)
+    await until('each SDK is done', () => guests.every(({ isDone }) => isDone))
     // A reconnect postpones the renewal, so the faults of a short run may have prevented all of them so far.
-    await until('a position is renewed', () => sum('renewals') > 0, 3000 * retentionSeconds)
+    await until('a position is renewed', () => sum('renewals') > 0)
   }
   const load = { rate: 40, channels: 3, subscribers: 3, publishers: 2, durationMs: 1000 * seconds }
-  const seed = String(Date.now())
-  const run = { tenant: 'main', token: apiKey, seed, faults: faultKinds, quorum, signal: new AbortController().signal }
+  const run = {
+    tenant: 'main',
+    token: apiKey,
+    seed: `${seed}`,
+    faults: faultKinds,
+    quorum,
+    signal: new AbortController().signal,
+  }
   const own = await verify({ nodes: { plans, network }, ...load, ...run, guests: { start, end } })
   t.ok(own.ok, 'the clients of verify find no violation', { report: verdictLines(own) })
 

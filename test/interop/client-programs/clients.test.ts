@@ -1,5 +1,5 @@
 import { rmSync } from 'node:fs'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { TestProcesses } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
 import { ask, hangUp } from '../../support/request.js'
@@ -9,9 +9,6 @@ import { startApache } from './apache.js'
 import { ClientProcess } from './client-process.js'
 import { build, requireProgram } from './installed.js'
 import { programs, table } from './programs.js'
-
-// Some 50 programs at a time, on a machine that may be busy.
-tap.setTimeout(600_000)
 
 /** A documented configuration without its third node: there are two here. */
 const withTwoNodes = (name: string): string => readText('docs/deploy', name).replace(/^.*:7402.*\n/gm, '')
@@ -71,13 +68,13 @@ test("other people's clients get and publish each message once while a node rest
       const publish = async (): Promise<void> => {
         const n = expected.push(expected.length + 1)
         for (const client of clients) if (client.action === 'publish') client.publish(n)
-        const reply = await ask(second.url, 'POST', '/main/bus/publish', { channel: route, message: { n } }, 30_000)
+        const reply = await ask(second.url, 'POST', '/main/bus/publish', { channel: route, message: { n } })
         t.equal(reply.status, 200, reply.text)
       }
       /** Stops waiting for slow clients after a while. The comparison below names them. */
       const arrived = async (): Promise<void> => {
         const isDone = (): boolean => clients.every(({ seen }) => seen.length >= expected.length)
-        await until('all have all messages', isDone, 60_000).catch(() => {})
+        await until('all have all messages', isDone).catch(() => {})
       }
       await publish()
       await arrived()

@@ -4,12 +4,10 @@ import type { TokenClaims } from '../../../src/index.js'
 import { freePort, host } from '../../support/free-port.js'
 import { clientAt, secrets, startWays, type Way } from '../../support/kinds-of-nodes.js'
 import { TestProcess } from '../../support/node-processes.js'
-import { askAnew } from '../../support/started-node.js'
+import { askAnew } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from '../jetstream/nats.js'
 import { features, options } from './features.js'
-
-tap.setTimeout(600_000)
 
 const flags = Object.entries(options).flatMap(([name, given]) => {
   const flag = `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`
@@ -19,10 +17,10 @@ const jetstream = ['--jetstream', urlsOf(await startNats(tap)), '--auth', 'jwt',
 const startOnJetStream = async (name: string, more: readonly string[]): Promise<TestProcess> => {
   const port = await freePort()
   const args = ['--name', name, '--listen', `${host}:${port}`, ...jetstream, ...more]
-  const node = new TestProcess(name, port, 0, args, secrets)
+  const node = new TestProcess({ name, port, args, env: secrets })
   tap.teardown(() => node.kill())
   node.start()
-  await until(`${name} is ready`, async () => (await askAnew(port, '/readyz')).status === 200, 120_000)
+  await until(`${name} is ready`, async () => (await askAnew(port, '/readyz')).status === 200)
   return node
 }
 const [mesh, one, two] = await Promise.all([

@@ -7,7 +7,7 @@ import type { BusEvent, Client, History } from '../../../src/client/index.js'
 import { signToken, type TokenClaims } from '../../../src/index.js'
 import { Sdk } from '../../support/centrifugo.js'
 import { apiKey, jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
-import { until as untilWithin } from '../../support/until.js'
+import { until } from '../../support/until.js'
 
 export interface Place {
   /** The node and the transport that are tested, and another node of the same cluster. */
@@ -31,14 +31,8 @@ export const options = {
   trackUsers: true,
   trackChannels: ['*:feed'],
   presenceGrace: 1,
-  // No row is about failures. With the defaults, a busy machine makes members exclude each other, and an interrupted
-  // catch-up is one of the needless gaps in docs/reference/guarantees.md.
-  suspectTimeout: 120,
-  maxObserverLag: 120,
-  publishTimeout: 120,
 }
 
-const until: typeof untilWithin = (what, question) => untilWithin(what, question, 120_000)
 const numbers = (count: number, first = 0): number[] => Array.from({ length: count }, (_, n) => first + n)
 const numbersIn = ({ messages }: History): unknown[] => messages.map(({ message }) => message['n'])
 

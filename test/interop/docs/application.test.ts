@@ -2,7 +2,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { Page, Route } from 'playwright-core'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { freePort, host } from '../../support/free-port.js'
 import { until } from '../../support/until.js'
 import { launch, View } from '../browser/view.js'
@@ -10,8 +10,6 @@ import { codeBlocks, read } from './markdown.js'
 import { exampleFiles, exampleProject } from './project.js'
 
 // The application of docs/examples, and the tutorial that builds it.
-
-tap.setTimeout(240_000)
 
 const waitLimitMs = 60_000
 
@@ -66,7 +64,7 @@ const startApplication = async (t: Test) => {
       output += text
     })
   const hasStarted = () => output.includes('The application is at') && output.includes('ready: node-1')
-  await until('the application starts', hasStarted, waitLimitMs).catch((cause) => {
+  await until('the application starts', hasStarted).catch((cause) => {
     throw new Error(output, { cause })
   })
   const killNodeAt = (address: string): void => {

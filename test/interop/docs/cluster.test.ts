@@ -1,11 +1,9 @@
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { carillon } from '../../support/paths.js'
 import { blockWith, codeBlocks, read } from './markdown.js'
-
-tap.setTimeout(300_000)
 
 /** In namespaces of its own, the guide may use the default ports, and none of its processes outlives it. */
 const namespaces = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc']

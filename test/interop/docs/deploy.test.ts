@@ -1,12 +1,10 @@
 import { spawnSync } from 'node:child_process'
 import { copyFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { fromRoot } from '../../support/paths.js'
 import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, read, root } from './markdown.js'
-
-tap.setTimeout(300_000)
 
 for (const name of ['iproute2', 'openssl', 'curl']) requirePackage(name)
 

@@ -1,13 +1,11 @@
 import { spawn } from 'node:child_process'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect, type SubscriptionStatus } from '../../../src/client/index.js'
 import { freePort } from '../../support/free-port.js'
 import { Inbox } from '../../support/stream-clients.js'
 import { until } from '../../support/until.js'
 import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
-
-tap.setTimeout(120_000)
 
 for (const framework of ['express', 'fastify'])
   test(`a node serves all transports beside the routes of ${framework}`, async (t) => {
@@ -17,7 +15,7 @@ for (const framework of ['express', 'fastify'])
     const program = spawn(process.execPath, ['main.js'], { cwd, stdio: 'inherit' })
     t.teardown(() => program.kill())
     const url = `http://127.0.0.1:${port}`
-    await until('the program listens', () => fetch(url).catch(() => undefined), 60_000)
+    await until('the program listens', () => fetch(url).catch(() => undefined))
     const got = new Inbox<unknown>()
     for (const transport of ['ws', 'sse', 'poll'] as const) {
       const bus = connect({ servers: [`${url}/push`], transport })

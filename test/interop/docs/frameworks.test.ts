@@ -3,15 +3,13 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { transformSync } from 'esbuild'
 import { io } from 'socket.io-client'
-import tap, { type Test, test } from 'tap'
-import { embed } from '../../support/embedded.js'
+import { type Test, test } from 'tap'
 import { freePort } from '../../support/free-port.js'
 import { Inbox } from '../../support/stream-clients.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
+import { embed } from '../../support/test-nodes.js'
 import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
-
-tap.setTimeout(180_000)
 
 const recipe = (text: string): string =>
   transformSync(blockWith('docs/integrations/frameworks.md', text), { loader: 'ts' }).code

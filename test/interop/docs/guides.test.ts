@@ -1,7 +1,7 @@
 // Runs the longer Node.js examples of the guides, including the failures that each must survive.
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
 import { Cli } from '../../support/cli.js'
@@ -11,10 +11,7 @@ import { until } from '../../support/until.js'
 import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
 
-tap.setTimeout(240_000)
-
 const secret = 'a secret that is long enough to sign tokens'
-const waitLimitMs = 60_000
 
 const startScript = (t: Test, path: string, ...args: string[]): Cli => {
   const script = new Cli([path, ...args], {}, undefined, process.execPath)
@@ -50,7 +47,7 @@ test('the example subscriber', async (t) => {
     }
   })
 
-  await t.test('loses nothing through crashes and token refreshes', { timeout: 180_000 }, async (t) => {
+  await t.test('loses nothing through crashes and token refreshes', async (t) => {
     const script = startScript(t, join(folder, 'main.js'), 'orders', ...servers)
     const lines = (): string[] => script.stdout.split('\n').slice(0, -1)
     const connections = (): number => lines().filter((line) => line === 'subscribed').length
@@ -63,12 +60,12 @@ test('the example subscriber', async (t) => {
       for (const end = performance.now() + ms; performance.now() < end; await sleep(50)) await publish()
     }
     const receivesAll = async (message: string): Promise<void> => {
-      await until(message, () => lines().includes(`${published.length - 1}`), waitLimitMs)
+      await until(message, () => lines().includes(`${published.length - 1}`))
       const events = lines().filter((line) => line !== 'subscribed' && line !== 'caught_up')
       t.strictSame(events, published, message)
     }
 
-    await until('the subscription is active', () => connections() === 1, waitLimitMs)
+    await until('the subscription is active', () => connections() === 1)
     await Promise.all(used.map((node) => node.kill()))
     await publish()
     for (const node of used) node.start()
@@ -144,6 +141,6 @@ test('the design for a SaaS product isolates customers and projects, and can rem
   await busFor(1).revoke('42')
   await t.rejects(current.done, forbidden, 'a revocation removes access')
   for (const customerId of [2, 1]) await busFor(customerId).publish('announcements', { customerId })
-  await until('the announcement', () => received.length > 0, waitLimitMs)
+  await until('the announcement', () => received.length > 0)
   t.strictSame(received, [1], 'the other subscriptions continue, within their tenant')
 })

@@ -7,7 +7,6 @@ import { startProxy } from '../proxies/proxy.js'
 import { Site } from '../tryton/site.js'
 import { argumentsOf, blockWith, root } from './markdown.js'
 
-tap.setTimeout(400_000)
 tap.jobs = 2
 
 const guide = 'docs/operations/load-balancing.md'
@@ -22,7 +21,7 @@ const startCrowd = (t: Test, server: string): void => {
 const evensOut = async (t: Test, { urls, nodes }: TestProcesses): Promise<void> => {
   const isEven = (count = 0): boolean => count >= 24 && count <= 36
   const check = async () => (await nodes[0]?.status())?.members.every(({ subscribers }) => isEven(subscribers))
-  await until('the load is even', check, 180_000)
+  await until('the load is even', check)
   const { stdout } = await run(argumentsOf(guide, 'carillon status', { '--server': urls.join() }))
   t.equal(stdout.match(/ready .* [23]\d +0 +0 +http/g)?.length, 3, stdout)
 }

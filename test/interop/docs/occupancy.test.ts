@@ -58,16 +58,16 @@ test('the examples of occupancy work, and notice who has left during an outage',
     createInterface(child.stdout).on('line', (line) => lines.push(line))
     return lines
   })
-  await until('the present state', () => outputs.every(({ length }) => length === 2), 60_000)
+  await until('the present state', () => outputs.every(({ length }) => length === 2))
 
   await cluster.nodes[0]?.kill()
   await user.close()
   cluster.nodes[0]?.start()
-  await until('the missed change', () => outputs.every(({ length }) => length === 3), 60_000)
+  await until('the missed change', () => outputs.every(({ length }) => length === 3))
   t.strictSame(outputs, [
     ['1 online', '42 online', '42 offline'],
     ['online', 'feed:eur occupied', 'feed:eur vacated'],
   ])
   await connectUser(t, cluster.urls, 'usd')
-  await until('only the new feed runs', () => quoted.slice(-3).every((channel) => channel === 'feed:usd'), 60_000)
+  await until('only the new feed runs', () => quoted.slice(-3).every((channel) => channel === 'feed:usd'))
 })

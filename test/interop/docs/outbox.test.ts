@@ -7,7 +7,6 @@ import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
 import { Cli } from '../../support/cli.js'
 import { fromRoot } from '../../support/paths.js'
-import { waitLimitMs } from '../../support/started-node.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
@@ -15,8 +14,6 @@ import { Site } from '../tryton/site.js'
 import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
 
-tap.setTimeout(400_000)
-const slow = { timeout: 120_000 }
 const printed = (text: string): string => blockWith('docs/integrations/outbox.md', text)
 const insert = (order: number): string => printed('INSERT').replace('17', `${order}`)
 const site = await Site.withPostgres(tap)
@@ -47,11 +44,11 @@ const prepare = async (t: Test, options: TestOptions = {}, script = printed('imp
     t.teardown(() => relay.kill())
     return relay
   }
-  const arrival = (order: number) => until(`order ${order} arrives`, () => received.includes(order), waitLimitMs)
+  const arrival = (order: number) => until(`order ${order} arrives`, () => received.includes(order))
   return { node, db, received, startRelay, arrival }
 }
 
-test('two relays are exact through a rollback, a late commit and bad rows', slow, async (t) => {
+test('two relays are exact through a rollback, a late commit and bad rows', async (t) => {
   const quota = { channelRetention: ['sensor:*=newest:1d'], limits: { core: { retentionBytes: 200_000 } } }
   const { db, received, startRelay, arrival } = await prepare(t, quota)
   const late = await openSession(t)
@@ -66,7 +63,7 @@ test('two relays are exact through a rollback, a late commit and bad rows', slow
   startRelay()
   startRelay()
   const sessions = "SELECT FROM pg_stat_activity WHERE backend_type = 'client backend'"
-  await until('both relays run', async () => (await db.query(sessions)).rowCount === 4, waitLimitMs)
+  await until('both relays run', async () => (await db.query(sessions)).rowCount === 4)
   const orders = Array.from({ length: 300 }, (_, i) => i + 1)
   await db.query(orders.map(insert).join(''))
   await arrival(300)
@@ -77,7 +74,7 @@ test('two relays are exact through a rollback, a late commit and bad rows', slow
   t.match(rows, [{ error: /256 bytes/ }, { error: /last values is full/ }])
 })
 
-test('a relay without permission exits, and leaves every row pending', slow, async (t) => {
+test('a relay without permission exits, and leaves every row pending', async (t) => {
   const { db, received, startRelay, arrival } = await prepare(t)
   await db.query([1, 2, 3].map(insert).join(''))
   const forbidden = startRelay(await signToken({ sub: 'relay', publish: 'news' }, jwtSecret))
@@ -92,7 +89,7 @@ for (const [when, retentionSeconds, expected] of [
   ['in time', 300, [1, 2, 3]],
   ['after the keys have expired', 1, [1, 2, 1, 2, 3]],
 ] as const)
-  test(`a relay dies before its commit, and another starts ${when}`, slow, async (t) => {
+  test(`a relay dies before its commit, and another starts ${when}`, async (t) => {
     const { node, db, received, startRelay, arrival } = await prepare(t, { retentionSeconds })
     await db.query([1, 2, 3].map(insert).join(''))
     // The lock stops the relay just after it has published the second row.
@@ -101,14 +98,13 @@ for (const [when, retentionSeconds, expected] of [
     await arrival(2)
     await first.kill()
     await db.query('ROLLBACK')
-    if (retentionSeconds === 1)
-      await until('expiry', () => node.status().gauges['retained_messages'] === 0, waitLimitMs)
+    if (retentionSeconds === 1) await until('expiry', () => node.status().gauges['retained_messages'] === 0)
     startRelay()
     await arrival(3)
     t.strictSame(received, expected)
   })
 
-test('a relay exits when a failover leaves its connection silent', slow, async (t) => {
+test('a relay exits when a failover leaves its connection silent', async (t) => {
   const impatient = printed('import pg').replace('query_timeout: 20_000', 'query_timeout: 4000')
   const { db, received, startRelay, arrival } = await prepare(t, {}, impatient)
   const proxy = await TcpProxy.open(t)
@@ -125,7 +121,7 @@ test('a relay exits when a failover leaves its connection silent', slow, async (
   t.strictSame(received, [1, 2])
 })
 
-test('relays work with strict default settings, and wait for each other', slow, async (t) => {
+test('relays work with strict default settings, and wait for each other', async (t) => {
   const { db, received, startRelay, arrival } = await prepare(t)
   await db.query('CREATE ROLE wary SUPERUSER LOGIN')
   for (const setting of [
@@ -138,7 +134,7 @@ test('relays work with strict default settings, and wait for each other', slow, 
   await db.query(`${orders.map(insert).join('')} SELECT pg_advisory_lock(hashtext('outbox'))`)
   for (const _ of [1, 2]) startRelay(token, url.replace('postgres@', 'wary@'))
   const idle = "SELECT FROM pg_stat_activity WHERE usename = 'wary' AND query = 'COMMIT'"
-  const bothIdle = () => until('both relays are idle', async () => (await db.query(idle)).rowCount === 2, waitLimitMs)
+  const bothIdle = () => until('both relays are idle', async () => (await db.query(idle)).rowCount === 2)
   await bothIdle()
   t.strictSame(received, [])
   await db.query('SELECT pg_advisory_unlock_all()')
@@ -147,21 +143,17 @@ test('relays work with strict default settings, and wait for each other', slow, 
   t.strictSame(received, orders)
 })
 
-test(
-  "behind PgBouncer, a relay has its time limit, and leaves the application's session unchanged",
-  slow,
-  async (t) => {
-    const { db, startRelay, arrival } = await prepare(t)
-    const limit = "current_setting('idle_in_transaction_session_timeout')"
-    await db.query(
-      `CREATE TABLE seen (value text); CREATE RULE spy AS ON DELETE TO outbox DO INSERT INTO seen VALUES (${limit})`,
-    )
-    const pooled = `${await site.pgbouncer('transaction', 1)}/postgres`
-    const application = await openSession(t, pooled)
-    await application.query(insert(1))
-    startRelay(token, pooled)
-    await arrival(1)
-    const { rows } = await application.query(`SELECT value AS relay, ${limit} AS application FROM seen`)
-    t.strictSame(rows, [{ relay: '1min', application: '0' }])
-  },
-)
+test("behind PgBouncer, a relay has its time limit, and leaves the application's session unchanged", async (t) => {
+  const { db, startRelay, arrival } = await prepare(t)
+  const limit = "current_setting('idle_in_transaction_session_timeout')"
+  await db.query(
+    `CREATE TABLE seen (value text); CREATE RULE spy AS ON DELETE TO outbox DO INSERT INTO seen VALUES (${limit})`,
+  )
+  const pooled = `${await site.pgbouncer('transaction', 1)}/postgres`
+  const application = await openSession(t, pooled)
+  await application.query(insert(1))
+  startRelay(token, pooled)
+  await arrival(1)
+  const { rows } = await application.query(`SELECT value AS relay, ${limit} AS application FROM seen`)
+  t.strictSame(rows, [{ relay: '1min', application: '0' }])
+})

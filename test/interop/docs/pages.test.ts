@@ -3,17 +3,14 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { build } from 'esbuild'
 import type { Page } from 'playwright-core'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
-import { TestProcesses } from '../../support/node-processes.js'
-import { TestCluster } from '../../support/test-cluster.js'
+import { TestCluster, TestProcesses } from '../../support/node-processes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { launch } from '../browser/view.js'
 import { blockWith } from './markdown.js'
 import { exampleProject } from './project.js'
-
-tap.setTimeout(240_000)
 
 /** Returns a function that finds the first block with a text. The block then uses the given node. */
 const blocksOf =
@@ -82,7 +79,7 @@ test('the LLM recipe shows no response that lacks a chunk, even without a gap', 
   await bus.publish('response:9', { index: 0, text: 'Do not ' })
   const page = await newPage(t)
   const isForgotten = () => bus.history('response:9').then(({ messages, gap }) => messages.length === 0 && !gap)
-  await until('the node has forgotten the beginning', isForgotten, 60_000)
+  await until('the node has forgotten the beginning', isForgotten)
   for (const [channel, indexes] of Object.entries({ 'response:9': [1, 1], 'response:10': [0, 2, 3] })) {
     await page.goto(`${url}/livez`)
     await page.evaluate(`import('/carillon.js').then(async ({ connect }) => {
@@ -149,7 +146,7 @@ test('after all nodes restart, the examples drop stale values and keep a complet
   const { outputFiles } = await build({ stdin, bundle: true, write: false, jsx: 'automatic' })
   const page = await newPage(t)
   const shows = (selector: string, text: string) =>
-    until(`${selector} shows ${text}`, async () => (await page.textContent(selector)) === text, 60_000)
+    until(`${selector} shows ${text}`, async () => (await page.textContent(selector)) === text)
 
   await bus.publish('metric:old', { value: 1 })
   await bus.publish('job:42', { percent: 75 })

@@ -2,7 +2,7 @@ import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
 import { freePort } from '../../support/free-port.js'
@@ -16,8 +16,6 @@ import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
 
 // The recipes for tokens and React as one application: Express, Vite, and three nodes behind one nginx with HTTP/1.1.
-
-tap.setTimeout(400_000)
 
 const secret = 'a secret that is long enough to sign tokens\n'
 const recipe = (text: string): string => blockWith('docs/guides/recipes.md', text)
@@ -146,7 +144,7 @@ test('pages with 50 subscriptions and tokens of 3 s get every message once, whil
 
   for (const { transport, page } of tabs) {
     const isDone = `[results, ...seen].every(({ length }) => length >= ${all.length})`
-    await until(`${transport} has all`, () => page.evaluate<boolean>(isDone), 60_000)
+    await until(`${transport} has all`, () => page.evaluate<boolean>(isDone))
     t.strictSame(
       await page.evaluate('seen'),
       Array(channels).fill(all),

@@ -1,12 +1,10 @@
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { carillon as built } from '../../support/paths.js'
 import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, read } from './markdown.js'
-
-tap.setTimeout(240_000)
 
 for (const name of ['iproute2', 'openssl', 'curl']) requirePackage(name)
 

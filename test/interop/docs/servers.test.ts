@@ -1,17 +1,15 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
 import { freePort, host } from '../../support/free-port.js'
+import { startProcess } from '../../support/node-processes.js'
 import { ask } from '../../support/request.js'
-import { StartedNode } from '../../support/started-node.js'
 import { secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { startNats, urlsOf } from '../jetstream/nats.js'
 import { argumentsOf, codeBlocks, read } from './markdown.js'
-
-tap.setTimeout(400_000)
 
 /** Starts a node by the command of a document, on free ports. Passes when the node accepts a message. */
 const serves = async (t: Test, document: string, text: string, values: Record<string, string> = {}): Promise<void> => {
@@ -24,7 +22,7 @@ const serves = async (t: Test, document: string, text: string, values: Record<st
     return (await reply.catch(() => undefined))?.status === 200
   }
   try {
-    t.ok(await until('the node accepts a message', accepts, 120_000))
+    t.ok(await until('the node accepts a message', accepts))
   } finally {
     cli.process.kill('SIGTERM')
     await cli.ended
@@ -69,7 +67,7 @@ test('the alerts about room fire on the metrics of a full node, and not on those
   const values = { channelRetention: ['v*=newest:1d'], maxChannels: 100 }
   const nodes = await startNodes(t, 2, { maxStreamingConnections: 5, balance: 'off', ...values })
   const scrape = async (instance: string): Promise<readonly object[]> => {
-    const { text } = await ask(nodes[0]?.url ?? '', 'GET', '/metrics', undefined, 30_000)
+    const { text } = await ask(nodes[0]?.url ?? '', 'GET', '/metrics', undefined)
     return Array.from(text.matchAll(/^(carillon_\w+)(?:\{(.*)\})? ([\d.]+)$/gm), ([, name, labels = '', value]) => ({
       series: `${name}{job="push",instance="${instance}",${labels}}`,
       values: `${value}+0x10`,
@@ -125,7 +123,7 @@ test('the alerts about outages tell clusters apart, and ignore other programs', 
 
 test('promtool accepts the metrics, with and without workers', async (t) => {
   for (const workers of ['0', '1']) {
-    const { text: input } = await (await StartedNode.start(t, ['--workers', workers])).answers('/metrics', 200)
+    const { text: input } = await (await startProcess(t, ['--workers', workers])).answers('/metrics', 200)
     const { status, stderr } = spawnSync(requirePackage('prometheus'), ['check', 'metrics'], { input })
     t.equal(status, 0, `${stderr}`)
   }

@@ -4,18 +4,16 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { delimiter, join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { run as runCommand } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
+import { TestCluster } from '../../support/node-processes.js'
 import { carillon as built, fromRoot } from '../../support/paths.js'
-import { TestCluster } from '../../support/test-cluster.js'
 import { until } from '../../support/until.js'
 import { launch } from '../browser/view.js'
 import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, documents, read, root } from './markdown.js'
-
-tap.setTimeout(240_000)
 
 const commandMs = 60_000
 

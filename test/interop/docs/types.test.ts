@@ -10,8 +10,6 @@ import { startNode } from '../../support/test-nodes.js'
 import { blockWith, codeBlocks, documents, read, root } from './markdown.js'
 import { exampleProject, projectWith } from './project.js'
 
-tap.setTimeout(180_000)
-
 const connecting = "import { connect } from 'carillon/client'\n"
 
 /** A part of a program gets the lines that its document has shown before. */

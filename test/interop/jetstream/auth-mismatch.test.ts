@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { askAnew } from '../../support/started-node.js'
+import { askAnew } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from './nats.js'

@@ -1,12 +1,9 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { run } from '../../support/cli.js'
+import { TestCluster } from '../../support/node-processes.js'
 import { ask } from '../../support/request.js'
-import { TestCluster } from '../../support/test-cluster.js'
 import { startNats } from './nats.js'
-
-// Several processes from source, on a machine that may be busy.
-tap.setTimeout(180_000)
 
 test('a cluster on JetStream, from the command line', async (t) => {
   const [server] = await startNats(t)
@@ -67,7 +64,7 @@ test('a cluster on JetStream, from the command line', async (t) => {
       '--json',
     ])
     t.match(bench, { code: 0 }, bench.stderr)
-    const verify = await run(['verify', '--server', servers, '--duration', '2'])
+    const verify = await run(['verify', '--server', servers, '--duration', '2', '--seed', '1'])
     t.match(verify, { code: 0 }, verify.stderr + verify.stdout)
   })
 })

@@ -14,7 +14,6 @@ import { until } from '../../support/until.js'
 import { leaderOf, startNatsCluster } from './elections.js'
 import { type NatsServer, startNats } from './nats.js'
 
-tap.setTimeout(180_000)
 tap.jobs = 2
 
 const tenant = 'main'
@@ -62,7 +61,7 @@ const open = async (t: Test, servers: readonly NatsServer[]) => {
   }
   const pretendVersion = (version: string) =>
     Object.defineProperty(connection, 'info', { value: { version }, configurable: true })
-  await until('the stream exists', () => save(valueAt('first', 1)).catch(() => undefined), 60_000)
+  await until('the stream exists', () => save(valueAt('first', 1)).catch(() => undefined))
   return { save, readOffset, intercept, overwrite, pretendVersion }
 }
 
@@ -119,7 +118,7 @@ test('replicas agree after concurrent first values and a crash', async (t) => {
   const leader = await leaderOf(manager, servers, stream)
   const follower = servers.find((server) => server !== leader) as NatsServer
   await follower.end('SIGKILL').then(() => follower.start())
-  await until('a value is saved', () => save(valueAt('last', 1)).catch(() => undefined), 60_000)
+  await until('a value is saved', () => save(valueAt('last', 1)).catch(() => undefined))
 
   // NATS places each consumer on a random replica.
   const seqs = new Map<string | undefined, number>()
@@ -130,7 +129,7 @@ test('replicas agree after concurrent first values and a crash', async (t) => {
     if (message) seqs.set(cluster?.leader, message.seq)
     return seqs.size === servers.length
   }
-  await until('each replica has the value', () => askReplica().catch(() => false), 60_000)
+  await until('each replica has the value', () => askReplica().catch(() => false))
   t.equal(new Set(seqs.values()).size, 1, 'under the same sequence number')
 })
 

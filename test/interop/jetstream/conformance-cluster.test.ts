@@ -1,23 +1,18 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import { conforms } from '../../backend/conformance/suite.js'
 import { until } from '../../support/until.js'
 import { manage, onJetStream } from './conformance.js'
 import { startNats } from './nats.js'
 
-tap.setTimeout(180_000)
-
 test('three servers, each stream on all of them', async (t) => {
   const servers = await startNats(t, 3)
   const manager = await manage(t, servers)
-  await until(
-    'they have a leader',
-    () =>
-      manager.getAccountInfo().then(
-        () => true,
-        () => false,
-      ),
-    30_000,
+  await until('they have a leader', () =>
+    manager.getAccountInfo().then(
+      () => true,
+      () => false,
+    ),
   )
   /** The leader of the stream that is in use while the seventh story runs. */
   const lose = async (): Promise<void> => {

@@ -1,9 +1,7 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { conforms } from '../../backend/conformance/suite.js'
 import { onJetStream } from './conformance.js'
 import { startNats } from './nats.js'
-
-tap.setTimeout(120_000)
 
 test('one server', async (t) => {
   const servers = await startNats(t)

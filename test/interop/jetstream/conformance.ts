@@ -33,7 +33,7 @@ export const onJetStream = async (
   const options = { jetstream: urlsOf(servers), retentionCount, limits: { core: { heartbeatMs: 100 } }, ...given }
   const start = async (place: number) => {
     const node = await startNode(t, { ...options, name: `node-${place + 1}` })
-    await until('it serves', () => node.ready, 30_000)
+    await until('it serves', () => node.ready)
     return node
   }
   const nodes = [await start(0), await start(1), await start(2)]

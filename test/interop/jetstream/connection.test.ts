@@ -1,14 +1,12 @@
 import { copyFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { nkeys } from '@nats-io/transport-node'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { Authority } from '../../support/certificates.js'
-import { StartedNode } from '../../support/started-node.js'
+import { startProcess } from '../../support/node-processes.js'
 import { reload, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { type NatsServer, startNats } from './nats.js'
-
-tap.setTimeout(180_000)
 
 const one = async (...given: Parameters<typeof startNats>): Promise<NatsServer> =>
   (await startNats(...given))[0] as NatsServer
@@ -21,11 +19,11 @@ const restart = async (server: NatsServer, old: string, text: string): Promise<v
 
 test('a stop ends with status 0 while NATS is silent', async (t) => {
   const server = await one(t)
-  const node = await StartedNode.start(t, ['--jetstream', server.url, '--drain-timeout', '1'])
+  const node = await startProcess(t, ['--jetstream', server.url, '--drain-timeout', '1'])
   await node.answers('/readyz', 200)
-  t.equal((await node.publish()).status, 200)
+  t.equal((await node.tryPublish()).status, 200)
   await server.pause()
-  const publishing = node.publish()
+  const publishing = node.tryPublish()
   await until('it is under way', async () => (await node.status())?.gauges['publishing'] === 1)
   node.cli.process.kill('SIGTERM')
   t.match(await node.cli.ended, { code: 0, stderr: /"stopped"/ })
@@ -36,7 +34,7 @@ test('a stop ends with status 0 while NATS is silent', async (t) => {
 test('SIGHUP reads a new token, and refuses an empty one', async (t) => {
   const server = await one(t, 1, 'authorization { token: first }')
   const file = join(t.testdir({ token: 'first\n' }), 'token')
-  const node = await StartedNode.start(t, ['--jetstream', server.url, '--jetstream-token-file', file])
+  const node = await startProcess(t, ['--jetstream', server.url, '--jetstream-token-file', file])
   await node.answers('/readyz', 200)
   await restart(server, 'first', 'second')
   await node.answers('/readyz', 503)

@@ -1,9 +1,6 @@
-import tap from 'tap'
 import { delivers } from '../../protocols/delivery/contract.js'
 import { hasFeatures } from '../../protocols/delivery/features.js'
 import { groundWith } from './ground.js'
-
-tap.setTimeout(240_000)
 
 // The rings evict each message as soon as it is committed, so every subscriber gets it from the stream.
 const ground = groundWith({ retentionBytes: 1 })

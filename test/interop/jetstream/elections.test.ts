@@ -1,7 +1,5 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { verifyUnderElections } from './elections.js'
-
-tap.setTimeout(300_000)
 
 test('verify finds nothing wrong while the leader of a stream is killed', (t) =>
   verifyUnderElections(t, 15, ['--rate', '50']))

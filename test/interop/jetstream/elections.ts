@@ -3,11 +3,11 @@ import type { JetStreamManager } from '@nats-io/jetstream'
 import type { Test } from 'tap'
 import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import { Cli } from '../../support/cli.js'
+import { seed } from '../../support/seed.js'
 import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
 
-const electionMs = 60_000
 /**
  * The pause after every third kill. `verify` does not know about these kills, and fails if the cluster stays unavailable
  * for a minute.
@@ -18,7 +18,7 @@ const calmMs = 20_000
 export const startNatsCluster = async (t: Test) => {
   const servers = await startNats(t, 3)
   const manager = await manage(t, servers)
-  await until('they have a leader', () => manager.getAccountInfo().catch(() => undefined), electionMs)
+  await until('they have a leader', () => manager.getAccountInfo().catch(() => undefined))
   return { servers, manager }
 }
 
@@ -29,13 +29,22 @@ export const leaderOf = (manager: JetStreamManager, servers: readonly NatsServer
     const isWhole = cluster?.replicas?.every(({ current }) => current)
     return isWhole ? servers.find(({ place }) => place.name === cluster?.leader) : undefined
   }
-  return until(`${stream} has a leader`, ask, electionMs)
+  return until(`${stream} has a leader`, ask)
 }
 
 /** Runs `carillon verify` on three servers. Meanwhile it kills the leaders of the messages and of the leases in turn. */
 export const verifyUnderElections = async (t: Test, seconds: number, flags: readonly string[] = []): Promise<void> => {
   const { servers, manager } = await startNatsCluster(t)
-  const cli = new Cli(['verify', '--jetstream', urlsOf(servers), '--duration', `${seconds}`, ...flags])
+  const cli = new Cli([
+    'verify',
+    '--jetstream',
+    urlsOf(servers),
+    '--duration',
+    `${seconds}`,
+    '--seed',
+    `${seed}`,
+    ...flags,
+  ])
   t.teardown(() => cli.process.kill('SIGTERM'))
   const streams = ['main', 'main\u0001'].map((tenant) => formatStreamName('carillon-verify', tenant))
   await leaderOf(manager, servers, streams[1] ?? '')

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { checkTwoNodes, nodeOptions } from '../../socket-io/two-nodes.js'
-import { embed } from '../../support/embedded.js'
+import { embed } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from './nats.js'
 

@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { createConsumerConfig, parseReplySubject } from '../../../src/backend/jetstream/consumer.js'
 import { loadNats, nanosPerMs } from '../../../src/backend/jetstream/nats.js'
 import { fetchPage } from '../../../src/backend/jetstream/pages.js'
@@ -12,20 +12,17 @@ import type { NodeRuntime } from '../../../src/node/node.js'
 import { pollAt, publishTo } from '../../backend/conformance/live.js'
 import type { Page } from '../../backend/conformance/world.js'
 import { checkKeyConflicts, conflictSecret } from '../../support/key-conflicts.js'
-import { ask } from '../../support/request.js'
-import { askAnew } from '../../support/started-node.js'
+import { ask, askAnew } from '../../support/request.js'
 import { publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
 import { startNatsCluster } from './elections.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
 
-tap.setTimeout(120_000)
-
 const channels = ['a']
 const stream = formatStreamName('carillon', 'main')
 
-const ready = (node: NodeRuntime): Promise<boolean> => until('it is ready', () => node.ready, 30_000)
+const ready = (node: NodeRuntime): Promise<boolean> => until('it is ready', () => node.ready)
 
 const send = async (node: NodeRuntime, text: unknown, key?: string) =>
   publishTo(node, 'main', [key ? { channel: 'a', text, key } : { channel: 'a', text }])
@@ -161,7 +158,7 @@ test('continues after a stream was deleted and created again', async (t) => {
   const { cursor } = await read(node, 'earliest')
   const manager = await manage(t, servers)
   await manager.streams.delete(stream)
-  await until('it takes messages again', async () => 'ids' in (await send(node, 'new')), 30_000)
+  await until('it takes messages again', async () => 'ids' in (await send(node, 'new')))
   const page = await read(node, cursor)
   t.match(page, { gap: 'unknown_cursor', texts: ['new'] })
   t.match(await read(node, page.cursor), { texts: { length: 0 }, gap: undefined }, 'it is told once')
@@ -223,7 +220,7 @@ test('a page ends when its messages have exactly the size that was asked for', a
 test('the oldest messages can be read while each replica expires them on its own timer', async (t) => {
   const { servers, manager } = await startNatsCluster(t)
   const config = { name: stream, subjects: ['a'], num_replicas: 3, max_age: 5000 * nanosPerMs }
-  await until('the stream exists', () => manager.streams.add(config).catch(() => undefined), 60_000)
+  await until('the stream exists', () => manager.streams.add(config).catch(() => undefined))
   const connection = await connect({ servers: servers.map(({ url }) => url) })
   const publishing = setInterval(() => connection.publish('a'), 5)
   t.teardown(() => {
@@ -246,7 +243,7 @@ test('subscribers get a gap when a server has lost its newest messages, as in a 
   await server.end('SIGTERM')
   const restore = server.backUp()
   await server.start()
-  await until('it takes messages again', async () => 'ids' in (await send(node, 2, 'k')), 30_000)
+  await until('it takes messages again', async () => 'ids' in (await send(node, 2, 'k')))
   for (const text of [3, 4, 5]) await send(node, text)
   const { cursor } = await read(node, 'earliest')
   const client = connectClient({ servers: [node.url], discover: false })
@@ -256,7 +253,7 @@ test('subscribers get a gap when a server has lost its newest messages, as in a 
   await server.end()
   restore()
   await server.start()
-  await until('the subscriber hears of the loss', () => events.length > 0, 30_000)
+  await until('the subscriber hears of the loss', () => events.length > 0)
   await client.publish('a', { n: 6 })
   await until('the subscriber has the new message', () => events.includes(6))
   t.equal(events[0], 'gap')

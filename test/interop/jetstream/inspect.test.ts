@@ -2,12 +2,12 @@ import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
 import type { ClientList, HistoryPage, Top } from '../../../src/shared/inspection.js'
-import { askAnew } from '../../support/started-node.js'
+import { askAnew } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from './nats.js'
 
-test('on JetStream, a node answers for the clients and tenants of the others', { timeout: 120_000 }, async (t) => {
+test('on JetStream, a node answers for the clients and tenants of the others', async (t) => {
   const jwtSecret = 'k'.repeat(32)
   const options = { jetstream: urlsOf(await startNats(t)), auth: 'jwt', jwtSecret, retentionCount: 1 }
   const [busy, idle] = [

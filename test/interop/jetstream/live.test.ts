@@ -1,6 +1,6 @@
 import { test } from 'tap'
+import { NodeClient } from '../../support/node-client.js'
 import { ask } from '../../support/request.js'
-import { StreamingNode } from '../../support/streaming-node.js'
 import { poll, publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats } from './nats.js'
@@ -58,7 +58,7 @@ test('nodes whose clocks are an hour ahead of the servers keep messages and keys
 
 test('a socket takes further requests while its node still reads the stream', async (t) => {
   const [server] = await startNats(t)
-  const testServer = await StreamingNode.set(t, { jetstream: server?.url ?? '' })
+  const testServer = new NodeClient(t, await startNode(t, { jetstream: server?.url ?? '' }))
   await until('it is ready', () => testServer.node.ready)
   const client = testServer.socket('?channel=a')
   await Promise.all([1, 2].map((subscription) => client.send({ type: 'subscribe', subscription, channels: ['b'] })))

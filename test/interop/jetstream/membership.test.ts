@@ -1,13 +1,11 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { Arena } from '../../../src/core/log/arena.js'
 import { run } from '../../support/cli.js'
 import { Crowd, crowdKinds } from '../../support/crowd.js'
-import { StartedNode } from '../../support/started-node.js'
+import { startProcess } from '../../support/node-processes.js'
 import { poll, publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from './nats.js'
-
-tap.setTimeout(300_000)
 
 test('on JetStream, nodes even out their load, compare their settings, leave and are removed', async (t) => {
   const jetstream = urlsOf(await startNats(t))
@@ -16,13 +14,13 @@ test('on JetStream, nodes even out their load, compare their settings, leave and
   await until('both are ready', () => members().filter(({ ready }) => ready).length === 2)
   const crowd = new Crowd(t, [a.url])
   await crowd.open(a.url, 40, [crowdKinds.ws, crowdKinds.sse, crowdKinds.poll])
-  await until('the load is even', () => members().every(({ subscribers = 0 }) => subscribers >= 15), 180_000)
+  await until('the load is even', () => members().every(({ subscribers = 0 }) => subscribers >= 15))
   await crowd.publish()
   await until('everybody has the message once', () => crowd.wronged.length === 0)
   t.strictSame(crowd.left, [])
 
-  const c = await StartedNode.start(t, ['--jetstream', jetstream, '--name', 'c', '--retention-count', '5'])
-  await until('a warns', () => String(a.status().warnings).includes('those of c in --retention-count'), 60_000)
+  const c = await startProcess(t, ['--jetstream', jetstream, '--name', 'c', '--retention-count', '5'])
+  await until('a warns', () => String(a.status().warnings).includes('those of c in --retention-count'))
   await c.cli.kill()
   await until('c is silent', () => members()[2]?.state === 'suspect')
   t.equal((await run(['remove', 'c', '--server', b.url])).code, 0)

@@ -1,7 +1,7 @@
 import { type Test, test } from 'tap'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { mint, secret } from '../../support/auth-server.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { NodeClient } from '../../support/node-client.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from './nats.js'
@@ -31,7 +31,7 @@ test('idempotency keys belong to the user that published, on every node', async 
 })
 
 test('the same on WebSockets', async (t) => {
-  const server = await StreamingNode.set(t, options)
+  const server = new NodeClient(t, await startNode(t, options))
   const publish = async (sub: string, message: object): Promise<string> => {
     const socket = server.socket('', { headers: { Authorization: `Bearer ${await mint({ publish: ['*'], sub })}` } })
     await socket.send({ type: 'publish', id: 1, channel: 'orders', message, key: 'order-17' })

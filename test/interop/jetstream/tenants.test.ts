@@ -1,5 +1,5 @@
 // What applications see of tenants that are opened on demand, on a real NATS server.
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { pageLimits } from '../../../src/backend/jetstream/pages.js'
 import { type BusEvent, connect } from '../../../src/client/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
@@ -9,8 +9,6 @@ import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
 import { routeByTenant } from './routing.js'
-
-tap.setTimeout(120_000)
 
 const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i)
 
@@ -111,7 +109,7 @@ test('a new status is not replaced by an old one after the stream of the leases 
   // Each list gives the library a chance to repeat what it takes for the latest status.
   for (const count of [2, 3, 4]) {
     bus.presence('room', { member: `guest ${count}` })
-    await until('the next list', () => room.count === count, 60_000)
+    await until('the next list', () => room.count === count)
   }
   t.strictSame(room.members[0], { id: 'ann', state: { n: 'new' } })
 })

@@ -8,7 +8,7 @@ import { startNats, urlsOf } from './nats.js'
 test('without NATS, a node ends only the streaming connections that it has refused', async (t) => {
   const servers = await startNats(t)
   const node = await startNode(t, { jetstream: urlsOf(servers), suspectTimeout: 0.5 })
-  await until('the node is ready', () => node.ready, 60_000)
+  await until('the node is ready', () => node.ready)
   const open = async (): Promise<WebSocket> => {
     const socket = new WebSocket(`${node.url}/main/bus/socket`)
     t.teardown(() => socket.terminate())

@@ -6,14 +6,14 @@ import { valueTenantOf } from '../../../src/core/channels/names.js'
 import { revocationTenant } from '../../../src/core/channels/revocations.js'
 import { signToken } from '../../../src/index.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
-import { askAnew, StartedNode } from '../../support/started-node.js'
+import { startProcess } from '../../support/node-processes.js'
+import { askAnew } from '../../support/request.js'
 import { startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage } from './conformance.js'
 import { startNatsCluster } from './elections.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
 
-tap.setTimeout(300_000)
 tap.jobs = 2
 
 const claims = { publish: '*', subscribe: '*', patterns: true, revoke: true }
@@ -25,7 +25,7 @@ const start = async (t: Test, servers: readonly NatsServer[], name: string, more
   const jetstream = { jetstream: urlsOf(servers), jetstreamReplicas: servers.length }
   const options = { ...jetstream, name, auth: 'jwt', jwtSecret, channelRetention: ['sensor:*=newest:30d'] }
   const node = await startNode(t, { ...options, ...more })
-  await until(`${name} is ready`, () => node.ready, 120_000)
+  await until(`${name} is ready`, () => node.ready)
   const bus = clientAt(t, { name, url: node.url, transport: 'ws' }, claims)
   const readValues = async (): Promise<unknown[]> => {
     const { messages, gap } = await bus.history(sensors, { from: 'last', connectTimeoutMs: 120_000 })
@@ -79,7 +79,7 @@ test('a stream keeps its identity if NATS changes its creation time, but not if 
   // In NATS 2.9.10, a stream that is edited between two restarts gets the time of the first restart.
   for (const max_msg_size of [2 ** 20, 2 ** 21]) {
     await server.end('SIGTERM').then(() => server.start())
-    await until('NATS is back', () => manager.getAccountInfo().catch(() => undefined), 60_000)
+    await until('NATS is back', () => manager.getAccountInfo().catch(() => undefined))
     for (const name of names) await manager.streams.update(name, { max_msg_size })
   }
   for (const name of names) await manager.streams.purge(name)
@@ -111,7 +111,7 @@ test('a full stream evicts no value, and streams get the longest age of the rule
   const second = await start(t, servers, 'second', { channelRetention: ['sensor:*=newest:99999d', 'inbox=5:4d'] })
   t.strictSame(await second.readValues(), [[1, id]])
   const isRaised = async () => (await daysOf('main')) === 4 && (await daysOf(valueTenantOf('main'))) > 99_998
-  await until('the ages are raised', isRaised, 60_000)
+  await until('the ages are raised', isRaised)
   await first.bus.publish('sensor:2', { n: 2 })
   t.equal((await first.readValues()).length, 2)
   t.equal(await daysOf('main'), 4, 'no node lowers an age')
@@ -141,12 +141,12 @@ test('an expired value is deleted from NATS, and a missing permission is logged 
   const servers = await startNats(t, 1, `authorization { users: [{ user: u, ${permissions} }] }\nno_auth_user: u`)
   const manager = await manage(t, servers)
   const flags = ['brief=newest:1s', 'kept=newest:1d'].flatMap((rule) => ['--channel-retention', rule])
-  const node = await StartedNode.start(t, ['--jetstream', urlsOf(servers), ...flags])
+  const node = await startProcess(t, ['--jetstream', urlsOf(servers), ...flags])
   await node.answers('/readyz', 200)
   for (const channel of ['brief', 'kept'])
     t.match(await askAnew(node.port, '/main/bus/publish', { channel, message: {} }), { status: 200 })
   const name = formatStreamName('carillon', valueTenantOf('main'))
-  await until('one value is left', async () => (await manager.streams.info(name)).state.messages === 1, 60_000)
+  await until('one value is left', async () => (await manager.streams.info(name)).state.messages === 1)
   t.ok(
     await manager.streams.getMessage(name, { last_by_subj: formatSubject('carillon', valueTenantOf('main'), 'kept') }),
   )

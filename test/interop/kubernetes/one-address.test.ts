@@ -5,8 +5,8 @@ import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
 import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
+import { askAnew } from '../../support/request.js'
 import { openService } from '../../support/service.js'
-import { askAnew } from '../../support/started-node.js'
 import { until } from '../../support/until.js'
 import { launch, View } from '../browser/view.js'
 
@@ -32,15 +32,11 @@ test('the tools see the whole cluster through one address', async (t) => {
   const url = `http://${host}:${port}`
   /** Repeats a command until its output matches, because nodes need a moment to notice a change. */
   const runUntil = (command: string, pattern: RegExp) =>
-    until(
-      `${command} prints ${pattern}`,
-      async () => {
-        const ended = await run([command, '--server', url], '', { CARILLON_TOKEN: token })
-        t.comment(ended.stdout)
-        return pattern.test(ended.stdout) && ended
-      },
-      60_000,
-    )
+    until(`${command} prints ${pattern}`, async () => {
+      const ended = await run([command, '--server', url], '', { CARILLON_TOKEN: token })
+      t.comment(ended.stdout)
+      return pattern.test(ended.stdout) && ended
+    })
 
   const healthy = await runUntil('doctor', /^ok +All 3 nodes are ready.*SSE works/s)
   t.match(healthy, { code: 0, stdout: /is running on node-1, node-2, node-3\./ })

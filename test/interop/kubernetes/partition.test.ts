@@ -2,8 +2,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { host } from '../../support/free-port.js'
+import { askAnew } from '../../support/request.js'
 import { openService, startPartitionable } from '../../support/service.js'
-import { askAnew } from '../../support/started-node.js'
 import { until } from '../../support/until.js'
 import { clients, startScript } from '../python/python.js'
 
@@ -33,14 +33,14 @@ test('behind a Service, all clients leave a partitioned node and lose no message
   isolate()
   const startMs = performance.now()
   const probe = async (): Promise<void> => {
-    await until('the node is not ready', async () => (await askAnew(nodes[0].port, '/readyz')).status === 503, 60_000)
+    await until('the node is not ready', async () => (await askAnew(nodes[0].port, '/readyz')).status === 503)
     await sleep(probeDelayMs)
     endpoints = nodes.slice(1)
   }
   const numbers = Array.from({ length: 20 }, (_, n) => n)
   const exchanges = users.map(async ({ name, received, publish }) => {
     for (const n of numbers.slice(1)) await publish(n)
-    await until(`${name} has all messages`, () => received.length >= numbers.length, 60_000)
+    await until(`${name} has all messages`, () => received.length >= numbers.length)
     t.comment(`${name} has recovered after ${Math.round(performance.now() - startMs)} ms`)
     t.strictSame(received, numbers, name)
   })

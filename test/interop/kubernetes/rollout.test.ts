@@ -4,7 +4,7 @@ import { randomInt } from 'node:crypto'
 import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { Cli, run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
@@ -14,9 +14,6 @@ import { openService } from '../../support/service.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { until } from '../../support/until.js'
 import { expandVariables, findCommands, type Manifest, render, runShell } from './chart.js'
-
-const timeout = 600_000
-tap.setTimeout(timeout)
 
 const home = scratchFolder()
 const subnet = `127.74.${randomInt(256)}`
@@ -74,7 +71,7 @@ class Pod {
   async whenReady(): Promise<void> {
     // The probe starts a process, so it runs only when it is likely to pass.
     const isReady = async () => (await this.status()).ready === true && this.passes('readinessProbe')
-    this.isReady = await until('ready', isReady, 90_000).catch(() => Promise.reject(new Error(this.cli.stderr)))
+    this.isReady = await until('ready', isReady).catch(() => Promise.reject(new Error(this.cli.stderr)))
   }
 
   async stop(): Promise<void> {
@@ -84,7 +81,7 @@ class Pod {
   }
 }
 
-test('the nodes of the chart roll from 3 to 5 and back under load, with stale DNS', { timeout }, async (t) => {
+test('the nodes of the chart roll from 3 to 5 and back under load, with stale DNS', async (t) => {
   await runShell(home, findCommands('openssl rand'))
   const pods: Pod[] = []
   await openService(t, () => pods.map(({ ip }) => ({ host: ip, port: 7500 })), { host: `${subnet}.200`, port: 7500 })
@@ -103,7 +100,7 @@ test('the nodes of the chart roll from 3 to 5 and back under load, with stale DN
       await pods[i].whenReady()
     }
     for (const pod of pods)
-      await until('one view', async () => (await pod.status()).view?.members.length === replicaCount, 60_000)
+      await until('one view', async () => (await pod.status()).view?.members.length === replicaCount)
   }
 
   await scale(3)
@@ -152,14 +149,11 @@ test('the nodes of the chart roll from 3 to 5 and back under load, with stale DN
   await Promise.all([load(), roll()])
   // Two clusters would show as missing or late messages, or as a gap.
   for (const { received } of [atService, atObserver]) {
-    await until('all messages have arrived', () => received.length >= sent.length, 60_000)
+    await until('all messages have arrived', () => received.length >= sent.length)
     t.strictSame(received, sent, `${sent.length} messages`)
   }
 
   const commands = findCommands('carillon doctor').replace('7400', `${port}`)
   const check = () => runShell(home, commands).catch((error) => void t.comment(error.stdout, error.stderr))
-  t.match(
-    (await until('the checks pass', check, 60_000)).stdout,
-    /is ready: 3 nodes.*All 4 nodes are ready.*SSE works/s,
-  )
+  t.match((await until('the checks pass', check)).stdout, /is ready: 3 nodes.*All 4 nodes are ready.*SSE works/s)
 })

@@ -1,12 +1,9 @@
 import { spawnSync } from 'node:child_process'
 import { cpSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { emptyFolder } from './installed.js'
 import { root } from './repository.js'
-
-// npm and the compiler, on a machine that may be busy.
-tap.setTimeout(180_000)
 
 const program = '#!/usr/bin/env node\nconsole.log("built before")\n'
 

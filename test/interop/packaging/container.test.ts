@@ -2,7 +2,7 @@ import { spawn, spawnSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { parse } from 'yaml'
 import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { defaults, type Options } from '../../../src/config/options.js'
@@ -20,9 +20,6 @@ import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { type Instruction, stagesOf } from './dockerfile.js'
 import { manifest, optionsOf, root, textOf } from './repository.js'
-
-// A few processes from source, on a machine that may be busy: 6 s on a quiet one.
-tap.setTimeout(120_000)
 
 const [build = [], final = []] = stagesOf(textOf('Dockerfile'))
 const all = (server: readonly Instruction[], word: string): readonly Instruction[] =>
@@ -112,7 +109,7 @@ test('HEALTHCHECK: follows the flags and variables of the node, also to TLS', as
   const enter = [`--pid=/proc/${container.pid}/ns/pid_for_children`, `--mount=/proc/${container.pid}/ns/mnt`]
   const isHealthy = (): boolean =>
     spawnSync('nsenter', [...enter, process.execPath, carillon, 'health'], { env }).status === 0
-  t.ok(await until('it is healthy', isHealthy, 60_000))
+  t.ok(await until('it is healthy', isHealthy))
 })
 
 test('Dockerfile: the image has the packages for JetStream and Tryton, and none for development', (t) => {

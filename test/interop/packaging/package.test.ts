@@ -3,19 +3,16 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { buildSync } from 'esbuild'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import ts from 'typescript'
 import { optionNames } from '../../../src/config/options.js'
 import { Cli, run } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
-import { TestCluster } from '../../support/test-cluster.js'
+import { TestCluster } from '../../support/node-processes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { linksOf } from '../docs/markdown.js'
 import { emptyFolder, install, pack } from './installed.js'
 import { manifest, root } from './repository.js'
-
-// Builds the package, and runs processes of it, on a machine that may be busy: a minute on a quiet one.
-tap.setTimeout(600_000)
 
 const allowed = [
   /^dist\/(src|bin)\/[\w/-]+\.js$/,

@@ -6,7 +6,6 @@ import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
 
-tap.setTimeout(400_000)
 tap.jobs = 2
 
 /** A plain round robin over the first `count` nodes. */
@@ -37,7 +36,7 @@ test('long polls behind a TCP balancer move to a node that joins', async (t) => 
   last?.start()
   await cluster.joined()
   const isEven = async () => (await first?.status())?.members.every(({ subscribers = 0 }) => subscribers >= 24)
-  await until('the load is even', isEven, 180_000)
+  await until('the load is even', isEven)
   await crowd.publish()
   await until('every client has every message once', () => crowd.wronged.length === 0)
   t.strictSame(crowd.left, [])

@@ -1,10 +1,8 @@
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { readText } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
 import { launch, View } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
-
-tap.setTimeout(180_000)
 
 const read = (path: string): string => readText('docs/deploy', path)
 

@@ -1,10 +1,8 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { mint, secret } from '../../support/auth-server.js'
 import { startNode } from '../../support/test-nodes.js'
 import { Site } from '../tryton/site.js'
 import { http2Proxies, httpsFor, openHttp2Page, startProxy } from './proxy.js'
-
-tap.setTimeout(180_000)
 
 /** A proxy resets an HTTP/2 stream when the node breaks it off. Chromium then drops what the page has not read yet. */
 const streams = 30

@@ -7,7 +7,6 @@ import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
 import { http2Proxies, httpsFor, openHttp2Page, startProxy } from './proxy.js'
 
-tap.setTimeout(300_000)
 // The tests mostly wait for the pauses between attempts.
 tap.jobs = 2
 
@@ -64,7 +63,7 @@ for (const proxy of http2Proxies) {
     const page = await openHttp2Page(t, url.replace('http:', 'https:'))
     const subscribers = (): Promise<readonly Subscriber[]> => page.evaluate('subscribers')
     const all = (what: string, holds: (subscriber: Subscriber) => boolean): Promise<boolean> =>
-      until(what, async () => (await subscribers()).every(holds), 60_000)
+      until(what, async () => (await subscribers()).every(holds))
 
     await page.evaluate(script(token))
     await all('all are connected', ({ connections }) => connections > 0)

@@ -25,8 +25,8 @@ test('the doctor, status and the status page report a lost quorum behind each pr
       const isFromNode = (await response.text()).includes('"code"')
       return response.status === 503 && !isFromNode
     }
-    await until('the quorum is lost', async () => (await fetch(`${cluster.urls[2]}/readyz`)).status === 503, 60_000)
-    if (proxy !== 'nginx') await until(`${proxy} has no node in rotation`, isOutOfRotation, 60_000)
+    await until('the quorum is lost', async () => (await fetch(`${cluster.urls[2]}/readyz`)).status === 503)
+    if (proxy !== 'nginx') await until(`${proxy} has no node in rotation`, isOutOfRotation)
     const runTool = (...args: string[]) => run([...args, '--server', url], '', { CARILLON_TOKEN: token })
     const doctor = await runTool('doctor')
     t.match(doctor, { code: 1, stdout: /^error +No quorum: node-3 has 1 of the 2 nodes/ }, proxy)

@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { WebSocket } from 'ws'
 import { Authority } from '../../support/certificates.js'
 import { readText } from '../../support/paths.js'
@@ -7,8 +7,6 @@ import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
 import { type Edit, type ProxyName, proxies, startProxy } from './proxy.js'
-
-tap.setTimeout(180_000)
 
 /** The lines that the documents tell users to add. */
 const linesFor = (language: string): string =>
@@ -43,7 +41,7 @@ for (const proxy of proxies) {
         body: '{"channel":"a","message":{}}',
       }).then(({ status }) => status)
     const url = await serve(t, proxy, ca, 'carillon')
-    await until('the node is reached', async () => (await statusAt(url)) === 200, 30_000)
+    await until('the node is reached', async () => (await statusAt(url)) === 200)
     const socket = new WebSocket(`${url.replace('http', 'ws')}/main/bus/socket`, 'carillon.v1', { origin: url })
     await t.resolves(once(socket, 'open'), 'the Host header reaches the node, so a page may open a WebSocket')
     socket.terminate()

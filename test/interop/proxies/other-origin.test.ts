@@ -1,7 +1,7 @@
 // Browsers give up on an EventSource of another origin more easily than on one of their own, and Node.js knows no origins.
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { freePort, host } from '../../support/free-port.js'
 import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
@@ -11,8 +11,6 @@ import { until } from '../../support/until.js'
 import { launch, showInFirefox } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
 import { proxies, startProxy } from './proxy.js'
-
-tap.setTimeout(600_000)
 
 /** What a page reports about one stream. `errors` counts those since its last message. */
 interface Stream {
@@ -47,7 +45,7 @@ const createPage = (urls: ReadonlyMap<string, string>, node: string): string => 
   report()
 </script>`
 
-test('an EventSource of another origin outlasts a time without any node', { timeout: 590_000 }, async (t) => {
+test('an EventSource of another origin outlasts a time without any node', async (t) => {
   const port = await freePort()
   const origin = `http://${host}:${port}`
   // The pages can reach only the first node. The second one keeps the messages meanwhile.
@@ -73,9 +71,9 @@ test('an EventSource of another origin outlasts a time without any node', { time
   t.teardown(() => void server.close())
   showInFirefox(t, `${origin}/Firefox`)
   await (await (await launch(t)).newPage()).goto(`${origin}/Chromium`)
-  await until('both browsers report', () => streams.size === 2 * (proxies.length + 1), 120_000)
+  await until('both browsers report', () => streams.size === 2 * (proxies.length + 1))
   const untilEach = (what: string, holds: (stream: Stream) => boolean) =>
-    until(`each stream ${what}`, () => [...streams.values()].every((each) => each.isClosed || holds(each)), 90_000)
+    until(`each stream ${what}`, () => [...streams.values()].every((each) => each.isClosed || holds(each)))
 
   await bus.publish('news', { n: 'first' })
   await untilEach('is open', ({ seen }) => seen.length > 0)

@@ -1,13 +1,10 @@
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { mint, secret } from '../../support/auth-server.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { check, roll } from '../../support/rolling-restart.js'
 import { Site } from '../tryton/site.js'
 import { proxies, startProxy } from './proxy.js'
-
-// Several processes from source, on a machine that may be busy.
-tap.setTimeout(600_000)
 
 const launch = async (t: Test, site: Site): Promise<TestProcesses> => {
   const auth = ['--auth', 'jwt', '--jwt-secret-file', site.write('jwt-secret', secret)]

@@ -8,7 +8,6 @@ import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
 import { hasTrytonFile, proxies, startProxy, startTrytonProxy } from './proxy.js'
 
-tap.setTimeout(180_000)
 // The tests mostly wait for the pauses between attempts.
 tap.jobs = 4
 
@@ -126,10 +125,10 @@ for (const proxy of proxies) {
     const message = new Promise<string>((resolve) => source.addEventListener('message', ({ data }) => resolve(data)))
     await until('the stream begins', () => positions === 1)
     await node?.stop()
-    await until('it was refused several times', () => errors >= 4, 60_000)
+    await until('it was refused several times', () => errors >= 4)
     t.not(source.readyState, source.CLOSED)
     node?.start()
-    await until('the stream begins again', () => positions === 2, 60_000)
+    await until('the stream begins again', () => positions === 2)
     const body = JSON.stringify({ channel: 'a', message: { n: 1 } })
     await fetch(`${node?.url}/main/bus/publish`, {
       method: 'POST',

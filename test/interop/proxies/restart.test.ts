@@ -1,4 +1,4 @@
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
@@ -6,9 +6,6 @@ import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
 import { cursorClient, eventSource, type PlainClient, trytonClient } from './plain-clients.js'
 import { hasTrytonFile, type ProxyName, proxies, startProxy, startTrytonProxy } from './proxy.js'
-
-// Several processes, on a machine that may be busy.
-tap.setTimeout(600_000)
 
 type Groups = ReadonlyMap<string, readonly PlainClient[]>
 
@@ -64,7 +61,7 @@ const publishDuring = async ({ cluster, groups, channel, fault, isExcused }: Tri
   await publish('last')
   const isDone = ({ seen, errors }: PlainClient): boolean =>
     seen.includes('last') || errors.some((error) => !isExcused(error))
-  await until('each client has the last message, or an error', () => all.every(isDone), 60_000).catch(() => {})
+  await until('each client has the last message, or an error', () => all.every(isDone)).catch(() => {})
   await bus.close()
   return published
 }

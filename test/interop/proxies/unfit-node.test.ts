@@ -2,11 +2,9 @@
 import tap, { test } from 'tap'
 import { faults, serveBesideUnfitNode } from './unfit-node.js'
 
-tap.setTimeout(400_000)
 tap.jobs = 3
 
 for (const proxy of ['haproxy', 'nginx', undefined] as const)
   for (const [name, fault] of Object.entries(faults))
-    test(`a third node that ${name} costs nobody a message behind ${proxy ?? 'no proxy'}`, { timeout: 300_000 }, (t) =>
-      serveBesideUnfitNode(t, { proxy, fault, users: 20, rounds: 16 }),
-    )
+    test(`a third node that ${name} costs nobody a message behind ${proxy ?? 'no proxy'}`, (t) =>
+      serveBesideUnfitNode(t, { proxy, fault, users: 20, rounds: 16 }))

@@ -13,7 +13,6 @@ import { type ProxyName, startProxy } from './proxy.js'
 
 const apiKey = 'the-key-of-the-backend'
 const shared = { auth: 'jwt', jwtSecret, apiKey, suspectTimeout: 30 } as const
-const waitLimitMs = 90_000
 
 export const faults = {
   'is full': { maxStreamingConnections: 2 },
@@ -90,7 +89,7 @@ export const serveBesideUnfitNode = async (t: Test, { proxy, fault, users, round
 
   const errors = (): readonly unknown[] => [...failures, ...scripts.flatMap(({ stderr }) => stderr || [])]
   const isOver = (): boolean => errors().length > 0 || readers.every(({ length }) => length >= count)
-  await until('every client has every message', isOver, waitLimitMs)
+  await until('every client has every message', isOver)
   t.strictSame(errors(), [], 'no subscription has ended, and no publish has failed')
   t.equal(new Set(readers.map(String)).size, 1, 'all clients have the same messages')
   const sorted = readers[0]?.toSorted((a, b) => Number(a) - Number(b))

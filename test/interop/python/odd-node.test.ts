@@ -1,10 +1,8 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { TestProcesses } from '../../support/node-processes.js'
 import { startProxy } from '../proxies/proxy.js'
 import { Site } from '../tryton/site.js'
 import { clients, pythons, runCases } from './python.js'
-
-tap.setTimeout(600_000)
 
 test('one node has another secret for tokens: without a proxy, behind nginx and behind HAProxy', async (t) => {
   const SECRET = 'the secret that signs the tokens of this test'

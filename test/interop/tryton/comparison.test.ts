@@ -1,6 +1,6 @@
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { Agent, request } from 'node:http'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { TestProcesses } from '../../support/node-processes.js'
 import { fromRoot } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
@@ -8,8 +8,6 @@ import { until } from '../../support/until.js'
 import { authorization, login } from './login.js'
 import { PythonScript } from './python-script.js'
 import { database, Site } from './site.js'
-
-tap.setTimeout(300_000)
 
 const clients = 100
 const bursts = 5
@@ -96,7 +94,7 @@ const atRest = async (all: readonly Client[], titles: readonly string[], look: (
     look()
     return all.every(rests)
   }
-  await until('all rest', allRest, 120_000)
+  await until('all rest', allRest)
 }
 
 interface Trial {
@@ -121,7 +119,7 @@ const measure = async (t: Test, { name, url, trytond, pids }: Trial): Promise<Re
   let over = false
   const running = all.map((client) => client.run(() => over))
   notifier.tell({ titles: [`${name} hello`], user: 1 })
-  await until('all are there', () => all.every((client) => client.titles.length > 0), 60_000)
+  await until('all are there', () => all.every((client) => client.titles.length > 0))
   for (let i = 0; i < bursts; i++) {
     const some = titles.slice(i * burst, (i + 1) * burst)
     for (const title of some) notifier.tell({ titles: [title], user: 1 })

@@ -1,14 +1,12 @@
 import { spawnSync } from 'node:child_process'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { run } from '../../support/cli.js'
-import { TestCluster } from '../../support/test-cluster.js'
+import { TestCluster } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
 import { argumentsOf, blockWith } from '../docs/markdown.js'
 import { login } from './login.js'
 import { PythonScript } from './python-script.js'
 import { database, Site } from './site.js'
-
-tap.setTimeout(400_000)
 
 const document = 'docs/integrations/tryton.md'
 
@@ -36,5 +34,5 @@ test('the commands of the five steps bring a notification to a client', async (t
     if (status !== 0) throw new Error(stderr)
     return false
   }
-  t.ok(await until('the client shows the notification', isShown, 120_000))
+  t.ok(await until('the client shows the notification', isShown))
 })

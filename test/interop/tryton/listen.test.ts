@@ -15,7 +15,6 @@ import { until } from '../../support/until.js'
 import { Site } from './site.js'
 
 const site = await Site.withPostgres(tap)
-const waitMs = 60_000
 
 const query = async ({ databaseUrl }: Site, text: string): Promise<void> => {
   const session = new pg.Client(`${databaseUrl}/postgres`)
@@ -42,9 +41,9 @@ const listen = (t: Test, url: string, options: Partial<DatabaseBridgeOptions> = 
       await sleep(100)
       return bridge.status.published > published
     }
-    await until('a notification is published', notify, waitMs)
+    await until('a notification is published', notify)
   }
-  const loses = (reason: RegExp) => until(`${reason}`, () => reason.test(bridge.status.last_loss ?? ''), waitMs)
+  const loses = (reason: RegExp) => until(`${reason}`, () => reason.test(bridge.status.last_loss ?? ''))
   return { bridge, events, receivesFrom, loses }
 }
 
@@ -61,7 +60,7 @@ test('it also says what to do if that pooler starts after the node, but only onc
   proxy.lay(Number(new URL(pooler).port))
   await loses(/pooler in session mode/)
   const { losses } = bridge.status
-  await until('another attempt', () => bridge.status.losses > losses, waitMs)
+  await until('another attempt', () => bridge.status.losses > losses)
   t.strictSame(events, ['tryton_lost', 'tryton_lost'])
 })
 

@@ -1,4 +1,4 @@
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { FakeTrytond } from '../../protocols/tryton/fake-trytond.js'
 import { Cli } from '../../support/cli.js'
 import { TestProcesses } from '../../support/node-processes.js'
@@ -7,8 +7,6 @@ import { until } from '../../support/until.js'
 import { pages8 } from './pages8.js'
 import { database, Site } from './site.js'
 import { WebClient } from './web.js'
-
-tap.setTimeout(300_000)
 
 const token = 'a-token-for-tests'
 
@@ -43,7 +41,7 @@ test('the web client of Tryton 8, with its cookie', async (t) => {
     const all = await Promise.all(cluster.nodes.map((node) => node.status()))
     return all.reduce((sum, status) => sum + (status?.gauges['subscribers'] ?? 0), 0)
   }
-  await until('it waits', async () => (await subscribers()) === 1, 30_000)
+  await until('it waits', async () => (await subscribers()) === 1)
   const checks = trytond.asked.filter(({ body }) => body.includes('session_check'))
   t.ok(
     checks.some(({ headers }) => headers.cookie?.startsWith('tryton_session=admin:1:')),
@@ -65,6 +63,6 @@ test('the web client of Tryton 8, with its cookie', async (t) => {
 
   const ring = publisher(t, cluster, 'notification:1')
   ring({ type: 'user-notification', count: 7, content: [] })
-  await until('the bell shows it', async () => (await web.bell()) === '7', 30_000)
+  await until('the bell shows it', async () => (await web.bell()) === '7')
   t.comment(`a picture of the web client: ${await web.photograph('tryton-web-client-8')}`)
 })

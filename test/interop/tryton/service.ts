@@ -51,7 +51,7 @@ export class Service {
 
   async listens(port: number): Promise<this> {
     try {
-      await until(`${this.#name} listens`, () => this.#isOver || answers(port), 60_000)
+      await until(`${this.#name} listens`, () => this.#isOver || answers(port))
     } catch (error) {
       throw new Error(this.#said, { cause: error })
     }

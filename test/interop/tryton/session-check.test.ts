@@ -1,12 +1,10 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import type { SessionVerdict } from '../../../src/protocols/tryton/session-check.js'
 import { SessionCheck } from '../../../src/protocols/tryton/session-check.js'
 import { Trytond } from '../../../src/protocols/tryton/trytond-client.js'
 import { until } from '../../support/until.js'
 import { login } from './login.js'
 import { database, Site } from './site.js'
-
-tap.setTimeout(300_000)
 
 test('a real trytond proves sessions, while it can', async (t) => {
   const site = await Site.found(t)

@@ -1,4 +1,4 @@
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { TestProcesses } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
@@ -6,8 +6,6 @@ import { authorization, login, logout } from './login.js'
 import { PythonScript } from './python-script.js'
 import { classPath, database, Site } from './site.js'
 import { WebClient } from './web.js'
-
-tap.setTimeout(300_000)
 
 const token = 'the token of the tests'.replaceAll(' ', '-')
 const admin = 1
@@ -55,7 +53,7 @@ const series = (word: string, count: number): readonly string[] =>
  */
 const shownOf = async (client: PythonScript, titles: readonly string[]): Promise<readonly string[]> => {
   const shown = (): readonly string[] => titlesOf(client.lines).filter((title) => titles.includes(title))
-  await until(`the client shows ${titles.at(-1)}`, () => shown().includes(titles.at(-1) ?? ''), 60_000)
+  await until(`the client shows ${titles.at(-1)}`, () => shown().includes(titles.at(-1) ?? ''))
   return shown()
 }
 
@@ -68,7 +66,7 @@ test('a site with Carillon beside its trytond', async (t) => {
     const web = await WebClient.open(nginx)
     t.teardown(() => web.close())
     await web.login()
-    await until('both wait', async () => (await subscribers(cluster)) === 2, 30_000)
+    await until('both wait', async () => (await subscribers(cluster)) === 2)
     const notifier = new PythonScript('notifier.py', [trytond.file, database])
     t.teardown(() => notifier.kill())
     const total = 100
@@ -104,7 +102,7 @@ test('a site with Carillon beside its trytond', async (t) => {
     const other = await site.trytond('trytond-class', bus)
     const gtk = await desktop(t, site, nginx)
     const unrouted = await desktop(t, site, other.url)
-    await until('both wait', async () => (await subscribers(cluster)) >= 2, 30_000)
+    await until('both wait', async () => (await subscribers(cluster)) >= 2)
     const notifier = new PythonScript('notifier.py', [other.file, database], { PYTHONPATH: classPath })
     t.teardown(() => notifier.kill())
     const body = 'x'.repeat(20_000)
@@ -121,7 +119,7 @@ test('a site with Carillon beside its trytond', async (t) => {
   await t.test('HAProxy does what nginx does', async (t) => {
     const url = await site.haproxy(cluster.urls, trytond.url)
     const gtk = await desktop(t, site, url)
-    await until('it waits', async () => (await subscribers(cluster)) >= 1, 30_000)
+    await until('it waits', async () => (await subscribers(cluster)) >= 1)
     const notifier = new PythonScript('notifier.py', [trytond.file, database])
     t.teardown(() => notifier.kill())
     const titles = series('by HAProxy', 20)
@@ -138,7 +136,7 @@ test('a site with Carillon beside its trytond', async (t) => {
   await t.test('without a proxy, trytond sends the desktop client to a node: url_host', async (t) => {
     const other = await site.trytond('trytond-url-host', { allow_subscribe: true, url_host: `${cluster.urls[2]}/` })
     const gtk = await desktop(t, site, other.url)
-    await until('it waits', async () => (await cluster.nodes[2]?.status())?.gauges['subscribers'] === 1, 30_000)
+    await until('it waits', async () => (await cluster.nodes[2]?.status())?.gauges['subscribers'] === 1)
     const notifier = new PythonScript('notifier.py', [trytond.file, database])
     t.teardown(() => notifier.kill())
     const titles = series('sent on', 10)

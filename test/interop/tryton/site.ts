@@ -151,7 +151,7 @@ export class Site {
     await this.start({ name: 'traefik', file: requireConda('traefik'), args: ['--configFile', file] }, port)
     const probe = `${/^tls:/m.test(routes) ? 'https' : 'http'}://${host}:${port}/readyz`
     const hasRoutes = async (): Promise<boolean> => (await statusOf(probe).catch(() => 404)) !== 404
-    await until('traefik has loaded its routes', hasRoutes, 60_000)
+    await until('traefik has loaded its routes', hasRoutes)
     return `http://${host}:${port}`
   }
 
@@ -205,7 +205,7 @@ export class Site {
     const flags = [...settings, ...fast].flatMap((each) => ['-c', each])
     const command = asPostgres(`${bin}/postgres`, ['-D', `${data}/db`, ...flags])
     this.#postgres = await this.start({ name: 'postgres', ...command }, this.#postgresPort)
-    await until('postgres accepts clients', () => this.#isPostgresReady(), 60_000)
+    await until('postgres accepts clients', () => this.#isPostgresReady())
   }
 
   /** False while the server starts: its port is open by then, but it refuses every client. */

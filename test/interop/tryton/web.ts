@@ -82,11 +82,7 @@ export class WebClient {
   }
 
   async shows(title: string): Promise<void> {
-    await until(
-      `the web client shows ${title}`,
-      async () => (await this.shown()).some((each) => each.title === title),
-      30_000,
-    )
+    await until(`the web client shows ${title}`, async () => (await this.shown()).some((each) => each.title === title))
   }
 
   /** Screenshots for people. Git ignores them. */

@@ -1,5 +1,5 @@
 // `carillon bench` on nodes that are already running, and that fail in various ways.
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { noFaults } from '../../../bench/message.js'
 import type { BenchReport } from '../../../bench/result.js'
 import { signToken } from '../../../src/index.js'
@@ -11,8 +11,6 @@ import { ask } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
-tap.setTimeout(300_000)
-
 test('CARILLON_SERVER names the nodes, whose users keep their tenant to themselves', async (t) => {
   const { url } = await startNode(t)
   const env = { CARILLON_SERVER: url }
@@ -22,7 +20,7 @@ test('CARILLON_SERVER names the nodes, whose users keep their tenant to themselv
   const [node] = results[0]?.runs[0]?.steps[0]?.nodes ?? []
   t.ok(node && node.subscribers === 6 && node.published > 0 && node.cores > 0 && node.memoryMiB > 0, 'from /metrics')
   t.equal(node?.version, version)
-  const channels = (await ask(url, 'GET', '/top', undefined, 30_000)).text
+  const channels = (await ask(url, 'GET', '/top', undefined)).text
   t.match(channels, /"bench"/)
   t.notMatch(channels, /"main"/)
   t.match(await run(['bench'], '', env), { code: 2, stderr: /--allow-overload/ })
@@ -124,7 +122,7 @@ const runDisturbed = async (t: Test, cluster: TestProcesses, workload: string, d
   const load = [...brief, '--subscribers', '30', '--rate', '100', '--duration', '3', '--json']
   const cli = new Cli(['bench', workload, '--server', cluster.urls.join(), ...load])
   t.teardown(() => cli.kill())
-  await until('messages flow', async () => (await countCommitted()) > before, 60_000)
+  await until('messages flow', async () => (await countCommitted()) > before)
   await disturb()
   const { code, stdout, stderr } = await cli.ended
   t.equal(code, 0, stderr)

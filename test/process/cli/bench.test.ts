@@ -1,15 +1,12 @@
 // `carillon bench` on nodes of its own.
 import { link, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { noFaults } from '../../../bench/message.js'
 import { workloads } from '../../../bench/plan.js'
 import { brief, runBench, unwrap } from '../../support/bench.js'
 import { Cli, run } from '../../support/cli.js'
 import { fromRoot } from '../../support/paths.js'
-
-// Nodes and generators as processes, on a machine that may be busy.
-tap.setTimeout(300_000)
 
 test('every workload runs, with two generators, and claims only what it has read back', async (t) => {
   const { code, stderr, results } = await runBench([

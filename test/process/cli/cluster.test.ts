@@ -1,10 +1,7 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { Cli, run } from '../../support/cli.js'
-import { TestCluster } from '../../support/test-cluster.js'
+import { TestCluster } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
-
-// Several processes from source, on a machine that may be busy.
-tap.setTimeout(120_000)
 
 const three = 'node-1, node-2, node-3'
 

@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { exitFor, program } from '../../../src/cli/program.js'
 import { formatTable } from '../../../src/cli/terminal.js'
 import { parseOption } from '../../../src/config/validate.js'
@@ -9,9 +9,6 @@ import { run } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 import { wholeProgram } from '../../support/program.js'
-
-// Many processes, on a machine that may be busy.
-tap.setTimeout(120_000)
 
 const commands = ['start', 'cluster', 'publish', 'subscribe', 'presence', 'notify', 'status', 'token', 'config']
 

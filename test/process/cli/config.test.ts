@@ -2,7 +2,7 @@ import { chmodSync } from 'node:fs'
 import { userInfo } from 'node:os'
 import { join } from 'node:path'
 import { parse } from 'smol-toml'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { defaultConfig, effectiveConfig, missingForProduction, optionTable } from '../../../src/cli/config.js'
 import { asFailure } from '../../../src/cli/start.js'
 import { defaults, type Options, optionNames, specOf } from '../../../src/config/options.js'
@@ -11,9 +11,6 @@ import { didYouMean, resolveOptions } from '../../../src/config/validate.js'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
 import { readText } from '../../support/paths.js'
-
-// A process for each command, from source.
-tap.setTimeout(120_000)
 
 const fileWith = (t: Test, name: string, text: string): string => join(t.testdir({ [name]: text }), name)
 

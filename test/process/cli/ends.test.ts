@@ -1,9 +1,7 @@
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { Cli, run } from '../../support/cli.js'
-import { TestCluster } from '../../support/test-cluster.js'
-
-// Several processes from source, on a machine that may be busy.
-tap.setTimeout(120_000)
+import { limitsEnv } from '../../support/limits.js'
+import { TestCluster } from '../../support/node-processes.js'
 
 test('SIGTERM ends a cluster with 0', async (t) => {
   const cluster = await TestCluster.start(t, 2)
@@ -21,7 +19,7 @@ test('no node outlives a cluster command that was killed', async (t) => {
 /** A node that never finds its peers, and its address. */
 const lonely = async (t: Test, more: readonly string[] = []): Promise<{ readonly cli: Cli; readonly url: string }> => {
   const where = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--join', '127.0.0.1:1']
-  const cli = Cli.start({ core: { bootstrapMs: 3_600_000 } }, [...where, ...more])
+  const cli = new Cli(['start', ...where, ...more], limitsEnv({ core: { bootstrapMs: 3_600_000 } }))
   t.teardown(() => cli.kill())
   const [, url = ''] = await cli.shows(/"url":"([^"]+)"/, 'stderr')
   return { cli, url }

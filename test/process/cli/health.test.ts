@@ -2,9 +2,9 @@
 import { test } from 'tap'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
-import { embed, serve } from '../../support/embedded.js'
 import { freePort } from '../../support/free-port.js'
-import { secret, startNode } from '../../support/test-nodes.js'
+import { serve } from '../../support/serve.js'
+import { embed, secret, startNode } from '../../support/test-nodes.js'
 
 test('the check passes only if every given node is ready', async (t) => {
   const { url } = await embed(t, { listen: '127.0.0.1:0' })

@@ -9,12 +9,11 @@ import type { ClientList, Top } from '../../../src/shared/inspection.js'
 import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
 import { clientAt, startWays, type Way } from '../../support/kinds-of-nodes.js'
-import { askAnew, StartedNode, waitLimitMs } from '../../support/started-node.js'
+import { startProcess } from '../../support/node-processes.js'
+import { askAnew } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
-tap.setTimeout(300_000)
-const slow = { timeout: 120_000 }
 const jwtSecret = 'k'.repeat(32)
 const admin = await signToken({ sub: 'ops', admin: true, subscribe: '*', publish: '*' }, jwtSecret, { expiresIn: 3600 })
 const ways = await startWays(tap, {}, [])
@@ -28,7 +27,7 @@ const get = async <T>(node: { url: string }, path: string): Promise<T> =>
 const publish = (node: { url: string }, channel: string, message: object) =>
   askAnew(portOf(node), '/main/bus/publish', { channel, message }, admin)
 const untilListed = (node: { url: string }, user: string, holds: (list: ClientList) => boolean) =>
-  until(`the list of ${user}`, async () => holds(await get(node, `/clients?user=${user}`)), waitLimitMs)
+  until(`the list of ${user}`, async () => holds(await get(node, `/clients?user=${user}`)))
 
 /** Opens an event stream that reads nothing after the head of the response. */
 const openStream = async (t: { teardown(end: () => unknown): void }, node: { url: string }, sub: string) => {
@@ -39,7 +38,7 @@ const openStream = async (t: { teardown(end: () => unknown): void }, node: { url
   await once(socket, 'readable')
 }
 
-test('a misspelt channel, seen from a member, an observer and a worker', slow, async (t) => {
+test('a misspelt channel, seen from a member, an observer and a worker', async (t) => {
   await untilListed(member, '42', ({ answered }) => answered.length === 5)
   for (const way of ways) clientAt(t, way, { sub: '42', subscribe: 'user:42' }).subscribe('user:42', () => {})
   await publish(member, 'users:42', { text: 'Grüße' })
@@ -63,7 +62,7 @@ test('a misspelt channel, seen from a member, an observer and a worker', slow, a
   t.match((await carillon(observer, 'history', 'users:42')).stdout, /^\S+Z {2}ops {2}\{"message_id":.*"Grüße"\}\n$/)
 })
 
-test('an expired token, and a missing right', slow, async (t) => {
+test('an expired token, and a missing right', async (t) => {
   const poll = (way: Way, token: string) => askAnew(portOf(way), '/main/bus/poll', { channels: ['user:43'] }, token)
   await poll(workers, sign({ sub: '43', subscribe: '*', exp: 1000 }, Buffer.from(jwtSecret), {}))
   await poll(observer, await signToken({ sub: '43', subscribe: 'news' }, jwtSecret))
@@ -75,7 +74,7 @@ test('an expired token, and a missing right', slow, async (t) => {
   t.match(stdout, /\(unknown\).*the signature of the token is invalid/, 'a forged token names nobody')
 })
 
-test('a slow reader, and a full node', slow, async (t) => {
+test('a slow reader, and a full node', async (t) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret, maxStreamingConnections: 1 })
   await openStream(t, node, 'slow')
   await openStream(t, node, 'late')
@@ -84,14 +83,10 @@ test('a slow reader, and a full node', slow, async (t) => {
     /refusal +1 +overloaded \(limit streaming_connections\)/,
   )
   const floodUntil = (holds: (list: ClientList) => boolean) =>
-    until(
-      'the reader is too slow',
-      async () => {
-        await publish(node, 'news', { text: 'x'.repeat(500_000) })
-        return holds(await get(node, '/clients?user=slow'))
-      },
-      waitLimitMs,
-    )
+    until('the reader is too slow', async () => {
+      await publish(node, 'news', { text: 'x'.repeat(500_000) })
+      return holds(await get(node, '/clients?user=slow'))
+    })
   await floodUntil(({ clients }) =>
     clients.some(({ behind_bytes: behindBytes, behind: isBehind }) => behindBytes > 0 && isBehind),
   )
@@ -99,7 +94,7 @@ test('a slow reader, and a full node', slow, async (t) => {
   t.match((await carillon(node, 'clients', '--user', 'slow')).stdout, /disconnect +1 +the client reads too slowly/)
 })
 
-test('history prints all pages, and says that the beginning is lost', slow, async (t) => {
+test('history prints all pages, and says that the beginning is lost', async (t) => {
   const node = await startNode(t, { retentionCount: 250 })
   const messages = Array.from({ length: 300 }, (_, n) => ({ channel: 'a', message: { n } }))
   await askAnew(portOf(node), '/main/bus/publish', { messages })
@@ -117,9 +112,9 @@ test('history prints all pages, and says that the beginning is lost', slow, asyn
   t.match((await carillon(node, 'history', 'a')).stdout, /^Gap: earlier messages were evicted/)
 })
 
-test('a node that hangs is named', slow, async (t) => {
+test('a node that hangs is named', async (t) => {
   const node = await startNode(t, { name: 'awake' })
-  const hung = await StartedNode.start(t, ['--name', 'hung', '--join', node.address])
+  const hung = await startProcess(t, ['--name', 'hung', '--join', node.address])
   await hung.answers('/readyz', 200)
   hung.cli.process.kill('SIGSTOP')
   const { code, stderr } = await carillon(node, 'clients')

@@ -1,11 +1,9 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
-
-// Several processes, on a machine that may be busy.
-tap.setTimeout(240_000)
+import { limitsEnv } from '../../support/limits.js'
 
 /** Closes the reader of the process's output, makes it log a line, and returns its next answer. */
 const statusesWithoutReader = async (cli: Cli, url: string): Promise<readonly number[]> => {
@@ -23,13 +21,10 @@ const statusesWithoutReader = async (cli: Cli, url: string): Promise<readonly nu
 const answered = [404, ...new Array<number>(19).fill(200)]
 
 const startNode = async (t: Test, flags: readonly string[]): Promise<{ readonly cli: Cli; readonly url: string }> => {
-  const cli = Cli.start({ http: { reportMs: 0 } }, [
-    '--listen',
-    '127.0.0.1:0',
-    '--peer-listen',
-    '127.0.0.1:0',
-    ...flags,
-  ])
+  const cli = new Cli(
+    ['start', '--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', ...flags],
+    limitsEnv({ http: { reportMs: 0 } }),
+  )
   t.teardown(() => cli.kill())
   const [, url = ''] = await cli.shows(/"?url"?[=:]"?(http:[^"\s]+)/, 'stderr')
   return { cli, url }

@@ -1,12 +1,10 @@
 import { once } from 'node:events'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { Cli, run } from '../../support/cli.js'
 import { poll, startNode, startNodes } from '../../support/test-nodes.js'
 
 // `publish`, `subscribe` and `notify` against real nodes.
-
-tap.setTimeout(120_000)
 
 const numbersIn = (output: string): number[] => Array.from(output.matchAll(/"n":(\d+).*\n/g), ([, n]) => Number(n))
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)

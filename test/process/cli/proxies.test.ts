@@ -1,13 +1,10 @@
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
 import { type Asked, FakeServer, type Script } from '../../support/fake-server.js'
-
-// A process for each command, on a machine that may be busy.
-tap.setTimeout(240_000)
 
 const serve = async (t: Test, script: Script): Promise<FakeServer> => {
   const server = await FakeServer.listen(script)

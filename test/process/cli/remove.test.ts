@@ -1,11 +1,8 @@
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { Cli, run } from '../../support/cli.js'
-import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
+import { TestCluster, type TestProcess, TestProcesses } from '../../support/node-processes.js'
 import { ask } from '../../support/request.js'
-import { TestCluster } from '../../support/test-cluster.js'
 import { until } from '../../support/until.js'
-
-tap.setTimeout(240_000)
 
 const namesAt = async (node: TestProcess): Promise<string> =>
   String((await node.status())?.members.map(({ name }) => name))
@@ -18,16 +15,12 @@ test('after two crashes, status names the command with which the cluster goes on
   const { cursor } = JSON.parse((await ask(a.url, 'POST', '/main/bus/poll', { channels: ['a'], timeout: 0 })).text)
   await Promise.all([b.kill(), c.kill()])
   b.start()
-  await until('a waits for c', async () => (await a.status())?.unready?.includes('carillon remove node-3'), 60_000)
+  await until('a waits for c', async () => (await a.status())?.unready?.includes('carillon remove node-3'))
   t.match(a.said, /"level":40.*"name":"node-3".*member_lost/, 'a crash is a warning in the log')
   t.match(await run(['status', '--server', a.url]), { code: 3, stdout: /run: carillon remove node-3$/m })
   t.equal((await run(['remove', 'node-3', '--server', a.url])).code, 0)
   for (const node of [a, b])
-    await until(
-      `${node.name} goes on`,
-      async () => (await node.joined(2)) && (await namesAt(node)) === 'node-1,node-2',
-      60_000,
-    )
+    await until(`${node.name} goes on`, async () => (await node.joined(2)) && (await namesAt(node)) === 'node-1,node-2')
   t.match(JSON.parse((await ask(a.url, 'POST', '/main/bus/poll', { channels: ['a'], cursor })).text), { gap: true })
   t.match((await run(['doctor', '--server', a.url])).stdout, 'Both nodes are ready and connected.')
 })

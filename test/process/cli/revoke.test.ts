@@ -1,17 +1,15 @@
 // Locking a user out: by the command and the library, at every kind of node, and through restarts.
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { sign } from '../../../src/auth/jwt.js'
 import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
 import { run } from '../../support/cli.js'
-import { embed } from '../../support/embedded.js'
 import { host } from '../../support/free-port.js'
-import { askAnew, StartedNode, waitLimitMs } from '../../support/started-node.js'
-import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
+import { startProcess } from '../../support/node-processes.js'
+import { askAnew } from '../../support/request.js'
+import { agreed, embed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
-tap.setTimeout(400_000)
-const slow = { timeout: 180_000 }
 const jwtSecret = 'k'.repeat(32)
 const access = { auth: 'jwt', jwtSecret, secret } as const
 const permissions = { subscribe: '*', publish: '*', tenants: '*' }
@@ -38,56 +36,52 @@ const clientOf = (t: Test, { url }: Server, token: string, more = {}) => {
   t.teardown(() => bus.close())
   return bus
 }
-const startProcess = async (t: Test, join: string, ...flags: string[]) => {
+const startThird = async (t: Test, join: string, ...flags: string[]) => {
   const folder = t.testdir({ secret, jwtSecret })
   const files = ['--secret-file', `${folder}/secret`, '--auth', 'jwt', '--jwt-secret-file', `${folder}/jwtSecret`]
-  const node = await StartedNode.start(t, [...files, '--name', 'third', '--join', join, ...flags])
+  const node = await startProcess(t, [...files, '--name', 'third', '--join', join, ...flags])
   await node.answers('/readyz', 200)
   return Object.assign(node, { url: `http://${host}:${node.port}` })
 }
 
-test(
-  'a user is gone from members, an observer and a worker, and stays out after a rolling restart',
-  slow,
-  async (t) => {
-    const options = { ...access, retentionSeconds: 1, maxObserverLag: 5 }
-    const members = [...(await startNodes(t, 2, options))]
-    const addresses = members.map(({ address }) => address)
-    const third = await startProcess(t, addresses.join(), '--workers', '1')
-    const observer = await startNode(t, { ...access, name: 'observer', observe: addresses })
-    const [eve, bob] = [await tokenOf('eve'), await tokenOf('bob')]
-    const subscriptions = [...members, third, observer].flatMap((node) =>
-      ['ws', 'sse', 'poll'].map((transport) => clientOf(t, node, eve, { transport }).subscribe('a', () => {})),
-    )
-    await Promise.all([...subscriptions, clientOf(t, third, bob).subscribe('a', () => {})].map(({ ready }) => ready))
-    const countClients = async (): Promise<number> =>
-      JSON.parse((await askAnew(third.port, '/clients', undefined, admin)).text).total
-    await until('all are connected', async () => (await countClients()) === 13, waitLimitMs)
-    const startMs = performance.now()
-    const revoked = clientOf(t, observer, admin).revoke('eve')
-    await until('only bob is left', async () => (await countClients()) === 1, waitLimitMs)
-    t.comment(`gone after ${Math.round(performance.now() - startMs)} ms`)
-    t.strictSame(await revoked, { answered: ['node-1', 'node-2', 'observer', 'third', 'third worker 1'], missing: [] })
-    for (const { done } of subscriptions) await t.rejects(done, { message: /the token was revoked/ })
+test('a user is gone from members, an observer and a worker, and stays out after a rolling restart', async (t) => {
+  const options = { ...access, retentionSeconds: 1, maxObserverLag: 5 }
+  const members = [...(await startNodes(t, 2, options))]
+  const addresses = members.map(({ address }) => address)
+  const third = await startThird(t, addresses.join(), '--workers', '1')
+  const observer = await startNode(t, { ...access, name: 'observer', observe: addresses })
+  const [eve, bob] = [await tokenOf('eve'), await tokenOf('bob')]
+  const subscriptions = [...members, third, observer].flatMap((node) =>
+    ['ws', 'sse', 'poll'].map((transport) => clientOf(t, node, eve, { transport }).subscribe('a', () => {})),
+  )
+  await Promise.all([...subscriptions, clientOf(t, third, bob).subscribe('a', () => {})].map(({ ready }) => ready))
+  const countClients = async (): Promise<number> =>
+    JSON.parse((await askAnew(third.port, '/clients', undefined, admin)).text).total
+  await until('all are connected', async () => (await countClients()) === 13)
+  const startMs = performance.now()
+  const revoked = clientOf(t, observer, admin).revoke('eve')
+  await until('only bob is left', async () => (await countClients()) === 1)
+  t.comment(`gone after ${Math.round(performance.now() - startMs)} ms`)
+  t.strictSame(await revoked, { answered: ['node-1', 'node-2', 'observer', 'third', 'third worker 1'], missing: [] })
+  for (const { done } of subscriptions) await t.rejects(done, { message: /the token was revoked/ })
 
-    third.cli.process.kill()
-    await Promise.all([third.cli.ended, observer.close()])
-    for (const name of ['node-1', 'node-2']) {
-      await members.shift()?.close()
-      members.push(await startNode(t, { ...options, name, join: members.map(({ address }) => address) }))
-      await agreed(members)
-    }
-    for (const node of members) {
-      t.equal(await statusOf(node, eve), 401)
-      t.equal(await statusOf(node, eve, 'other'), 200, 'the library revokes in its own tenant')
-      t.equal(await statusOf(node, await tokenOf('eve')), 200)
-    }
-  },
-)
+  third.cli.process.kill()
+  await Promise.all([third.cli.ended, observer.close()])
+  for (const name of ['node-1', 'node-2']) {
+    await members.shift()?.close()
+    members.push(await startNode(t, { ...options, name, join: members.map(({ address }) => address) }))
+    await agreed(members)
+  }
+  for (const node of members) {
+    t.equal(await statusOf(node, eve), 401)
+    t.equal(await statusOf(node, eve, 'other'), 200, 'the library revokes in its own tenant')
+    t.equal(await statusOf(node, await tokenOf('eve')), 200)
+  }
+})
 
-test('a node that was cut off is named, and ends the connection when it returns', slow, async (t) => {
+test('a node that was cut off is named, and ends the connection when it returns', async (t) => {
   const node = await startNode(t, { ...access, name: 'first' })
-  const away = await startProcess(t, node.address)
+  const away = await startThird(t, node.address)
   const subscription = clientOf(t, away, await tokenOf('eve')).subscribe('a', () => {})
   await subscription.ready
   away.cli.process.kill('SIGSTOP')
@@ -98,7 +92,7 @@ test('a node that was cut off is named, and ends the connection when it returns'
   await t.rejects(subscription.done, { message: /the token was revoked/ })
 })
 
-test('a ban refuses new tokens until it is lifted, or ends', slow, async (t) => {
+test('a ban refuses new tokens until it is lifted, or ends', async (t) => {
   const node = await startNode(t, access)
   const bus = clientOf(t, node, admin)
   const old = await tokenOf('eve')
@@ -131,7 +125,7 @@ test('a ban refuses new tokens until it is lifted, or ends', slow, async (t) => 
   )
 })
 
-test('revoking needs a permission, and a bad request changes nothing', slow, async (t) => {
+test('revoking needs a permission, and a bad request changes nothing', async (t) => {
   const node = await startNode(t, access)
   const ask = async (body: object, token = admin, at: Server = node) =>
     (await askAnew(portOf(at), '/main/bus/revoke', body, token)).status
@@ -146,7 +140,7 @@ test('revoking needs a permission, and a bad request changes nothing', slow, asy
   })
 })
 
-test('a program revokes the sessions of its embedded node', slow, async (t) => {
+test('a program revokes the sessions of its embedded node', async (t) => {
   const node = await embed(t, { listen: `${host}:0`, authenticate: () => ({ sub: 'eve', ...permissions }) })
   const { body } = await fetch(`${node.url}/main/bus/events?channel=a`)
   const chunks: Uint8Array[] = []

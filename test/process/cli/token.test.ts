@@ -1,16 +1,13 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { jwtVerify } from 'jose'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { defaults, type Options } from '../../../src/config/options.js'
 import { readSecrets } from '../../../src/config/secrets.js'
 import { resolveOptions } from '../../../src/config/validate.js'
 import { ec, pemOf, rsa, secret } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
-import { TestCluster } from '../../support/test-cluster.js'
-
-// A process for each command, from source.
-tap.setTimeout(120_000)
+import { TestCluster } from '../../support/node-processes.js'
 
 test('carillon token', async (t) => {
   const folder = t.testdir({ secret: `${secret}\nan older one\n`, empty: '\n' })

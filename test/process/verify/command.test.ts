@@ -1,16 +1,13 @@
 import { spawn } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { mint, secret } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
 import { freePort, host } from '../../support/free-port.js'
 import { carillon as command, fromRoot } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
 import { Story } from '../../verify/story.js'
-
-// Several processes, on a machine that may be busy.
-tap.setTimeout(300_000)
 
 const plantedVerify = fromRoot('dist/test/process/verify/planted-verify.js')
 

@@ -1,4 +1,4 @@
-import tap, { type Test, test } from 'tap'
+import { type Test, test } from 'tap'
 import { verdictLines } from '../../../src/cli/verify.js'
 import type { Options } from '../../../src/config/options.js'
 import type { Verdict } from '../../../src/verify/checker/verdict.js'
@@ -8,9 +8,6 @@ import { compare } from '../../support/compare.js'
 import { agreed, secret } from '../../support/test-nodes.js'
 import { foundIn } from '../../verify/story.js'
 import { type Planted, plantedNode } from './faulty-node.js'
-
-// Nodes under load in this process, on a machine that may be busy.
-tap.setTimeout(120_000)
 
 /** Two nodes with the same fault. Other options mean another cluster. */
 const run = async (t: Test, name: Planted | 'nothing', options: Partial<Options> = {}): Promise<Verdict> => {

@@ -2,8 +2,9 @@ import { type Test, test } from 'tap'
 import { createNode, signToken, type TokenClaims } from '../../../src/index.js'
 import { refreshLimits } from '../../../src/protocols/centrifugo/socket.js'
 import { encodings, PlainClient, Sdk, textOf } from '../../support/centrifugo.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { NodeClient } from '../../support/node-client.js'
 import type { TestOptions } from '../../support/test-nodes.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { FakeTrytond } from '../tryton/fake-trytond.js'
 
@@ -12,11 +13,11 @@ const jwtSecret = 'k'.repeat(32)
 const tokenOf = async (claims: TokenClaims, expiresIn = 3600): Promise<string> =>
   await signToken(claims, jwtSecret, { expiresIn })
 
-const start = (t: Test, options: TestOptions = {}): Promise<StreamingNode> =>
-  StreamingNode.set(t, { auth: 'jwt', jwtSecret, jwtLeeway: 0, ...options })
+const start = async (t: Test, options: TestOptions = {}): Promise<NodeClient> =>
+  new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret, jwtLeeway: 0, ...options }))
 
 /** Sends a request with the token of an admin, and returns the response's body. */
-const administer = async (server: StreamingNode, path: string, body?: object): Promise<string> => {
+const administer = async (server: NodeClient, path: string, body?: object): Promise<string> => {
   const token = await tokenOf({ sub: 'admin', admin: true, publish: '*', occupancy: true })
   const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
   return (
@@ -70,7 +71,7 @@ for (const encoding of encodings) {
 }
 
 test('a room that is too large to list has only a count', async (t) => {
-  const server = await StreamingNode.set(t, { maxPresenceMembers: 1 })
+  const server = new NodeClient(t, await startNode(t, { maxPresenceMembers: 1 }))
   const join = () => new Sdk(t, server.url).subscribe('presence:room', { joinLeave: true })
   const { subscription, events } = await join()
   await events.nth(1)
@@ -127,7 +128,7 @@ test('a client is told to refresh its token before it expires', async (t) => {
     const { connect } = await new PlainClient(t, server.url).call({ connect: { token: await tokenOf(ann, lifetime) } })
     t.ok(connect.expires && connect.ttl >= least && connect.ttl <= most, `${connect.ttl} of ${lifetime} s`)
   }
-  const open = await StreamingNode.set(t)
+  const open = new NodeClient(t, await startNode(t))
   t.notOk((await new PlainClient(t, open.url).call({ connect: {} })).connect.expires)
 })
 
@@ -189,7 +190,7 @@ test("a Tryton session reads only its user's own channel", async (t) => {
   const trytond = await FakeTrytond.start(t)
   const key = 'k'.repeat(64)
   trytond.sessions.add(`5:${key}`)
-  const server = await StreamingNode.set(t, { auth: `trytond=${trytond.url}` })
+  const server = new NodeClient(t, await startNode(t, { auth: `trytond=${trytond.url}` }))
   const client = await PlainClient.connect(t, server.url, undefined, {
     headers: { cookie: `tryton_session=admin:5:${key}` },
   })

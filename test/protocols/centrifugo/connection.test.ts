@@ -1,13 +1,14 @@
 import { test } from 'tap'
 import { PlainClient, Sdk } from '../../support/centrifugo.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { NodeClient } from '../../support/node-client.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 const connect = '{"id":1,"connect":{}}'
 const isPing = (reply: object): boolean => Object.keys(reply).length === 0
 
 test('a malformed frame, or a command out of order, ends the connection for good', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const malformed = [
     'nonsense',
     '[]',
@@ -33,7 +34,7 @@ test('a malformed frame, or a command out of order, ends the connection for good
 })
 
 test('a frame may hold several commands, null fields, and a final line feed', async (t) => {
-  const client = new PlainClient(t, (await StreamingNode.set(t)).url, ['centrifuge-json'])
+  const client = new PlainClient(t, new NodeClient(t, await startNode(t)).url, ['centrifuge-json'])
   await client.send('{"id":1,"connect":{"token":null}}\n{}\n{"id":2,"subscribe":{"channel":"a","recover":false}}\n')
   t.match(await client.replies.first(2), [{ connect: { ping: 25, pong: true } }, { subscribe: { recoverable: true } }])
   t.notOk(client.replies.items[1].subscribe.was_recovering)
@@ -41,7 +42,7 @@ test('a frame may hold several commands, null fields, and a final line feed', as
 
 test('a connection that has not authenticated has a deadline and a small size limit', async (t) => {
   const http = { headerTimeoutMs: 1000, checkMs: 20, connectBytes: 1000 }
-  const server = await StreamingNode.set(t, { maxMessageBytes: 100_000, limits: { http } })
+  const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 100_000, limits: { http } }))
   const padded = (bytes: number, command: string): string => command.padEnd(bytes)
   const connected = new PlainClient(t, server.url)
   await connected.send(padded(1000, connect))
@@ -59,7 +60,10 @@ test('a connection that has not authenticated has a deadline and a small size li
 })
 
 test('pings come even while the client is busy, and a client that sends no pong is dropped', async (t) => {
-  const server = await StreamingNode.set(t, { limits: { http: { heartbeatIntervalMs: 500, streamCheckMs: 20 } } })
+  const server = new NodeClient(
+    t,
+    await startNode(t, { limits: { http: { heartbeatIntervalMs: 500, streamCheckMs: 20 } } }),
+  )
   const [busy, silent] = [await PlainClient.connect(t, server.url), await PlainClient.connect(t, server.url)]
   await until('two pings', async () => {
     await busy.call({ publish: { channel: 'a', data: {} } })
@@ -69,7 +73,7 @@ test('pings come even while the client is busy, and a client that sends no pong 
 })
 
 test('a stopping node tells its clients to reconnect', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const [idle, subscriber] = [await PlainClient.connect(t, server.url), await PlainClient.connect(t, server.url)]
   await subscriber.call({ subscribe: { channel: 'a' } })
   await server.node.close()
@@ -77,7 +81,7 @@ test('a stopping node tells its clients to reconnect', async (t) => {
 })
 
 test('only a client behind a load balancer is moved, and it loses nothing', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const direct = await PlainClient.connect(t, server.url)
   const proxied = await PlainClient.connect(t, server.url, undefined, { headers: { 'x-forwarded-for': '127.0.0.2' } })
   const promising = new PlainClient(t, server.url, [], {}, '?resumes=1')
@@ -88,7 +92,7 @@ test('only a client behind a load balancer is moved, and it loses nothing', asyn
 })
 
 test('a client that does not read its replies makes the node buffer only one of them', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   for (let i = 0; i < 4; i++) await server.publish('a', { text: 'x'.repeat(100_000) })
   const client = await PlainClient.connect(t, server.url)
   client.socket.pause()
@@ -106,7 +110,10 @@ test('a client that does not read its replies makes the node buffer only one of 
 
 test('the messages that a recovery collects count towards the memory for requests', async (t) => {
   const http = { inboundBytes: 100_000, pageBytes: 10_000 }
-  const server = await StreamingNode.set(t, { maxMessageBytes: 20_000, maxBatchBytes: 20_000, limits: { http } })
+  const server = new NodeClient(
+    t,
+    await startNode(t, { maxMessageBytes: 20_000, maxBatchBytes: 20_000, limits: { http } }),
+  )
   for (let i = 0; i < 20; i++) await server.publish('a', { text: 'x'.repeat(10_000) })
   const client = await PlainClient.connect(t, server.url)
   for (let i = 0; i < 3; i++)
@@ -116,7 +123,7 @@ test('the messages that a recovery collects count towards the memory for request
 })
 
 test('a subscriber that reads too slowly is told to reconnect', async (t) => {
-  const server = await StreamingNode.set(t, { limits: { http: { slowBytes: 1000, streamCheckMs: 20 } } })
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { slowBytes: 1000, streamCheckMs: 20 } } }))
   const client = await PlainClient.connect(t, server.url)
   await client.call({ subscribe: { channel: 'a' } })
   client.socket.pause()
@@ -129,7 +136,7 @@ test('a subscriber that reads too slowly is told to reconnect', async (t) => {
 })
 
 test('a stopping node does not wait for a socket that has not authenticated', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   await PlainClient.connect(t, server.url)
   const silent = new PlainClient(t, server.url)
   await until('the socket is open', () => silent.socket.readyState === 1)
@@ -140,7 +147,7 @@ test('a stopping node does not wait for a socket that has not authenticated', as
 })
 
 test('a user with too much unread output gets no further recovery or member list', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const client = await PlainClient.connect(t, server.url)
   await client.call({ subscribe: { channel: 'presence:a' } })
   const { connections, streams } = server.node.http.server

@@ -3,7 +3,8 @@ import { test } from 'tap'
 import type { Prng } from '../../../src/verify/prng.js'
 import { encodings, PlainClient } from '../../support/centrifugo.js'
 import { fuzz, must } from '../../support/fuzz.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { NodeClient } from '../../support/node-client.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 type Value = string | number | boolean | Buffer
@@ -79,7 +80,7 @@ const damage = (bytes: Buffer, prng: Prng): Buffer => {
 
 for (const encoding of encodings)
   test(`${encoding}: each command gets one reply, or the socket closes with "bad request"`, async (t) => {
-    const server = await StreamingNode.set(t, { retentionCount: 20 })
+    const server = new NodeClient(t, await startNode(t, { retentionCount: 20 }))
     await fuzz(t, { short: 80, long: 1500 }, async (prng) => {
       const client = new PlainClient({ teardown() {} }, server.url, [`centrifuge-${encoding}`])
       const drawn = Array.from({ length: prng.whole(1, 12) }, () => drawCommand(prng))

@@ -1,11 +1,12 @@
 import { test } from 'tap'
 import { encodings, PlainClient, Sdk } from '../../support/centrifugo.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { NodeClient } from '../../support/node-client.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 for (const encoding of encodings) {
   test(`${encoding}: both kinds of client read the same channel, and publish to it`, async (t) => {
-    const server = await StreamingNode.set(t)
+    const server = new NodeClient(t, await startNode(t))
     const sdk = new Sdk(t, server.url, encoding)
     const { publications, confirmations, subscription } = await sdk.subscribe('grüße')
     t.match(confirmations.items, [{ recoverable: true, wasRecovering: false, recovered: false }])
@@ -26,7 +27,7 @@ for (const encoding of encodings) {
   })
 
   test(`${encoding}: a payload that is not a JSON object is rejected, and stores nothing`, async (t) => {
-    const server = await StreamingNode.set(t, { maxMessageBytes: 1024 })
+    const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 1024 }))
     const sdk = new Sdk(t, server.url, encoding)
     for (const value of [1, 'text', [], null]) await t.rejects(sdk.publish('a', value), { code: 107 })
     if (encoding === 'protobuf')
@@ -39,7 +40,7 @@ for (const encoding of encodings) {
   })
 
   test(`${encoding}: what Carillon lacks is not available, and the connection stays`, async (t) => {
-    const server = await StreamingNode.set(t)
+    const server = new NodeClient(t, await startNode(t))
     const sdk = new Sdk(t, server.url, encoding)
     const { subscription } = await sdk.subscribe('a')
     const data = encoding === 'json' ? {} : Buffer.from('{}')
@@ -63,7 +64,7 @@ for (const encoding of encodings) {
   })
 
   test(`${encoding}: a trace context arrives as a tag, and a message of two channels on each`, async (t) => {
-    const server = await StreamingNode.set(t)
+    const server = new NodeClient(t, await startNode(t))
     const sdk = new Sdk(t, server.url, encoding)
     const [a, b] = [await sdk.subscribe('a'), await sdk.subscribe('b')]
     const traceparent = `00-${'1'.repeat(32)}-${'2'.repeat(16)}-01`
@@ -73,7 +74,7 @@ for (const encoding of encodings) {
 }
 
 test('subscribers of both encodings get each message of a broadcast in their own', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const all = await Promise.all([...encodings, ...encodings].map((each) => new Sdk(t, server.url, each).subscribe('a')))
   const messages = [0, 1, 2].map((n) => ({ channel: 'a', message: { n, text: 'x'.repeat(n * 40_000) } }))
   await server.post('publish', JSON.stringify({ messages }))
@@ -81,13 +82,13 @@ test('subscribers of both encodings get each message of a broadcast in their own
 })
 
 test('map subscriptions and map publishes are not available', async (t) => {
-  const client = await PlainClient.connect(t, (await StreamingNode.set(t)).url)
+  const client = await PlainClient.connect(t, new NodeClient(t, await startNode(t)).url)
   t.match(await client.call({ subscribe: { channel: 'a', type: 1 } }), { error: { code: 108 } })
   t.match(await client.call({ publish: { channel: 'a', type: 1, data: {} } }), { error: { code: 108 } })
 })
 
 test('a second subscribe replaces the first, and a connection has a limit of subscriptions', async (t) => {
-  const server = await StreamingNode.set(t, { limits: { http: { subscriptionsPerConnection: 2 } } })
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { subscriptionsPerConnection: 2 } } }))
   const client = await PlainClient.connect(t, server.url)
   for (const channel of ['a', 'a', 'b']) t.match(await client.call({ subscribe: { channel } }), { subscribe: Object })
   t.match(await client.call({ subscribe: { channel: 'c' } }), { error: { code: 107, message: /at most 2 subscr/ } })

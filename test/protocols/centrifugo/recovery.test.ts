@@ -2,13 +2,13 @@ import { test } from 'tap'
 import { formatCursor } from '../../../src/core/log/cursor.js'
 import { computeOffset, readBacklog, recover } from '../../../src/protocols/centrifugo/recovery.js'
 import { encodings, PlainClient, Sdk } from '../../support/centrifugo.js'
-import { StreamingNode } from '../../support/streaming-node.js'
-import { poll, publish, startNodes } from '../../support/test-nodes.js'
+import { NodeClient } from '../../support/node-client.js'
+import { poll, publish, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 const range = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, i) => from + i)
 
-const publishAll = async (server: StreamingNode, numbers: readonly number[], text = ''): Promise<void> => {
+const publishAll = async (server: NodeClient, numbers: readonly number[], text = ''): Promise<void> => {
   const messages = numbers.map((n) => ({ channel: 'a', message: { n, text } }))
   await (await server.post('publish', JSON.stringify({ messages }))).text()
 }
@@ -18,7 +18,7 @@ const quickHeartbeats = { heartbeatIntervalMs: 400, streamCheckMs: 20 }
 
 for (const encoding of encodings)
   test(`${encoding}: a client that returns gets what it has missed, once and in order`, async (t) => {
-    const server = await StreamingNode.set(t)
+    const server = new NodeClient(t, await startNode(t))
     const sdk = new Sdk(t, server.url, encoding)
     const subscription = await sdk.subscribe('a')
     let count = 0
@@ -58,7 +58,7 @@ test('beyond a limit or an eviction, a client is told recovered: false, and cont
   ] as const
   for (const [name, options, missed, size, recovered] of cases)
     for (const received of [0, 1]) {
-      const server = await StreamingNode.set(t, { ...options, limits })
+      const server = new NodeClient(t, await startNode(t, { ...options, limits }))
       const sdk = new Sdk(t, server.url)
       const subscription = await sdk.subscribe('a')
       if (received > 0) await publishAll(server, [-1])
@@ -74,7 +74,7 @@ test('beyond a limit or an eviction, a client is told recovered: false, and cont
 })
 
 test('a position of another cluster, or of Centrifugo, is not recovered', async (t) => {
-  const [old, server] = [await StreamingNode.set(t), await StreamingNode.set(t)]
+  const [old, server] = [new NodeClient(t, await startNode(t)), new NodeClient(t, await startNode(t))]
   const id = await old.publish('a', {})
   await server.publish('a', {})
   const client = await PlainClient.connect(t, server.url)
@@ -120,7 +120,7 @@ test('a search is bounded on a channel that grows faster than it is read, and wa
 })
 
 test('an epoch may be any start position of the native API', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const id = await server.publish('a', { n: 0 })
   await publishAll(server, [1, 2])
   const starts = { '': [0, 1, 2], earliest: [0, 1, 2], last: [2], 'last:2': [1, 2], [id]: [1, 2] }
@@ -133,7 +133,7 @@ test('an epoch may be any start position of the native API', async (t) => {
 })
 
 test('a client whose last value was replaced is told recovered: false, and gets the current value', async (t) => {
-  const server = await StreamingNode.set(t, { channelRetention: ['a=newest:1h'] })
+  const server = new NodeClient(t, await startNode(t, { channelRetention: ['a=newest:1h'] }))
   await server.publish('a', { n: 0 })
   const sdk = new Sdk(t, server.url)
   const subscription = await sdk.subscribe('a', { since: { epoch: 'last', offset: 0 } })
@@ -147,7 +147,7 @@ test('a client whose last value was replaced is told recovered: false, and gets 
 
 for (const arrival of ['live', 'in the subscribe reply'])
   test(`a client recovers on an unchanged last value that arrived ${arrival}`, async (t) => {
-    const server = await StreamingNode.set(t, { channelRetention: ['a=newest:1h', 'b=newest:1h'] })
+    const server = new NodeClient(t, await startNode(t, { channelRetention: ['a=newest:1h', 'b=newest:1h'] }))
     if (arrival !== 'live') await server.publish('a', { n: 0 })
     const sdk = new Sdk(t, server.url)
     const subscription = await sdk.subscribe('a', { since: { epoch: 'last', offset: 0 } })
@@ -162,7 +162,7 @@ for (const arrival of ['live', 'in the subscribe reply'])
   })
 
 test('an SDK with getState reloads its state when it cannot recover', async (t) => {
-  const server = await StreamingNode.set(t, { retentionCount: 2 })
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 2 }))
   let loads = 0
   const getState = async () => {
     loads++
@@ -178,7 +178,7 @@ test('an SDK with getState reloads its state when it cannot recover', async (t) 
 })
 
 test('a gap in a live subscription leads to recovered: false', async (t) => {
-  const server = await StreamingNode.set(t, { retentionCount: 2 })
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 2 }))
   const subscription = await new Sdk(t, server.url).subscribe('a')
   // A channel cannot retain this batch, so it loses messages before they are delivered.
   await publishAll(server, range(0, 5))
@@ -189,7 +189,10 @@ test('a gap in a live subscription leads to recovered: false', async (t) => {
 })
 
 test('a quiet subscription is renewed, so it recovers after its last message has been evicted', async (t) => {
-  const server = await StreamingNode.set(t, { channelRetention: ['a=1000:1s'], limits: { http: quickHeartbeats } })
+  const server = new NodeClient(
+    t,
+    await startNode(t, { channelRetention: ['a=1000:1s'], limits: { http: quickHeartbeats } }),
+  )
   const sdk = new Sdk(t, server.url)
   const subscription = await sdk.subscribe('a')
   // The message expires immediately, so the renewal cannot depend on finding it.
@@ -204,7 +207,10 @@ test('a quiet subscription is renewed, so it recovers after its last message has
 })
 
 test('a position is not renewed before it is due, nor if nothing has happened', async (t) => {
-  const server = await StreamingNode.set(t, { channelRetention: ['idle=1000:1s'], limits: { http: quickHeartbeats } })
+  const server = new NodeClient(
+    t,
+    await startNode(t, { channelRetention: ['idle=1000:1s'], limits: { http: quickHeartbeats } }),
+  )
   const client = await PlainClient.connect(t, server.url)
   client.replies.each((reply) => Object.keys(reply).length === 0 && client.socket.send('{}'))
   await client.call({ subscribe: { channel: 'quiet' } })
@@ -221,7 +227,7 @@ test('a position is not renewed before it is due, nor if nothing has happened', 
 })
 
 test('a client that ignores the request to subscribe again is made to reconnect, and others are not', async (t) => {
-  const server = await StreamingNode.set(t, { retentionCount: 2, limits: { http: { resubscribeMs: 2000 } } })
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 2, limits: { http: { resubscribeMs: 2000 } } }))
   const obeying = await PlainClient.connect(t, server.url)
   const ignoring = await PlainClient.connect(t, server.url)
   const subscribe = { channel: 'a' }

@@ -7,8 +7,6 @@ import { agreed, poll, publish, secret } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { type Item, type Reading, type Transport, transports } from './transports.js'
 
-const timeout = 180_000
-
 // Tryton's clients start with recent messages, which a busy machine makes old.
 const roomy = { limits: { http: { firstPollWindowMs: 600_000 } } }
 
@@ -56,7 +54,7 @@ export const delivers = (ground: Ground): void => {
     ground.alone(t, { ...options, limits: { ...limits, http: { ...roomy.limits.http, ...limits?.http } } })
 
   for (const transport of transports) {
-    test(transport.name, { timeout }, async (t) => {
+    test(transport.name, async (t) => {
       await t.test('history, then what comes, with no hole between', async (t) => {
         const [one, two] = (await ground.startNodes(t, 2, roomy)) as [NodeRuntime, NodeRuntime]
         const total = 60
@@ -220,7 +218,7 @@ export const delivers = (ground: Ground): void => {
     })
   }
 
-  test('from transport to transport and node to node, each message once and in order', { timeout }, async (t) => {
+  test('from transport to transport and node to node, each message once and in order', async (t) => {
     const nodes = await ground.startNodes(t, 3, roomy)
     const total = 120
     let published = 0

@@ -17,7 +17,7 @@ interface Page {
 }
 
 const post = async (node: NodeRuntime, action: string, body: object) => {
-  const { status, text } = await ask(node.url, 'POST', `/main/bus/${action}`, body, 30_000)
+  const { status, text } = await ask(node.url, 'POST', `/main/bus/${action}`, body)
   if (status !== 200) throw new Error(`${action}: ${text}`)
   return JSON.parse(text)
 }
@@ -78,7 +78,7 @@ export const hasFeatures = (ground: Ground): void => {
     for (let n = 0; n < 5; n++) await send(node, ['answer'], n)
     await ground.forget(node, 2)
     const read = () => readAll(node, { channels: ['answer'], cursor: 'earliest', limit: 1 })
-    await until('the log has dropped them', async () => (await read()).gaps.length > 0, 30_000)
+    await until('the log has dropped them', async () => (await read()).gaps.length > 0)
     t.match(await read(), { numbers: [3, 4], gaps: { length: 1, 0: 0 } })
     await send(node, ['new'])
     t.strictSame((await readAll(node, { channels: ['new'], cursor: 'earliest' })).gaps, [], 'other channels are whole')
@@ -154,10 +154,10 @@ export const hasFeatures = (ground: Ground): void => {
       const { messages } = await poll(nodes[0], { channels })
       return messages[0]?.message['count'] === count ? messages[0].message : undefined
     }
-    const both = await until('both are listed', () => listed(2), 30_000)
+    const both = await until('both are listed', () => listed(2))
     t.strictSame(both['members'], [{ id: 'ann', info: { mood: 'fröhlich' } }, { id: 'bø' }])
     present.pop()
-    t.match(await until('one has left', () => listed(1), 30_000), { members: [{ id: 'ann' }], left: ['bø'] })
+    t.match(await until('one has left', () => listed(1)), { members: [{ id: 'ann' }], left: ['bø'] })
     const all = await poll(nodes[1], { patterns: ['*'], cursor: 'earliest' })
     t.strictSame(
       all.messages.map(({ channel }) => channel),
@@ -174,7 +174,7 @@ export const hasFeatures = (ground: Ground): void => {
       return bus.presence('desk', i === 0 ? {} : { member: 'ann' })
     }) as [Presence, Presence, Presence]
     const shows = (members: readonly object[]) =>
-      until(JSON.stringify(members), () => isDeepStrictEqual(watcher.members, members), 60_000)
+      until(JSON.stringify(members), () => isDeepStrictEqual(watcher.members, members))
     await Promise.all([first.ready, second.ready])
     await first.update({ status: 'wach' })
     await shows([{ id: 'ann', state: { status: 'wach' } }])

@@ -1,6 +1,6 @@
 import type { NodeRuntime } from '../../../src/node/node.js'
+import { portOf } from '../../support/node-client.js'
 import { EventReader, Inbox, SocketReader } from '../../support/stream-clients.js'
-import { portOf } from '../../support/streaming-node.js'
 
 /** What a reader gets, in one form for all transports. */
 export type Item =

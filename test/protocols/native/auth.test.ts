@@ -1,5 +1,6 @@
 import { type Test, test } from 'tap'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { NodeClient } from '../../support/node-client.js'
+import { startNode } from '../../support/test-nodes.js'
 import { FakeTrytond } from '../tryton/fake-trytond.js'
 
 const key = 'k'.repeat(64)
@@ -9,16 +10,19 @@ const cookie = { cookie: `tryton_session=admin:5:${key}` }
 const bearer = { authorization: `Bearer ${token}` }
 
 /** A node that checks every session with trytond, again and again. */
-const scene = async (t: Test): Promise<{ server: StreamingNode; trytond: FakeTrytond }> => {
+const scene = async (t: Test): Promise<{ server: NodeClient; trytond: FakeTrytond }> => {
   const trytond = await FakeTrytond.start(t)
   trytond.sessions.add(`5:${key}`)
-  const server = await StreamingNode.set(t, {
-    auth: `trytond=${trytond.url}`,
-    authCacheTtl: 0.1,
-    apiKey: token,
-    // The fake trytond shares this process, so on a busy machine a check would time out and end a stream too early.
-    limits: { auth: { authTimeout: 3600 } },
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      auth: `trytond=${trytond.url}`,
+      authCacheTtl: 0.1,
+      apiKey: token,
+      // The fake trytond shares this process, so on a busy machine a check would time out and end a stream too early.
+      limits: { auth: { authTimeout: 3600 } },
+    }),
+  )
   return { server, trytond }
 }
 

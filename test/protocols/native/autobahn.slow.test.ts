@@ -1,6 +1,7 @@
 import { test } from 'tap'
+import { NodeClient } from '../../support/node-client.js'
 import { closing, frame, RawSocket } from '../../support/raw-socket.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { startNode } from '../../support/test-nodes.js'
 
 /**
  * The cases of the Autobahn test suite (fuzzingclient) that concern a server, under its numbers. The suite expects an
@@ -185,8 +186,11 @@ const sizes: readonly Case[] = [
 ]
 
 for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, sizes })) {
-  test(`Autobahn: ${title}`, { timeout: 120_000 }, async (t) => {
-    const server = await StreamingNode.set(t, { limits: { http: { frameBytes: 2 ** 21, fragmentsMax: 100 } } })
+  test(`Autobahn: ${title}`, async (t) => {
+    const server = new NodeClient(
+      t,
+      await startNode(t, { limits: { http: { frameBytes: 2 ** 21, fragmentsMax: 100 } } }),
+    )
     for (const [name, bytes, expected] of cases) {
       const whole = Buffer.concat(bytes)
       await t.test(name, async (t) => {

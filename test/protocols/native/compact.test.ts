@@ -116,7 +116,7 @@ test('applications see the events of plain frames on every transport, with gaps,
     await Promise.all(Array.from({ length: 30 }, publish))
     if (round % 2 === 1) proxy.cut()
     const { id } = await prng.pick(publishers).publish('a:1', { round })
-    await until('all have the round', () => seen.flat().every((events) => events.at(-1)?.id === id), 60_000)
+    await until('all have the round', () => seen.flat().every((events) => events.at(-1)?.id === id))
   }
   const subscriptions = selections.map((selection, subscription) => ({ ...selection, subscription, from }))
   const headers = { 'content-type': 'application/json' }

@@ -3,14 +3,15 @@ import { EventSource } from 'eventsource'
 import { test } from 'tap'
 import { bearer, mint, secret } from '../../support/auth-server.js'
 import { compare } from '../../support/compare.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { NodeClient } from '../../support/node-client.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 const codeOf = async (response: Response): Promise<string> =>
   ((await response.json()) as { error: { code: string } }).error.code
 
 test('a position comes first, then the messages', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const reader = server.events('channel=a&channel=b')
   const position = await reader.events.nth(0)
   t.equal(position.type, 'position')
@@ -28,7 +29,7 @@ test('a position comes first, then the messages', async (t) => {
 })
 
 test('the id ends its event: clients that remember it at once come back for an event that broke off', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   await server.publish('a', { n: 1 })
   const last = await server.publish('a', { n: 2 })
   const response = await fetch(`${server.node.url}/main/bus/events?channel=a&from=earliest`)
@@ -43,7 +44,7 @@ test('the id ends its event: clients that remember it at once come back for an e
 })
 
 test('continues from any cursor; the header has priority over the query', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const ids: string[] = []
   for (let n = 0; n < 5; n++) ids.push(await server.publish('a', { n }))
   const whole = await server.events('channel=a&from=earliest').events.first(6)
@@ -65,7 +66,7 @@ test('continues from any cursor; the header has priority over the query', async 
 })
 
 test('the last event id may stand in the query, as common polyfills write it', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const ids: string[] = []
   for (let n = 0; n < 4; n++) ids.push(await server.publish('a', { n }))
   const [first = '', second = '', third = '', fourth = ''] = ids
@@ -90,7 +91,10 @@ test('the last event id may stand in the query, as common polyfills write it', a
 })
 
 test('a heartbeat is no message, not even an empty one', async (t) => {
-  const server = await StreamingNode.set(t, { limits: { http: { heartbeatIntervalMs: 100, streamCheckMs: 20 } } })
+  const server = new NodeClient(
+    t,
+    await startNode(t, { limits: { http: { heartbeatIntervalMs: 100, streamCheckMs: 20 } } }),
+  )
   for (const version of ['1.1', '1.0']) {
     const reader = server.events('channel=a', [], version)
     await reader.comments.first(2)
@@ -104,7 +108,7 @@ test('a heartbeat is no message, not even an empty one', async (t) => {
 })
 
 test('HTTP/1.0, and clients that ask for a closed connection, get it without chunks', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const readers = [server.events('channel=a', [], '1.0'), server.events('channel=a', ['Connection: close'])]
   for (const reader of readers) await reader.events.first(1)
   await server.publish('a', { n: 1 })
@@ -115,14 +119,14 @@ test('HTTP/1.0, and clients that ask for a closed connection, get it without chu
 })
 
 test('HEAD has the headers of GET', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const response = await fetch(`${server.node.url}/main/bus/events?channel=a`, { method: 'HEAD' })
   t.equal(response.status, 200)
   t.equal(response.headers.get('content-type'), 'text/event-stream; charset=utf-8')
 })
 
 test('errors before the start of a stream are normal answers', async (t) => {
-  const server = await StreamingNode.set(t, { maxStreamingConnections: 1 })
+  const server = new NodeClient(t, await startNode(t, { maxStreamingConnections: 1 }))
   const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`)
   t.equal(bad.status, 400)
   t.equal(await codeOf(bad), 'bad_cursor')
@@ -133,7 +137,7 @@ test('errors before the start of a stream are normal answers', async (t) => {
 })
 
 test('requests behind a stream are not read', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const reader = server.events('channel=a')
   await reader.events.first(1)
   const requests = await server.count('http_requests')
@@ -147,19 +151,15 @@ test('requests behind a stream are not read', async (t) => {
 
 test('a stream that has ended is closed even if its client does not close it', async (t) => {
   const limits = { http: { checkMs: 50, streamCheckMs: 50, lingerMs: 50 } }
-  const server = await StreamingNode.set(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0, limits })
+  const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0, limits }))
   const reader = server.events('channel=a', [bearer(await mint({ subscribe: ['a'] }, { expires: 3 }))], '1.1', true)
   await reader.events.find(({ type }) => type === 'end')
   const admin = await mint({ admin: true })
-  await until(
-    'only this request is connected',
-    async () => (await server.count('http_connections', admin)) === 1,
-    30_000,
-  )
+  await until('only this request is connected', async () => (await server.count('http_connections', admin)) === 1)
 })
 
 test('a closed stream leaves nothing behind', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const readers = Array.from({ length: 3 }, () => server.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
   t.equal(await server.count('streams'), 3)
@@ -170,7 +170,7 @@ test('a closed stream leaves nothing behind', async (t) => {
 })
 
 test('a stopping node ends the stream with a retry time', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const reader = server.events('channel=a')
   await reader.events.first(1)
   await server.node.close()
@@ -183,7 +183,7 @@ test('a stopping node ends the stream with a retry time', async (t) => {
 })
 
 test('a stopping node ends its streams a few at a time, so the other nodes can accept their clients', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const readers = Array.from({ length: 60 }, () => server.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
   let open = readers.length
@@ -196,7 +196,7 @@ test('a stopping node ends its streams a few at a time, so the other nodes can a
 })
 
 test('an EventSource reconnects after a temporary refusal', async (t) => {
-  const server = await StreamingNode.set(t, { maxStreamingConnections: 1, limits: { http: { retryMs: 0 } } })
+  const server = new NodeClient(t, await startNode(t, { maxStreamingConnections: 1, limits: { http: { retryMs: 0 } } }))
   const other = server.events('channel=a')
   await other.events.first(1)
   const source = new EventSource(`${server.node.url}/main/bus/events?channel=a`)
@@ -212,7 +212,7 @@ test('an EventSource reconnects after a temporary refusal', async (t) => {
 })
 
 test('a final refusal stays an error, also for an EventSource', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const headers = { Accept: 'text/event-stream' }
   const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`, { headers })
   t.equal(bad.status, 400)
@@ -220,7 +220,7 @@ test('a final refusal stays an error, also for an EventSource', async (t) => {
 })
 
 test('a client that closes its sending side and does not read is disconnected', async (t) => {
-  const server = await StreamingNode.set(t, { limits: { http: { lingerMs: 20 } } })
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { lingerMs: 20 } } }))
   const socket = connect({ port: server.port, host: '127.0.0.1' }).on('error', () => {})
   t.teardown(() => socket.destroy())
   socket.write('GET /main/bus/events?channel=a HTTP/1.1\r\nHost: h\r\n\r\n')
@@ -232,7 +232,7 @@ test('a client that closes its sending side and does not read is disconnected', 
 })
 
 test('with resumes=1, an EventSource gets a 503 as a status, but not a 429, which no proxy would repeat', async (t) => {
-  const server = await StreamingNode.set(t, { maxStreamingConnections: 1, publishRate: 1, publishBurst: 1 })
+  const server = new NodeClient(t, await startNode(t, { maxStreamingConnections: 1, publishRate: 1, publishBurst: 1 }))
   const open = (query: string): Promise<Response> =>
     fetch(`${server.url}/main/bus/events?resumes=1&${query}`, { headers: { Accept: 'text/event-stream' } })
   await server.events('channel=a').events.first(1)

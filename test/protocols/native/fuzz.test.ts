@@ -2,9 +2,10 @@ import { test } from 'tap'
 import type { Prng } from '../../../src/verify/prng.js'
 import { fuzz, must } from '../../support/fuzz.js'
 import { mutated, pieces } from '../../support/mutate.js'
+import { NodeClient } from '../../support/node-client.js'
 import { closing, type Frame, frame, RawSocket } from '../../support/raw-socket.js'
 import type { JsonFrame, SocketReader } from '../../support/stream-clients.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 const opcode = { text: 1, close: 8, ping: 9, pong: 10 } as const
@@ -118,7 +119,7 @@ class Quiet {
   #count = 0
 
   constructor(
-    readonly server: StreamingNode,
+    readonly server: NodeClient,
     readonly reader: SocketReader,
   ) {}
 
@@ -133,17 +134,20 @@ class Quiet {
   }
 }
 
-const quietOn = async (server: StreamingNode): Promise<Quiet> => {
+const quietOn = async (server: NodeClient): Promise<Quiet> => {
   const reader = server.socket('?channel=quiet&from=now')
   await reader.frames.first(1)
   return new Quiet(server, reader)
 }
 
 test('any input on a WebSocket is answered in order or closes it with the right code', async (t) => {
-  const server = await StreamingNode.set(t, {
-    retentionCount: 20,
-    limits: { http: { frameBytes: 65_536, fragmentsMax: 100, reportMs: 0 }, peer: { reportMs: 0 } },
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      retentionCount: 20,
+      limits: { http: { frameBytes: 65_536, fragmentsMax: 100, reportMs: 0 }, peer: { reportMs: 0 } },
+    }),
+  )
   const quiet = await quietOn(server)
   let closed = 0
   await fuzz(t, { short: 200, long: 1700 }, async (prng, n) => {
@@ -193,7 +197,7 @@ const planOf = (prng: Prng, name: string): Plan => {
 }
 
 /** Sends the requests in pieces and checks the answers. */
-const converse = async (server: StreamingNode, prng: Prng, name: string): Promise<void> => {
+const converse = async (server: NodeClient, prng: Prng, name: string): Promise<void> => {
   const { texts, published, ids } = planOf(prng, name)
   const bytes = Buffer.concat(texts.map((text) => framed(text, prng)))
   const socket = new RawSocket(server.port)
@@ -213,7 +217,7 @@ const converse = async (server: StreamingNode, prng: Prng, name: string): Promis
 }
 
 test('valid requests in any pieces are each answered once, and their messages arrive once', async (t) => {
-  const server = await StreamingNode.set(t, { retentionCount: 20, maxChannels: 1_000_000 })
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 20, maxChannels: 1_000_000 }))
   const quiet = await quietOn(server)
   await fuzz(t, { short: 15, long: 100 }, async (prng, n) => {
     const many = Array.from({ length: 12 }, (_, i) => converse(server, prng.fork(i), `${n} ${i}`))

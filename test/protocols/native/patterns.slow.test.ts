@@ -2,13 +2,14 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
 import { signToken } from '../../../src/auth/sign-token.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { NodeClient } from '../../support/node-client.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 const numbered = (count: number, prefix: string): string[] => Array.from({ length: count }, (_, i) => prefix + i)
 
 test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const room = { channels: ['presence:a'] }
   const cases: readonly (readonly [action: string, body: object, rule: RegExp])[] = [
     ['poll', { patterns: numbered(33, 'a') }, /at most 32 patterns/],
@@ -44,7 +45,7 @@ test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
 test('patterns, presence and each channel of a message need their rights', async (t) => {
   const [secret, jwtSecretFile] = ['a secret that only the tests know, and long', join(t.testdir(), 'secret')]
   writeFileSync(jwtSecretFile, secret)
-  const { node } = await StreamingNode.set(t, { auth: 'jwt', jwtSecretFile })
+  const { node } = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecretFile }))
   const ask = async (claims: object, action: string, body: object): Promise<Response> => {
     const authorization = `Bearer ${await signToken({ sub: 'ann', ...claims }, secret)}`
     const headers = { authorization, 'content-type': 'application/json' }
@@ -75,11 +76,11 @@ test('patterns, presence and each channel of a message need their rights', async
     t.equal((await ask(claims, action, body)).status, status, JSON.stringify([claims, body]))
   const list = async () =>
     /"members":(.*),"joined"/.exec(await (await ask(member, 'poll', { channels: room.channels })).text())?.[1]
-  t.equal(await until('Ann is listed', list, 30_000), '[{"id":"ann","info":{"name":"Ann"}}]')
+  t.equal(await until('Ann is listed', list), '[{"id":"ann","info":{"name":"Ann"}}]')
 })
 
 test('a socket adds and removes patterns, and gets the list of a room that it adds', async (t) => {
-  const server = await StreamingNode.set(t, { presenceGrace: 0.5 })
+  const server = new NodeClient(t, await startNode(t, { presenceGrace: 0.5 }))
   const ann = server.events(`channel=presence:a&member=ann&info=${encodeURIComponent('{"x":1}')}`)
   await ann.events.find(({ data }) => data.includes('"members":[{"id":"ann","info":{"x":1}}]'))
   const client = server.socket('?channel=a')
@@ -95,7 +96,7 @@ test('a socket adds and removes patterns, and gets the list of a room that it ad
 })
 
 test('a member must show that it is there: its poll and its event stream end', async (t) => {
-  const server = await StreamingNode.set(t, { presenceTimeout: 2, heartbeatInterval: 2 })
+  const server = new NodeClient(t, await startNode(t, { presenceTimeout: 2, heartbeatInterval: 2 }))
   const poll = server.post('poll', '{"channels":["presence:b"],"member":"bo","cursor":"last","timeout":300}')
   const { cursor } = JSON.parse(await (await poll).text())
   const next = await server.post(
@@ -109,7 +110,7 @@ test('a member must show that it is there: its poll and its event stream end', a
 })
 
 test('joining a room counts towards the publish rate, and a renewal or a reconnect does not', async (t) => {
-  const server = await StreamingNode.set(t, { publishRate: 1, publishBurst: 20 })
+  const server = new NodeClient(t, await startNode(t, { publishRate: 1, publishBurst: 20 }))
   const join = async (from: number): Promise<number> => {
     const channels = Array.from({ length: 20 }, (_, i) => `presence:${from + i}`)
     return (await server.post('poll', JSON.stringify({ channels, member: 'bo', timeout: 0 }))).status
@@ -121,7 +122,7 @@ test('joining a room counts towards the publish rate, and a renewal or a reconne
 })
 
 test('a poll of many subscriptions keeps a message whose large fan-out is still under way', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const subscriptions = [...new Array(600).fill('news'), 'mine'].map((name, i) => ({
     subscription: i,
     channels: [name],

@@ -1,5 +1,4 @@
 import type { IncomingHttpHeaders } from 'node:http'
-import fc from 'fast-check'
 import { test } from 'tap'
 import { detachBlock } from '../../../src/core/log/block.js'
 import type { NewMessage } from '../../../src/core/log/record.js'
@@ -8,6 +7,7 @@ import type { Route } from '../../../src/http/request.js'
 import { publish } from '../../../src/protocols/native/publish.js'
 import { notify } from '../../../src/protocols/tryton/routes.js'
 import { BusError } from '../../../src/shared/errors.js'
+import { fc } from '../../support/seed.js'
 import { messageText } from '../../support/single-node.js'
 import { commandOf } from './actions.js'
 

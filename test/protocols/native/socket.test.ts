@@ -1,14 +1,15 @@
 import { once } from 'node:events'
 import { test } from 'tap'
 import { Streams } from '../../../src/http/stream.js'
+import { NodeClient } from '../../support/node-client.js'
 import { frame, RawSocket } from '../../support/raw-socket.js'
 import { SocketReader } from '../../support/stream-clients.js'
-import { StreamingNode } from '../../support/streaming-node.js'
+import { startNode } from '../../support/test-nodes.js'
 import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
 
 test('subscriptions are answered by their number, and publishes by their id', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const client = server.socket()
   await client.send({ type: 'subscribe', subscription: 1, channels: ['a'] })
   t.match(await client.frames.nth(0), { type: 'subscribed', subscription: 1, cursor: /^1\./ })
@@ -28,7 +29,7 @@ test('subscriptions are answered by their number, and publishes by their id', as
 })
 
 test('the channels may stand in the target', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const id = await server.publish('a', { n: 0 })
   const client = server.socket('?channel=a&from=earliest', { protocols: [] })
   t.strictSame(await client.frames.nth(0), { type: 'subscribed', channels: ['a'], cursor: 'earliest' })
@@ -36,7 +37,7 @@ test('the channels may stand in the target', async (t) => {
 })
 
 test('a refused request changes nothing, and closes nothing', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const client = server.socket()
   const refused: readonly (readonly [request: object, code: string])[] = [
     [{ type: 'subscribe', channels: ['a'], from: 'nonsense' }, 'bad_cursor'],
@@ -56,7 +57,7 @@ test('a refused request changes nothing, and closes nothing', async (t) => {
 })
 
 test('an invalid request closes the socket', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   for (const frame of [
     '',
     '{',
@@ -79,7 +80,7 @@ test('an invalid request closes the socket', async (t) => {
 })
 
 test('after a protocol error, the server sends nothing but the close', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const client = new RawSocket(server.port)
   t.teardown(() => client.close())
   client.write(frame(1, '{"type":"subscribe","subscription":1,"channels":["a"]}'))
@@ -94,7 +95,10 @@ test('after a protocol error, the server sends nothing but the close', async (t)
 })
 
 test('a refused client gets an HTTP error before the upgrade', async (t) => {
-  const server = await StreamingNode.set(t, { corsOrigin: ['https://example.org'], maxStreamingConnections: 1 })
+  const server = new NodeClient(
+    t,
+    await startNode(t, { corsOrigin: ['https://example.org'], maxStreamingConnections: 1 }),
+  )
   t.equal(await server.socket('', { headers: { origin: 'https://evil.example' } }).refused, 403)
   t.equal(await server.socket('?channel=').refused, 400)
   const friend = server.socket('', { headers: { origin: 'https://example.org' } })
@@ -104,14 +108,14 @@ test('a refused client gets an HTTP error before the upgrade', async (t) => {
 })
 
 test('a page of the node itself may connect', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   await server.socket('', { headers: { origin: server.node.url } }).opened
 })
 
 test('the origin of a page is its own however proxies write the host', async (t) => {
   const allowHost = ['*']
-  const plain = await StreamingNode.set(t, { allowHost })
-  const trusting = await StreamingNode.set(t, { allowHost, trustProxy: ['127.0.0.1'] })
+  const plain = new NodeClient(t, await startNode(t, { allowHost }))
+  const trusting = new NodeClient(t, await startNode(t, { allowHost, trustProxy: ['127.0.0.1'] }))
   const same: readonly (readonly [origin: string, host: string])[] = [
     ['https://name.example', 'name.example:443'],
     ['http://name.example', 'name.example:80'],
@@ -150,7 +154,7 @@ test('the origin of a page is its own however proxies write the host', async (t)
 })
 
 test('a node that stops closes with 1001', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const client = server.socket('?channel=a')
   await client.frames.first(1)
   const idle = server.socket()
@@ -161,9 +165,12 @@ test('a node that stops closes with 1001', async (t) => {
 })
 
 test('limits of a socket', async (t) => {
-  const server = await StreamingNode.set(t, {
-    limits: { http: { channelsPerRequest: 2, pipelineMax: 1, inboundBytes: 2 ** 23, frameBytes: 2 ** 24 } },
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      limits: { http: { channelsPerRequest: 2, pipelineMax: 1, inboundBytes: 2 ** 23, frameBytes: 2 ** 24 } },
+    }),
+  )
   const client = server.socket('?channel=a')
   await client.frames.first(1)
   await client.send({ type: 'subscribe', subscription: 1, channels: ['a', 'b', 'c'] })
@@ -229,7 +236,7 @@ test('a WebSocket without channels has a whole heartbeat for its pong', async (t
 })
 
 test('the next frame waits until a pong is sent, so pongs never pile up', async (t) => {
-  const server = await StreamingNode.set(t, { limits: { http: { turnMs: 1000 } } })
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { turnMs: 1000 } } }))
   const socket = new RawSocket(server.port)
   t.teardown(() => socket.close())
   socket.write(Buffer.concat(Array.from({ length: 500 }, (_, n) => frame(9, String(n)))))

@@ -1,9 +1,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { test } from 'tap'
 import { signToken } from '../../../src/index.js'
+import { NodeClient } from '../../support/node-client.js'
 import { ask } from '../../support/request.js'
 import type { JsonFrame, SocketReader } from '../../support/stream-clients.js'
-import { StreamingNode } from '../../support/streaming-node.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
@@ -12,14 +12,14 @@ const withTokens = { auth: 'jwt', jwtSecret, jwtLeeway: 0 } as const
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
-const pollOf = async (server: StreamingNode, request: object): Promise<readonly JsonFrame[]> =>
+const pollOf = async (server: NodeClient, request: object): Promise<readonly JsonFrame[]> =>
   ((await (await server.post('poll', JSON.stringify(request))).json()) as { frames: JsonFrame[] }).frames
 
 const frameOf = (socket: SocketReader, type: string, subscription?: number): Promise<JsonFrame> =>
   socket.frames.find((frame) => frame.type === type && frame['subscription'] === subscription)
 
 test('a socket has subscriptions with a position each', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const old = await server.publish('a', { n: 1 })
   const socket = server.socket()
   await socket.send({ type: 'subscribe', subscription: 1, channels: ['a'], from: 'earliest' })
@@ -37,7 +37,7 @@ test('a socket has subscriptions with a position each', async (t) => {
 })
 
 test('a poll waits for any of its subscriptions, and gives each a cursor', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   const from = await server.publish('a', {})
   const subscriptions = ['a', 'b'].map((channel, subscription) => ({ subscription, channels: [channel], from }))
   const waiting = pollOf(server, { subscriptions })
@@ -53,7 +53,7 @@ test('a poll waits for any of its subscriptions, and gives each a cursor', async
 })
 
 test('a subscription from earliest goes on after others have filled the socket', async (t) => {
-  const server = await StreamingNode.set(t)
+  const server = new NodeClient(t, await startNode(t))
   await server.publish('a', { text: 'x'.repeat(900_000) })
   const subscriptions = numbers(30).map((subscription) => ({ subscription, channels: ['a'], from: 'earliest' }))
   const response = await server.post('events', JSON.stringify({ subscriptions }))
@@ -68,9 +68,12 @@ test('a subscription from earliest goes on after others have filled the socket',
 })
 
 test('a connection has limits of subscriptions and channels', async (t) => {
-  const server = await StreamingNode.set(t, {
-    limits: { http: { subscriptionsPerConnection: 2, channelsPerConnection: 3 } },
-  })
+  const server = new NodeClient(
+    t,
+    await startNode(t, {
+      limits: { http: { subscriptionsPerConnection: 2, channelsPerConnection: 3 } },
+    }),
+  )
   const typesOf = async (...all: string[][]): Promise<string[]> => {
     const subscriptions = all.map((channels, subscription) => ({ subscription, channels }))
     const frames = await pollOf(server, { subscriptions, timeout: 0 })
@@ -81,7 +84,7 @@ test('a connection has limits of subscriptions and channels', async (t) => {
 })
 
 test('a socket takes a new token of the same user, with its rights and its expiry', async (t) => {
-  const server = await StreamingNode.set(t, withTokens)
+  const server = new NodeClient(t, await startNode(t, withTokens))
   const tokenFor = (sub: string, subscribe: string[], expiresIn = 60) =>
     signToken({ sub, subscribe }, jwtSecret, { expiresIn })
   const first = Buffer.from(await tokenFor('ann', ['a', 'b'])).toString('base64url')
@@ -100,7 +103,7 @@ test('a socket takes a new token of the same user, with its rights and its expir
 })
 
 test('other work runs while a new token is checked against many subscriptions', async (t) => {
-  const server = await StreamingNode.set(t, withTokens)
+  const server = new NodeClient(t, await startNode(t, withTokens))
   const authorization = `Bearer ${await signToken({ subscribe: 'a' }, jwtSecret)}`
   const socket = server.socket('', { headers: { authorization } })
   const subscribers = (): unknown => server.node.status().gauges['subscribers']
@@ -136,7 +139,7 @@ test('a user learns the addresses of nodes only by using one of them', async (t)
 })
 
 test('a socket that pauses between two pages of history resumes without a gap', async (t) => {
-  const server = await StreamingNode.set(t, { retentionCount: 5 })
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 5 }))
   const channels = ['quiet', 'busy']
   for (const n of numbers(5)) await server.publish('quiet', { n, text: 'x'.repeat(30_000) })
   for (const n of numbers(6)) await server.publish('busy', { n })

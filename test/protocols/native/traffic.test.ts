@@ -7,9 +7,9 @@ import { nativeItemFields, publishFields } from '../../../src/protocols/native/p
 import { wantedFields } from '../../../src/protocols/native/subscriptions.js'
 import { notifyFields, trytonFields } from '../../../src/protocols/tryton/routes.js'
 import { errorTable } from '../../../src/shared/errors.js'
+import { NodeClient } from '../../support/node-client.js'
 import { readText } from '../../support/paths.js'
 import { ask } from '../../support/request.js'
-import { StreamingNode } from '../../support/streaming-node.js'
 import { startNode } from '../../support/test-nodes.js'
 
 interface Part {
@@ -79,7 +79,7 @@ test('the answers to an operator are as described', async (t) => {
     '/history?channel=a': 'HistoryPage',
   }
   for (const [path, name] of Object.entries(schemas)) {
-    const { text } = await ask(node.url, 'GET', path, undefined, 20_000)
+    const { text } = await ask(node.url, 'GET', path, undefined)
     t.equal(schemaErrors(`#/components/schemas/${name}`, JSON.parse(text)), null, path)
   }
 })
@@ -128,7 +128,7 @@ test('an unknown path that ends like a known one names it', async (t) => {
 })
 
 test('HTTP requests and responses match the OpenAPI document', async (t) => {
-  const server = await StreamingNode.set(t, { retentionCount: 2 })
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 2 }))
   const first = await server.publish('old', { n: 0 })
   for (let n = 0; n < 5; n++) await server.publish('old', { n })
   const message = { n: 1, deep: [{}] }
@@ -172,13 +172,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
     t.equal(requestErrors(path, body) === null, status !== 400, `${name}: accepted if it matches the schema`)
   }
   for (const path of keysAt('paths').filter((each) => !each.startsWith('/{tenant}') && each !== '/cluster/members')) {
-    const reply = await ask(
-      server.node.url,
-      'GET',
-      path === '/revocations' ? path : `${path}?channel=a`,
-      undefined,
-      20_000,
-    )
+    const reply = await ask(server.node.url, 'GET', path === '/revocations' ? path : `${path}?channel=a`, undefined)
     t.equal(reply.status, 200, path)
     t.equal(responseErrors(path, 'get', 200, reply.text), null, path)
   }
@@ -186,7 +180,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
 })
 
 test('events and frames match the OpenAPI document', async (t) => {
-  const server = await StreamingNode.set(t, { retentionCount: 2, heartbeatInterval: 2 })
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 2, heartbeatInterval: 2 }))
   const first = await server.publish('a', { n: 0 })
   for (let n = 0; n < 5; n++) await server.publish('a', { n })
   const reader = server.events(`channel=a&from=${first}`)

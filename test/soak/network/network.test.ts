@@ -2,20 +2,18 @@ import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { fileURLToPath } from 'node:url'
-import tap, { test } from 'tap'
+import { test } from 'tap'
 import { verdictLines } from '../../../src/cli/verify.js'
 import type { Verdict } from '../../../src/verify/checker/verdict.js'
 import { requirePackage } from '../../interop/debian.js'
 import { compare } from '../../support/compare.js'
 import { carillon as program } from '../../support/paths.js'
+import { seed } from '../../support/seed.js'
 import { foundIn } from '../../verify/story.js'
 import type { NetworkRun } from './run.js'
 
 /** The length of each run, without start and final reads. */
 const seconds = Number(process.env['CARILLON_NETWORK_SECONDS'] ?? 45)
-const seed = process.env['CARILLON_NETWORK_SEED'] ?? '20261217'
-
-tap.setTimeout((3 * seconds + 450) * 1000)
 
 /** Users other than root get the rights that this needs within a user namespace, where the system allows that. */
 const isolate = ['unshare', ...(process.getuid?.() === 0 ? [] : ['--map-root-user']), '--net', '--mount']
@@ -40,7 +38,13 @@ const runs = [
 for (const each of runs) {
   test(`${each.nodes} members, ${each.quorum ?? 1} in a view, with cut links, kills, pauses and moving clocks (seed ${seed})`, async (t) => {
     const dir = t.testdir()
-    const verdict = await verdictOf({ ...each, program, seed, seconds, history: join(dir, 'history.ndjson') })
+    const verdict = await verdictOf({
+      ...each,
+      program,
+      seed: `${seed}`,
+      seconds,
+      history: join(dir, 'history.ndjson'),
+    })
     const lines = verdictLines(verdict).join('\n')
     // The summary of a test run repeats only this line.
     const first = verdict.rows.flatMap(({ examples }) => examples.slice(0, 1).map(({ what }) => what))
