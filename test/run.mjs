@@ -1,20 +1,47 @@
 // Builds the tests and runs them. They run in processes that print TAP. The last line is `N passed, N failed`.
 //
-//   node test/run.mjs unit process        these suites
-//   node test/run.mjs test/core/log       the test files in these folders, or single files
-//   node test/run.mjs --watch test/json   the same again whenever a source file changes
+//   npm test                             the quick suite
+//   npm test -- integration process      these suites
+//   npm test -- test/unit/core/log       the test files in these folders, or single files
+//   npm test -- --watch test/unit/json   the same again whenever a source file changes
 //
 // The runner of tap takes three times as long to start a file, so this one replaces it.
 import { spawn, spawnSync } from 'node:child_process'
-import { readdirSync, readFileSync, statSync, watch, writeFileSync } from 'node:fs'
+import { randomInt } from 'node:crypto'
+import { readdirSync, statSync, watch, writeFileSync } from 'node:fs'
 import { posix, sep } from 'node:path'
 import { buildForTests } from '../build.mjs'
 
-/** A process that has not ended by then is stuck. tap ends it sooner, unless its event loop is blocked. */
-const processMsOf = ([file]) => (/^test\/(soak|simulation)\//.test(file) ? 90 : 20) * 60_000
+const allFiles = readdirSync('test', { recursive: true })
+  .map((name) => posix.join('test', ...name.split(sep)))
+  .filter((file) => file.endsWith('.test.ts') && !file.includes('/node_modules/'))
+  .sort()
 
-/** The timeout of a file that sets none. A simulation may take long, because `.ci/run` gives it only spare CPU time. */
-const timeoutSecondsOf = ([file]) => (file.startsWith('test/simulation/') ? 3600 : 180)
+const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
+
+const production = { CARILLON_TEST_PRODUCTION: '1' }
+const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
+
+/**
+ * The suites, each named for what its tests need. `jobs` processes run at once, and each may take `minutes`. That is the
+ * only timeout: `test/support/until.ts` derives the limit of a single wait from it.
+ */
+const suites = {
+  quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: 3, minutes: 4 },
+  integration: { files: filesIn('test/integration'), jobs: 4, minutes: 4 },
+  process: { files: filesIn('test/process'), jobs: 4, minutes: 4 },
+  interop: { files: filesIn('test/interop'), jobs: 4, minutes: 8 },
+  // `.ci/run` gives the simulation only the CPU time that the other suites leave.
+  simulation: { files: filesIn('test/simulation'), jobs: 2, minutes: 60 },
+  soak: { files: filesIn('test/soak'), jobs: 1, minutes: 20 + 2 * soakMinutes, env: production },
+  measure: { files: filesIn('test/measure'), jobs: 1, minutes: 60, env: production },
+  fuzz: {
+    files: allFiles.filter((file) => file.endsWith('/fuzz.test.ts')),
+    jobs: 2,
+    minutes: 4 * Number(process.env.CARILLON_FUZZ_LONG ?? 1),
+    env: { CARILLON_FUZZ_LONG: '1' },
+  },
+}
 
 /** Runs the tests in a new process after each change, because a build error must not end the watch. Never returns. */
 const watchTests = async (names) => {
@@ -32,69 +59,38 @@ const watchTests = async (names) => {
   }
 }
 
-if (process.argv[2] === '--watch') await watchTests(process.argv.length > 3 ? process.argv.slice(3) : ['unit'])
-
-await buildForTests()
-
-const allFiles = readdirSync('test', { recursive: true })
-  .map((name) => posix.join('test', ...name.split(sep)))
-  .filter((file) => file.endsWith('.test.ts') && !file.includes('/node_modules/'))
-  .sort()
-
-const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
-const fuzzers = allFiles.filter((file) => file.endsWith('/fuzz.test.ts'))
-/** These files stay beside the other tests of their code, but would make `npm test` too slow. */
-const slowFiles = allFiles.filter((file) => file.endsWith('.slow.test.ts'))
-
-/** `jobs` processes run at once. Most process and interop tests wait; simulations and soaks use all cores themselves. */
-const longSuites = {
-  slow: { files: slowFiles, jobs: 3, sharesProcesses: true },
-  process: { files: filesIn('test/process'), jobs: 3 },
-  simulation: { files: filesIn('test/simulation'), jobs: 2 },
-  fuzz: { files: fuzzers, jobs: 2, env: { CARILLON_FUZZ_LONG: '1' } },
-  interop: { files: filesIn('test/interop'), jobs: 3 },
-  soak: { files: filesIn('test/soak'), jobs: 1 },
-}
-const unitFiles = allFiles.filter((file) => !Object.hasOwn(longSuites, file.split('/')[1]) && !slowFiles.includes(file))
-const unit = { files: unitFiles, jobs: 3, sharesProcesses: true }
-const suites = { unit, ...longSuites }
-
-/** True for a file that changes its whole process, as by `tap.jobs = 4` or `TestServer.options = …`. */
-const needsOwnProcess = (file) => /^(tap\.|[\w.]+ = )/m.test(readFileSync(file, 'utf8'))
-
 /**
- * Returns the files of each process by its name. Files of one folder may share a process. That halves the time of
- * short tests, because their modules are loaded and compiled once.
+ * Returns the processes that run these files of a suite. The unit tests of one folder share a process. That halves
+ * their time, because their modules are loaded and compiled once.
  */
-const processesOf = ({ files, sharesProcesses }) => {
+const processesOf = (suite, files) => {
   const processes = new Map()
   for (const file of files) {
-    const name = sharesProcesses && !needsOwnProcess(file) ? `${posix.dirname(file)}/*.test.ts` : file
-    processes.set(name, [...(processes.get(name) ?? []), file])
+    const isShared = file.startsWith('test/unit/') && files.length > 1 && suite === suites.quick
+    const name = isShared ? posix.dirname(file) : file
+    processes.set(name, { name, suite, files: [...(processes.get(name)?.files ?? []), file] })
   }
-  return processes
+  return [...processes.values()]
 }
-
-const total = { passed: 0, failed: 0 }
-const failedFiles = []
 
 /** Returns the script that runs these files of one folder. */
 const scriptFor = (files) => {
   const built = files.map((file) => posix.join('dist', file.replace(/ts$/, 'js')))
   if (built.length === 1) return built[0]
   const script = posix.join(posix.dirname(built[0]), 'all.mjs')
-  // All files load before the first test runs. Loading blocks the process, which a running node would take for a pause.
   writeFileSync(script, built.map((file) => `import './${posix.basename(file)}'\n`).join(''))
   return script
 }
 
 /** Resolves with the output and the exit status of one process. */
-const runProcess = (files, env) =>
+const runProcess = ({ name, suite, files }) =>
   new Promise((resolve) => {
-    const child = spawn(process.execPath, ['--enable-source-maps', scriptFor(files)], {
-      env: { TAP_TIMEOUT: `${timeoutSecondsOf(files)}`, ...process.env, ...env },
+    const guard = name.startsWith('test/unit') ? ['--import', './dist/test/support/unit-guard.js'] : []
+    const child = spawn(process.execPath, ['--enable-source-maps', ...guard, scriptFor(files)], {
+      env: { TAP_TIMEOUT: `${60 * suite.minutes}`, ...suite.env, ...process.env },
       stdio: ['ignore', 'pipe', 'pipe'],
-      timeout: processMsOf(files),
+      // tap ends the process sooner, unless its event loop is blocked.
+      timeout: (suite.minutes + 1) * 60_000,
       killSignal: 'SIGKILL',
     })
     let output = ''
@@ -104,48 +100,61 @@ const runProcess = (files, env) =>
     child.once('close', (code, signal) => resolve({ output, status: signal ?? code }))
   })
 
-/** A skipped test counts as failed, so a missing program cannot look like success. */
-const report = (file, { output, status }, seconds, isAlone) => {
+/** Counts the assertions of a process. A skipped test counts as failed, so a missing program cannot look like success. */
+const tally = ({ output, status }) => {
   const summary = output.match(/^# \{ total: .*\}/m)?.[0] ?? ''
   const count = (name) => Number(summary.match(new RegExp(`\\b${name}: (\\d+)`))?.[1] ?? 0)
   const isBroken = status !== 0 || count('pass') === 0
-  const failed = Math.max(count('fail') + count('skip') + count('todo'), isBroken ? 1 : 0)
-  total.passed += count('pass')
-  total.failed += failed
-  if (failed > 0) failedFiles.push(file)
-  if (isAlone) console.log(output)
-  else if (failed > 0) console.log(output.replace(/^ *(ok \d+(?!.* # (SKIP|TODO)).*|1\.\.\d+|)\n/gm, ''))
-  console.log(`${failed > 0 ? 'FAIL' : 'ok  '} ${seconds.toFixed(1).padStart(6)} s  ${file}`)
+  return { passed: count('pass'), failed: Math.max(count('fail') + count('skip') + count('todo'), isBroken ? 1 : 0) }
 }
 
-/** The timeout that a file sets for itself, in milliseconds, or 0. It is a rough measure of the file's duration. */
-const readTimeoutMs = ([file]) =>
-  Number(/^tap\.setTimeout\(([\d_]+)\)/m.exec(readFileSync(file, 'utf8'))?.[1].replaceAll('_', '') ?? 0)
-
-const runSuite = async (suite) => {
-  // Long files start first, so that none of them runs alone at the end.
-  const queue = [...processesOf(suite)].sort(([, a], [, b]) => readTimeoutMs(b) - readTimeoutMs(a))
+/** Runs the processes in their order, as many at once as all their suites allow. Returns their tallies. */
+const runAll = async (processes) => {
+  const queue = [...processes]
+  const results = []
   const work = async () => {
-    while (queue.length > 0) {
-      const [name, files] = queue.shift()
+    for (let next = queue.shift(); next; next = queue.shift()) {
       const startMs = performance.now()
-      const result = await runProcess(files, suite.env)
-      report(name, result, (performance.now() - startMs) / 1000, suite.files.length === 1)
+      const result = await runProcess(next)
+      const { passed, failed } = tally(result)
+      results.push({ ...next, passed, failed })
+      if (processes.length === 1) console.log(result.output)
+      else if (failed > 0) console.log(result.output.replace(/^ *(ok \d+(?!.* # (SKIP|TODO)).*|1\.\.\d+|)\n/gm, ''))
+      const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
+      console.log(`${failed > 0 ? 'FAIL' : 'ok  '} ${seconds.padStart(6)} s  ${next.name}`)
     }
   }
-  await Promise.all(Array.from({ length: suite.jobs }, work))
+  await Promise.all(Array.from({ length: Math.min(...processes.map(({ suite }) => suite.jobs)) }, work))
+  return results
 }
 
-const wanted = process.argv.slice(2)
-const paths = wanted.filter((name) => !Object.hasOwn(suites, name))
-const unknown = paths.find((path) => filesIn(path).length === 0)
-if (unknown !== undefined || wanted.length === 0) {
-  console.error(`Name a suite (${Object.keys(suites).join(', ')}), a test file, or a folder with test files.`)
+/** Returns the processes for a suite, a folder or a file. Exits if there is no such test. */
+const select = (name) => {
+  if (Object.hasOwn(suites, name)) return processesOf(suites[name], suites[name].files)
+  const suiteOf = (file) => Object.values(suites).find(({ files }) => files.includes(file))
+  const files = filesIn(name)
+  if (files.length > 0)
+    return Object.values(suites).flatMap((suite) =>
+      processesOf(
+        suite,
+        files.filter((file) => suiteOf(file) === suite),
+      ),
+    )
+  console.error(`${name} is not a suite (${Object.keys(suites).join(', ')}), a test file, or a folder with test files.`)
   process.exit(2)
 }
-for (const name of wanted) if (Object.hasOwn(suites, name)) await runSuite(suites[name])
-await runSuite({ files: paths.flatMap(filesIn), jobs: 2 })
 
-for (const file of failedFiles) console.log(`failed: ${file}`)
-console.log(`${total.passed} passed, ${total.failed} failed`)
-process.exitCode = total.failed > 0 ? 1 : 0
+const names = process.argv.slice(2)
+if (names[0] === '--watch') await watchTests(names.slice(1))
+if (process.env.CARILLON_TEST_SEED === 'random') process.env.CARILLON_TEST_SEED = `${randomInt(2, 1e9)}`
+const processes = (names.length > 0 ? names : ['quick']).flatMap(select)
+await buildForTests()
+const results = await runAll(processes)
+
+for (const { name, suite } of results.filter(({ failed }) => failed > 0)) {
+  const rounds = suite === suites.fuzz ? ` CARILLON_FUZZ_LONG=${process.env.CARILLON_FUZZ_LONG ?? 1}` : ''
+  console.log(`failed: CARILLON_TEST_SEED=${process.env.CARILLON_TEST_SEED ?? 1}${rounds} npm test -- ${name}`)
+}
+const sum = (count) => results.reduce((total, result) => total + result[count], 0)
+console.log(`${sum('passed')} passed, ${sum('failed')} failed`)
+process.exitCode = sum('failed') > 0 ? 1 : 0

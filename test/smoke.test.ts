@@ -26,17 +26,7 @@ test('a subscriber gets each message once and in order, although its node is kil
   first.start()
   await cluster.joined()
   for (const { name, url } of [first, third]) {
-    const { stdout } = await run([
-      'subscribe',
-      'news',
-      '--from',
-      'earliest',
-      '--count',
-      '201',
-      '--json',
-      '--server',
-      url,
-    ])
+    const { stdout } = await run(['subscribe', 'news', '--from', 'earliest', '--count', '201', '--server', url])
     const lines = stdout.trim().split('\n')
     t.strictSame(
       lines.map((line) => JSON.parse(line).message.n),

@@ -5,7 +5,7 @@ import { missing } from '../shared/missing.js'
 
 /**
  * The WebAssembly module compiled from `string-end.wat`, in base64. After a change to that file, run
- * test/json/string-end.test.ts, which prints the new value.
+ * test/unit/json/string-end.test.ts, which prints the new value.
  */
 export const compiled = [
   'AGFzbQEAAAABBwFgAn9/AX8DAgEABQQBAQMDBxECBm1lbW9yeQIABGZpbmQAAArXAgHUAgIHewJ/QR/9DyEGQSL9DyEHQdwA/Q8hCAJAA0Ag',

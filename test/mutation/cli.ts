@@ -10,7 +10,7 @@ import { listMistakes, type Mistake, plant } from './mistakes.js'
 import { Sandbox } from './sandbox.js'
 import { createTypeCheck } from './type-errors.js'
 
-const usage = `Usage: npm run test:mutation -- [options] [files or folders of src]
+const usage = `Usage: npm run mutate -- [options] [files or folders of src]
 
   --seed TEXT     the same seed draws the same mistakes from the same sources (random)
   --count N       the number of mistakes (60)
@@ -48,7 +48,7 @@ const browserTests = 'test/interop/browser'
 
 /** Of the tests with other people's programs, only these three folders run code that no other test does. */
 const isDefaultTest = (file: string): boolean =>
-  !isIn(['test/soak', 'test/interop'], file) ||
+  !isIn(['test/soak', 'test/measure', 'test/interop'], file) ||
   isIn([browserTests, 'test/interop/jetstream', 'test/interop/tryton'], file)
 
 const sources = sandbox.files.filter(

@@ -9,7 +9,7 @@ import { type RunProgress, verify } from '../../src/verify/run.js'
 import { compare } from '../support/compare.js'
 import { carillon as command } from '../support/paths.js'
 import { seed } from '../support/seed.js'
-import { foundIn } from '../verify/story.js'
+import { foundIn } from '../unit/verify/story.js'
 
 test(`real processes killed, paused and cut off: every promise is kept (seed ${seed})`, async (t) => {
   const dir = tap.testdir()

@@ -1,5 +1,5 @@
 // The latest write wins, with real sockets: in reads at every kind of node, and over requests to a paused process.
-// test/core/mesh/latest-write.test.ts has the exact timings.
+// test/unit/core/mesh/latest-write.test.ts has the exact timings.
 
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'

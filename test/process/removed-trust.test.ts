@@ -11,12 +11,12 @@ import { closeCodes } from '../../src/backend/wire/peer-error.js'
 import { checkAddress } from '../../src/config/validate.js'
 import type { Options } from '../../src/index.js'
 import type { NodeRuntime } from '../../src/node/node.js'
-import { closeOf, greet, handshakeOf, peerHeaders } from '../backend/mesh/raw.js'
-import { idOf } from '../backend/mesh/support.js'
+import { closeOf, greet, handshakeOf, peerHeaders } from '../integration/backend/mesh/raw.js'
 import { Authority } from '../support/certificates.js'
 import { Cli } from '../support/cli.js'
 import { agreed, reload, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
+import { idOf } from '../unit/backend/mesh/support.js'
 
 const [old, young] = ['the secret that counted last year', 'the secret that counts this year']
 

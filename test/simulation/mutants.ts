@@ -1,4 +1,4 @@
-import type { Scenario } from '../core/mesh/scenarios.js'
+import type { Scenario } from '../unit/core/mesh/scenarios.js'
 import type { scenarios } from './subject.js'
 
 type Scenarios = typeof scenarios

@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { play } from '../support/play.js'
 import {
   cutCable,
   dieOftenApart,
@@ -9,10 +10,9 @@ import {
   memberReturns,
   otherSideForgets,
   readerStopsAtForgottenEnd,
-} from '../core/mesh/scenarios.js'
-import { play } from '../support/play.js'
+} from '../unit/core/mesh/scenarios.js'
 
-// These scenarios take seconds. The quick ones are in test/core/mesh.
+// These scenarios take seconds. The quick ones are in test/unit/core/mesh.
 
 test('one cut cable of three changes no view, whichever it is and however it is cut', (t) => {
   play(t, cutCable)

@@ -1,6 +1,6 @@
 import { connect, type Socket } from 'node:net'
-import { frames, greetings, http, peerHttp } from '../node/bad-input.js'
-import { get, post, refusalOf, statusOf, talk, upgrade } from '../node/raw-requests.js'
+import { frames, greetings, http, peerHttp } from '../integration/node/bad-input.js'
+import { get, post, refusalOf, statusOf, talk, upgrade } from '../integration/node/raw-requests.js'
 import { frame } from '../support/raw-socket.js'
 
 export interface Target {

@@ -1,7 +1,7 @@
 // 100,000 last values through rolling restarts. Smaller versions are in test/core and test/process.
 import { test } from 'tap'
-import { rollValues } from '../core/channels/last-value-cluster.js'
 import { rollProcesses } from '../support/last-value-processes.js'
+import { rollValues } from '../unit/core/channels/last-value-cluster.js'
 
 test('two rolling restarts of real nodes', (t) => rollProcesses(t, 100_000, 2))
 

@@ -21,7 +21,15 @@ const git = (...args: string[]): string => execFileSync('git', args, { cwd: root
 
 const findDefaultCommit = (): string =>
   git('tag', '--merged', 'HEAD', '--no-contains', 'HEAD', '--sort=-creatordate', '--list', 'v*').split('\n')[0] ||
-  git('log', '-1', '--format=%h', '--', `test/backend/wire/frames/protocol-${protocols.max}.txt`)
+  git(
+    'log',
+    '-1',
+    '--format=%h',
+    '--follow',
+    '--diff-filter=AM',
+    '--',
+    `test/unit/backend/wire/frames/protocol-${protocols.max}.txt`,
+  )
 
 /** Builds a commit in a temporary folder, and returns that folder. */
 const buildCommit = (commit: string): string => {

@@ -1,19 +1,12 @@
 import { test } from 'tap'
 import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
-import { conforms } from '../../backend/conformance/suite.js'
 import { until } from '../../support/until.js'
-import { manage, onJetStream } from './conformance.js'
-import { startNats } from './nats.js'
+import { conforms } from '../../unit/backend/conformance/suite.js'
+import { onJetStream } from './conformance.js'
+import { startNatsCluster } from './elections.js'
 
 test('three servers, each stream on all of them', async (t) => {
-  const servers = await startNats(t, 3)
-  const manager = await manage(t, servers)
-  await until('they have a leader', () =>
-    manager.getAccountInfo().then(
-      () => true,
-      () => false,
-    ),
-  )
+  const { servers, manager } = await startNatsCluster(t)
   /** The leader of the stream that is in use while the seventh story runs. */
   const lose = async (): Promise<void> => {
     const { cluster } = await manager.streams.info(formatStreamName('carillon', 'story-7'))

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { conforms } from '../../backend/conformance/suite.js'
+import { conforms } from '../../unit/backend/conformance/suite.js'
 import { onJetStream } from './conformance.js'
 import { startNats } from './nats.js'
 

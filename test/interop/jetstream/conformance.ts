@@ -3,11 +3,11 @@ import { connect } from '@nats-io/transport-node'
 import type { Test } from 'tap'
 import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
-import { ofAnotherMesh, pollAt, publishTo } from '../../backend/conformance/live.js'
-import { retentionCount, type World } from '../../backend/conformance/world.js'
 import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
+import { ofAnotherMesh, pollAt, publishTo } from '../../unit/backend/conformance/live.js'
+import { retentionCount, type World } from '../../unit/backend/conformance/world.js'
 import { type NatsServer, urlsOf } from './nats.js'
 
 const count = 3

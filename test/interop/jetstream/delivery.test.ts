@@ -1,5 +1,5 @@
-import { delivers } from '../../protocols/delivery/contract.js'
-import { hasFeatures } from '../../protocols/delivery/features.js'
+import { delivers } from '../../integration/protocols/delivery/contract.js'
+import { hasFeatures } from '../../integration/protocols/delivery/features.js'
 import { groundWith } from './ground.js'
 
 const ground = groundWith()

@@ -14,11 +14,29 @@ import { type NatsServer, startNats, urlsOf } from './nats.js'
  */
 const calmMs = 20_000
 
-/** Starts three servers, and waits until they have a leader. */
+/** How many refused placements show that a new cluster will not recover by itself. */
+const refusalsMax = 50
+
+/**
+ * Starts three servers, and waits until they can place a stream with three replicas. About 3 % of new NATS 2.10.27
+ * clusters never can, so those are restarted, as docs/integrations/jetstream.md advises.
+ */
 export const startNatsCluster = async (t: Test) => {
   const servers = await startNats(t, 3)
   const manager = await manage(t, servers)
-  await until('they have a leader', () => manager.getAccountInfo().catch(() => undefined))
+  let refusals = 0
+  await until('the cluster places a replicated stream', async () => {
+    try {
+      await manager.streams.add({ name: 'probe', num_replicas: 3 })
+      return await manager.streams.delete('probe')
+    } catch (error) {
+      await sleep(100)
+      if (!/no suitable peers/.test(`${error}`) || ++refusals % refusalsMax > 0) return false
+      await Promise.all(servers.map((server) => server.end()))
+      await Promise.all(servers.map((server) => server.start()))
+      return false
+    }
+  })
   return { servers, manager }
 }
 

@@ -9,12 +9,12 @@ import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import { connect as connectClient } from '../../../src/client/index.js'
 import type { StreamStart } from '../../../src/core/jetstream-messages.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
-import { pollAt, publishTo } from '../../backend/conformance/live.js'
-import type { Page } from '../../backend/conformance/world.js'
 import { checkKeyConflicts, conflictSecret } from '../../support/key-conflicts.js'
 import { ask, askAnew } from '../../support/request.js'
 import { publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
+import { pollAt, publishTo } from '../../unit/backend/conformance/live.js'
+import type { Page } from '../../unit/backend/conformance/world.js'
 import { manage } from './conformance.js'
 import { startNatsCluster } from './elections.js'
 import { type NatsServer, startNats, urlsOf } from './nats.js'
@@ -196,7 +196,7 @@ test('more than the servers take at a time', async (t) => {
 })
 
 test('three nodes begin a tenant at once on three servers', async (t) => {
-  const options = { jetstream: urlsOf(await startNats(t, 3)), jetstreamReplicas: 3 }
+  const options = { jetstream: urlsOf((await startNatsCluster(t)).servers), jetstreamReplicas: 3 }
   const nodes = await Promise.all(['a', 'b', 'c'].map((name) => startNode(t, { ...options, name })))
   await Promise.all(nodes.map(ready))
   for (let i = 0; i < 10; i++) {

@@ -1,4 +1,4 @@
-// Last values, bans and ages on real NATS servers. test/core/jetstream/values.slow.test.ts has the exact rules.
+// Last values, bans and ages on real NATS servers. test/simulation/core/jetstream/values.test.ts has the exact rules.
 import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/streams.js'

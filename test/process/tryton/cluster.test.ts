@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import type { NodeRuntime } from '../../../src/node/node.js'
-import { FakePostgres } from '../../protocols/tryton/fake-postgres.js'
+import { FakePostgres } from '../../integration/protocols/tryton/fake-postgres.js'
 import { run } from '../../support/cli.js'
 import { ask } from '../../support/request.js'
 import { agreed, startNode, startNodes, statusOf } from '../../support/test-nodes.js'

@@ -7,7 +7,7 @@ import { run } from '../../support/cli.js'
 import { freePort, host } from '../../support/free-port.js'
 import { carillon as command, fromRoot } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
-import { Story } from '../../verify/story.js'
+import { Story } from '../../unit/verify/story.js'
 
 const plantedVerify = fromRoot('dist/test/process/verify/planted-verify.js')
 

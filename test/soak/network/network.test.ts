@@ -9,7 +9,7 @@ import { requirePackage } from '../../interop/debian.js'
 import { compare } from '../../support/compare.js'
 import { carillon as program } from '../../support/paths.js'
 import { seed } from '../../support/seed.js'
-import { foundIn } from '../../verify/story.js'
+import { foundIn } from '../../unit/verify/story.js'
 import type { NetworkRun } from './run.js'
 
 /** The length of each run, without start and final reads. */

@@ -1,0 +1,51 @@
+import { test } from 'tap'
+import type { Route } from '../../../src/http/request.js'
+import { type ResponseFormat, ResponseStream } from '../../../src/http/response-stream.js'
+import type { Streams } from '../../../src/http/stream.js'
+import { authorize } from '../../../src/protocols/subscribing.js'
+import { bearer, mint, secret } from '../../support/auth-server.js'
+import { NodeClient } from '../../support/node-client.js'
+import { RawConnection } from '../../support/raw-connection.js'
+import { startNode } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+
+// The smallest front end with a stream. ARCHITECTURE.md names it as the example.
+
+const lines: ResponseFormat = {
+  headers: ['Content-Type', 'text/plain', 'Connection', 'close'],
+  started: () => 'started\n',
+  answer: ({ gap, messages }) => (gap ? 'gap\n' : '') + messages.map(({ id }) => `message ${id}\n`).join(''),
+  caughtUp: () => '',
+  heartbeat: () => '\n',
+  end: ({ code }) => `end ${code}\n`,
+}
+
+const linesRoute = (streams: Streams): Route => ({
+  path: '/{tenant}/lines',
+  methods: ['GET'],
+  permission: 'subscribe',
+  handle(request) {
+    const wanted = authorize(request, { channels: new URLSearchParams(request.query).getAll('channel') })
+    new ResponseStream(request, streams, lines, streams.countsOf('lines')).stream.follow(wanted)
+  },
+})
+
+test('a route and a format make a front end, with access control', async (t) => {
+  const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret }))
+  const { context, streams } = server.node.http.server
+  context.router.add([linesRoute(streams)])
+  const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: 3 })
+  const connection = await RawConnection.open(server.port)
+  t.teardown(() => connection.close())
+  t.equal((await connection.send('GET', '/main/lines?channel=b', undefined, [bearer(token)]).reply()).status, 403)
+  connection.send('GET', '/main/lines?channel=a', undefined, [bearer(token)])
+  await until('it has started', () => connection.rest.endsWith('started\n'))
+  const response = await fetch(`${server.url}/main/bus/publish`, {
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${token}` },
+    body: '{"channel":"a","message":{}}',
+  })
+  const { message_id: id } = (await response.json()) as { message_id: string }
+  await connection.closed
+  t.equal(connection.rest.split('\r\n\r\n')[1], `started\nmessage ${id}\nend unauthorized\n`)
+})

@@ -1,0 +1,158 @@
+import { test } from 'tap'
+import { PlainClient, Sdk } from '../../../support/centrifugo.js'
+import { NodeClient } from '../../../support/node-client.js'
+import { startNode } from '../../../support/test-nodes.js'
+import { until } from '../../../support/until.js'
+
+const connect = '{"id":1,"connect":{}}'
+const isPing = (reply: object): boolean => Object.keys(reply).length === 0
+
+test('a malformed frame, or a command out of order, ends the connection for good', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const malformed = [
+    'nonsense',
+    '[]',
+    '{}',
+    '{"connect":{}}',
+    '{"id":-1,"connect":{}}',
+    '{"id":1,"connect":1}',
+    '{"id":1,"subscribe":{"channel":"a"}}',
+    `${connect}\n${connect}`,
+    `${connect}\n{"id":2,"subscribe":{"channel":1}}`,
+    `${connect}\n{"id":2,"subscribe":{"channel":"a","recover":1}}`,
+    `${connect}\n{"publish":{"channel":"a","data":{}}}`,
+  ]
+  for (const text of malformed) {
+    const client = new PlainClient(t, server.url)
+    await client.send(text)
+    t.match(await client.closed, { code: 3501, reason: /./ }, text)
+  }
+  const binary = new PlainClient(t, server.url, ['centrifuge-protobuf'])
+  await binary.send(Buffer.from([5, 8]))
+  t.match(await binary.closed, { code: 3501, reason: /Protobuf/ })
+  t.equal(await server.count('published'), 0)
+})
+
+test('a frame may hold several commands, null fields, and a final line feed', async (t) => {
+  const client = new PlainClient(t, new NodeClient(t, await startNode(t)).url, ['centrifuge-json'])
+  await client.send('{"id":1,"connect":{"token":null}}\n{}\n{"id":2,"subscribe":{"channel":"a","recover":false}}\n')
+  t.match(await client.replies.first(2), [{ connect: { ping: 25, pong: true } }, { subscribe: { recoverable: true } }])
+  t.notOk(client.replies.items[1].subscribe.was_recovering)
+})
+
+test('a connection that has not authenticated has a deadline and a small size limit', async (t) => {
+  const http = { headerTimeoutMs: 1000, checkMs: 20, connectBytes: 1000 }
+  const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 100_000, limits: { http } }))
+  const padded = (bytes: number, command: string): string => command.padEnd(bytes)
+  const connected = new PlainClient(t, server.url)
+  await connected.send(padded(1000, connect))
+  const [silent, large, fragmented] = [0, 1, 2].map(() => new PlainClient(t, server.url)) as PlainClient[]
+  await large?.send(padded(1001, connect))
+  await until('the socket is open', () => fragmented?.socket.readyState === 1)
+  for (let i = 0; i < 3; i++) fragmented?.socket.send(' '.repeat(400), { fin: false })
+  t.match(await large?.closed, { code: 1009, reason: /at most 1000 bytes/ })
+  t.match(await fragmented?.closed, { code: 1009 })
+  t.match(await silent?.closed, { code: 3502 })
+  await connected.send(padded(101_000, '{"id":2,"subscribe":{"channel":"a"}}'))
+  t.match(await connected.replies.nth(1), { subscribe: Object }, 'neither applies after the connect command')
+  await connected.send(padded(101_001, '{}'))
+  t.match(await connected.closed, { code: 1009 })
+})
+
+test('pings come even while the client is busy, and a client that sends no pong is dropped', async (t) => {
+  const server = new NodeClient(
+    t,
+    await startNode(t, { limits: { http: { heartbeatIntervalMs: 500, streamCheckMs: 20 } } }),
+  )
+  const [busy, silent] = [await PlainClient.connect(t, server.url), await PlainClient.connect(t, server.url)]
+  await until('two pings', async () => {
+    await busy.call({ publish: { channel: 'a', data: {} } })
+    return busy.replies.items.filter(isPing).length >= 2
+  })
+  t.match(await silent.closed, { code: 1006 })
+})
+
+test('a stopping node tells its clients to reconnect', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const [idle, subscriber] = [await PlainClient.connect(t, server.url), await PlainClient.connect(t, server.url)]
+  await subscriber.call({ subscribe: { channel: 'a' } })
+  await server.node.close()
+  for (const { closed } of [idle, subscriber]) t.match(await closed, { code: 3001 })
+})
+
+test('only a client behind a load balancer is moved, and it loses nothing', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const direct = await PlainClient.connect(t, server.url)
+  const proxied = await PlainClient.connect(t, server.url, undefined, { headers: { 'x-forwarded-for': '127.0.0.2' } })
+  const promising = new PlainClient(t, server.url, [], {}, '?resumes=1')
+  await promising.call({ connect: {} })
+  server.node.http.server.move({ streams: 10 })
+  for (const { closed } of [proxied, promising]) t.match(await closed, { code: 3011 })
+  t.match(await direct.call({ subscribe: { channel: 'a' } }), { subscribe: Object })
+})
+
+test('a client that does not read its replies makes the node buffer only one of them', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  for (let i = 0; i < 4; i++) await server.publish('a', { text: 'x'.repeat(100_000) })
+  const client = await PlainClient.connect(t, server.url)
+  client.socket.pause()
+  const count = 60
+  const subscribe = { channel: 'a', recover: true }
+  await client.send(Array.from({ length: count }, (_, i) => JSON.stringify({ id: i + 2, subscribe })).join('\n'))
+  const [stream] = server.node.http.server.streams.all
+  await until('the socket is full', () => stream?.socket.writableNeedDrain)
+  // Other clients are served meanwhile, which gives the node time to go on if it would.
+  await new Sdk(t, server.url).subscribe('a', { since: { epoch: '', offset: 0 } })
+  t.ok(Number(stream?.socket.writableLength) < 900_000, `${stream?.socket.writableLength} bytes are buffered`)
+  client.socket.resume()
+  t.match(await client.replies.nth(count), { id: count + 1, subscribe: { recovered: true } })
+})
+
+test('the messages that a recovery collects count towards the memory for requests', async (t) => {
+  const http = { inboundBytes: 100_000, pageBytes: 10_000 }
+  const server = new NodeClient(
+    t,
+    await startNode(t, { maxMessageBytes: 20_000, maxBatchBytes: 20_000, limits: { http } }),
+  )
+  for (let i = 0; i < 20; i++) await server.publish('a', { text: 'x'.repeat(10_000) })
+  const client = await PlainClient.connect(t, server.url)
+  for (let i = 0; i < 3; i++)
+    t.match(await client.call({ subscribe: { channel: 'a', recover: true, epoch: 'last:5' } }), { subscribe: Object })
+  await client.send('{"id":9,"subscribe":{"channel":"a","recover":true}}')
+  t.match(await client.closed, { code: 3013 })
+})
+
+test('a subscriber that reads too slowly is told to reconnect', async (t) => {
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { slowBytes: 1000, streamCheckMs: 20 } } }))
+  const client = await PlainClient.connect(t, server.url)
+  await client.call({ subscribe: { channel: 'a' } })
+  client.socket.pause()
+  await until('the node gives up', async () => {
+    await server.publish('a', { text: 'x'.repeat(500_000) })
+    return (await server.count('streams_slow')) > 0
+  })
+  client.socket.resume()
+  t.match(await client.closed, { code: 3008 })
+})
+
+test('a stopping node does not wait for a socket that has not authenticated', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  await PlainClient.connect(t, server.url)
+  const silent = new PlainClient(t, server.url)
+  await until('the socket is open', () => silent.socket.readyState === 1)
+  t.strictSame(
+    [...server.node.http.server.connections].map(({ protocol }) => protocol.isIdle),
+    [false, true],
+  )
+})
+
+test('a user with too much unread output gets no further recovery or member list', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  const client = await PlainClient.connect(t, server.url)
+  await client.call({ subscribe: { channel: 'presence:a' } })
+  const { connections, streams } = server.node.http.server
+  connections.unsent.add(streams.all[0]?.request.principal ?? '', 2 ** 30)
+  const refused = { error: { code: 111, temporary: true } }
+  t.match(await client.call({ subscribe: { channel: 'a', recover: true } }), refused)
+  t.match(await client.call({ presence: { channel: 'presence:a' } }), refused)
+})

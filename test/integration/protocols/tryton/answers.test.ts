@@ -1,0 +1,216 @@
+import { type Test, test } from 'tap'
+import { authDefaults, limitsFor } from '../../../../src/config/limits.js'
+import { defaults } from '../../../../src/config/options.js'
+import { createAuthenticator } from '../../../../src/node/node.js'
+import type { Answered } from '../../../support/fake-server.js'
+import { TestServer } from '../../../support/test-server.js'
+import { until } from '../../../support/until.js'
+import { allVersions, FakeTrytond, tokenIn, type Version } from './fake-trytond.js'
+
+const key = 'k'.repeat(64)
+const session = (text = `admin:5:${key}`): string => `Authorization: Session ${Buffer.from(text).toString('base64')}`
+const madeUp = session(`admin:5:${'x'.repeat(64)}`)
+const body = '{"channels":[],"last_message":null}'
+
+interface Scene {
+  readonly trytond: FakeTrytond
+  readonly server: TestServer
+}
+
+/** Each request checks its session, unless `authCacheTtl` says otherwise. */
+const scene = async (t: Test, version: Version = 6, authCacheTtl = 0): Promise<Scene> => {
+  const trytond = await FakeTrytond.start(t, version)
+  trytond.sessions.add(`5:${key}`)
+  const options = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, authCacheTtl, authTimeout: 10 }
+  const guard = createAuthenticator(options, { secrets: [], apiKeys: [] }, () => {})
+  return { trytond, server: await TestServer.set(t, limitsFor(options).http, guard) }
+}
+
+const statusOf = async ({ server }: Scene, header: string, database = 'tryton'): Promise<number> => {
+  const connection = await server.open()
+  const before = server.bus.waiting.size
+  const reply = connection.send('POST', `/${database}/bus`, body, [header]).reply()
+  let isAnswered = false
+  void reply.finally(() => {
+    isAnswered = true
+  })
+  await until('it waits or is refused', () => isAnswered || server.bus.waiting.size > before)
+  if (server.bus.waiting.size > before) server.bus.answer({ messages: [], cursor: 'c' })
+  return (await reply).status
+}
+
+const html = (status: number, text: string): Answered => ({
+  status,
+  headers: { 'Content-Type': 'text/html' },
+  body: text,
+})
+
+const nginx = (title: string): string =>
+  `<html>\r\n<head><title>${title}</title></head>\r\n<body>\r\n<center><h1>${title}</h1></center>\r\n<hr><center>nginx</center>\r\n</body>\r\n</html>\r\n`
+
+/** Answers of proxies, or of a failing trytond. */
+const others: { readonly [name: string]: Answered } = {
+  'an error as JSON': { body: '{"id":1,"error":["connection to server failed: Connection refused",""]}' },
+  'a result': { body: '{"id":1,"result":[]}' },
+  'an empty 200': { body: '' },
+  'a page to log in': html(200, '<!doctype html><html><body><form action="/login"></form></body></html>'),
+  'no content': { status: 204, body: '' },
+  'a redirect': { status: 302, headers: { Location: 'https://login.example.org/' }, body: '' },
+  'a permanent redirect': { status: 308, headers: { Location: 'https://example.org/tryton/' }, body: '' },
+  'a bad request by nginx': html(400, nginx('400 Bad Request')),
+  'a bad request': { status: 400, body: '' },
+  'forbidden by nginx': html(403, nginx('403 Forbidden')),
+  'forbidden by Apache': html(
+    403,
+    '<!DOCTYPE HTML PUBLIC "-//IETF//DTD HTML 2.0//EN">\n<html><head>\n<title>403 Forbidden</title>\n</head><body>\n<h1>Forbidden</h1>\n<p>You</p>\n</body></html>',
+  ),
+  'forbidden by HAProxy': html(403, '<html><body><h1>403 Forbidden</h1>\nRequest forbidden.\n</body></html>\n'),
+  'forbidden by a gateway': { status: 403, body: '{"message":"Forbidden"}' },
+  'forbidden without words': { status: 403, body: '' },
+  'not found': { status: 404, body: '' },
+  'not allowed': { status: 405, body: '' },
+  'too many requests': { status: 429, body: '' },
+  'an error': { status: 500, body: '' },
+  'a bad gateway': html(502, nginx('502 Bad Gateway')),
+  unavailable: { status: 503, body: '' },
+}
+
+test('only the answer that proves a session lets a client in, also right after a good check', async (t) => {
+  for (const version of [6, 8] as const) {
+    const site = await scene(t, version)
+    for (const [name, answer] of Object.entries(others)) {
+      t.equal(await statusOf(site, session()), 200, `${version}: before`)
+      site.trytond.failure = answer
+      t.equal(await statusOf(site, session()), 503, `${version}: ${name}`)
+      t.equal(await statusOf(site, madeUp), 503, `${version}: ${name}, made up`)
+      site.trytond.failure = undefined
+    }
+  }
+})
+
+test('no such answer is remembered', async (t) => {
+  const site = await scene(t, 6, 30)
+  for (const answer of Object.values(others)) {
+    site.trytond.failure = answer
+    await statusOf(site, madeUp)
+  }
+  site.trytond.failure = undefined
+  t.equal(await statusOf(site, madeUp), 401)
+  t.equal(await statusOf(site, session()), 200)
+})
+
+test('a proxy that refuses only the client proves no session', async (t) => {
+  const site = await scene(t)
+  const { trytond } = site
+  const page = others['forbidden by nginx']
+  trytond.refuses = ({ headers }) => (headers['x-forwarded-for'] ? page : undefined)
+  t.equal(await statusOf(site, madeUp), 503)
+})
+
+test('while PostgreSQL is away all sessions are refused, in every version', async (t) => {
+  for (const version of allVersions) {
+    const site = await scene(t, version)
+    site.trytond.isAway = true
+    for (const header of [session(), madeUp]) t.equal(await statusOf(site, header), 503, `${version}`)
+    site.trytond.isAway = false
+    t.equal(await statusOf(site, session()), 200)
+    site.trytond.isAway = true
+    for (const database of ['tryton', 'other'])
+      t.equal(await statusOf(site, madeUp, database), 503, `${version}: ${database}, after a good check`)
+  }
+})
+
+test('a database that does not exist is the mistake of the client, whatever the version', async (t) => {
+  for (const version of allVersions) {
+    const site = await scene(t, version)
+    site.trytond.databases = new Set(['tryton'])
+    for (const database of ['nope', 'ein%20Name', 'x'.repeat(80)])
+      t.equal(await statusOf(site, session(), database), 401, `${version}: ${database}`)
+    t.strictSame(site.trytond.log, [])
+  }
+})
+
+test('trytond is asked about no database that it does not list', async (t) => {
+  for (const version of allVersions) {
+    const site = await scene(t, version)
+    site.trytond.databases = new Set(['tryton'])
+    // As version 8, which waits for a connection to it.
+    site.trytond.isSlow = ({ path }) => path.includes('nope')
+    t.equal(await statusOf(site, session(), 'nope'), 401, `${version}: before a good check`)
+    t.equal(await statusOf(site, session()), 200)
+    t.equal(await statusOf(site, madeUp, 'nope'), 401, `${version}: after a good check`)
+    t.notOk(site.trytond.asked.some(({ path }) => path.includes('nope')))
+  }
+})
+
+test('trytond may refuse to list its databases', async (t) => {
+  for (const version of allVersions) {
+    const site = await scene(t, version)
+    site.trytond.databases = new Set(['tryton'])
+    site.trytond.listsDatabases = false
+    t.equal(await statusOf(site, session()), 200, `${version}`)
+    t.equal(await statusOf(site, session(), 'nope'), 401, `${version}`)
+  }
+})
+
+test('the list is that of the host which the client asked', async (t) => {
+  const site = await scene(t, 8)
+  site.trytond.databases = new Set(['tryton'])
+  await statusOf(site, session())
+  const list = site.trytond.asked.find(({ body }) => body.includes('common.db.list'))
+  t.not(list?.headers.host, new URL(site.trytond.url).host)
+})
+
+test('it is found out, too, where an answer does not say it in words that are known', async (t) => {
+  const words = 'FATAL:  Datenbank »nope« existiert nicht'
+  const answers: readonly Answered[] = [
+    { body: JSON.stringify({ id: 1, error: [words, ''] }) },
+    ...[404, 500, 503].map((status) => ({ status, body: '' })),
+  ]
+  for (const answer of answers) {
+    const site = await scene(t, 7.6)
+    site.trytond.databases = new Set(['tryton'])
+    site.trytond.listsDatabases = false
+    site.trytond.unknown = answer
+    t.equal(await statusOf(site, session()), 200)
+    t.equal(await statusOf(site, madeUp, 'nope'), 401, `${answer.status}`)
+    site.trytond.isAway = true
+    t.equal(await statusOf(site, madeUp, 'other'), 503, 'PostgreSQL may be away')
+    t.strictSame(site.trytond.log, [])
+  }
+})
+
+test('a database of PostgreSQL without Tryton is none', async (t) => {
+  const site = await scene(t)
+  site.trytond.databases = new Set(['tryton'])
+  site.trytond.listsDatabases = false
+  for (const error of [
+    'relation "ir_module" does not exist\nLINE 1: SELECT',
+    'database "template0" is not currently accepting connections',
+  ]) {
+    site.trytond.unknown = { body: JSON.stringify({ id: 1, error: [error, ''] }) }
+    t.equal(await statusOf(site, session(), 'template0'), 401, error)
+  }
+})
+
+/** Polls that trytond does not answer, grouped by cause. */
+const slowPolls: { readonly [name: string]: (n: number) => readonly [login: string, database: string] } = {
+  'a database': (n) => [`slow:${n}:${key}`, 'other'],
+  'a user': (n) => [`slow:7:${n}${key.slice(9)}`, 'tryton'],
+  'a client with many sessions': (n) => [`slow:${n}:${key}`, 'tryton'],
+  'a client that asks for many databases': (n) => [`slow:${n}:${key}`, `db${n % 20}`],
+}
+
+test('slow answers of trytond leave connections for other clients', async (t) => {
+  for (const [name, poll] of Object.entries(slowPolls)) {
+    const site = await scene(t)
+    const { server, trytond } = site
+    trytond.isSlow = (asked) => tokenIn(asked).startsWith('slow')
+    for (let n = 100; n < 200; n++) {
+      const [login, database] = poll(n)
+      ;(await server.open()).send('POST', `/${database}/bus`, body, [session(login)])
+    }
+    await until('some are asked', () => trytond.asked.length > 0)
+    t.equal(await statusOf(site, session()), 200, name)
+  }
+})

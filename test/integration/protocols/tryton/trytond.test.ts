@@ -1,0 +1,26 @@
+import { readFileSync } from 'node:fs'
+import { createServer } from 'node:https'
+import type { AddressInfo } from 'node:net'
+import { test } from 'tap'
+import { Trytond } from '../../../../src/protocols/tryton/trytond-client.js'
+import { Authority } from '../../../support/certificates.js'
+
+test('over TLS trytond is known by the name in its URL, not by the host that the client asked', async (t) => {
+  const { cert, key } = new Authority(t.testdir(), 'ca').issue('trytond')
+  const names: string[] = []
+  const server = createServer({
+    cert: readFileSync(cert),
+    key: readFileSync(key),
+    SNICallback: (name, done) => {
+      names.push(name)
+      done(null)
+    },
+  })
+  await new Promise<void>((resolve) => server.listen(0, 'localhost', resolve))
+  t.teardown(() => server.close())
+  const trytond = new Trytond(`https://localhost:${(server.address() as AddressInfo).port}`)
+  t.teardown(() => trytond.close())
+  // The certificate is not trusted, but the client sends the name before it checks that.
+  await t.rejects(trytond.askDatabases('tryton.example.org', '', AbortSignal.timeout(10_000)))
+  t.strictSame(names, ['localhost'])
+})

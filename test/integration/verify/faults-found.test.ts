@@ -1,0 +1,78 @@
+import { type Test, test } from 'tap'
+import { verdictLines } from '../../../src/cli/verify.js'
+import type { Options } from '../../../src/config/options.js'
+import type { Verdict } from '../../../src/verify/checker/verdict.js'
+import type { ViolationKind } from '../../../src/verify/checker/violation.js'
+import { verify } from '../../../src/verify/run.js'
+import { type Planted, plantedNode } from '../../process/verify/faulty-node.js'
+import { compare } from '../../support/compare.js'
+import { agreed, secret } from '../../support/test-nodes.js'
+import { foundIn } from '../../unit/verify/story.js'
+
+/** Two nodes with the same fault. Other options mean another cluster. */
+const run = async (t: Test, name: Planted | 'nothing', options: Partial<Options> = {}): Promise<Verdict> => {
+  const quiet = {
+    listen: '127.0.0.1:0',
+    peerListen: '127.0.0.1:0',
+    logLevel: 'silent',
+    drainTimeout: 0.2,
+    secret,
+  } as const
+  const founder = await plantedNode(name as Planted, { ...quiet, ...options, name: 'node-1' })
+  t.teardown(() => founder.close())
+  const other = await plantedNode(name as Planted, { ...quiet, ...options, name: 'node-2', join: [founder.address] })
+  t.teardown(() => other.close())
+  await agreed([founder, other])
+  const areOwn = Object.keys(options).length === 0
+  return verify({
+    ...{
+      tenant: 'main',
+      seed: name,
+      durationMs: 60_000,
+      messages: 150,
+      rate: 300,
+      channels: 2,
+      subscribers: 3,
+      publishers: 6,
+    },
+    nodes: { targets: [founder, other], ...(areOwn ? { areOwn } : {}) },
+    faults: [],
+    signal: new AbortController().signal,
+  })
+}
+
+test('nothing is found where nothing is wrong', async (t) => {
+  const verdict = await run(t, 'nothing')
+  t.strictSame(foundIn(verdict), {})
+  compare(t, verdict.counts['deliveries'] ?? 0, '>', 300, 'and much was looked at')
+  const { numbered = 0, messages = 0 } = verdict.counts
+  t.ok(numbered > 0 && numbered < messages, `${numbered} of ${messages} messages have a sequence number`)
+})
+
+test('evictions with a reported gap are no fault', async (t) => {
+  const verdict = await run(t, 'nothing', { retentionCount: 2 })
+  t.strictSame(foundIn(verdict), {}, verdictLines(verdict).join('\n'))
+  t.ok((verdict.counts['gaps'] ?? 0) > 0, `${verdict.counts['gaps']} gaps told`)
+})
+
+const planted: readonly (readonly [Planted, ViolationKind])[] = [
+  ['swallowing', 'lost'],
+  ['skipping', 'unreported gap'],
+  ['doubling', 'duplicated'],
+  ['swapping', 'out of order'],
+  ['denying', 'phantom'],
+  ['altering', 'altered'],
+  ['forgetting', 'wrong outcome'],
+]
+
+for (const [name, kind] of planted)
+  test(`found: ${kind}`, async (t) => {
+    const { ok, rows } = await run(t, name)
+    t.notOk(ok)
+    const row = rows.find((each) => each.kind === kind)
+    t.ok(row && row.found > 0, `${row?.found} found`)
+    const [example] = row?.examples ?? []
+    t.match(example?.what, /p\d-\d+/)
+    t.match(example?.evidence.join('\n'), /p\d publishes p\d-\d+ to verify-/)
+    t.comment([`${row?.found} × ${kind}`, example?.what, ...(example?.evidence ?? [])].join('\n'))
+  })

@@ -1,0 +1,201 @@
+import { test } from 'tap'
+import { countAll } from '../../../../src/core/log/block.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { message } from '../../../support/single-node.js'
+import { read, tipOf } from '../../../unit/core/mesh/scenarios.js'
+
+test('a new node commits what it copies before it joins, so members wait for it only briefly', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'])
+  const batch = Array.from({ length: 1000 }, (_, i) => message(`${i % 40}`, i))
+  for (let i = 0; i < 10; i++) {
+    a?.publish(batch)
+    b?.publish(batch)
+    net.pass(20)
+  }
+  const copied = { ahead: 0, frozen: 0 }
+  net.lose = (_, to, message) => {
+    if (to === c && message.type === 'page')
+      for (const { records } of message.parts) copied[a?.state === 'ready' ? 'ahead' : 'frozen'] += countAll(records)
+    return false
+  }
+  const c = net.add('c', { founder: false })
+  for (const node of net.nodes) net.link(c, node)
+  let committed = 0
+  net.until(() => {
+    if (c.view === 'c') committed = c.gauge('retained_messages')
+    return c.view === 'abc'
+  })
+  t.match(copied, { ahead: 20_000, frozen: 0 })
+  t.ok(committed >= 18_000, `${committed} messages committed before the view`)
+  for (const channel of ['0', '17', '39']) t.strictSame(c.texts(channel), a?.texts(channel))
+  t.end()
+})
+
+test('a new node whose copies come slowly joins when it has them, and members do not wait for them', (t) => {
+  const net = new SimulatedNetwork()
+  // Each frame has capacity for one record, and takes two milliseconds.
+  const slow = { frameBytes: 1 }
+  const [a] = net.start(['a'], slow)
+  a?.publish(Array.from({ length: 1900 }, (_, i) => message('a', i)))
+  net.pass(20)
+  let frozenMs = 0
+  const c = net.add('c', { founder: false, ...slow })
+  net.link(c, a as SimulatedNode)
+  net.until(() => {
+    if (a?.state === 'frozen') frozenMs++
+    return c.view === 'ac'
+  })
+  t.ok(frozenMs < 100, `members waited ${frozenMs} ms`)
+  t.equal(c.texts('a').length, 1000)
+  t.end()
+})
+
+test('a part of the messages does not outlive the nodes that had all of them', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { frameBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  b.publish(message('a', 'question'))
+  net.pass(20)
+  a.publish(message('a', 'answer'))
+  net.pass(20)
+  b.publish(message('a', 'thanks'))
+  net.pass(20)
+  net.kill(b)
+  net.until(() => a.view === 'a')
+  // The new node gets only the first two messages.
+  net.lose = (_, __, message) => message.type === 'page' && message.remaining === 0
+  const c = net.add('c', { founder: false })
+  net.link(c, a)
+  net.pass(250)
+  net.kill(a)
+  net.lose = () => false
+  const d = net.add('d')
+  net.until(() => d.engine.ready)
+  d.publish(message('a', 'later'))
+  net.pass(20)
+  net.link(c, d)
+  net.until(() => c.view === 'cd' && d.view === 'cd')
+  net.pass(1000)
+  t.strictSame(c.texts('a'), ['later'])
+  t.strictSame(d.texts('a'), ['later'])
+  t.end()
+})
+
+test('copies of a node that is not in the view bring no position of another order', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const cursor = tipOf(b)
+  // Only one node knows both messages. It commits the second one after the first.
+  net.lose = (from, to, message) => message.type === 'batch' && (from === a || to === b)
+  a.publish(message('a', 'first'))
+  net.pass(5)
+  c.publish(message('a', 'second'))
+  net.pass(5)
+  const pairs = [
+    [a, b],
+    [a, c],
+    [b, c],
+  ] as const
+  for (const [one, other] of pairs) net.cut(one, other)
+  net.until(() => a.view === 'a' && b.view === 'b' && c.view === 'c')
+  net.lose = (_, __, message) => message.type === 'propose'
+  net.mend(a, b)
+  net.pass(600)
+  net.cut(a, b)
+  net.lose = () => false
+  net.mend(b, c)
+  net.until(() => b.view === 'bc' && c.view === 'bc')
+  const then = read(b, cursor)
+  t.strictSame(then.texts, ['second'])
+  net.mend(a, b)
+  net.mend(a, c)
+  net.until(() => b.view === 'abc')
+  t.strictSame(read(b, then.cursor).texts, ['first'])
+  t.end()
+})
+
+test('a new node joins soon, at any rate of messages', (t) => {
+  for (let everyMs = 50; everyMs <= 500; everyMs += 25) {
+    const net = new SimulatedNetwork()
+    const [a] = net.start(['a']) as [SimulatedNode]
+    let most = 0
+    for (const name of ['b', 'c', 'd']) {
+      const startMs = net.ms
+      const node = net.add(name, { founder: false })
+      net.link(a, node)
+      net.until(() => {
+        if (net.ms % everyMs === 0) a.publish(message('a', net.ms))
+        return node.engine.ready
+      })
+      most = Math.max(most, net.ms - startMs)
+    }
+    t.ok(most < 1200, `after ${most} simulated ms, with a message every ${everyMs} ms`)
+  }
+  t.end()
+})
+
+/** Splits a cluster into these sides. Each letter is a node. */
+const split = (...names: readonly string[]) => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start([...names.join('')], { suspectTimeoutMs: 1000 })
+  const sideOf = ({ name }: SimulatedNode) => names.find((side) => side.includes(name))
+  const pairs = nodes.flatMap((a) => nodes.filter((b) => sideOf(a) !== sideOf(b)).map((b) => [a, b] as const))
+  for (const pair of pairs) net.cut(...pair)
+  net.until(() => nodes.every((node) => node.view === sideOf(node) && node.state === 'ready'))
+  const ready = (): string => nodes.flatMap(({ engine, name }) => (engine.ready ? name : [])).join('')
+  const heal = (): void => {
+    for (const pair of pairs) net.mend(...pair)
+  }
+  return { net, nodes, ready, heal }
+}
+
+for (const [lesser, sides, greater] of [
+  ['nodes', ['a', 'bc'], 'bc'],
+  ['messages', ['a', 'b'], 'a'],
+] as const)
+  test(`if two views cannot merge within a second, the one with fewer ${lesser} stops serving`, (t) => {
+    const { net, nodes, ready, heal } = split(...sides)
+    nodes[0]?.publish(message('a', 1))
+    net.lose = (_, __, frame) => (frame.type === 'relay' ? frame.message : frame).type === 'page'
+    heal()
+    net.pass(900)
+    t.equal(ready(), sides.join(''))
+    net.pass(1000)
+    t.equal(ready(), greater)
+    net.lose = () => false
+    net.until(() => nodes.every(({ view }) => view === sides.join('')))
+    for (const node of nodes) t.strictSame(node.texts(), [1])
+    t.end()
+  })
+
+test('a member drops what it has copied from a node that dies before their views merge', (t) => {
+  const { net, nodes, heal } = split('a', 'b')
+  const [a, b] = nodes as [SimulatedNode, SimulatedNode]
+  b.publish(message('a', 1))
+  heal()
+  net.until(() => a.gauge('staged_bytes') > 0)
+  net.kill(b)
+  net.pass(500)
+  t.equal(a.gauge('staged_bytes'), 0)
+  t.end()
+})
+
+test('a joining node whose source dies copies only the rest from another member', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { frameBytes: 1 }) as [SimulatedNode, SimulatedNode]
+  for (let n = 0; n < 100; n++) a.publish(message('a', n))
+  net.pass(500)
+  const senders: SimulatedNode[] = []
+  net.lose = (from, _, frame) => {
+    if (frame.type === 'page' && frame.parts.some(({ records }) => records.length > 0)) senders.push(from)
+    return false
+  }
+  const c = net.add('c', { founder: false })
+  for (const node of [a, b]) net.link(c, node)
+  net.until(() => senders.length > 20)
+  net.kill(senders[0] as SimulatedNode)
+  net.until(() => c.engine.ready)
+  t.equal(c.texts().length, 100)
+  t.equal(senders.length, 100)
+  t.end()
+})

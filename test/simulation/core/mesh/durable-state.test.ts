@@ -1,0 +1,262 @@
+import { readFileSync, writeFileSync } from 'node:fs'
+import { test } from 'tap'
+import { toMessage } from '../../../../src/core/channels/revocations.js'
+import type { NewMessage } from '../../../../src/core/log/record.js'
+import { sliceValues } from '../../../../src/core/mesh/durable-state.js'
+import { compare } from '../../../support/compare.js'
+import { MemoryDisk } from '../../../support/memory-disk.js'
+import { fromRoot } from '../../../support/paths.js'
+import { message } from '../../../support/single-node.js'
+import { LastValueCluster } from '../../../unit/core/channels/last-value-cluster.js'
+import * as scenarios from '../../../unit/core/mesh/state-file-scenarios.js'
+
+const { awaitReady, fileOf, journalOf, startFrom, stoppedCluster } = scenarios
+const hourMs = 3_600_000
+const ban = { kind: 'ban', tenant: '*', user: 'eve', atMs: 1, untilMs: 2 ** 42 } as const
+
+/** Node x saves a value and dies. Node a starts without a file and issues a cursor, and then b starts with x's file. */
+const restoreLate = (cluster: LastValueCluster, value: NewMessage) => {
+  cluster.publish('x', value)
+  const file = fileOf(cluster.node('x'))
+  cluster.net.kill(cluster.node('x'))
+  const a = startFrom(cluster, 'a', undefined)
+  awaitReady(cluster)
+  const { cursor } = cluster.page('a', 'now')
+  startFrom(cluster, 'b', file)
+  return { a, cursor }
+}
+
+test('the scenarios of the state file', (t) => {
+  t.equal(scenarios.membersRestoreInTurn(), undefined)
+  t.equal(scenarios.restartAppendsNothing(), undefined)
+  t.equal(scenarios.lateFileGivesGap(), undefined)
+  t.equal(scenarios.readyAfterLastCopy(), undefined)
+  t.equal(scenarios.changeDuringRewrite(), undefined)
+  t.equal(scenarios.ttlRunsWhileStopped(), undefined)
+  t.equal(scenarios.firstClockIsAhead(), undefined)
+  t.equal(scenarios.expiredValueStaysAway(), undefined)
+  t.equal(scenarios.droppedCopiesAreRepeated(), undefined)
+  t.end()
+})
+
+test('a deleted value and a lifted ban do not return, in whichever order the nodes start', (t) => {
+  const cluster = new LastValueCluster('x')
+  cluster.publish('x', message('v:1', 'deleted'), message('v:2', 'old'))
+  cluster.publish('x', toMessage(ban))
+  const stale = fileOf(cluster.node('x'))
+  cluster.publish('x', message('v:1', 'gone', { ttlMs: 1 }), message('v:2', 'new'))
+  cluster.publish('x', toMessage({ ...ban, untilMs: 0 }))
+  const files = { s: stale, f: fileOf(cluster.node('x')), n: undefined }
+  for (const order of ['sfn', 'snf', 'fsn', 'fns', 'nsf', 'nfs']) {
+    for (const node of cluster.net.nodes.splice(0)) cluster.net.kill(node)
+    for (const name of order) {
+      startFrom(cluster, name, files[name as keyof typeof files])
+      awaitReady(cluster)
+    }
+    cluster.net.pass(10)
+    for (const { name, engine } of cluster.net.nodes)
+      t.strictSame([cluster.read(name), engine.revocations.find('eve', () => true, 5, 5)], ['new', undefined], order)
+  }
+  t.end()
+})
+
+test("a value keeps its age in the file when the cluster's clock jumps", (t) => {
+  const cluster = new LastValueCluster('a', { channelRetention: ['v:*=newest:1d'], retentionMs: 300_000 })
+  const [{ net }, a, disk] = [cluster, cluster.node('a'), new MemoryDisk()]
+  const journal = journalOf(a, disk)
+  cluster.publish('a', message('v:1', 'old'))
+  Array.from(journal.save())
+  const ahead = net.add('x', { ...cluster.options, founder: false }, 48 * hourMs)
+  net.until(() => ahead.engine.ready)
+  net.link(ahead, a)
+  net.until(() => ahead.view === 'ax' && a.view === 'ax')
+  net.pass(1000)
+  cluster.publish('a', message('v:2', 'new'))
+  Array.from(journal.save())
+  for (const node of [a, ahead]) net.kill(node)
+  startFrom(cluster, 'b', disk.content)
+  awaitReady(cluster)
+  t.equal(cluster.read('b'), 'old new')
+  t.end()
+})
+
+test('a clock that is equally wrong before and after a stop does not change the age of a value', (t) => {
+  for (const [aheadHours, stoppedHours, wanted] of [
+    [48, 23, '1'],
+    [48, 25, ''],
+    [-48, 23, '1'],
+  ] as const) {
+    const cluster = new LastValueCluster('x', { channelRetention: ['v:*=newest:1d'] })
+    cluster.publish('x', message('v:1', 1))
+    const wrong = startFrom(cluster, 'a', undefined, {}, aheadHours * hourMs)
+    awaitReady(cluster)
+    const file = fileOf(wrong)
+    for (const node of cluster.net.nodes) cluster.net.kill(node)
+    startFrom(cluster, 'a', file, {}, (aheadHours + stoppedHours) * hourMs)
+    awaitReady(cluster)
+    t.equal(cluster.read('a'), wanted, `${aheadHours} hours ahead, and stopped for ${stoppedHours}`)
+  }
+  t.end()
+})
+
+test('a value that is restored late gives no gap on long-lived channels', (t) => {
+  const cluster = new LastValueCluster('x', { channelRetention: ['v:*=newest:30d', 'user:*=9:1h'] })
+  const { a, cursor } = restoreLate(cluster, message('v:1', 1))
+  cluster.net.until(() => cluster.read('a') === '1')
+  t.match(cluster.read('a', { cursor }), /^gap/)
+  t.equal(a.deliveries.get(a.poll({ cursor }, ['user:1']))?.gap, undefined)
+  t.end()
+})
+
+test('revocations do not use up the quota for last values', (t) => {
+  const cluster = new LastValueCluster('x', { retentionBytes: 100_000 })
+  cluster.publish('x', ...Array.from({ length: 100 }, (_, i) => toMessage({ ...ban, user: `${i}` })))
+  t.doesNotThrow(() => cluster.publish('x', message('v:1', 1)))
+  t.end()
+})
+
+test('a restored ban gives no subscriber a gap', (t) => {
+  const cluster = new LastValueCluster('x')
+  const { a, cursor } = restoreLate(cluster, toMessage(ban))
+  cluster.net.until(() => a.engine.revocations.has(ban))
+  t.equal(cluster.read('a', { cursor }), '')
+  t.end()
+})
+
+test('a new value wins after the clock has gone back by a day', (t) => {
+  for (const first of ['the founder', 'a joining node', 'a node without a file']) {
+    const { cluster, net, file } = stoppedCluster(1)
+    if (first === 'a node without a file') startFrom(cluster, 'b', undefined, { founder: true }, -24 * hourMs)
+    startFrom(cluster, 'a', file, { founder: first === 'the founder' }, -24 * hourMs)
+    awaitReady(cluster)
+    const { name } = net.nodes[1] ?? { name: '' }
+    cluster.publish(name, message('v:0', 'new'))
+    t.strictSame([cluster.read(name), net.nodes.flatMap(({ hangups }) => hangups)], ['new', []], first)
+  }
+  t.end()
+})
+
+test('a file is too old only if a deletion could have been forgotten since', (t) => {
+  const { cluster, net, file } = stoppedCluster(1)
+  const start = (age: string, hours: number): string => {
+    const node = startFrom(cluster, 'a', file, { channelRetention: [`v:*=newest:${age}`] }, hours * hourMs)
+    awaitReady(cluster)
+    const found = `${cluster.read('a')} in ${node.status.counters['committed']} records`
+    net.kill(node)
+    return found
+  }
+  t.equal(start('30d', 29 * 24), '0 in 1 records')
+  t.equal(start('30d', 31 * 24), ' in 0 records')
+  t.equal(start('2h', 1), '0 in 1 records')
+  t.throws(() => start('2h', 3), /older than the age that --channel-retention now gives to v:0.*delete the file/)
+  t.end()
+})
+
+test('a file is restored beyond the quota, but not beyond the memory', (t) => {
+  const { cluster, file } = stoppedCluster(100)
+  t.throws(() => startFrom(cluster, 'a', file, { maxMemory: 50_000 }), /does not fit into memory: raise/)
+  startFrom(cluster, 'a', file, { retentionBytes: 1000 })
+  awaitReady(cluster)
+  t.equal(cluster.read('a').split(' ').length, 100)
+  t.end()
+})
+
+test('any damage is found, and the rest of an interrupted save is ignored', (t) => {
+  const { cluster, file } = stoppedCluster(2)
+  const journal = journalOf(startFrom(cluster, 'a', Buffer.concat([file, Buffer.from('rest')])), new MemoryDisk())
+  const isRefused = (damaged: Buffer): boolean => {
+    try {
+      journal.load(damaged)
+      return false
+    } catch (error) {
+      return /^is damaged.*move it away/.test((error as Error).message)
+    }
+  }
+  const flipped = (at: number): Buffer => Buffer.from(file.map((byte, i) => (i === at ? byte ^ 1 : byte)))
+  t.strictSame(
+    [...file.keys()].filter((at) => !isRefused(flipped(at)) || !isRefused(file.subarray(0, at))),
+    [],
+  )
+  awaitReady(cluster)
+  t.equal(cluster.read('a'), '0 1')
+  t.end()
+})
+
+test('saves are in slices, write only what has changed, and keep the file small', (t) => {
+  const { cluster, net, file } = stoppedCluster(3 * sliceValues)
+  const node = startFrom(cluster, 'a', file)
+  const disk = new MemoryDisk(file)
+  const journal = journalOf(node, disk, { slackBytes: 0, slices: 1, idleMs: 500 })
+  const save = (): number => {
+    const before = disk.bytesWritten
+    Array.from(journal.save())
+    return disk.bytesWritten - before
+  }
+  t.equal(save(), 0, 'nothing is written before the file is restored')
+  awaitReady(cluster)
+  const slices = [...(node.engine.durable?.snapshot() ?? [])].map(({ length }) => length)
+  t.strictSame(slices, [sliceValues, sliceValues, sliceValues])
+  compare(t, save(), '<', 1.1 * file.length, 'the first save writes each value once')
+  t.equal(save(), 0, 'an idle node writes nothing')
+  net.pass(1000)
+  t.equal(save(), 68, 'but for the time in the header')
+  cluster.publish('a', message('v:1', 'new'))
+  compare(t, save(), '<', 200, 'one change')
+  let rewriting = 0
+  for (let round = 0; round < 30; round++) {
+    cluster.publish('a', message('v:1', `${round}${'.'.repeat(10_000)}`))
+    save()
+    rewriting += Number(journal.isRewriting)
+    t.ok(disk.content?.includes(`"${round}...`), 'a change does not wait for the end of a rewrite')
+  }
+  compare(t, rewriting, '>', 0, 'the file was rewritten')
+  compare(t, disk.content?.length ?? 0, '<', 200_000, 'old values are dropped')
+  t.end()
+})
+
+test('large values are saved and restored one frame at a time', (t) => {
+  const { cluster, net, file } = stoppedCluster(3, { frameBytes: 1 })
+  const [a] = [startFrom(cluster, 'a', file), startFrom(cluster, 'b', undefined)]
+  const counts = new Set<unknown>()
+  net.until(() => counts.add(a.status.counters['committed']) && a.engine.ready)
+  t.strictSame([...counts], [0, 1, 2, 3])
+  t.equal([...(a.engine.durable?.snapshot() ?? [])].length, 3)
+  t.end()
+})
+
+// The file shares its encoding of values with the frames between nodes. If this test fails after a change to those,
+// keep a reader for this version of the file.
+for (const version of [1, 2])
+  test(`a file of version ${version} is restored with every field`, (t) => {
+    const cluster = new LastValueCluster('x')
+    const path = fromRoot(`test/simulation/core/mesh/state-file-${version}.base64`)
+    const full = { head: '"a":1,', publisher: 'änn', attributes: ',"traceparent":"t"', ttlMs: 600_000 }
+    cluster.publish('x', message('v:ü', 1, full))
+    cluster.publish('x', toMessage(ban))
+    if (process.env['CARILLON_RECORD_STATE'] === `${version}`)
+      writeFileSync(path, `${fileOf(cluster.node('x')).toString('base64')}\n`)
+    const read = (name: string) => cluster.page(name, { last: 1 }).messages.map(({ id: _, ...rest }) => rest)
+    const before = read('x')
+    cluster.net.kill(cluster.node('x'))
+    const { engine } = startFrom(cluster, 'a', Buffer.from(readFileSync(path, 'latin1'), 'base64'))
+    awaitReady(cluster)
+    t.strictSame(read('a'), before)
+    t.equal(engine.channels[0]?.find('main', 'v:ü')?.value?.publisher, 'änn')
+    t.ok(engine.revocations.has(ban))
+    t.end()
+  })
+
+test('a node that has nothing to restore, or no quorum, appends nothing and is not woken for it', (t) => {
+  for (const quorum of [1, 2]) {
+    const { cluster, net, file } = stoppedCluster(5)
+    const node = startFrom(cluster, 'a', file, { quorum })
+    net.pass(30_000)
+    t.equal(node.status.counters['committed'], quorum === 1 ? 5 : 0)
+    const waitsMs = Array.from({ length: 10 }, () => {
+      net.pass(7)
+      return node.engine.wakeAt - node.now.ms
+    })
+    compare(t, Math.max(...waitsMs), '>', 10)
+  }
+  t.end()
+})

@@ -1,0 +1,9 @@
+import { test } from 'tap'
+import { play } from '../../../support/play.js'
+import * as scenarios from '../../../unit/core/mesh/orphan-scenarios.js'
+
+for (const [name, scenario] of Object.entries(scenarios))
+  test(name, (t) => {
+    play(t, scenario)
+    t.end()
+  })

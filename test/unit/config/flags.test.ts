@@ -1,0 +1,57 @@
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Command } from 'commander'
+import { test } from 'tap'
+import { optionNames } from '../../../src/config/options.js'
+import { toVariableName } from '../../../src/config/sources.js'
+import { fromRoot, readText } from '../../support/paths.js'
+import { wholeProgram } from '../../support/program.js'
+
+const flagsOf = ({ options, commands }: Command): readonly string[] => [
+  ...options.map(({ long = '' }) => long),
+  ...commands.flatMap(flagsOf),
+]
+
+/** Names that are not options of Carillon, by the program that has them. */
+const others = {
+  carillon: '--help CARILLON_SERVER CARILLON_TENANT CARILLON_CONFIG CARILLON_TOKEN',
+  node: '--jitless --permission --max-old-space-size --max-semi-space-size --incremental-marking-soft-trigger',
+  npm: '--global --ignore-scripts --omit --no-install',
+  pip: '--no-build-isolation',
+  curl: '--max-time --http2 --fail-with-body',
+  useradd: '--system --user-group --no-create-home --shell',
+  systemctl: '--now',
+  gunicorn: '--preload',
+  vite: '--ssr',
+  nats: '--max-age',
+  uwsgi: '--enable-threads',
+  docker: '--interval --start-period --retries --build --build-arg --detach --wait --tag',
+  kubernetes: '--from-file --previous CARILLON_PORT',
+  helm: '--values',
+  tests: 'CARILLON_COMPARE CARILLON_TEST_LIMITS',
+}
+
+const known = new Set([
+  ...flagsOf(wholeProgram),
+  ...optionNames.map(toVariableName),
+  ...Object.values(others).join(' ').split(' '),
+])
+
+/** Matches flags and variables, but not `var(--name)` in CSS, `--count > 0`, or `--max[-_]` in a pattern. */
+const names = /(?<![\w-]|var\()--[a-z][a-z\d-]*(?![\w[-]|\.[\w#]| [<>=]=* \d)|\bCARILLON_[A-Z_]*[A-Z]/g
+
+const filesIn = (folder: string): readonly string[] =>
+  readdirSync(fromRoot(folder), { recursive: true, encoding: 'utf8' })
+    .filter((name) => /\.(ts|py|html|md|ya?ml|json|service)$/.test(name))
+    .map((name) => join(folder, name))
+
+test('messages, comments and documents name only flags and variables that exist', (t) => {
+  const documents = ['README.md', 'ARCHITECTURE.md', 'CHANGELOG.md', 'SECURITY.md', 'Dockerfile', 'compose.yaml']
+  const unknown = [...filesIn('src'), ...filesIn('docs'), ...documents].flatMap((file) =>
+    Array.from(readText(file).matchAll(names), ([name]) => name)
+      .filter((name) => !known.has(name))
+      .map((name) => `${file}: ${name}`),
+  )
+  t.strictSame([...new Set(unknown)], [])
+  t.end()
+})

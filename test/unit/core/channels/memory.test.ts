@@ -1,0 +1,216 @@
+// What the memory gauge counts, that all of it comes back, and what is taken back from the largest holder.
+import { test } from 'tap'
+import { maintenanceLimits } from '../../../../src/core/channels/channel-registry.js'
+import { joinNames, patternName } from '../../../../src/core/channels/names.js'
+import { costs } from '../../../../src/core/channels/usage.js'
+import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
+import { missing } from '../../../../src/shared/missing.js'
+import { SharedLimit } from '../../../../src/shared/quota.js'
+import { compare } from '../../../support/compare.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { message, SingleNode } from '../../../support/single-node.js'
+import { SimulatedCluster } from '../jetstream/simulated-cluster.js'
+import { leaveOf } from '../presence/scenarios.js'
+
+const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
+
+const measureGrowth = (node: SingleNode, action: () => unknown): number => {
+  const before = node.gauge('memory_bytes')
+  action()
+  return node.gauge('memory_bytes') - before
+}
+
+test('accounts, channels, messages and matches each count once', (t) => {
+  const node = new SingleNode({ retentionMs: 1000 })
+  const costOf = (channel: string): number => measureGrowth(node, () => node.publish(message(channel, 1)))
+  node.poll('now', [patternName('m*')], { isStream: true })
+  const idle = node.gauge('memory_bytes')
+  const withChannel = costs.message + costs.channel + 1
+  t.strictSame(['a', 'a', 'b', 'm'].map(costOf), [
+    withChannel + costs.account,
+    costs.message,
+    withChannel,
+    withChannel + costs.match,
+  ])
+  node.pass(15_000)
+  t.equal(node.gauge('memory_bytes'), idle)
+  t.equal(node.engine.status(node.now).counters['evicted'], 4)
+  t.end()
+})
+
+test('the content of a presence record counts as memory, and its replacement is no eviction', (t) => {
+  const node = new SingleNode()
+  const write = (bytes: number) => node.publish({ ...leaveOf('ann', 'tab'), tail: 'x'.repeat(bytes) })
+  write(1)
+  t.equal(
+    measureGrowth(node, () => write(1001)),
+    1000,
+  )
+  t.equal(node.engine.status(node.now).counters['evicted'], 0)
+  t.end()
+})
+
+test('nothing is left of a user whose messages, polls and patterns have ended', (t) => {
+  const node = new SingleNode({ retentionMs: 1000 })
+  const { usage, orderedLog } = node.engine.channels[0] ?? missing()
+  const keyed = message('a1', 1, { key: 'k', publisher: 'ann' })
+  node.publish([keyed, keyed, message('a2', 2)], { principal: 'ann' })
+  for (const principal of ['bo', 'cy', undefined])
+    node.poll('now', [patternName('a*'), 'b'], { subscriber: { principal }, waitMs: 1000 })
+  node.pass(70_000)
+  t.strictSame(
+    [...usage.holdings.principals, ...usage.maintenance.principals, ...usage.channels.holdings.principals],
+    [],
+  )
+  t.equal(orderedLog.records.count, 0)
+  t.equal(node.gauge('memory_bytes'), 0)
+  t.end()
+})
+
+test('removed channels and patterns match nothing any more', (t) => {
+  const node = new SingleNode({ retentionMs: 1000 })
+  const staying = node.poll('now', [patternName('c*')], { waitMs: 100_000 })
+  node.poll('now', [patternName('a*')], { waitMs: 0 })
+  node.publish(message('b', 1))
+  node.pass(70_000)
+  t.equal(
+    measureGrowth(node, () => node.poll('now', [patternName('b*')], { waitMs: 0 })),
+    costs.channel + 3,
+  )
+  node.publish(message('c', 1))
+  t.strictSame(staying.texts, [1])
+  t.equal(
+    measureGrowth(node, () => node.publish(message('a', 1))),
+    costs.channel + 1 + costs.message,
+  )
+  t.end()
+})
+
+test('polls of ever new channels take no more memory, even between two sweeps', (t) => {
+  const node = new SingleNode()
+  for (const i of range(10)) node.step({ type: 'cancel', subscriber: node.poll('now', [`${i}`]).subscriber })
+  t.equal(node.gauge('memory_bytes'), costs.channel + 1)
+  t.end()
+})
+
+test('a channel that a subscriber keeps open stays charged to the user who created it', (t) => {
+  const node = new SingleNode({ retentionMs: 1000 })
+  node.publish(message('a', 1), { principal: 'ann' })
+  node.poll('now', ['a'], { isStream: true })
+  node.pass(15_000)
+  t.equal(node.gauge('channels'), 0)
+  node.publish(message('a', 2), { principal: 'bo' })
+  t.strictSame(node.engine.audit(), [])
+  t.end()
+})
+
+test('a closed tenant leaves all its capacity to the next one', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.start('one', { retentionBytes: 10_000, maxChannels: 100 })
+  const fill = (tenant: string) => {
+    for (const i of range(100)) {
+      node.publish(message(`${i % 50}`, 'x'.repeat(200), { tenant }))
+      node.listen()
+    }
+    return node.engine.status(node.now).gauges
+  }
+  const first = fill('one')
+  site.pass(tenantLimits.idleMs + 2000, 1000)
+  t.equal(node.engine.status(node.now).gauges['memory_bytes'], 0)
+  t.strictSame(fill('two'), first)
+  t.end()
+})
+
+for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { maxMemory: 2 ** 17 }])
+  test(`the oldest poll of the largest holder gives way at ${Object.keys(limit)}`, (t) => {
+    const node = new SingleNode(limit)
+    const open = (principal: string, i: number) => node.poll('now', [`${principal}${i}`], { subscriber: { principal } })
+    const eve = range(40)
+      .map((i) => open('eve', i))
+      .filter(({ refusal }) => !refusal)
+    const others = range(5).map((i) => open('bob', i))
+    t.strictSame(
+      others.flatMap(({ refusal }) => refusal ?? []),
+      [],
+    )
+    t.equal(eve[0]?.refusal, 'too_many_requests')
+    t.equal(eve.at(-1)?.refusal, undefined)
+    t.equal(node.engine.waiting, [...eve, ...others].filter(({ refusal }) => !refusal).length)
+    t.strictSame(node.engine.audit(), [])
+    t.end()
+  })
+
+test('idle patterns of the largest holder give way, and those with subscribers stay', (t) => {
+  const node = new SingleNode({ maxMemory: 2 ** 17 })
+  const open = (principal: string, i: number) =>
+    node.poll('now', [patternName(`${principal}${i}:*`)], { subscriber: { principal }, waitMs: 0 })
+  for (const i of range(100)) open('eve', i)
+  const shared = node.poll('now', [patternName('eve0:*')])
+  t.strictSame(
+    range(30).flatMap((i) => open('bob', i).refusal ?? []),
+    [],
+  )
+  compare(t, node.gauge('memory_bytes'), '<', 0.6 * 2 ** 17)
+  node.publish(message('eve0:a', 1))
+  t.strictSame(shared.texts, [1])
+  t.end()
+})
+
+test('ordinary channels do not count towards the limit on patterns, and a trusted client has no such limit', (t) => {
+  const node = new SingleNode()
+  const { withStates, overlappingPatterns } = maintenanceLimits
+  t.equal(
+    node.publish(
+      range(withStates + 1).map((i) => message(`c${i}`, i)),
+      { principal: 'ann' },
+    )?.ok,
+    true,
+  )
+  const patterns = [...range(overlappingPatterns + 1).map((i) => `a*${i}`), 'z*'].map(patternName)
+  t.equal(node.poll('now', [patternName('b*')], { subscriber: { principal: 'ann' } }).refusal, undefined)
+  t.equal(node.poll('now', patterns, { subscriber: { principal: 'ann' } }).refusal, 'too_many_requests')
+  t.equal(node.poll('now', patterns).refusal, undefined)
+  t.end()
+})
+
+test("a publisher's oldest messages give way first, whichever node has accepted them", (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionBytes: 5000 }) as [SimulatedNode, SimulatedNode]
+  for (const n of range(80)) {
+    const node = n % 7 < 4 ? a : b
+    node.publish(message('a', n))
+    net.pass(10)
+    const texts = a.texts()
+    if (n % 10 === 9) t.strictSame(texts, range(n + 1).slice(-texts.length))
+  }
+  compare(t, a.texts().length, '<', 60)
+  net.pass(1000)
+  t.equal(a.reports.filter(({ event }) => event === 'messages_evicted').length, 1, 'the log says so once a minute')
+  t.end()
+})
+
+test('the capacity that a node offers is that of its fullest tenant', (t) => {
+  const limit = new SharedLimit(100, 0.5)
+  limit.add('large', 30)
+  limit.add('small', 10)
+  t.equal(limit.leastCapacity, 15)
+  t.equal(new SingleNode({ maxMemory: 2 ** 20 }).gauge('capacity_memory'), 171)
+  t.end()
+})
+
+test('keys have a share of the memory', (t) => {
+  const node = new SingleNode({ maxMemory: 400 * costs.key })
+  for (const i of range(200)) node.publish(message('a', i, { key: `${i}` }))
+  compare(t, node.gauge('keys'), '<=', 100)
+  t.end()
+})
+
+test('last values fill their share by their size, and can still be replaced when it is full', (t) => {
+  const node = new SingleNode({ retentionBytes: 100_000, channelRetention: ['v*=newest:1d'] })
+  const write = (i: number, bytes = 8000) => node.publish(message(`v${i}`, 'x'.repeat(bytes)))?.ok
+  t.equal(range(20).filter((i) => write(i)).length, 7)
+  t.equal(write(0), true)
+  t.equal(write(1, 1), true)
+  t.match(node.publish(message(joinNames(['a', 'v0']), 1)), { code: 'bad_request' })
+  t.end()
+})

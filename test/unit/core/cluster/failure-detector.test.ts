@@ -1,0 +1,208 @@
+// What the failure detector concludes from links and heartbeats. Node 0 is the one that detects.
+import { test } from 'tap'
+import { FailureDetector } from '../../../../src/core/cluster/failure-detector.js'
+import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
+import type { MemberState } from '../../../../src/core/peer-messages.js'
+import { missing } from '../../../../src/shared/missing.js'
+import { nodeId } from '../../../support/single-node.js'
+
+const { suspectTimeoutMs, deadNodeTimeoutMs } = coreDefaults
+
+const namesOf = (peers: Iterable<{ state: MemberState }>): string => [...peers].map(({ state }) => state.name).join('')
+
+const start = (linked: readonly number[] = [], options: Partial<CoreOptions> = {}) => {
+  const detector = new FailureDetector(nodeId(0), { ...coreDefaults, ...options })
+  for (const n of linked) detector.link(nodeId(n), true, 0)
+  let counter = 0
+  /** Delivers a new state of node `n`, which hears these nodes. */
+  const learn = (n: number, hears: readonly number[] = [], more: Partial<MemberState> = {}, ms = 0) => {
+    const state = {
+      id: nodeId(n),
+      name: `${n}`,
+      counter: ++counter,
+      ready: true,
+      leaving: false,
+      hears: hears.map(nodeId),
+      ...more,
+    }
+    return detector.learn({ type: 'heartbeat', states: [state as MemberState] }, ms)
+  }
+  const peer = (n: number) => detector.get(nodeId(n)) ?? missing()
+  const refuseTwice = (n: number): void => {
+    for (let i = 0; i < 2; i++) detector.refused(nodeId(n))
+  }
+  return { detector, learn, peer, refuseTwice }
+}
+
+test('a node that refuses connections is dead once no linked neighbour hears it', (t) => {
+  const { detector, learn, refuseTwice } = start([1])
+  learn(1, [0, 2])
+  learn(2, [1])
+  refuseTwice(2)
+  t.equal(namesOf(detector.living(0)), '12')
+  detector.link(nodeId(1), false, 0)
+  t.equal(namesOf(detector.living(0)), '1')
+  t.strictSame(detector.links, [])
+  detector.link(nodeId(1), true, 0)
+  learn(1, [0])
+  t.equal(namesOf(detector.living(0)), '1')
+  detector.link(nodeId(2), false, 0)
+  t.equal(namesOf(detector.living(0)), '1')
+  detector.link(nodeId(2), true, 0)
+  t.equal(namesOf(detector.living(0)), '12')
+  t.end()
+})
+
+test('a route needs each of its links in both directions', (t) => {
+  const reach = (first: readonly number[], second: readonly number[]): string => {
+    const { detector, learn } = start([1])
+    learn(1, first)
+    learn(2, second)
+    return namesOf(detector.reachable(0))
+  }
+  t.equal(reach([0, 2], [1]), '12')
+  t.equal(reach([0], [0, 1]), '1')
+  t.equal(reach([0, 2], []), '1')
+  t.equal(reach([2], [1]), '')
+  t.end()
+})
+
+test('two peers are connected if they hear each other, directly or through one live node', (t) => {
+  const isConnected = (hears: readonly number[][], ms = 0): boolean => {
+    const { detector, learn, peer } = start([1, 2])
+    for (const [i, each] of hears.entries()) learn(i + 1, each)
+    return detector.connected(peer(1), peer(2), ms)
+  }
+  for (const hears of [
+    [[2], [1]],
+    [[0], [0]],
+    [[3], [3], [1, 2]],
+  ]) {
+    t.equal(isConnected(hears), true)
+    for (const [i, each] of hears.entries())
+      for (const k of each.keys()) t.equal(isConnected(hears.with(i, each.toSpliced(k, 1))), false)
+  }
+  t.equal(isConnected([[3], [3], [1, 2]], suspectTimeoutMs), false)
+  t.end()
+})
+
+test('frames for a quiet link go through a neighbour that is not quiet, until the link works again', (t) => {
+  const { detector, learn, peer } = start([1, 2, 3])
+  for (const n of [1, 2, 3]) learn(n, [0, 1, 2, 3].toSpliced(n, 1))
+  const ms = suspectTimeoutMs - 1
+  const routeOf = (n: number) => detector.neighbourFor(peer(n), ms)?.state.name
+  t.equal(routeOf(1), undefined)
+  detector.heardFrom(nodeId(3), ms)
+  t.equal(routeOf(1), '3')
+  t.strictSame(
+    [1, 2].map(() => detector.rerouted([nodeId(1)], ms)),
+    [[nodeId(1)], []],
+  )
+  detector.heardFrom(nodeId(1), ms)
+  detector.noteRoute(nodeId(1), false, ms)
+  t.equal(routeOf(1), undefined, 'a detour that only answers our own is not copied')
+  detector.noteRoute(nodeId(3), false, ms)
+  t.equal(routeOf(3), '1')
+  detector.noteRoute(nodeId(3), true, ms)
+  t.equal(routeOf(3), undefined)
+  t.end()
+})
+
+test('a link is broken if any live node does not hear another', (t) => {
+  const { detector, learn } = start([1, 2])
+  learn(1, [0, 2])
+  learn(2, [0])
+  t.equal(detector.hasBrokenLinks(0), true)
+  learn(2, [0, 1])
+  t.equal(detector.hasBrokenLinks(0), false)
+  detector.link(nodeId(2), false, 0)
+  t.equal(detector.hasBrokenLinks(0), true)
+  t.end()
+})
+
+test('of two nodes with one name, a live one wins, then a ready one, then the newer one', (t) => {
+  const { learn, peer } = start()
+  const name = 'twin'
+  t.strictSame(learn(1, [], { name }), { fresh: [peer(1)], replaced: [] })
+  t.strictSame(learn(2, [], { name, ready: false }), { fresh: [], replaced: [] })
+  t.strictSame(learn(2, [], { name }), { fresh: [peer(2)], replaced: [peer(1)] })
+  t.strictSame(learn(1, [], { name, ready: false }, suspectTimeoutMs), { fresh: [peer(1)], replaced: [peer(2)] })
+  t.strictSame(learn(3, [], {}, 2 * suspectTimeoutMs), { fresh: [peer(3)], replaced: [] }, 'the dead keep their names')
+  t.end()
+})
+
+test('a full table drops only an unlinked node that is replaced or has long been silent', (t) => {
+  const { detector, learn } = start([1], { membersMax: 4 })
+  for (const n of [1, 2, 3]) learn(n)
+  learn(4, [], { name: '3' })
+  for (const n of [5, 6]) learn(n)
+  t.equal(namesOf(detector.all()), '1235')
+  learn(6, [], {}, 60_000)
+  t.equal(namesOf(detector.all()), '1356')
+  t.end()
+})
+
+test('gossip leaves out nodes that are replaced, removed or have long been silent', (t) => {
+  const { detector, learn, refuseTwice } = start()
+  const ms = 3 * suspectTimeoutMs
+  learn(1)
+  for (const n of [2, 3]) learn(n, [], {}, ms)
+  learn(4, [], { name: '3' }, ms)
+  refuseTwice(2)
+  detector.remove([2, 4, 9].map(nodeId), ms)
+  t.strictSame(
+    detector.gossip(ms).map(({ id }) => id),
+    [nodeId(4)],
+  )
+  t.strictSame(
+    [1, 2, 4, 8, 9].filter((n) => detector.isGone(nodeId(n), ms)),
+    [2, 9],
+  )
+  t.end()
+})
+
+test('only a node that may be running outside the view can have served other clients', (t) => {
+  const { detector, learn, refuseTwice } = start()
+  const view = [0, 2].map(nodeId)
+  for (const n of [1, 2]) learn(n, [], { name: 'restarted' })
+  learn(3, [], { leaving: true })
+  learn(4)
+  refuseTwice(4)
+  t.equal(detector.mayLiveOutside(view, 0), false)
+  learn(5, [], { ready: false })
+  t.equal(detector.mayLiveOutside(view, deadNodeTimeoutMs - 1), true)
+  t.equal(detector.mayLiveOutside(view, deadNodeTimeoutMs), false)
+  learn(6)
+  detector.noteOtherViews(view, 0)
+  t.equal(detector.servedOtherViews(nodeId(6), 0), false)
+  t.equal(detector.servedOtherViews(nodeId(1), 0), true)
+  t.equal(detector.servedOtherViews(nodeId(1), 1), false)
+  t.end()
+})
+
+test('a pause of this node restarts the timeouts only of the peers that were alive', (t) => {
+  const { detector, learn, peer } = start([1])
+  for (const n of [1, 2, 3]) learn(n, [0], { leaving: n === 3 })
+  peer(2).reported = 'lost'
+  detector.resetTimers(9000)
+  t.strictSame(
+    [1, 2, 3].map((n) => detector.silentMs(nodeId(n), 9000)),
+    [0, 9000, 9000],
+  )
+  t.equal(namesOf(detector.reachable(9000)), '1')
+  t.end()
+})
+
+for (const fault of ['exclude', 'rejected'] as const)
+  test(`a node stays out twice as long each time, up to a limit: ${fault}`, (t) => {
+    const { learn, peer } = start()
+    learn(1)
+    for (const ms of [1000, 2000, 3000]) {
+      peer(1)[fault](0, 1000, 3000)
+      t.strictSame(
+        [ms - 1, ms].map((each) => peer(1).mayJoin(each)),
+        [false, true],
+      )
+    }
+    t.end()
+  })

@@ -1,0 +1,77 @@
+// Subscribers that cannot share the usual answer: Tryton's clients, those ahead of their node, and changed streams.
+import { test } from 'tap'
+import { patternName } from '../../../../src/core/channels/names.js'
+import { formatPosition, parseCursor } from '../../../../src/core/log/cursor.js'
+import { missing } from '../../../../src/shared/missing.js'
+import { message, SingleNode } from '../../../support/single-node.js'
+
+const tryton = { lenientMs: 1000 }
+
+const tipOf = (node: SingleNode): string => node.poll('now', ['a'], { waitMs: 0 }).cursor
+
+for (const [retentionCount, gap] of [
+  [1000, undefined],
+  [50, 'evicted'],
+] as const)
+  test(`a Tryton client gets one answer after a search over several steps, ${gap ? 'with its' : 'without a'} gap`, (t) => {
+    const node = new SingleNode({ stepWorkMax: 10, retentionCount })
+    const cursor = tipOf(node)
+    for (let n = 0; n < 60; n++) node.publish(message('a', n, { ttlMs: 10 }))
+    node.publish(message('a', 'last'))
+    node.ms += 20
+    const { texts, delivery } = node.poll({ cursor }, ['a'], tryton)
+    t.strictSame(texts, ['last'])
+    t.equal(delivery?.gap?.reason, gap)
+    t.end()
+  })
+
+test('a waiting Tryton client receives a gap with its next message, or when its poll times out', (t) => {
+  for (const texts of [['next'], []]) {
+    const node = new SingleNode({ retentionBytes: 5000 })
+    const poll = node.poll('now', ['a'], { ...tryton, waitMs: 1000 })
+    node.publish(message('a', 'x'.repeat(10_000)))
+    t.equal(poll.delivery, undefined)
+    for (const text of texts) node.publish(message('a', text))
+    node.pass(2000)
+    t.strictSame(poll.texts, texts)
+    t.equal(poll.delivery?.gap?.reason, 'evicted')
+  }
+  t.end()
+})
+
+test('a deferred poll that was ahead of its node gets nothing twice', (t) => {
+  const node = new SingleNode({ stepWorkMax: 50 })
+  node.publish(message('a', 1))
+  const { time, origins } = parseCursor(tipOf(node), 1) ?? missing()
+  const cursor = formatPosition({ time, origins, seqs: [2] })
+  const polls = [1, 2].map(() => node.poll({ cursor }, ['a'], { subscriber: { principal: 'ann' } }))
+  node.publish([2, 3].map((n) => message('a', n)))
+  t.equal(polls.filter(({ delivery }) => delivery).length, 1)
+  node.resume()
+  for (const { texts } of polls) t.strictSame(texts, [3])
+  t.end()
+})
+
+test('a stream that adds or replaces a channel gets the messages of its new channels', (t) => {
+  for (const channels of [['a', 'b'], ['b']]) {
+    const node = new SingleNode()
+    const { subscriber } = node.poll('now', ['a'], { isStream: true })
+    node.poll('now', channels, { subscriber, isStream: true })
+    for (const channel of ['a', 'b']) node.publish(message(channel, 1))
+    t.strictSame(
+      node.effects.flatMap((each) => (each.type === 'push' ? each.delivery.messages[0]?.channel : [])),
+      channels,
+    )
+  }
+  t.end()
+})
+
+test('a stream that asks for the last messages of too many channels is refused, and does not stay', (t) => {
+  const node = new SingleNode({ lastChannelsMax: 1 })
+  node.publish([message('a', 1), message('b', 2)])
+  node.effects = []
+  t.equal(node.poll({ last: 1 }, [patternName('*')], { isStream: true }).refusal, 'bad_request')
+  t.equal(node.effects.length, 1)
+  t.equal(node.engine.waiting, 0)
+  t.end()
+})

@@ -1,0 +1,257 @@
+import { namesIn } from '../../../../src/core/channels/names.js'
+import {
+  type Announcement,
+  type LogEvent,
+  type LogRequest,
+  replaces,
+  type SavedValue,
+  type StreamMessage,
+  type StreamPage,
+} from '../../../../src/core/jetstream-messages.js'
+import { makeStreamId, type NodeId } from '../../../../src/core/log/node-id.js'
+
+interface Stored {
+  readonly seq: number
+  readonly wall: number
+  readonly id: string
+  readonly message: StreamMessage
+}
+
+interface Reading {
+  readonly epoch: number
+  delivery: number
+  next: number
+}
+
+/** The events for one node, in order. The test decides when it gets them. */
+export class Line {
+  readonly events: LogEvent[] = []
+  readonly readings = new Map<string, Reading>()
+  connected = true
+}
+
+/** A simple model of one JetStream stream. The test decides which messages get lost on the way. */
+export class FakeStream {
+  id: NodeId
+  last = 0
+  first = 1
+  messages: Stored[] = []
+  /** All messages ever stored, including deleted ones. */
+  readonly #known: Stored[] = []
+
+  constructor(createdMs: number) {
+    this.id = makeStreamId(createdMs, createdMs % 4096)
+  }
+
+  /** Returns the `seq` of the message, and whether it was a duplicate. */
+  store(id: string, wall: number, duplicateMs: number, message: Omit<StreamMessage, 'seq' | 'storedMs'>) {
+    const known = this.#known.find((each) => each.id === id && wall - each.wall < duplicateMs)
+    if (known) return { seq: known.seq, duplicate: true }
+    const seq = ++this.last
+    const stored = { seq, wall, id, message: { ...message, seq, storedMs: wall } }
+    this.messages.push(stored)
+    this.#known.push(stored)
+    return { seq, duplicate: false }
+  }
+
+  /** Deletes all messages up to this one. */
+  purge(seq: number): void {
+    this.messages = this.messages.filter((each) => each.seq > seq)
+    this.first = Math.max(this.first, Math.min(seq, this.last) + 1)
+  }
+
+  /** Deletes one message in the middle. */
+  remove(seq: number): void {
+    this.messages = this.messages.filter((each) => each.seq !== seq)
+    this.first = this.messages[0]?.seq ?? this.last + 1
+  }
+}
+
+export class FakeLog {
+  readonly streams = new Map<string, FakeStream>()
+  duplicateMs = 120_000
+  replicas = 3
+  /** Stream messages in a page. */
+  pageSize = 5
+  /** The size that a stream reports for each of its messages. */
+  messageBytes = 0
+  /** Why the servers refuse to create the stream of a tenant, or to store in it. */
+  readonly refusals = {
+    create: new Map<string, string>(),
+    store: new Map<string, string>(),
+    save: new Map<string, string>(),
+  }
+  /** The saved last values of all tenants, in the order in which they were written. */
+  saved: { readonly seq: number; readonly value: SavedValue }[] = []
+  #savedLast = 0
+  /** The tenants whose streams have no leader. Requests for them get no answer, and their readings are silent. */
+  readonly leaderless = new Set<string>()
+  /** Gets each announcement of a node. */
+  onAnnouncement: (announcement: Announcement) => void = () => {}
+  /** All streams that ever existed. */
+  readonly all: FakeStream[] = []
+  #made = 0
+
+  constructor(readonly wall: () => number) {}
+
+  stream(tenant: string): FakeStream {
+    const known = this.streams.get(tenant)
+    if (known) return known
+    const stream = new FakeStream(this.wall() + ++this.#made)
+    this.streams.set(tenant, stream)
+    this.all.push(stream)
+    return stream
+  }
+
+  /** Deletes the stream. The next publish creates another one. */
+  drop(tenant: string, lines: readonly Line[]): void {
+    this.streams.delete(tenant)
+    for (const line of lines) line.readings.delete(tenant)
+  }
+
+  ask(line: Line, request: LogRequest, originStatus: 'done' | 'lost' | 'unanswered' = 'done'): void {
+    if (!line.connected) return
+    if ('tenant' in request && this.leaderless.has(request.tenant)) {
+      if (request.type === 'store') this.#store(line, request, 'lost')
+      return
+    }
+    switch (request.type) {
+      case 'open':
+        line.events.push(this.#open(request))
+        break
+      case 'close':
+        line.readings.delete(request.tenant)
+        break
+      case 'read':
+        this.#read(line, request)
+        break
+      case 'store':
+        this.#store(line, request, originStatus)
+        break
+      case 'fetch': {
+        const { tenant, fetch } = request
+        if (this.streams.has(tenant)) line.events.push({ type: 'fetched', tenant, fetch, page: this.#page(request) })
+        else line.events.push({ type: 'fetch_failed', tenant, fetch, reason: 'stream not found' })
+        break
+      }
+      case 'save':
+        line.events.push(this.#save(request))
+        break
+      case 'restore': {
+        const { tenant, epoch, from } = request
+        const rest = this.saved.filter(({ seq, value }) => seq >= from && value.message.tenant === tenant)
+        const values = rest.slice(0, this.pageSize).map(({ value }) => value)
+        const next = rest[this.pageSize]?.seq
+        line.events.push({ type: 'restored', tenant, epoch, values, ...(next && { next }) })
+        break
+      }
+      case 'announce':
+        this.onAnnouncement(request.announcement)
+        break
+      default:
+        request satisfies never
+    }
+  }
+
+  /** True if the readings of a node have had all messages. */
+  isRead(line: Line): boolean {
+    const flowing = [...line.readings].filter(([tenant]) => !this.leaderless.has(tenant))
+    return flowing.every(([tenant, { next }]) => this.stream(tenant).messages.every(({ seq }) => seq < next))
+  }
+
+  /** Delivers new messages to all readings. */
+  flow(line: Line): void {
+    if (!line.connected) return
+    for (const [tenant, reading] of line.readings) {
+      if (this.leaderless.has(tenant)) continue
+      const after = this.stream(tenant).messages.filter(({ seq }) => seq >= reading.next)
+      const { epoch } = reading
+      if (after.length === 0) line.events.push({ type: 'idle', tenant, epoch, delivery: reading.delivery })
+      else {
+        const messages = after.map(({ message }) => ({ ...message, delivery: ++reading.delivery }))
+        reading.next = (messages.at(-1)?.seq ?? 0) + 1
+        line.events.push({ type: 'arrived', tenant, epoch, messages })
+      }
+    }
+  }
+
+  #save({ tenant, ticket, values, expired, serverMs }: Extract<LogRequest, { type: 'save' }>): LogEvent {
+    const failure = this.refusals.save.get(tenant)
+    if (failure !== undefined) return { type: 'saved', tenant, ticket, failure }
+    const isExpired = ({ message }: SavedValue): boolean =>
+      message.tenant === tenant && expired.includes(message.channel) && (message.lastValue?.untilMs ?? 0) <= serverMs
+    this.saved = this.saved.filter(({ value }) => !isExpired(value))
+    for (const value of values) {
+      const old = this.saved.find(
+        ({ value: { message } }) => message.tenant === tenant && message.channel === value.message.channel,
+      )
+      if (!old || replaces(value, old.value))
+        this.saved = [...this.saved.filter((each) => each !== old), { seq: ++this.#savedLast, value }]
+    }
+    return { type: 'saved', tenant, ticket }
+  }
+
+  #open({ tenant, creates }: Extract<LogRequest, { type: 'open' }>): LogEvent {
+    const exists = this.streams.has(tenant)
+    const reason = this.refusals.create.get(tenant)
+    if (creates && !exists && reason !== undefined) return { type: 'open_failed', tenant, reason }
+    return { type: 'opened', tenant, stream: exists || creates ? this.#told(tenant) : undefined }
+  }
+
+  /** Like the real backend, it leaves out other channels only if the stream has no holes. */
+  #page({ tenant, from, until, channels }: Extract<LogRequest, { type: 'fetch' }>): StreamPage {
+    const { messages, first, last } = this.stream(tenant)
+    const stream = this.#told(tenant)
+    const after = messages.filter(({ seq, wall }) => (typeof from === 'number' ? seq >= from : wall >= from.sinceMs))
+    const start = after[0]?.seq ?? last + 1
+    const intact = after.filter(({ seq }, i) => seq === start + i).map(({ message }) => message)
+    if (!channels || messages.length <= last - first) {
+      const messages = intact.slice(0, this.pageSize)
+      return { start, end: start + messages.length - 1, messages, stream }
+    }
+    const isFound = ({ seq, batch }: StreamMessage): boolean => {
+      const names = new Set(batch?.messages.flatMap(({ channel }) => namesIn(channel)))
+      return seq <= until && (names.size > 1 || channels.some((name) => names.has(name)))
+    }
+    const streamMessages = intact.filter(isFound).slice(0, this.pageSize)
+    return { start, end: streamMessages[this.pageSize - 1]?.seq ?? until, messages: streamMessages, stream }
+  }
+
+  #told(tenant: string) {
+    const { id, first, last, messages } = this.stream(tenant)
+    const { duplicateMs, replicas } = this
+    const bytes = messages.length * this.messageBytes
+    const lastMs = messages.at(-1)?.wall ?? -1
+    return { id, name: tenant, first, last, messages: messages.length, bytes, lastMs, replicas, duplicateMs }
+  }
+
+  #read(line: Line, { tenant, epoch, from }: Extract<LogRequest, { type: 'read' }>): void {
+    if (!this.streams.has(tenant)) {
+      line.events.push({ type: 'broken', tenant, epoch, reason: 'stream not found' })
+      return
+    }
+    const { id: stream, first, last, messages } = this.stream(tenant)
+    const since = (ms: number): number => messages.find(({ wall }) => wall >= ms)?.seq ?? last + 1
+    const next = Math.max(first, typeof from === 'number' ? from : since(from.sinceMs))
+    line.readings.set(tenant, { epoch, delivery: 0, next })
+    const pending = messages.filter(({ seq }) => seq >= next).length
+    line.events.push({ type: 'reading', tenant, epoch, stream, from: next, pending, serverMs: this.wall() })
+  }
+
+  #store(line: Line, request: Extract<LogRequest, { type: 'store' }>, originStatus: string): void {
+    const { tenant, ticket, batch, id } = request
+    const reason = this.streams.has(tenant) ? this.refusals.store.get(tenant) : 'no NATS server has the stream'
+    if (reason !== undefined) {
+      line.events.push({ type: 'store_failed', tenant, ticket, reason, sure: true })
+      return
+    }
+    if (originStatus === 'lost') {
+      line.events.push({ type: 'store_failed', tenant, ticket, reason: 'lost', sure: false })
+      return
+    }
+    const stored = this.stream(tenant).store(id, this.wall(), this.duplicateMs, { batch })
+    if (originStatus === 'unanswered')
+      line.events.push({ type: 'store_failed', tenant, ticket, reason: 'no answer', sure: false })
+    else line.events.push({ type: 'stored', tenant, ticket, ...stored })
+  }
+}

@@ -1,0 +1,152 @@
+import { test } from 'tap'
+import { Engine } from '../../../../src/core/engine.js'
+import { JetStreamLog } from '../../../../src/core/jetstream/jetstream-log.js'
+import { sizeOf } from '../../../../src/core/log/block.js'
+import { coreDefaults } from '../../../../src/core/options.js'
+import { message, textsOf, wallMs } from '../../../support/single-node.js'
+import { SimulatedCluster } from './simulated-cluster.js'
+
+test('a message published on one node is read on every other, in one order', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.start('one'), site.start('two')]
+  const waiting = two.poll('now', ['a'], { waitMs: 60_000 })
+  const publisher = one.publish(message('a', 1))
+  one.listen()
+  t.match(one.outcomes.get(publisher), { ok: true, replicas: 2, duplicates: [false] })
+  site.pass(100)
+  const delivery = two.deliveries.get(waiting)
+  t.strictSame(delivery && textsOf(delivery), [1])
+  two.publish([message('a', 2), message('b', 3), message('a', 4)])
+  two.listen()
+  one.listen()
+  t.strictSame(one.texts(['a', 'b']), [1, 2, 3, 4])
+  const outcome = one.outcomes.get(publisher)
+  const id = outcome?.ok ? outcome.ids[0] : ''
+  t.equal(delivery?.cursor, id)
+  const next = one.ask({ cursor: id ?? '' }, ['a'], { limit: 1 })
+  t.strictSame(next && textsOf(next), [2])
+  t.strictSame(
+    textsOf(two.ask({ cursor: next?.cursor ?? '' }, ['a', 'b']) as never),
+    [3, 4],
+    'within a batch, on another node',
+  )
+  t.strictSame(one.engine.audit(), [])
+  t.strictSame(two.engine.audit(), [])
+  t.end()
+})
+
+test('unacknowledgedBytes limits publishes that wait for a stream, and they time out', (t) => {
+  const first = message('a', 1)
+  const options = { ...coreDefaults, unacknowledgedBytes: 2 * sizeOf(first) }
+  const now = { ms: 1, wall: wallMs }
+  const engine = new Engine({ options, random: () => 0.5, now, Log: JetStreamLog })
+  engine.step({ type: 'log', event: { type: 'connected' } }, now)
+  const publish = () =>
+    engine.step({ type: 'publish', publisher: {}, messages: [first], ack: 'all', minReplicas: 1 }, now)
+  t.match([publish(), publish()], [{ length: 1, 0: { request: { type: 'open' } } }, { length: 0 }])
+  t.equal(engine.status(now).gauges.unacknowledged_bytes, 2 * sizeOf(first))
+  t.match(publish(), [{ outcome: { ok: false, code: 'overloaded', limit: 'unacknowledged_bytes' } }])
+  const ended = engine.step({ type: 'tick' }, { ...now, ms: now.ms + options.publishTimeoutMs })
+  t.equal(ended.filter((effect) => effect.type === 'published' && !effect.outcome.ok).length, 2)
+  t.equal(engine.status(now).gauges.unacknowledged_bytes, 0)
+  t.end()
+})
+
+test('a heartbeat of a stream names a place in its own tenant', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.start('one')
+  node.publish([message('a', 1, { tenant: 'other' })])
+  node.listen()
+  const subscriber = node.poll('now', ['a'], { isStream: true, waitMs: 1000 })
+  const other = node.poll('now', ['a'], { isStream: true, waitMs: 1000, tenant: 'other' })
+  node.listen()
+  node.hear({ type: 'refreshCursors', subscribers: [subscriber, other] })
+  t.strictSame(
+    node.told.get(subscriber)?.map(({ cursor }) => cursor),
+    [node.stays.get(subscriber)],
+  )
+  t.strictSame(
+    node.told.get(other)?.map(({ cursor }) => cursor),
+    [node.stays.get(other)],
+  )
+  t.not(node.stays.get(subscriber), node.stays.get(other))
+  t.end()
+})
+
+test('a client that leaves before the stream is open does not cancel its publish', (t) => {
+  const site = new SimulatedCluster()
+  const node = site.simulatedNode('one')
+  const client = node.poll('now', ['a'], { waitMs: 1000 })
+  node.hear({ type: 'publish', publisher: client, messages: [message('a', 1)], ack: 'all', minReplicas: 1 })
+  node.hear({ type: 'cancel', subscriber: client })
+  node.listen()
+  t.match(node.outcomes.get(client), { ok: true })
+  t.strictSame(node.texts(), [1])
+  t.end()
+})
+
+/** A node whose first publish and poll wait for the stream of a new tenant. */
+const waitForStream = () => {
+  const site = new SimulatedCluster()
+  const node = site.simulatedNode('one')
+  const publisher = node.publish(message('a', 1))
+  const subscriber = node.poll('earliest', ['a'], { waitMs: 60_000 })
+  const failToOpen = (): void => {
+    node.line.events.length = 0
+    node.hear({ type: 'log', event: { type: 'open_failed', tenant: 'main', reason: 'no capacity' } })
+    node.hear({ type: 'tick' })
+  }
+  return { site, node, publisher, subscriber, failToOpen }
+}
+
+test('requests for a new stream outlast its first failure', (t) => {
+  const { site, node, publisher, subscriber, failToOpen } = waitForStream()
+  failToOpen()
+  site.pass(500)
+  t.match(node.outcomes.get(publisher), { ok: true })
+  t.equal(node.deliveries.get(subscriber)?.messages.length, 1)
+  t.end()
+})
+
+test('requests for a new stream are refused with the reason of its second failure', (t) => {
+  const { node, publisher, subscriber, failToOpen } = waitForStream()
+  failToOpen()
+  failToOpen()
+  t.match(
+    [node.outcomes.get(publisher), node.refusals.get(subscriber)],
+    [{ reason: /no capacity/ }, { reason: /no capacity/ }],
+  )
+  t.end()
+})
+
+test('requests for a new stream go on waiting if its id changes before it is read', (t) => {
+  const { site, node, publisher } = waitForStream()
+  node.listen(1)
+  site.ms++
+  site.log.drop('main', [node.line])
+  site.log.stream('main')
+  while (node.line.events.length > 0) {
+    node.listen(1)
+    node.hear({ type: 'tick' })
+  }
+  site.pass(500)
+  t.strictSame(node.reports, ['stream_replaced'])
+  t.match(node.outcomes.get(publisher), { ok: true })
+  t.end()
+})
+
+test('a reading from a replica that lacks the last message skips nothing', (t) => {
+  const site = new SimulatedCluster()
+  site.log.stream('main')
+  const [one, two] = [site.start('one'), site.start('two')]
+  const subscriber = two.poll('now', ['a'], { waitMs: 60_000 })
+  two.cut()
+  one.publish(message('a', 1))
+  two.mend()
+  while (two.line.events[0]?.type !== 'reading') two.listen(1)
+  two.line.events[0] = { ...two.line.events[0], pending: 0 }
+  two.listen()
+  t.match(two.deliveries.get(subscriber), { messages: [{ channel: 'a' }], gap: undefined })
+  t.equal(two.engine.status(two.now).counters.stream_holes, 0)
+  t.end()
+})

@@ -1,0 +1,66 @@
+import { test } from 'tap'
+import type { NewMessage } from '../../../../src/core/log/record.js'
+import { message } from '../../../support/single-node.js'
+import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
+
+const retentionMs = 15_000
+
+const keyed = (text: unknown, key = 'k'): NewMessage => message('a', text, { key, digest: String(text) })
+
+const publish = (
+  site: SimulatedCluster,
+  simulatedNode: SimulatedNode,
+  messages: NewMessage | readonly NewMessage[],
+) => {
+  const publisher = simulatedNode.publish(messages)
+  site.pass(200)
+  return simulatedNode.outcomes.get(publisher)
+}
+
+const isNew = { ok: true, duplicates: [false] }
+const isDuplicate = { ok: true, duplicates: [true] }
+
+test('on a log of its own servers a key is free after the retention time, though nothing else is published', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.start('one', { retentionMs }), site.start('two', { retentionMs })]
+  t.match(publish(site, one, keyed(1)), isNew)
+  t.match(publish(site, two, keyed(1)), isDuplicate)
+  site.pass(retentionMs)
+  t.match(publish(site, two, keyed(1)), isNew, 'though the servers still know the publish')
+  t.match(publish(site, one, keyed(1)), isDuplicate)
+  site.pass(retentionMs)
+  t.match(publish(site, one, [keyed('other'), keyed(2, 'k2')]), { ok: true, duplicates: [false, false] })
+  t.strictSame(one.texts(), two.texts())
+  site.pass(retentionMs + 11_000)
+  t.equal(one.engine.status(site.now).gauges.keys, 0)
+  t.end()
+})
+
+test('on a log of its own servers nodes with other retention times agree on every message', (t) => {
+  const site = new SimulatedCluster()
+  const [one, two] = [site.start('one', { retentionMs }), site.start('two', { retentionMs: 4 * retentionMs })]
+  const cursor = { cursor: two.ask('now', ['a'])?.cursor ?? '' }
+  t.match(publish(site, one, keyed(1)), isNew)
+  site.pass(retentionMs)
+  t.match(publish(site, one, keyed(1)), isNew)
+  t.equal(two.ask(cursor, ['a'])?.messages.length, 2)
+  t.match(publish(site, two, keyed(1)), isDuplicate)
+  t.end()
+})
+
+test('a node with a wrong wall clock keeps messages and keys as long as the others', (t) => {
+  const hourMs = 3_600_000
+  for (const aheadMs of [hourMs, -hourMs]) {
+    const site = new SimulatedCluster()
+    const [right, wrong] = [site.start('right', { retentionMs }), site.start('wrong', { retentionMs }, aheadMs)]
+    t.match(publish(site, right, keyed(1)), isNew)
+    t.match(publish(site, wrong, keyed(1)), isDuplicate, 'read as it came')
+    const late = site.start('late', { retentionMs }, aheadMs)
+    t.match(publish(site, late, keyed(1)), isDuplicate, 'read at the start')
+    for (const simulatedNode of [right, wrong, late]) t.strictSame(simulatedNode.texts(), [1])
+    site.pass(retentionMs)
+    t.match(publish(site, late, keyed(1)), isNew, 'the key is free again')
+    t.match(publish(site, wrong, keyed(1)), isDuplicate)
+  }
+  t.end()
+})

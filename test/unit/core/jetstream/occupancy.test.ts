@@ -1,0 +1,43 @@
+// Occupancy while its stream has no leader. The other rules of occupancy are tested in test/simulation.
+import { test } from 'tap'
+import { occupancyTenant } from '../../../../src/core/channels/names.js'
+import { bucketCount } from '../../../../src/core/occupancy/table.js'
+import type { OccupancyTracker } from '../../../../src/core/occupancy/tracker.js'
+import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
+
+const trackerOf = (node: SimulatedNode) => node.engine.occupancy as OccupancyTracker
+
+/** True if a watcher at this node would be told that all users are offline. */
+const showsNobody = (node: SimulatedNode): boolean => {
+  const { table } = trackerOf(node)
+  const digests = Array.from({ length: bucketCount }, (_, index) => table.digest('users:main', index, '*'))
+  return table.isSettled(node.now.ms) && digests.every((digest) => digest === 0)
+}
+
+for (const electionMs of [3000, 6000, 13_000])
+  test(`a user who reconnects at another node during an election of ${electionMs} ms stays online`, (t) => {
+    const cluster = new SimulatedCluster()
+    const [a, b] = [cluster.start('a', { trackUsers: true }), cluster.start('b', { trackUsers: true })]
+    const first = trackerOf(a).enter('main', [], 'ann')
+    cluster.pass(35_000)
+    trackerOf(a).leave(first, false)
+    cluster.pass(7000)
+    cluster.log.leaderless.add(occupancyTenant)
+    const second = trackerOf(b).enter('main', [], 'ann')
+    cluster.pass(electionMs)
+    cluster.log.leaderless.delete(occupancyTenant)
+    // Node b reaches the new leader two seconds after node a.
+    b.fates.push(...Array<'lost'>(1000).fill('lost'))
+    while (!trackerOf(a).table.isCurrent(a.now.ms)) cluster.pass(100)
+    let offlineMs = 0
+    for (let ms = 0; ms < 40_000; ms += 100) {
+      if (ms === 2000) b.fates.length = 0
+      cluster.pass(100)
+      if (showsNobody(a)) offlineMs += 100
+    }
+    t.equal(offlineMs, 0)
+    trackerOf(b).leave(second, false)
+    cluster.pass(11_000)
+    t.ok(showsNobody(a), 'it goes offline when it leaves')
+    t.end()
+  })

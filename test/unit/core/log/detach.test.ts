@@ -1,0 +1,34 @@
+import { test } from 'tap'
+import { detachBlock, sizeOf } from '../../../../src/core/log/block.js'
+import { OrderedLog } from '../../../../src/core/log/ordered-log.js'
+import { Piece } from '../../../../src/core/log/record.js'
+import { OriginLog } from '../../../../src/core/log/record-store.js'
+import { nodeId } from '../../../support/single-node.js'
+
+const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i))
+
+test('a slice of a read buffer is kept as the text that it was', (t) => {
+  const origin = new OriginLog(nodeId(1), new OrderedLog().records)
+  const bytes = Buffer.alloc(600_000)
+  for (const [seq, [from, to]] of [
+    [0, 256],
+    [3, 1003],
+    [1, 262_145], // as long as an arena takes
+    [1, 262_146],
+    [7, 600_000],
+  ].entries() as IterableIterator<[number, [number, number]]>) {
+    bytes.fill(everyByte)
+    const text = bytes.toString('latin1', from, to)
+    const message = { tenant: 'main', channel: 'c', head: '', tail: new Piece(bytes, from, to - from) }
+    t.equal(message.tail.length, text.length)
+    const kept = detachBlock(message)
+    const entry = origin.append(message, seq + 1, seq + 1, 0)[0]
+    t.equal(entry.size, sizeOf({ ...message, tail: text }))
+    // The next request overwrites the buffer.
+    bytes.fill('?')
+    t.equal(entry.tail, text)
+    t.equal(entry.contentBytes, text.length)
+    t.equal(kept.tail, text)
+  }
+  t.end()
+})

@@ -1,0 +1,85 @@
+import { test } from 'tap'
+import { OrderedLog } from '../../../../src/core/log/ordered-log.js'
+import { missing } from '../../../../src/shared/missing.js'
+import { entry, nodeId } from '../../../support/single-node.js'
+
+test('a record that waits for its commit is not counted as seen', (t) => {
+  const orderedLog = new OrderedLog()
+  const [one, two] = [orderedLog.add(nodeId(1)), orderedLog.add(nodeId(2))]
+  const first = entry(one, 1, 100)
+  orderedLog.advance(first)
+  t.equal(orderedLog.seen(), 100)
+  const waiting = entry(two, 1, 100)
+  t.equal(orderedLog.seen(), 99)
+  orderedLog.advance(waiting)
+  t.equal(orderedLog.seen(), 100)
+  t.end()
+})
+
+test('a later record that waits for its commit does not count as seen either', (t) => {
+  const orderedLog = new OrderedLog()
+  const origin = orderedLog.add(nodeId(1))
+  orderedLog.advance(entry(origin, 1, 100))
+  entry(origin, 2, 200)
+  t.equal(orderedLog.seen(), 100)
+  t.end()
+})
+
+test('a reopened log continues after its discarded records', (t) => {
+  const orderedLog = new OrderedLog()
+  orderedLog.reopen(nodeId(1), 7, 0)
+  t.strictSame(orderedLog.logEnds(), [[nodeId(1), 7]])
+  t.end()
+})
+
+test('the horizon, the time and the committed numbers never go back', (t) => {
+  const orderedLog = new OrderedLog()
+  const origin = orderedLog.add(nodeId(1))
+  for (const number of [100, 50]) {
+    orderedLog.raiseHorizon(number)
+    orderedLog.passTime(number - 10)
+    orderedLog.advanceTo(origin, number)
+    t.strictSame([orderedLog.horizon, orderedLog.lastTime, orderedLog.committed], [100, 100, [100]])
+  }
+  t.end()
+})
+
+test('a record is late if its time is earlier, or if it is equal and its origin sorts first', (t) => {
+  const orderedLog = new OrderedLog()
+  const recordOf = (number: number, time: number) => entry(orderedLog.add(nodeId(number)), 1, time)
+  orderedLog.commit([recordOf(2, 100)])
+  const late = recordOf(4, 99)
+  t.strictSame(
+    [recordOf(1, 100), late, recordOf(3, 100)].map((each) => orderedLog.inOrder(each)),
+    [false, false, true],
+  )
+  orderedLog.commit([late])
+  t.strictSame([orderedLog.lastTime, late.position?.time], [100, 100], 'a late record does not set the time back')
+  t.end()
+})
+
+test('the position of a late record covers the committed records that sort before it', (t) => {
+  const orderedLog = new OrderedLog()
+  for (const [number, committed] of [3, 0, 3, 1].entries()) {
+    const origin = orderedLog.add(nodeId(number))
+    for (const seq of [1, 2, 3]) entry(origin, seq, 98 + seq)
+    orderedLog.advanceTo(origin, committed)
+  }
+  const cutAt = (number: number, seq: number) => orderedLog.cut(orderedLog.add(nodeId(number)).at(seq) ?? missing())
+  t.strictSame(cutAt(1, 2), { time: 100, origins: orderedLog.ids, seqs: [2, 2, 1, 1] })
+  t.strictSame(cutAt(1, 3).seqs, [3, 3, 2, 1])
+  t.strictSame(cutAt(3, 2).seqs, [2, 0, 2, 2])
+  t.end()
+})
+
+test('consecutive records of an origin share their position data, until another origin commits', (t) => {
+  const orderedLog = new OrderedLog()
+  const [one, two] = [orderedLog.add(nodeId(1)), orderedLog.add(nodeId(2))]
+  const [first, second, third] = [entry(one, 1, 1), entry(one, 2, 2), entry(one, 3, 3)]
+  for (const each of [first, second]) orderedLog.commit([each])
+  t.equal(first.positionSource, second.positionSource)
+  orderedLog.advanceTo(two, 5)
+  orderedLog.commit([third])
+  t.strictSame(third.position?.seqs, [3, 5])
+  t.end()
+})

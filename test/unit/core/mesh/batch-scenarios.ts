@@ -1,0 +1,31 @@
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { message } from '../../../support/single-node.js'
+import type { Scenario } from './scenarios.js'
+
+export const size = 20
+
+/** Three nodes. The third publishes a batch, of which only the first frame gets to the others. */
+export const sendHalf = (): { net: SimulatedNetwork; nodes: [SimulatedNode, SimulatedNode, SimulatedNode] } => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start(['a', 'b', 'c'], { frameBytes: 1000 }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const [, , c] = nodes
+  let first: number | undefined
+  net.lose = (from, _, message) => {
+    if (from !== c || message.type !== 'batch' || message.records.length === 0) return false
+    first ??= message.first
+    return message.first > first
+  }
+  c.publish(Array.from({ length: size }, (_, i) => message('a', i)))
+  net.pass(50)
+  return { net, nodes }
+}
+
+/** The process of the publisher's node ends in the middle of a batch. */
+export const killInBatch: Scenario = () => {
+  const { net, nodes } = sendHalf()
+  const [a, b, c] = nodes
+  net.kill(c)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  const kept = [a, b].map((node) => node.texts().length)
+  return kept.every((count) => count === 0) ? undefined : `${kept} of ${size} messages of a batch are kept`
+}

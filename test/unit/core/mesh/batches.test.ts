@@ -1,0 +1,57 @@
+import { test } from 'tap'
+import { play } from '../../../support/play.js'
+import { message } from '../../../support/single-node.js'
+import { killInBatch, sendHalf, size } from './batch-scenarios.js'
+
+const all = Array.from({ length: size }, (_, i) => i)
+
+test('a batch whose node dies while it is on its way is kept by none', (t) => {
+  play(t, killInBatch)
+  t.end()
+})
+
+test('no part of a batch is shown before all members hold all of it', (t) => {
+  const { net, nodes } = sendHalf()
+  for (const node of nodes) t.strictSame(node.texts(), [], node.name)
+  net.lose = () => false
+  net.until(() => nodes.every((node) => node.texts().length > 0))
+  for (const node of nodes) t.strictSame(node.texts(), all, node.name)
+  t.end()
+})
+
+test('a node that was only cut off in the middle of a batch brings all of it', (t) => {
+  const { net, nodes } = sendHalf()
+  const [a, b, c] = nodes
+  net.lose = () => false
+  for (const node of [a, b]) net.cut(node, c)
+  net.until(() => a.view === 'ab' && b.view === 'ab' && c.view === 'c')
+  t.strictSame(a.texts(), [])
+  t.strictSame(b.texts(), [])
+  t.strictSame(c.texts(), all)
+  a.publish(message('a', 'meanwhile'))
+  for (const node of [a, b]) net.mend(node, c)
+  net.until(() => nodes.every((node) => node.view === 'abc'))
+  net.pass(100)
+  for (const node of nodes) {
+    t.strictSame(node.texts(), [...all, 'meanwhile'], node.name)
+    t.strictSame(node.engine.audit(), [])
+  }
+  t.end()
+})
+
+test('publishing continues after a partial batch was dropped', (t) => {
+  const { net, nodes } = sendHalf()
+  const [a, b, c] = nodes
+  net.lose = () => false
+  net.kill(c)
+  const publisher = a.publish(message('a', 'next'))
+  net.until(() => a.outcomes.has(publisher))
+  const d = net.add('d', { founder: false })
+  net.link(a, d)
+  net.until(() => d.view === 'abd' && d.engine.ready)
+  for (const node of [a, b, d]) {
+    t.strictSame(node.texts(), ['next'], node.name)
+    t.strictSame(node.engine.audit(), [])
+  }
+  t.end()
+})

@@ -1,0 +1,55 @@
+import type { Owned } from '../../../../src/core/log/record.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { message } from '../../../support/single-node.js'
+import type { Scenario } from './scenarios.js'
+
+const keyed = message('a', 1, { key: 'k', digest: '1' })
+
+const publish = (net: SimulatedNetwork, node: SimulatedNode): boolean | undefined => {
+  const publisher = node.publish(keyed)
+  net.until(() => node.outcomes.has(publisher))
+  net.pass(50)
+  const outcome = node.outcomes.get(publisher)
+  return outcome?.ok ? outcome.duplicates[0] : undefined
+}
+
+/** A key is used again after the retention time of its node. The other node keeps messages for longer. */
+export const useKeyAgain: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const a = net.add('a', { retentionMs: 5000 })
+  const b = net.add('b', { retentionMs: 60_000, founder: false })
+  net.link(a, b)
+  net.until(() => b.view === 'ab' && b.engine.ready)
+  publish(net, a)
+  net.pass(5000)
+  if (publish(net, a) !== false) return 'the key is not free after the retention time'
+  return b.texts().length === 2 ? undefined : 'a message was acknowledged, and one node does not show it'
+}
+
+/** One request of a producer. Each message has its number as text. */
+export const numbered = (from: number, count: number, ackedBelow: number | undefined = from, key = 'p', user = '') => {
+  const dedupKey = { user, key, ackedBelow }
+  return Array.from({ length: count }, (_, i) => message('a', from + i, { dedupKey, number: from + i }))
+}
+
+/** A retry by the key that names this number. */
+export const retried = (number: number) => [message('a', number, { dedupKey: { user: '', key: 'p' }, number })]
+
+/** Sends the requests to one node in turn, and says if it then has other messages than these. */
+const expectStored = (requests: readonly (readonly Owned[])[], wanted: readonly number[]): string | undefined => {
+  const net = new SimulatedNetwork()
+  const [node] = net.start(['a']) as [SimulatedNode]
+  for (const messages of requests) {
+    node.publish(messages)
+    net.pass(20)
+  }
+  return `${node.texts()}` === `${wanted}` ? undefined : `the node has stored ${node.texts()} instead of ${wanted}`
+}
+
+/** A message was lost on its way, later ones were stored, and then the program retries it. */
+export const retrySkippedNumber: Scenario = () =>
+  expectStored([numbered(0, 2), numbered(3, 2), retried(2), retried(2), retried(4)], [0, 1, 3, 4, 2])
+
+/** An old attempt wakes up in a paused node, long after its producer has settled it. */
+export const wakeOldAttempt: Scenario = () =>
+  expectStored([numbered(0, 2), numbered(2, 2), numbered(4, 1), numbered(0, 2)], [0, 1, 2, 3, 4])

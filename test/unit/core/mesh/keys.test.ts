@@ -1,0 +1,171 @@
+import { test } from 'tap'
+import { decode, encode } from '../../../../src/backend/wire/codec.js'
+import type { NewMessage } from '../../../../src/core/log/record.js'
+import type { Outcome } from '../../../../src/core/step.js'
+import { play } from '../../../support/play.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { message, SingleNode } from '../../../support/single-node.js'
+import { useKeyAgain } from './key-scenarios.js'
+
+const retentionMs = 15_000
+
+const keyed = (text: unknown, key = 'k'): NewMessage => message('a', text, { key, digest: String(text) })
+
+/** Publishes, waits for the outcome, and says what it was. */
+const publish = (net: SimulatedNetwork, node: SimulatedNode, messages: NewMessage | readonly NewMessage[]): Outcome => {
+  const publisher = node.publish(messages)
+  net.until(() => node.outcomes.has(publisher))
+  net.pass(20)
+  return node.outcomes.get(publisher) as Outcome
+}
+
+const isNew = { ok: true, duplicates: [false] }
+const isDuplicate = { ok: true, duplicates: [true] }
+
+test('a key is free after the retention time, though nothing else is published', (t) => {
+  const node = new SingleNode({ retentionMs })
+  t.match(node.publish(keyed(1)), isNew)
+  node.pass(retentionMs - 10)
+  t.match(node.publish(keyed(1)), isDuplicate)
+  node.pass(20)
+  t.match(node.publish(keyed(1)), isNew, 'the same again')
+  node.pass(retentionMs + 20)
+  t.match(node.publish(keyed('other')), isNew, 'another body is no conflict')
+  node.pass(retentionMs + 20)
+  t.match(node.publish([keyed(1), keyed(2, 'k2')]), { ok: true, duplicates: [false, false] }, 'in a batch')
+  node.pass(retentionMs + 10_500)
+  t.equal(node.gauge('keys'), 0, 'and no record of it stays in memory')
+  t.strictSame(node.engine.audit(), [])
+  t.end()
+})
+
+test('a key that is used again is shown on a node with a longer retention time', (t) => {
+  play(t, useKeyAgain)
+  t.end()
+})
+
+test('nodes with other retention times agree on every message', (t) => {
+  const net = new SimulatedNetwork()
+  const a = net.add('a', { retentionMs })
+  const b = net.add('b', { retentionMs: 4 * retentionMs, founder: false })
+  net.link(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab' && b.engine.ready)
+  const cursor = { cursor: b.deliveries.get(b.poll('now', ['a']))?.cursor ?? '' }
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.match(publish(net, b, keyed('long', 'k2')), isNew)
+  net.pass(retentionMs)
+  t.match(publish(net, b, keyed(1)), isNew, 'what counts is the time of the node that took it')
+  t.match(publish(net, a, keyed('long', 'k2')), isDuplicate)
+  t.equal(b.deliveries.get(b.poll(cursor, ['a']))?.messages.length, 3)
+  t.end()
+})
+
+test('after a split and a heal a key is free for all nodes or for none', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  net.cut(a, b)
+  net.until(() => a.view === 'a' && b.view === 'b')
+  publish(net, a, keyed(1))
+  net.pass(5000)
+  publish(net, b, keyed('other', 'other'))
+  net.mend(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  net.pass(retentionMs - 4000)
+  publish(net, b, keyed('third', 'third'))
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.strictSame(a.texts().at(-1), 1)
+  t.strictSame(a.texts(), b.texts())
+  t.end()
+})
+
+test('if both sides of a split accepted a key, every node names the same message', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  net.cut(a, b)
+  net.until(() => a.view === 'a' && b.view === 'b')
+  publish(net, a, keyed(1))
+  net.pass(5000)
+  const later = publish(net, b, keyed(1))
+  net.mend(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  for (const node of [a, b]) t.match(publish(net, node, keyed(1)), { ...isDuplicate, ids: later.ok && later.ids })
+  net.pass(retentionMs - 5000)
+  t.match(publish(net, a, keyed(1)), isDuplicate, 'for the whole time of the later one')
+  net.pass(5000)
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.strictSame(a.texts(), b.texts())
+  t.end()
+})
+
+test('two publishes at the same moment, by nodes whose clocks differ: one message', (t) => {
+  for (const aheadMs of [0, 600_000]) {
+    const net = new SimulatedNetwork()
+    const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+    publish(net, a, message('a', 0))
+    b.aheadMs = aheadMs
+    const publishers = [a, b].map((node) => [node, node.publish(keyed(1))] as const)
+    net.pass(1000)
+    const outcomes = publishers.map(([node, publisher]) => node.outcomes.get(publisher))
+    const duplicates = outcomes.map((outcome) => outcome?.ok && outcome.duplicates[0])
+    t.strictSame(duplicates.sort(), [false, true], `${aheadMs} ms ahead`)
+    for (const node of [a, b]) t.strictSame(node.texts(), [0, 1], node.name)
+  }
+  t.end()
+})
+
+test('a node with a clock ten minutes ahead ends no keys', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  c.aheadMs = 600_000
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.match(publish(net, c, keyed(2, 'other')), isNew)
+  net.pass(1000)
+  for (const node of [a, b, c]) t.match(publish(net, node, keyed(1)), isDuplicate, node.name)
+  t.strictSame(b.texts(), [1, 2])
+  t.end()
+})
+
+test('a clock that was ahead for a moment makes no key last longer', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  b.aheadMs = 120_000
+  publish(net, b, keyed(0, 'other'))
+  b.aheadMs = 0
+  t.match(publish(net, a, keyed(1)), isNew)
+  net.pass(retentionMs)
+  t.match(publish(net, a, keyed(1)), isNew)
+  for (const node of [a, b]) t.strictSame(node.texts(), [0, 1, 1], node.name)
+  t.end()
+})
+
+test('a node that joins near the end of a key decides like the others', (t) => {
+  for (const aheadMs of [0, 60_000]) {
+    const net = new SimulatedNetwork()
+    const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+    b.aheadMs = aheadMs
+    publish(net, a, keyed(1))
+    publish(net, b, keyed(2, 'other'))
+    net.pass(retentionMs - 1000)
+    const c = net.add('c', { retentionMs, founder: false })
+    net.link(a, c)
+    net.until(() => c.view === 'abc' && c.engine.ready)
+    t.match(publish(net, c, keyed(1)), isDuplicate)
+    net.pass(1500)
+    t.match(publish(net, c, keyed(1)), isNew)
+    t.match(publish(net, a, keyed(1)), isDuplicate)
+    for (const node of [a, b, c]) t.strictSame(node.texts().at(-1), 1, `${node.name}, ${aheadMs} ms ahead`)
+  }
+  t.end()
+})
+
+test('a retention time with a fraction of a millisecond fits into a frame', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs: 1500.5 }) as [SimulatedNode, SimulatedNode]
+  net.lose = (_, __, message) => {
+    t.notOk(decode(encode(message)) instanceof Error)
+    return false
+  }
+  t.match(publish(net, a, keyed(1)), isNew)
+  t.strictSame(b.texts(), [1])
+  t.end()
+})

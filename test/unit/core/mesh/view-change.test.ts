@@ -1,0 +1,184 @@
+// A view change advances only by the frames that belong to it, and survives the loss of any one of them.
+import { test } from 'tap'
+import { parseCursor } from '../../../../src/core/log/cursor.js'
+import { ticksPerMs } from '../../../../src/core/log/lamport-order.js'
+import type { Direct, PeerMessage, ViewId } from '../../../../src/core/peer-messages.js'
+import { missing } from '../../../../src/shared/missing.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { message, nodeId } from '../../../support/single-node.js'
+
+type Step = Extract<Direct, { id: ViewId }>
+
+const stranger = nodeId(9)
+
+/**
+ * Kills one of three members, and withholds the first frame of this type in the view change of the other two. What
+ * `prepare` publishes is committed before.
+ */
+const pauseAt = <Type extends Step['type']>(type: Type, prepare?: (net: SimulatedNetwork) => void) => {
+  const net = new SimulatedNetwork()
+  const [, , c] = net.start(['a', 'b', 'c'])
+  if (prepare) {
+    prepare(net)
+    net.pass(20)
+  }
+  let held: { from: SimulatedNode; to: SimulatedNode; frame: Extract<Step, { type: Type }> } | undefined
+  const sent: string[] = []
+  net.lose = (from, to, frame) => {
+    if (frame.type !== 'heartbeat') sent.push(frame.type)
+    if (held || frame.type !== type) return false
+    held = { from, to, frame: frame as Extract<Step, { type: Type }> }
+    return true
+  }
+  net.kill(c ?? missing())
+  net.until(() => held !== undefined)
+  const { from, to, frame } = held ?? missing()
+  /** Gives the receiver a frame, and returns the types of the frames with which it answers. */
+  const say = (message: PeerMessage, sender = from.id): string[] => {
+    sent.length = 0
+    net.step(to, { type: 'received', from: sender, message })
+    return [...sent]
+  }
+  return { net, from, to, frame, say, later: { ...frame.id, ballot: frame.id.ballot + 5 } }
+}
+
+for (const type of ['propose', 'state', 'sync', 'synced', 'install'] as const)
+  test(`a lost ${type} does not cost a second proposal`, (t) => {
+    const { net, from, to, frame } = pauseAt(type)
+    const publisher = to.publish(message('a', 1))
+    net.pass(400)
+    t.equal(to.outcomes.get(publisher)?.ok, true)
+    for (const node of [from, to]) t.equal(node.status.view.id, `${frame.id.ballot}.${frame.id.proposer}`)
+    t.end()
+  })
+
+for (const [type, next] of [
+  ['state', 'sync'],
+  ['sync', 'synced'],
+  ['synced', 'install'],
+] as const)
+  test(`a ${type} of another view change, or from a stranger, is ignored`, (t) => {
+    const { frame, say, later } = pauseAt(type)
+    t.strictSame(say({ ...frame, id: later }), [])
+    t.strictSame(say(frame, stranger), [])
+    t.strictSame(say(frame), [next])
+    t.end()
+  })
+
+for (const type of ['propose', 'sync'] as const)
+  test(`a ${type} must come from its proposer, and name both the proposer and the receiver`, (t) => {
+    const { from, to, frame, say } = pauseAt(type)
+    const { state } = to
+    for (const { id } of [from, to]) t.strictSame(say({ ...frame, members: [id] }), [])
+    t.strictSame(say({ ...frame, members: [...frame.members, stranger] }, stranger), [])
+    t.equal(to.state, state)
+    t.end()
+  })
+
+test('an install of another view change, or from a stranger, is ignored', (t) => {
+  const { to, frame, say, later } = pauseAt('install')
+  say({ ...frame, id: later })
+  say(frame, stranger)
+  t.equal(to.state, 'frozen')
+  say(frame)
+  t.equal(to.state, 'ready')
+  t.end()
+})
+
+test('a member installs no view whose records it lacks', (t) => {
+  const { from, to, frame, say } = pauseAt('sync')
+  t.strictSame(say({ ...frame, target: [[from.id, 1]], holders: [from.id] }), ['fetch'])
+  say({ type: 'install', id: frame.id })
+  t.equal(to.state, 'frozen')
+  t.end()
+})
+
+test('a delayed proposal is refused if it is outdated, and ignored if it has been answered', (t) => {
+  const { net, to, frame, say } = pauseAt('sync')
+  const propose = { type: 'propose', id: frame.id, members: frame.members } as const
+  t.strictSame(say({ ...propose, id: { ...frame.id, ballot: 0 } }), ['nack'])
+  say(frame)
+  t.strictSame(say(propose), [])
+  net.until(() => to.state === 'ready')
+  t.strictSame(say(propose), [])
+  t.strictSame(say(frame), [])
+  t.end()
+})
+
+test('a member that is leaving refuses a proposal', (t) => {
+  const { net, to, frame, say } = pauseAt('propose')
+  net.step(to, { type: 'leave' })
+  t.strictSame(say(frame), ['nack'])
+  t.end()
+})
+
+test('only a member of a proposal can refuse it', (t) => {
+  const { frame, say, later } = pauseAt('state')
+  say({ type: 'nack', id: later, ballot: 50 })
+  say({ type: 'nack', id: frame.id, ballot: 50 }, stranger)
+  t.strictSame(say(frame), ['sync'])
+  t.end()
+})
+
+test('a refused proposer pauses, and then outbids the ballot that it was told', (t) => {
+  const { net, to, frame, say } = pauseAt('state')
+  say({ type: 'nack', id: frame.id, ballot: 50 })
+  t.strictSame(say(frame), [])
+  net.pass(90)
+  t.equal(to.state, 'frozen')
+  net.pass(200)
+  t.equal(to.status.view.id, `51.${to.id}`)
+  t.equal(to.view, 'ab')
+  t.end()
+})
+
+test('a member stops rather than install a view that lacks a record which it has committed', (t) => {
+  const { to, frame, say } = pauseAt('sync', ({ nodes }) => nodes[2]?.publish(message('a', 1)))
+  say({ ...frame, target: frame.target.map(([id]) => [id, 0]), decided: frame.decided.map(() => 0) })
+  say({ type: 'install', id: frame.id })
+  t.match(
+    to.reports.find(({ event }) => event === 'invariant_broken'),
+    { detail: { invariant: /^I2/ } },
+  )
+  t.end()
+})
+
+for (const field of ['time', 'horizon'] as const)
+  test(`the first message of a view is ordered after the view's ${field}`, (t) => {
+    const { net, to, frame, say } = pauseAt('sync')
+    const time = (net.now.wall + 5000) * ticksPerMs
+    say({ ...frame, [field]: time })
+    net.until(() => to.state === 'ready')
+    const publisher = to.publish(message('a', 1))
+    net.until(() => to.outcomes.has(publisher))
+    const outcome = to.outcomes.get(publisher)
+    const [id = ''] = outcome?.ok ? outcome.ids : []
+    t.equal((parseCursor(id, 10, [])?.time ?? 0) > time, true)
+    t.strictSame(to.engine.audit(), [])
+    t.end()
+  })
+
+for (const field of ['forget', 'returned'] as const)
+  test(`a member discards the messages of a log that its new view lists in ${field}`, (t) => {
+    const { net, to, frame, say } = pauseAt('sync', ({ nodes }) => {
+      for (const node of nodes) node.publish(message(node.name, 1))
+    })
+    say({ ...frame, [field]: [[net.nodes[2]?.id, 1]] })
+    say({ type: 'install', id: frame.id })
+    net.pass(300)
+    t.strictSame(
+      ['a', 'b', 'c'].map((channel) => to.texts(channel).length),
+      [1, 1, 0],
+    )
+    t.end()
+  })
+
+test('a member never discards the log of a member of its new view', (t) => {
+  const { net, from, to, frame, say } = pauseAt('sync', ({ nodes }) => {
+    for (const node of nodes) node.publish(message(node.name, 1))
+  })
+  say({ ...frame, forget: [[from.id, 1]] })
+  net.pass(300)
+  t.strictSame(to.texts(from.name), [1])
+  t.end()
+})

@@ -1,0 +1,345 @@
+// When leases, states and lists are written, and who stays listed while a node cannot see renewals.
+import { test } from 'tap'
+import { isLeaseTenant, joinPresenceName, splitPresenceName } from '../../../../src/core/channels/names.js'
+import { coreDefaults } from '../../../../src/core/options.js'
+import { Leases } from '../../../../src/core/presence/leases.js'
+import { OwnPublishes } from '../../../../src/core/presence/own-publishes.js'
+import type { OwnPublisher } from '../../../../src/core/results.js'
+import type { Poll, Subscriber } from '../../../../src/core/step.js'
+import { compare } from '../../../support/compare.js'
+import { message, SingleNode } from '../../../support/single-node.js'
+import { SimulatedCluster } from '../jetstream/simulated-cluster.js'
+import {
+  enter,
+  leastDuring,
+  leaveOf,
+  listOf,
+  membership,
+  openTab,
+  record,
+  room,
+  stateOf,
+  withAnn,
+} from './scenarios.js'
+
+/** Counts what the node commits from now on, by kind. Each of these messages is sent to the whole cluster. */
+const countWrites = (node: SingleNode): Record<string, number> => {
+  const counts: Record<string, number> = {}
+  node.engine.channels[0]?.taps.push(({ tenant, channel }) => {
+    const kind = isLeaseTenant(tenant) ? splitPresenceName(channel)[3] : 'list'
+    counts[kind] = (counts[kind] ?? 0) + 1
+  })
+  return counts
+}
+
+/** A lease that another node has written, and does not renew. */
+const leaseOf = (id: string, ttlMs: number, presenceSession = '') => ({
+  ...record(joinPresenceName(room, id, presenceSession, 'lease'), JSON.stringify({ id })),
+  ttlMs,
+})
+
+const pollAs = (node: SingleNode, id: string): Subscriber =>
+  node.poll('now', [room], { waitMs: 0, memberships: [membership(id)] }).subscriber
+
+const idsOf = (node: SingleNode) => listOf(node)?.members?.map(({ id }) => id)
+
+test('a member costs four leases, one list and one copy of its state a minute, however often it polls', (t) => {
+  const [node] = withAnn()
+  node.publish(stateOf('ann', { n: 1 }))
+  node.pass(5000)
+  const writes = countWrites(node)
+  for (let i = 0; i < 120; i++, node.pass(1000)) pollAs(node, 'ann')
+  t.strictSame(writes, { lease: 8, copy: 2, list: 2 })
+  t.end()
+})
+
+test('a disconnect costs one lease and one list, and an empty room costs nothing', (t) => {
+  const [node, subscriber] = withAnn()
+  const writes = countWrites(node)
+  node.step({ type: 'cancel', subscriber })
+  node.pass(200_000)
+  t.strictSame(writes, { lease: 1, list: 1 })
+  t.end()
+})
+
+for (const [how, leave] of Object.entries({
+  disconnects: (node: SingleNode) => node.step({ type: 'cancel', subscriber: openTab(node, 'tab') }),
+  'stops polling': (node: SingleNode) => pollAs(node, 'ann'),
+  leaves: (node: SingleNode) => openTab(node, 'tab') && node.publish(leaveOf('ann', 'tab')),
+}))
+  test(`a node forgets a member who ${how}`, (t) => {
+    const node = new SingleNode()
+    leave(node)
+    node.pass(200_000)
+    // A node asks this about each member that it remembers, whenever that member's lease is due.
+    const calls = t.capture(Leases.prototype, 'hasLeft', Leases.prototype.hasLeft)
+    node.pass(200_000)
+    t.equal(calls().length, 0)
+    t.end()
+  })
+
+test('a leave also ends the lease, which could otherwise outlast it', (t) => {
+  const node = new SingleNode()
+  openTab(node, 'tab')
+  node.pass(12_000)
+  const writes = countWrites(node)
+  node.publish(leaveOf('ann', 'tab'))
+  node.pass(30_000)
+  openTab(node, 'tab')
+  node.pass(2000)
+  t.strictSame(writes, { left: 1, lease: 1, list: 1 })
+  t.end()
+})
+
+test("a member's new info is listed without waiting for a renewal", (t) => {
+  const [node] = withAnn()
+  node.poll('now', [room], { memberships: [{ ...membership('ann'), entry: '{"id":"ann","info":1}' }] })
+  node.pass(1000)
+  t.strictSame(listOf(node)?.members, [{ id: 'ann', info: 1 }])
+  t.end()
+})
+
+test("two nodes with different info for one member do not overwrite each other's leases in turn", (t) => {
+  const [node] = withAnn()
+  node.publish({ ...leaseOf('ann', 60_000), tail: '{"id":"ann","info":1}' })
+  const writes = countWrites(node)
+  node.pass(5000)
+  t.strictSame(writes, { list: 1 })
+  t.end()
+})
+
+test('a stream that changes its rooms leaves the former ones', (t) => {
+  const [node, subscriber] = withAnn()
+  node.poll('now', ['a'], { subscriber, isStream: true, memberships: [] })
+  node.pass(12_000)
+  t.equal(listOf(node)?.count, 0)
+  t.end()
+})
+
+test('a member that the balancer has moved keeps its whole lease', (t) => {
+  const [node, subscriber] = withAnn()
+  node.step({ type: 'cancel', subscriber, isMoved: true })
+  t.equal(leastDuring(node, 30_000), 1)
+  t.end()
+})
+
+test('a member that closes its connection between two polls keeps its whole lease', (t) => {
+  const node = new SingleNode()
+  const subscriber = pollAs(node, 'ann')
+  node.pass(2500)
+  node.step({ type: 'cancel', subscriber })
+  t.equal(leastDuring(node, 30_000), 1)
+  t.end()
+})
+
+test('a disconnect never makes a lease longer', (t) => {
+  const [node, subscriber] = withAnn({ presenceTimeoutMs: 4000 })
+  node.step({ type: 'cancel', subscriber })
+  node.pass(5000)
+  t.equal(listOf(node)?.count, 0)
+  t.end()
+})
+
+test('a disconnect shortens a lease whose publish has an unknown outcome, and gives up when it would have ended', (t) => {
+  const leases = new Leases(coreDefaults, () => undefined)
+  /** Returns the lifetimes of the leases that are written at this time. None of them is confirmed. */
+  const writtenAt = (nowMs: number) => {
+    const out = new OwnPublishes()
+    leases.check(nowMs, out)
+    const publishes = out.take()
+    for (const { publisher } of publishes) (publisher as OwnPublisher).settle(false)
+    return publishes.flatMap(({ messages }) => messages.map(({ ttlMs }) => ttlMs))
+  }
+  const subscriber = { subscription: {} }
+  leases.hold({ subscriber, tenant: 'main', memberships: [membership('ann')] } as Partial<Poll> as Poll)
+  t.strictSame(writtenAt(0), [60_000])
+  leases.release(subscriber, true)
+  const retries = Array.from({ length: 100 }, (_, i) => writtenAt(1000 * (i + 1))).flat()
+  t.strictSame(retries, Array(49).fill(10_000))
+  t.end()
+})
+
+/** Lets the time pass in which a node refuses every write after a pause. */
+const passBacklog = (node: SingleNode): void => node.pass(coreDefaults.pauseBacklogMs + 10)
+
+test('a state is refused after a pause beyond the grace period, or beyond half of the timeout', (t) => {
+  const isTaken = (pauseMs: number, presenceTimeoutMs: number): boolean | undefined => {
+    const [node] = withAnn({ presenceTimeoutMs })
+    node.ms += pauseMs
+    passBacklog(node)
+    return node.publish(stateOf('ann', {}))?.ok
+  }
+  t.equal(isTaken(8500, 60_000), true)
+  t.equal(isTaken(11_000, 60_000), false)
+  t.equal(isTaken(6000, 10_000), false)
+  t.end()
+})
+
+test('a stream that outlasts a long pause of its node stays a member', (t) => {
+  const [node] = withAnn()
+  node.ms += 70_000
+  t.equal(leastDuring(node, 30_000), 1)
+  t.end()
+})
+
+test('after a pause, the state of a member without a lease is not refreshed, because it may have been erased', (t) => {
+  const node = new SingleNode()
+  node.pass(12_000)
+  node.publish([leaseOf('bo', 59_000), stateOf('bo', { n: 1 })])
+  node.pass(56_000)
+  const writes = countWrites(node)
+  node.ms += 5000
+  node.pass(4000)
+  t.strictSame(idsOf(node), ['bo'])
+  t.equal(writes['copy'], undefined)
+  t.end()
+})
+
+test('after a pause, a member keeps its state for the grace period, and then leaves', (t) => {
+  const [node] = withAnn()
+  node.publish([leaseOf('bo', 20_000), stateOf('bo', { n: 1 })])
+  node.pass(2000)
+  node.ms += 30_000
+  node.pass(8000)
+  t.strictSame(listOf(node)?.members?.[1]?.state, { n: 1 })
+  node.pass(3000)
+  t.strictSame(idsOf(node), ['ann'])
+  t.end()
+})
+
+test('a pause does not delay a member who leaves explicitly', (t) => {
+  const [node] = withAnn()
+  node.ms += 8000
+  passBacklog(node)
+  node.publish(leaveOf('ann', ''))
+  node.pass(2000)
+  t.equal(listOf(node)?.count, 0)
+  t.end()
+})
+
+test('after a pause, the count of a large room neither drops nor includes users who were never counted', (t) => {
+  const [node] = withAnn({ maxPresenceMembers: 2 })
+  node.publish(['bo', 'cy'].map((id) => leaseOf(id, 5000)))
+  node.pass(2000)
+  node.publish(leaseOf('dan', 1000))
+  node.ms += 8000
+  node.pass(3000)
+  t.strictSame(listOf(node), { count: 3 })
+  node.publish([leaveOf('cy', ''), leaveOf('dan', '')])
+  node.pass(2000)
+  t.strictSame(listOf(node), { count: 2 }, 'the ids wait until all members have a lease')
+  t.end()
+})
+
+test('a pause spares a member for its latest lease, although another presence session has ended before', (t) => {
+  const [node] = withAnn()
+  node.publish([leaseOf('bo', 5000, 'open'), leaseOf('bo', 500, 'closed')])
+  node.pass(2000)
+  node.ms += 8000
+  t.equal(leastDuring(node, 5000), 2)
+  t.end()
+})
+
+test('a member with a state is listed from the first sweep after its lease until the first after its end', (t) => {
+  const [node] = withAnn()
+  node.publish([leaseOf('bo', 3000), stateOf('bo', {})])
+  node.pass(250)
+  t.strictSame(idsOf(node), ['ann', 'bo'])
+  node.pass(3000)
+  t.strictSame(idsOf(node), ['ann'])
+  t.end()
+})
+
+test('the state of a user who never joins is erased after the grace period', (t) => {
+  const [node] = withAnn()
+  node.publish(stateOf('bo', { n: 1 }))
+  node.pass(11_000)
+  node.publish(leaseOf('bo', 60_000))
+  node.pass(2000)
+  t.strictSame(listOf(node)?.members, [{ id: 'ann' }, { id: 'bo' }])
+  t.end()
+})
+
+test('a resent state replaces the copy of an older one', (t) => {
+  const [node] = withAnn()
+  for (const n of [1, 2]) node.publish(record(joinPresenceName(room, 'ann', '', 'copy'), `${n} {"n":${n}}`))
+  node.pass(2000)
+  t.strictSame(listOf(node)?.members, [{ id: 'ann', state: { n: 2 }, state_version: 2 }])
+  t.end()
+})
+
+test('a state in a new stream has a higher version than those in the deleted stream', (t) => {
+  const versionAt = (ms: number, updates: number): number => {
+    const site = new SimulatedCluster()
+    site.ms = ms
+    const node = site.start('one')
+    node.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
+    for (let n = 0; n < updates; n++) node.publish(stateOf('ann', { n }))
+    site.pass(3000)
+    return Number(node.ask({ last: 1 }, [room])?.messages[0]?.tail.match(/"state_version":(\d+)/)?.[1])
+  }
+  compare(t, versionAt(60_000, 1), '>', versionAt(1000, 5))
+  t.end()
+})
+
+test('a room whose list cannot be read is reported, and does not stop the other rooms', (t) => {
+  const [node] = withAnn()
+  node.publish(message(room, 0, { tail: 'no JSON' }))
+  enter(node, 'bo', 'presence:other')
+  node.effects = []
+  node.pass(5000)
+  t.strictSame(
+    node.effects.flatMap((each) => (each.type === 'report' ? each.report.event : [])),
+    ['request_failed'],
+  )
+  t.equal(listOf(node, 'presence:other')?.count, 1)
+  t.end()
+})
+
+test('leases are published in batches that fit into one NATS message', (t) => {
+  const batchesOf = (count: number, bytes: number): number[] => {
+    const out = new OwnPublishes()
+    for (let i = 0; i < count; i++) out.add({ isWriting: false }, message('a', 'x'.repeat(bytes)))
+    return out.take().map(({ messages }) => messages.length)
+  }
+  t.strictSame(batchesOf(600, 1), [500, 100])
+  t.strictSame(batchesOf(3, 100_000), [2, 1])
+  t.end()
+})
+
+test('a stream that starts without a cursor gets the current list, but no other old message', (t) => {
+  const [node] = withAnn()
+  node.publish(message('a', 1))
+  node.effects = []
+  node.poll('now', ['a', room, 'presence:empty'], { isStream: true })
+  t.strictSame(
+    node.effects.flatMap((each) => (each.type === 'push' ? each.delivery.messages[0]?.channel : [])),
+    [room],
+  )
+  t.end()
+})
+
+test('a node that is stopping writes no leases', (t) => {
+  const [node] = withAnn()
+  const writes = countWrites(node)
+  node.step({ type: 'drain', share: 0 })
+  node.pass(30_000)
+  t.strictSame(writes, {})
+  t.end()
+})
+
+test('a lease that another node has shortened is renewed immediately, if its member is connected here', (t) => {
+  const [node] = withAnn()
+  node.publish(leaseOf('ann', 2000))
+  t.equal(leastDuring(node, 5000), 1)
+  t.end()
+})
+
+test('a disconnect shortens a lease only once, so that another node can keep the member', (t) => {
+  const [node, subscriber] = withAnn()
+  node.step({ type: 'cancel', subscriber })
+  node.pass(260)
+  node.publish(leaseOf('ann', 60_000))
+  t.equal(leastDuring(node, 30_000), 1)
+  t.end()
+})

@@ -1,0 +1,296 @@
+import { joinPresenceName, leaseTenantOf } from '../../../../src/core/channels/names.js'
+import type { Owned } from '../../../../src/core/log/record.js'
+import type { Membership, Subscriber } from '../../../../src/core/step.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { message, SingleNode } from '../../../support/single-node.js'
+import type { Scenario } from '../mesh/scenarios.js'
+
+export const room = 'presence:room'
+
+export const membership = (id: string, channel = room): Membership => ({ channel, id, entry: JSON.stringify({ id }) })
+
+/** Opens a stream of this member. */
+export const enter = (node: SingleNode, id: string, channel = room): Subscriber =>
+  node.poll('now', [channel], { isStream: true, memberships: [membership(id, channel)] }).subscriber
+
+export const listOf = (
+  node: SingleNode,
+  channel = room,
+): { count: number; members?: { id: string; state?: object }[]; joined?: string[] } | undefined => {
+  const tail = node.poll({ last: 1 }, [channel], { waitMs: 0 }).delivery?.messages[0]?.tail
+  return tail === undefined ? undefined : JSON.parse(`{${tail}`)
+}
+
+export const record = (channel: string, tail: string): Owned => ({
+  tenant: leaseTenantOf('main'),
+  channel,
+  head: '',
+  tail,
+  ttlMs: 120_000,
+})
+
+export const stateOf = (id: string, state: object, channel = room): Owned =>
+  record(joinPresenceName(channel, id, '', 'update'), JSON.stringify(state))
+
+export const leaveOf = (id: string, presenceSession: string, channel = room): Owned =>
+  record(joinPresenceName(channel, id, presenceSession, 'left'), 'left')
+
+/** Opens a stream of Ann in this presence session. */
+export const openTab = (node: SingleNode, presenceSession: string): Subscriber =>
+  node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), presenceSession }] }).subscriber
+
+/** Returns the lowest count of members during this time. */
+export const leastDuring = (node: SingleNode, ms: number): number => {
+  let least = Number.POSITIVE_INFINITY
+  for (let passed = 0; passed < ms; passed += 250) {
+    node.effects = []
+    node.pass(250)
+    least = Math.min(least, listOf(node)?.count ?? 0)
+  }
+  return least
+}
+
+/** Returns a node on which Ann has been present for a while. */
+export const withAnn = (options: ConstructorParameters<typeof SingleNode>[0] = {}): [SingleNode, Subscriber] => {
+  const node = new SingleNode(options)
+  const tab = enter(node, 'ann')
+  node.pass(12_000)
+  return [node, tab]
+}
+
+const stays = (node: SingleNode, ms: number): string | undefined =>
+  leastDuring(node, ms) === 1 ? undefined : 'Ann leaves'
+
+export const streamStaysOpen: Scenario = () => stays(withAnn()[0], 120_000)
+
+export const pageReloads: Scenario = () => {
+  const [node, subscriber] = withAnn()
+  node.step({ type: 'cancel', subscriber })
+  const left = stays(node, 8000)
+  enter(node, 'ann')
+  return left ?? stays(node, 20_000)
+}
+
+export const pageCloses: Scenario = () => {
+  const [node, subscriber] = withAnn()
+  node.step({ type: 'cancel', subscriber })
+  node.pass(12_000)
+  return listOf(node)?.count === 0 ? undefined : 'Ann is a ghost'
+}
+
+export const roomIsQuiet: Scenario = () => {
+  const [node] = withAnn({ retentionMs: 60_000 })
+  return (
+    stays(node, 150_000) ??
+    (listOf(node)?.joined?.length === 0 ? undefined : 'the list has expired, and Ann joins again')
+  )
+}
+
+export const otherMessagesPass: Scenario = () => {
+  const [node] = withAnn({ retentionBytes: 5000 })
+  // Each of these tenants holds less than the leases do, so that the leases would be the first to give way.
+  for (let i = 0; i < 50; i++) node.publish(message('a', 0, { tenant: `d${i}` }))
+  return stays(node, 3000)
+}
+
+/** The client of a poll is back soon after the node. */
+export const announcerIsPaused: Scenario = () => {
+  const node = new SingleNode()
+  const ask = () => node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
+  ask()
+  node.pass(12_000)
+  node.ms += 70_000
+  const left = stays(node, 5000)
+  ask()
+  return left ?? stays(node, 20_000)
+}
+
+/** The node stands still for 1.7 s in every 9 s, at any phase. */
+export const pausesInARow: Scenario = () => {
+  for (let phaseMs = 0; phaseMs < 9000; phaseMs += 500) {
+    const [node, subscriber] = withAnn()
+    const closedMs = node.ms + 9000 + phaseMs
+    for (let ms = 0; node.ms < closedMs + 15_500; ms += 100) {
+      if (ms % 7300 === 0) node.ms += 1700
+      if (node.ms >= closedMs && subscriber.subscription) node.step({ type: 'cancel', subscriber })
+      node.pass(100)
+    }
+    node.pass(1700)
+    if (listOf(node)?.count !== 0) return `Ann is a ghost at the phase ${phaseMs}`
+  }
+  return undefined
+}
+
+/** A poll has waited in its socket, and its client has given up long ago. */
+export const oldPollWakesUp: Scenario = () => {
+  const node = new SingleNode()
+  node.pass(12_000)
+  node.ms += 30_000
+  node.pass(1)
+  node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
+  if (node.publish(stateOf('ann', {}))?.ok) return 'an old update is taken'
+  node.pass(5000)
+  return listOf(node) && 'Ann is a ghost'
+}
+
+/** A proxy keeps the connection open, so the node would go on renewing the lease. */
+export const leaveBehindProxy: Scenario = () => {
+  const node = new SingleNode()
+  openTab(node, 'first')
+  node.pass(12_000)
+  node.publish(leaveOf('ann', 'first'))
+  for (const ms of [2000, 60_000, 60_000, 5000, 60_000]) {
+    node.pass(ms)
+    if (listOf(node)?.count !== 0) return 'Ann is a ghost'
+  }
+  return undefined
+}
+
+export const leaveIsDelayed: Scenario = () => {
+  const node = new SingleNode()
+  const [first, second] = [openTab(node, 'first'), openTab(node, 'second')]
+  node.pass(12_000)
+  for (const subscriber of [first, second]) node.step({ type: 'cancel', subscriber })
+  node.publish(leaveOf('ann', 'first'))
+  const leftInGrace = stays(node, 8000)
+  openTab(node, 'third')
+  node.pass(1000)
+  node.publish([leaveOf('ann', 'first'), leaveOf('ann', 'second')])
+  return leftInGrace ?? stays(node, 20_000)
+}
+
+/** The second tab has connected at another node, whose lease comes a moment after the leave of the first. */
+export const leaveOvertakesJoin: Scenario = () => {
+  for (let phaseMs = 0; phaseMs < 250; phaseMs += 50) {
+    const node = new SingleNode()
+    openTab(node, 'first')
+    node.pass(12_000 + phaseMs)
+    node.publish(leaveOf('ann', 'first'))
+    node.pass(300)
+    node.publish(record(joinPresenceName(room, 'ann', 'second', 'lease'), '{"id":"ann"}'))
+    if (stays(node, 3000)) return 'Ann leaves'
+  }
+  return undefined
+}
+
+const shows = (node: SingleNode, state: object | undefined): string | undefined => {
+  const shown = JSON.stringify(listOf(node)?.members, ['id', 'state', 'n'])
+  return shown === JSON.stringify([{ id: 'ann', state }]) ? undefined : `the list is ${shown}`
+}
+
+/** The update comes before the first lease, and its tab leaves before the other one. */
+export const stateLasts: Scenario = () => {
+  const node = new SingleNode({ retentionMs: 60_000 })
+  node.pass(12_000)
+  node.publish(stateOf('ann', { n: 1 }))
+  node.pass(3000)
+  openTab(node, 'first')
+  openTab(node, 'second')
+  node.pass(2000)
+  node.publish(leaveOf('ann', 'first'))
+  node.pass(900_000)
+  const lost = shows(node, { n: 1 })
+  node.publish(stateOf('ann', { n: 2 }))
+  node.pass(2000)
+  return lost ?? shows(node, { n: 2 })
+}
+
+export const stateEndsWithMember: Scenario = () => {
+  const node = new SingleNode()
+  openTab(node, 'first')
+  node.pass(12_000)
+  node.publish(stateOf('ann', { n: 1 }))
+  node.pass(1500)
+  node.publish(leaveOf('ann', 'first'))
+  node.pass(2000)
+  openTab(node, 'second')
+  node.pass(2000)
+  return shows(node, undefined)
+}
+
+/** The announcer has copied the first state while the second update was on its way. */
+export const copyCrossesUpdate: Scenario = () => {
+  const [node] = withAnn()
+  node.publish(stateOf('ann', { n: 2 }))
+  node.publish(record(joinPresenceName(room, 'ann', '', 'copy'), '1 {"n":1}'))
+  node.pass(2000)
+  return shows(node, { n: 2 })
+}
+
+/** The update has expired, so only the announcer's copy holds the state when a tab repeats an older one. */
+export const repeatIsOutdated: Scenario = () => {
+  const [node] = withAnn()
+  node.publish(stateOf('ann', { n: 2 }))
+  node.pass(200_000)
+  const repeat = (version: number) => {
+    node.publish(record(joinPresenceName(room, 'ann', '', 'copy'), `${version} {"n":1}`))
+    node.pass(2000)
+  }
+  repeat(1)
+  const replaced = shows(node, { n: 2 })
+  // A version from the future must not win a second time.
+  repeat(Number.MAX_SAFE_INTEGER)
+  node.publish(stateOf('ann', { n: 3 }))
+  repeat(1)
+  return replaced ?? shows(node, { n: 3 })
+}
+
+/** Returns a cluster in which Ann has been present at node c for a while, and a check that node a has always listed her. */
+const clusterWithAnn = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const enterAt = (node: SimulatedNode) =>
+    node.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
+  const subscriber = enterAt(c)
+  net.pass(12_000)
+  let hasLeft = false
+  const watch = (ms: number): string | undefined => {
+    for (const endMs = net.ms + ms; net.ms < endMs; net.pass(50))
+      hasLeft ||= a.deliveries.get(a.poll('now', [room]))?.messages[0]?.tail.includes('"count":0') === true
+    return hasLeft ? 'Ann leaves' : undefined
+  }
+  return { net, a, b, c, subscriber, enterAt, watch }
+}
+
+export const nodeStops: Scenario = () => {
+  const { net, a, c, subscriber, enterAt, watch } = clusterWithAnn()
+  net.step(c, { type: 'drain' })
+  net.step(c, { type: 'cancel', subscriber })
+  watch(39_000)
+  enterAt(a)
+  return watch(30_000)
+}
+
+/** The new lease waits for a member that has gone silent. */
+export const reloadDuringFailure: Scenario = () => {
+  const { net, b, c, subscriber, enterAt, watch } = clusterWithAnn()
+  net.step(c, { type: 'cancel', subscriber })
+  watch(7900)
+  net.suspend(b)
+  enterAt(c)
+  return watch(20_000)
+}
+
+/** The list is published again, because subscribers may have had another one, from the other side of a split. */
+export const viewChanges: Scenario = () => {
+  const { net, a, b } = clusterWithAnn()
+  const newest = () => a.deliveries.get(a.poll('now', [room]))?.messages[0]?.tail
+  net.suspend(b)
+  net.pass(8000)
+  return newest()?.endsWith('"joined":[],"left":[]}') ? undefined : `the list is not repeated: ${newest()}`
+}
+
+/** The first node, which has no `--join`, restarts and gets a member before its former cluster has found it. */
+export const founderRestarts: Scenario = () => {
+  const net = new SimulatedNetwork()
+  const [old, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  b.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
+  net.pass(12_000)
+  net.kill(old)
+  net.until(() => b.view === 'b')
+  const a = net.add('a')
+  a.poll('now', [room], { isStream: true, memberships: [membership('bob')] })
+  net.pass(1900)
+  const lists = a.deliveries.get(a.poll({ last: 1 }, [room]))?.messages ?? []
+  return lists.some(({ tail }) => !tail.includes('ann')) ? 'a list without Ann is published' : undefined
+}

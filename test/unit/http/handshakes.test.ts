@@ -1,0 +1,85 @@
+import { once } from 'node:events'
+import type { Socket } from 'node:net'
+import { PassThrough } from 'node:stream'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { Server } from 'node:tls'
+import { type Test, test } from 'tap'
+import { Handshakes, handshakePace } from '../../../src/http/connections/handshakes.js'
+import { Counters } from '../../../src/http/counters.js'
+import { httpDefaults } from '../../../src/http/limits.js'
+import { sheddingDefaults } from '../../../src/runtime/work-queue.js'
+import { stopClock } from '../../support/clock.js'
+import { compare } from '../../support/compare.js'
+import { until } from '../../support/until.js'
+
+const setUp = (t: Test, timeoutMs = 60_000) => {
+  const started: unknown[] = []
+  const timedOut: string[] = []
+  t.capture(Server.prototype, 'emit', (event, socket) => event === 'connection' && started.push(socket.remoteAddress))
+  const options = { ...httpDefaults, headerTimeoutMs: timeoutMs }
+  const counters = new Counters(0, ({ detail }) => timedOut.push(String(detail?.address)))
+  const handshakes = new Handshakes({ cert: '', key: '' }, { options, counters })
+  let remotePort = 0
+  const connect = (address: string): Socket => {
+    const ends = { remoteAddress: address, remotePort: ++remotePort }
+    const socket = Object.assign(new PassThrough(), ends) as unknown as Socket
+    handshakes.add({ socket, address, secured: () => {}, abandoned: () => {} })
+    return socket
+  }
+  return { started, timedOut, connect, counters }
+}
+
+test('one handshake begins in each turn, and addresses take turns', async (t) => {
+  stopClock(t)
+  const { started, connect } = setUp(t)
+  const [many, one] = ['127.0.0.2', '127.0.0.3']
+  for (const address of [many, many, many, one]) connect(address).write('hello')
+  for (let count = 0; count < 4; count = started.length) {
+    await nextTurn()
+    compare(t, started.length, '<=', count + 1)
+  }
+  t.strictSame(started, [many, one, many, many])
+})
+
+test('after a long turn more handshakes begin, and the newest of an address with a backlog go first', async (t) => {
+  const clock = stopClock(t)
+  const { connect } = setUp(t)
+  const started: number[] = []
+  t.capture(Server.prototype, 'emit', (_, socket) => started.push(sockets.indexOf(socket)) > 0)
+  const sockets = Array.from({ length: 2 * handshakePace.turnMax }, () => connect('127.0.0.2'))
+  await Promise.all(sockets.map((socket) => socket.write('hello') && once(socket, 'readable')))
+  clock.ms += sheddingDefaults.targetMs
+  await nextTurn()
+  t.strictSame(started, [...sockets.keys()].slice(handshakePace.turnMax).reverse())
+  for (const socket of sockets) socket.destroy()
+})
+
+test('no handshake is spent on a client that has gone, or has waited too long', async (t) => {
+  const clock = stopClock(t)
+  const { started, connect, counters } = setUp(t)
+  const [late, gone] = [connect('127.0.0.2'), connect('127.0.0.3')]
+  for (const socket of [late, gone]) socket.write('hello')
+  await once(gone, 'readable')
+  gone.destroy()
+  clock.ms += sheddingDefaults.delayMaxMs
+  connect('127.0.0.4').write('hello')
+  while (started.length === 0) await nextTurn()
+  t.strictSame(started, ['127.0.0.4'])
+  t.ok(late.destroyed)
+  t.equal(counters.limits.get('queue_delay'), 1)
+})
+
+test('a silent connection is closed after the time limit', async (t) => {
+  const { started, timedOut, connect } = setUp(t, 1)
+  const socket = connect('127.0.0.2')
+  await until('it is closed', () => socket.destroyed)
+  t.strictSame(started, [])
+  t.strictSame(timedOut, ['127.0.0.2'])
+})
+
+test('a connection that ends without a byte is closed at once', async (t) => {
+  const { started, timedOut, connect } = setUp(t)
+  await once(connect('127.0.0.2').end(), 'close')
+  t.strictSame(started, [])
+  t.strictSame(timedOut, [])
+})

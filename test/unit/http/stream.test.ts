@@ -1,0 +1,149 @@
+// What a stream writes to its client for each result of the engine, above all while the socket is full. A real socket
+// cannot be made full at a chosen moment, so these tests use a stand-in.
+import { type Test, test } from 'tap'
+import type { Delivery, Effect, From } from '../../../src/core/step.js'
+import { httpDefaults } from '../../../src/http/limits.js'
+import { formatFrom, Stream, Streams } from '../../../src/http/stream.js'
+import { FakeBus } from '../../support/fake-bus.js'
+
+const open = (t: Test, from: From) => {
+  const [bus, written, deferred] = [new FakeBus(), [] as string[], [] as (() => void)[]]
+  const socket = {
+    writableNeedDrain: false,
+    writableLength: 0,
+    write: (text: string) => written.push(text),
+    cork() {},
+    uncork() {},
+  }
+  const connections = { unsent: { used: 0 }, isBacklogged: () => true }
+  const workQueue = { defer: (work: () => void) => deferred.push(work) }
+  const context = { bus, options: httpDefaults, connections, workQueue, counters: { events: { add() {} } } }
+  const streams = new Streams(context as never)
+  const request = {
+    context,
+    tenant: 'main',
+    identity: {},
+    connection: { socket, countUnsent() {} },
+    reportGap() {},
+    occupy() {},
+  }
+  const stream = new Stream(streams, request as never, {
+    counts: streams.countsOf('test'),
+    format: {
+      answer: ({ gap, cursor }, at) => `${gap ? 'gap' : 'messages'} ${at}-${cursor}`,
+      heartbeat: (cursor) => `heartbeat ${cursor}`,
+    },
+    started: (cursor) => written.push(`started ${cursor}`),
+    caughtUp: (cursor) => written.push(`caught up ${cursor}`),
+    end() {},
+  })
+  streams.add(stream)
+  t.teardown(() => stream.close())
+  stream.follow({ channels: ['a'] } as never, from)
+  /** Passes a result whose only message, if its type has messages, has the id `cursor`. */
+  const give = (type: Effect['type'], cursor: string, more: Partial<Delivery> = {}): void => {
+    const delivery = { messages: [{ id: cursor, head: '', tail: '' }], cursor, ...more }
+    stream.settle({ type, cursor, channels: ['a'], delivery } as never)
+  }
+  /** Runs the deferred work, and returns the positions from which the stream has asked so far. */
+  const asked = (): string[] => {
+    for (const work of deferred.splice(0)) work()
+    return bus.polls.map(({ from }) => formatFrom(from))
+  }
+  const drain = (): void => {
+    socket.writableNeedDrain = false
+    stream.drained()
+  }
+  return { stream, streams, bus, socket, connections, written, give, asked, drain }
+}
+
+test('a client is told once where it starts, and once that it has caught up', (t) => {
+  const { stream, written, give, asked } = open(t, 'earliest')
+  stream.heartbeat()
+  give('answer', '1', { more: true })
+  t.strictSame(asked(), ['earliest', '1'])
+  give('answer', '2')
+  give('subscribed', '3')
+  give('push', '4')
+  t.strictSame(written, ['started earliest', 'messages earliest-1', 'messages 1-2', 'caught up 2', 'messages 2-4'])
+  t.strictSame(asked(), ['earliest', '1'], 'a live stream asks no more')
+  t.end()
+})
+
+test('messages that meet a full socket are read again, and nothing overtakes them', (t) => {
+  const { stream, socket, written, give, asked, drain } = open(t, 'now')
+  give('subscribed', '1')
+  socket.writableNeedDrain = true
+  stream.heartbeat('2')
+  give('push', '3')
+  give('deferred', '3')
+  t.strictSame(asked(), ['now'])
+  drain()
+  drain()
+  give('push', '4')
+  stream.heartbeat('4')
+  t.strictSame(written, ['started 1'])
+  t.strictSame(asked(), ['now', '1'])
+  t.end()
+})
+
+test('a page that meets a full socket does not count as caught up', (t) => {
+  const { socket, written, give, asked, drain } = open(t, { cursor: '1' })
+  socket.writableNeedDrain = true
+  give('answer', '2')
+  give('subscribed', '2')
+  drain()
+  t.strictSame(written, ['started 1'])
+  t.strictSame(asked(), ['1', '1'])
+  t.end()
+})
+
+test('a gap without messages is written even to a full socket', (t) => {
+  const { socket, written, give } = open(t, { cursor: '1' })
+  socket.writableNeedDrain = true
+  give('answer', '2', { messages: [], gap: { reason: 'evicted' } })
+  t.strictSame(written, ['started 1', 'gap 1-2', 'caught up 2'])
+  t.end()
+})
+
+test('a client with too much unread on other connections is served again once it has read that', (t) => {
+  const { streams, connections, written, give, asked } = open(t, 'now')
+  give('subscribed', '1')
+  connections.unsent.used = 1
+  give('push', '2')
+  t.strictSame(asked(), ['now'])
+  connections.unsent.used = 0
+  streams.check(streams.nowMs)
+  t.strictSame(asked(), ['now', '1'])
+  t.strictSame(written, ['started 1'])
+  t.end()
+})
+
+test('a deferred stream goes on from the engine’s cursor, unless it has closed', (t) => {
+  const { stream, written, give, asked } = open(t, 'now')
+  give('subscribed', '1')
+  give('deferred', '2')
+  t.strictSame(asked(), ['now', '2'])
+  give('deferred', '3')
+  stream.close()
+  stream.write('late')
+  t.strictSame(asked(), ['now', '2'])
+  t.strictSame(written, ['started 1'])
+  t.end()
+})
+
+test('the heartbeats of a connection with many subscriptions are sent in slices', (t) => {
+  const { stream, streams, bus, asked } = open(t, 'now')
+  const children = Array.from({ length: 100 }, () => new Stream(streams, stream.request, stream.transport, stream))
+  for (const child of children) {
+    streams.add(child)
+    child.settle({ type: 'subscribed', cursor: '1', channels: ['a'] } as never)
+  }
+  const sizes: number[] = []
+  bus.step = (input) => void (input.type === 'refreshCursors' && sizes.push(input.subscribers.length))
+  streams.check(streams.nowMs + httpDefaults.heartbeatIntervalMs)
+  t.strictSame(sizes, [31], 'the first slice also has the stream of the connection')
+  asked()
+  t.strictSame(sizes, [31, 32, 32, 5])
+  t.end()
+})

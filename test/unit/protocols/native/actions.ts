@@ -1,0 +1,54 @@
+import type { IncomingHttpHeaders } from 'node:http'
+import type { Delivery, Poll } from '../../../../src/core/step.js'
+import type { ResultHandler } from '../../../../src/http/bus.js'
+import { BusRequest, type PublishCommand } from '../../../../src/http/bus-request.js'
+import type { Connection } from '../../../../src/http/connections/connection.js'
+import { httpDefaults as options } from '../../../../src/http/limits.js'
+import type { HttpRequest, RequestContext, Route } from '../../../../src/http/request.js'
+import type { PollFormat } from '../../../../src/http/response.js'
+import { JsonReader } from '../../../../src/json/reader.js'
+
+/** A poll as the core takes it, and the format of its response. */
+export type PollCommand = Poll & { readonly format: PollFormat }
+
+/** A request that keeps what its handler hands to the core. */
+class KeptRequest extends BusRequest {
+  command: PollCommand | PublishCommand | undefined
+  readonly session = {}
+
+  override get principal(): string {
+    return ''
+  }
+
+  override publish(command: PublishCommand): void {
+    this.command = command
+  }
+
+  deliver(_: Delivery, format: PollFormat): void {
+    this.command = { ...(this.command as Poll), format }
+  }
+
+  protected succeed(): void {}
+
+  refuse(): void {}
+}
+
+/** Returns what the handler hands to the core for a request with this body. Throws BusError if it refuses the request. */
+export const commandOf = <Command extends PollCommand | PublishCommand>(
+  handle: Route['handle'],
+  body: string | Uint8Array,
+  headers: IncomingHttpHeaders = {},
+): Command => {
+  const step = (poll: Poll): void => {
+    request.command = poll as PollCommand
+    ;(poll.subscriber as ResultHandler).settle({
+      type: 'answer',
+      subscribers: [],
+      delivery: { messages: [], cursor: '' },
+    })
+  }
+  const context = { options, bus: { step }, workQueue: {} } as unknown as RequestContext
+  const request = new KeptRequest(context, { proceed() {} } as Connection, headers, 'main')
+  handle(request as unknown as HttpRequest, new JsonReader(Buffer.from(body as string), options))
+  return request.command as Command
+}
