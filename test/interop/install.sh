@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs what the process, interop and soak suites need: the Debian packages in the file `packages`, the programs
-# in `conda-packages`, and the npm packages of other people's clients. It needs root if a Debian package is missing,
-# and micromamba if one of those programs is missing. It fails if it can't install one.
+# Installs what the interop, soak and measure suites need: the Debian packages in the file `packages`, the programs
+# in `conda-packages`, NATS, and the npm packages of other people's clients. It needs root if a Debian package is
+# missing, and micromamba if one of those programs is missing. It fails if it can't install one.
 # With the argument `soak`, it also installs the Kubernetes API server.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
@@ -53,6 +53,29 @@ install_conda() {
 }
 install_conda
 if [ "${1:-}" = soak ]; then (cd ../soak && install_conda); fi
+
+# Debian 12 has NATS 2.9, whose clusters can lose data. This unpacks the server of Debian 13 from the same mirror. It
+# uses package lists of its own, so the system's packages and sources stay as they are.
+install_nats() {
+  if [ -x nats/usr/sbin/nats-server ]; then return; fi
+  local release mirror
+  release=$(. /etc/os-release && echo "$VERSION_CODENAME")
+  mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $release" 'Component: main' | sed -n 1p)
+  [ -n "$mirror" ] || fail "apt has no mirror of Debian to fetch nats-server from"
+  echo "installing nats-server from Debian 13"
+  rm -rf nats
+  mkdir -p nats/apt/{lists/partial,sources.d}
+  cd nats/apt
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >sources.list
+  local own=(-o "Dir::Etc::SourceList=$PWD/sources.list" -o "Dir::Etc::SourceParts=$PWD/sources.d"
+    -o "Dir::State::Lists=$PWD/lists" -o "Dir::Cache=$PWD" -o APT::Sandbox::User="$(id -un)")
+  apt "${own[@]}" update
+  apt "${own[@]}" download nats-server/trixie
+  dpkg-deb --extract nats-server_*.deb ..
+  cd ..
+  rm -rf apt
+}
+(install_nats)
 
 # Debian has the web client of Tryton 6.0. The one of Tryton 8 comes from npm.
 for folder in client-programs tryton/sao8; do

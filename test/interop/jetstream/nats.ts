@@ -5,12 +5,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort, host } from '../../support/free-port.js'
 import { KillOnExit } from '../../support/kill-on-exit.js'
+import { fromRoot } from '../../support/paths.js'
+import type { Teardown } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { requirePackage } from '../debian.js'
+import { requireFile } from '../debian.js'
 
-interface Teardown {
-  teardown(end: () => Promise<void>): void
-}
+/** Returns the server that install.sh has unpacked, unless `CARILLON_NATS_SERVER` names another release. */
+const natsProgram = (): string =>
+  process.env['CARILLON_NATS_SERVER'] ?? requireFile(fromRoot('test/interop/nats/usr/sbin/nats-server'), 'nats-server')
 
 const listens = (port: number): Promise<boolean> =>
   new Promise((resolve) => {
@@ -73,7 +75,7 @@ export class NatsServer {
   }
 
   async start(): Promise<void> {
-    this.#process = spawn(process.env['CARILLON_NATS_SERVER'] ?? requirePackage('nats-server'), ['-c', this.#config], {
+    this.#process = spawn(natsProgram(), ['-c', this.#config], {
       stdio: 'ignore',
     })
     this.#killOnExit.hold(this.#process.pid ?? 0)
