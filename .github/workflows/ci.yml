@@ -1,4 +1,5 @@
-# Runs .ci/run on each supported release of Node.js. The interop suite needs root and the packages of Debian 12.
+# Runs the steps of .ci/run as parallel jobs, on each supported release of Node.js. The interop suite needs root and the
+# packages of Debian 12. The step `image` is left out, because the matrix has the image's release.
 name: CI
 
 on:
@@ -12,11 +13,16 @@ permissions:
 jobs:
   test:
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 30
     strategy:
       fail-fast: false
       matrix:
-        node: [22, 24, 26]
+        node: ['22', '24', '26']
+        step: [quick, integration, process, interop, simulation, fuzz]
+        include:
+          - { node: '24', step: check }
+          - { node: '20.12', step: quick }
+          - { node: '20.12', step: integration }
     container:
       image: node:${{ matrix.node }}-bookworm
       # An init process reaps the nodes that tests kill.
@@ -25,6 +31,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
+        if: matrix.step == 'interop'
         with:
           init-shell: none
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.step }}
