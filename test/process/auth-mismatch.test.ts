@@ -57,11 +57,11 @@ const differences: readonly TestOptions[] = [
   { corsOrigin: ['https://a.example'] },
 ]
 for (const options of differences)
-  test(`a node with another ${Object.keys(options)[0]} gets nobody`, async (t) => {
+  test(`a node with another ${Object.keys(options)[0]} is taken out of rotation`, async (t) => {
     const { older, newer } = await startPair(t, options)
     t.equal(await statusAt(newer), 503)
     t.equal(ownInfo(newer)?.weight, 0)
-    await until('the older node moves nobody', () => older.status().warnings && !older.monitor.mayMove)
+    await until('the older node stops rebalancing', () => older.status().warnings && !older.monitor.mayMove)
     t.equal(await statusAt(older), 200)
   })
 
@@ -72,7 +72,7 @@ test('other settings do not cost a node its clients', async (t) => {
   t.equal(await statusAt(newer), 200)
 })
 
-test('the doctor says why a node gets nobody, and the last node takes clients whatever its settings', async (t) => {
+test('the doctor says why a node is out of rotation, and the last node takes clients whatever its settings', async (t) => {
   const { older, newer } = await startPair(t, { jwtSecret: otherSecret })
   const { stdout } = await run(['doctor', '--server', older.url], '', { CARILLON_TOKEN: token })
   t.match(stdout, /^error +newer: it gets no new clients/m)
@@ -91,7 +91,7 @@ test('during a rolling rotation every node serves, and proxies use the majority'
   }
 })
 
-test('a node that has just reloaded waits for the others, unless it was outvoted before', async (t) => {
+test('a node that has just reloaded waits for the others, unless it already had an auth mismatch', async (t) => {
   const { newer } = await startPair(t, { apiKey: '', limits: { monitor: { reloadGraceMs: 600_000 } } })
   const statusAfter = async (options: TestOptions): Promise<number> => {
     await reload(newer, { ...shared, ...options })
@@ -112,7 +112,7 @@ test('if all nodes differ, each serves those it knows, and the oldest stays with
   t.equal(await statusAt(older), 200)
 })
 
-test('a full node steps aside only while the others have capacity for its subscribers', async (t) => {
+test('a full node is taken out of rotation only while the others have capacity for its subscribers', async (t) => {
   const small = new NodeClient(t, await startNode(t, { secret, limits, maxStreamingConnections: 10 }))
   await agreed([small.node])
   for (let i = 0; i < 9; i++) await small.events('channel=a').events.first(1)
@@ -130,7 +130,7 @@ test('a full node steps aside only while the others have capacity for its subscr
     t,
     await startNode(t, { secret, limits, maxStreamingConnections: 11, join: [small.node.address] }),
   )
-  await until('it steps aside', async () => (await statusAt(small.node)) === 503)
+  await until('it is out of rotation', async () => (await statusAt(small.node)) === 503)
   other.events('channel=a')
   await until('it is needed again', async () => (await statusAt(small.node)) === 200)
   t.equal(small.node.monitor.shortfall, 0)
@@ -158,7 +158,7 @@ for (const [name, options] of Object.entries({
     t.match(server.node.status().warnings?.join(), `reached its limit of ${name},`)
   })
 
-test('workers add up their capacity, and share the standing of their node', async (t) => {
+test('workers add up their capacity, and share the health of their node', async (t) => {
   const older = await startNode(t, shared)
   const folder = t.testdir({ secret, jwtSecret })
   const access = ['--secret-file', `${folder}/secret`, '--auth', 'jwt', '--jwt-secret-file', `${folder}/jwtSecret`]

@@ -11,7 +11,7 @@ import { carillon as command } from '../support/paths.js'
 import { seed } from '../support/seed.js'
 import { foundIn } from '../unit/verify/story.js'
 
-test(`real processes killed, paused and cut off: every promise is kept (seed ${seed})`, async (t) => {
+test(`every guarantee holds while real processes are killed, paused and partitioned (seed ${seed})`, async (t) => {
   const dir = tap.testdir()
   const history = join(dir, 'history.ndjson')
   const progress: RunProgress[] = []
@@ -27,8 +27,8 @@ test(`real processes killed, paused and cut off: every promise is kept (seed ${s
     signal: new AbortController().signal,
     onProgress: (each) => progress.push(each),
   })
-  const told = verdictLines(verdict).join('\n')
-  t.strictSame(foundIn(verdict), {}, told)
+  const summary = verdictLines(verdict).join('\n')
+  t.strictSame(foundIn(verdict), {}, summary)
   compare(t, Object.keys(verdict.faults).length, '>', 0, 'there were faults')
   t.ok(
     ['byPattern', 'shared', 'leaves'].every((name) => verdict.counts[name]),
@@ -36,10 +36,10 @@ test(`real processes killed, paused and cut off: every promise is kept (seed ${s
   )
   t.strictSame(judge(readHistory(await readFile(history, 'utf8'))), verdict, 'its history says the same')
   t.match(progress.at(-1), { phase: 'draining', share: 1 })
-  t.comment(told)
+  t.comment(summary)
 })
 
-test('a node that drops members during a reload is found', async (t) => {
+test('verify detects a node that drops room members during a page reload', async (t) => {
   const program = [command, 'start', '--presence-grace', '0.5']
   const verdict = await verify({
     nodes: await ownNodes({ members: 1, observers: 0, areCut: false }, program),

@@ -1,6 +1,7 @@
 // Programs that publish from Node.js: their settings for `fetch` apply, and they exit when they are done.
 
 import assert from 'node:assert'
+import { waitLimitMs } from '../support/until.js'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
@@ -33,7 +34,7 @@ const run = async (server: string, setUp = '', env = {}): Promise<string> => {
     await bus.publish('a', {})
     await bus.publish('a', {})
     process.stdout.write(seen + ' ' + own)`
-  const options = { env, timeout: 40_000 }
+  const options = { env, timeout: waitLimitMs }
   return (await promisify(execFile)(process.execPath, ['--input-type=module', '-e', program], options)).stdout
 }
 

@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { suspectFlags } from '../support/limits.js'
 import { createServer as createHttpServer } from 'node:http'
 import { type AddressInfo, connect as connectTcp, createServer, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
@@ -46,7 +47,7 @@ const open = (t: Test, servers: readonly string[], more: object = {}): Client =>
 
 tap.jobs = 6
 
-test('members come and go, with tokens', async (t) => {
+test('members with tokens join, update their state and leave', async (t) => {
   const grace = 4
   const ways = await startWays(t, { presenceGrace: grace }, ['--presence-grace', `${grace}`])
   t.jobs = ways.length
@@ -166,7 +167,11 @@ test('a state outlasts a rolling restart, and returns after a restart of all nod
     node.start()
     await cluster.joined()
   }
-  await sleep(17_000)
+  // Two leases expire one after the other, so each lease from before the restart has been renewed since.
+  for (const member of ['cy', 'di']) {
+    await expectStatus(ask(cluster.urls[0] ?? '', 'POST', '/main/bus/poll', { ...poll, member }))
+    await watcher.sees(`-${member}`)
+  }
   t.strictSame(
     watcher.presence.members.map(({ state }) => state),
     [{ status: 'busy' }, { status: 'away' }],
@@ -178,8 +183,8 @@ test('a state outlasts a rolling restart, and returns after a restart of all nod
   await until('Ann is back with her state', () => JSON.stringify(watcher.presence.members) === restored)
 })
 
-test('a watcher does not keep the list of a node that has died alone', async (t) => {
-  const cluster = await TestProcesses.launch(2)
+test('a watcher does not keep the list of a node that has crashed during a partition', async (t) => {
+  const cluster = await TestProcesses.launch(2, suspectFlags)
   t.teardown(() => cluster.stop())
   const [a, b] = cluster.nodes as [TestProcesses['nodes'][0], TestProcesses['nodes'][0]]
   // The cursors must name both nodes, or the watchers would get a gap.
@@ -204,8 +209,8 @@ test('a watcher does not keep the list of a node that has died alone', async (t)
   t.pass('every transport has the list of a')
 })
 
-test('an update that has died with a cut-off node is repeated, and a repeat replaces no later update', async (t) => {
-  const cluster = await TestProcesses.launch(2)
+test('an update that was lost with a partitioned node is repeated, and a repeat replaces no later update', async (t) => {
+  const cluster = await TestProcesses.launch(2, suspectFlags)
   t.teardown(() => cluster.stop())
   const [a, b] = cluster.nodes as [TestProcesses['nodes'][0], TestProcesses['nodes'][0]]
   const proxy = await TcpProxy.open(t)

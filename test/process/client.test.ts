@@ -5,7 +5,7 @@ import { TestProcesses } from '../support/node-processes.js'
 import { check, roll } from '../support/rolling-restart.js'
 import { publish, startNodes } from '../support/test-nodes.js'
 
-test('a rolling restart of all nodes: clients lose nothing, get nothing twice, and see no error', async (t) => {
+test('through a rolling restart of all nodes, clients lose nothing, get nothing twice, and see no error', async (t) => {
   const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
   t.teardown(() => cluster.stop())
   const course = await roll({

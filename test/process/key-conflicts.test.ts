@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { checkKeyConflicts, conflictSecret } from '../support/key-conflicts.js'
 import { TestProcesses } from '../support/node-processes.js'
 
-test('conflicting keys at workers', async (t) => {
+test('workers report which keys of a batch conflict', async (t) => {
   const cluster = await TestProcesses.launch(2, ['--workers', '1', '--auth', 'jwt'], [], {
     CARILLON_JWT_SECRET: conflictSecret,
   })

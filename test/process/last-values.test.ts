@@ -44,7 +44,7 @@ test('a dashboard opens with its values long after the retention time', async (t
   }
 })
 
-test('a token that fills its share harms nobody else', async (t) => {
+test('a token that fills its quota harms nobody else', async (t) => {
   const jwtSecret = 'k'.repeat(32)
   const shared = { channelRetention: [rule], retentionBytes: 2 ** 20, auth: 'jwt', jwtSecret, secret } as const
   const member = await startNode(t, shared)

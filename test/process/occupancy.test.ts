@@ -21,7 +21,7 @@ import {
   watchAll,
 } from '../support/occupancy.js'
 import { agreed, embed, secret, startNode, startNodes } from '../support/test-nodes.js'
-import { until } from '../support/until.js'
+import { waitLimitMs, until } from '../support/until.js'
 
 tap.jobs = 4
 
@@ -30,7 +30,7 @@ const options = { ...tracking, auth: 'jwt', jwtSecret, secret } as const
 
 const post = async (url: string, route: string, body: object, claims: object = backendClaims) => {
   const token = await signToken({ ...claims }, jwtSecret)
-  const request = { path: `/main/bus/${route}`, body: JSON.stringify(body), token, timeoutMs: 60_000 }
+  const request = { path: `/main/bus/${route}`, body: JSON.stringify(body), token, timeoutMs: waitLimitMs }
   return JSON.parse((await askNode(url, request)).text)
 }
 
@@ -255,7 +255,7 @@ test('a user who churns through names is refused on every transport, and nobody 
   }
 })
 
-test('queries leave a hung node', async (t) => {
+test('queries fail over from a node that does not respond', async (t) => {
   const { url } = await startNode(t, options)
   const port = await freePort()
   const hung = createServer((socket) => socket.on('error', () => {}).resume())

@@ -1,5 +1,6 @@
 // What an orchestrator such as Kubernetes or systemd expects of a node.
 import dns from 'node:dns/promises'
+import { production } from '../support/limits.js'
 import { once } from 'node:events'
 import { syncBuiltinESMExports } from 'node:module'
 import { connect } from 'node:net'
@@ -37,8 +38,8 @@ const openConnections = async (t: Test, port: number): Promise<() => readonly st
 for (const workers of ['0', '1'])
   test(`with ${workers} workers, a view change ends no connection, and a lost quorum ends all`, async (t) => {
     const flags = ['--quorum', '2', '--workers', workers, '--balance', 'off', '--keep-alive-timeout', '3600']
-    const node = await startProcess(t, [...flags, '--suspect-timeout', '30', '--max-observer-lag', '3600'])
-    const options = { quorum: 2, suspectTimeout: 30, join: [`${host}:${node.peerPort}`] }
+    const node = await startProcess(t, [...flags, '--max-observer-lag', '3600'])
+    const options = { quorum: 2, join: [`${host}:${node.peerPort}`] }
     await node.answers('/livez', 200)
     const second = await startNode(t, options)
     await node.answers('/readyz', 200)
@@ -129,6 +130,7 @@ test('a partition while a cluster grows from three nodes to five leaves one side
         peerListen: `${host}:${peerPort}`,
         advertise: `${join[i]}`,
         quorum: i < 2 ? 2 : 3,
+        suspectTimeout: production.suspectTimeout,
       }),
     ),
   )

@@ -34,8 +34,8 @@ test('a worker is not ready as soon as its member is not, and gives its reason',
   const proxy = await TcpProxy.open(t)
   const node = await startProcess(t, ['--workers', '1', '--max-observer-lag', '600', '--join', `${host}:${proxy.port}`])
   await node.answers('/readyz', 200)
-  const stranger = await startNode(t, { cluster: 'another' })
-  proxy.lay(Number(stranger.address.split(':')[1]))
+  const foreign = await startNode(t, { cluster: 'another' })
+  proxy.lay(Number(foreign.address.split(':')[1]))
   const { text } = await node.answers('/readyz', 503)
   t.match(text, 'no link with the node at')
   t.strictSame(await askAnew(node.adminPort, '/readyz'), { status: 503, text })
@@ -99,7 +99,7 @@ test('SIGTERM drains the first worker while the second one still starts', async 
   t.strictSame(await exited, [0, null])
 })
 
-test('of two nodes with workers that start on one port at once, one fails', async (t) => {
+test('of two nodes with workers that start on one port together, one fails', async (t) => {
   const listen = `${host}:${await freePort()}`
   const start = () => startProcess(t, ['--workers', '1', '--listen', listen])
   const nodes = await Promise.all([start(), start()])

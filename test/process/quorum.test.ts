@@ -25,7 +25,7 @@ test('a trial cluster starts with a majority', async (t) => {
   t.ok(await cli.shows(/ready: node-1, node-2, node-3/))
 })
 
-test('a subscriber that has had no message hears of a restart of its only node, through a worker', async (t) => {
+test('a subscriber that has had no message gets a gap after a restart of its only node, through a worker', async (t) => {
   const cluster = await TestProcesses.launch(1, ['--workers', '1'])
   t.teardown(() => cluster.stop())
   const bus = connect({ servers: cluster.urls })

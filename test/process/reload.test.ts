@@ -18,7 +18,7 @@ test('reloads what can change at run time, and reports the rest', (t) => {
   t.end()
 })
 
-test('another certificate can be taken on, but neither TLS itself nor a CA of peers', (t) => {
+test('a reload can replace a certificate, but cannot turn TLS or peer certificates on or off', (t) => {
   const plain = { ...defaults }
   const secure = { ...defaults, tlsCert: 'a.pem', tlsKey: 'a.key' }
   const mutual = { ...secure, tlsCert: 'b.pem', peerCa: 'ca.pem' }
@@ -63,13 +63,13 @@ test('SIGHUP: other tokens and origins apply, and clients of old tokens are disc
   writeFileSync(join(folder, 'key'), `${'n'.repeat(40)}\n`)
   configure({ 'cors-origin': 'https://a.example', 'retention-count': 7 })
   cli.process.kill('SIGHUP')
-  const [told] = await cli.shows(/\{[^\n]*"msg":"reloaded"\}/, 'stderr')
+  const [line] = await cli.shows(/\{[^\n]*"msg":"reloaded"\}/, 'stderr')
   const files = ['tokens', 'key'].map((name) => join(folder, name))
-  t.match(JSON.parse(told), { taken: ['corsOrigin'], changed_files: files, needs_restart: ['retentionCount'] })
+  t.match(JSON.parse(line), { taken: ['corsOrigin'], changed_files: files, needs_restart: ['retentionCount'] })
   const after = await publish('the-second-operator-token', '{"n":2}')
   t.match([after.status, after.headers.get('access-control-allow-origin')], [200, 'https://a.example'])
   t.equal((await publish('the-first-operator-token', '{}')).status, 401)
-  t.equal((await publish(token, '{}')).status, 401, 'signed with a secret that counts no more')
+  t.equal((await publish(token, '{}')).status, 401, 'signed with a removed secret')
   t.equal((await publish(await mint({ publish: ['a'] }, { key: Buffer.from('n'.repeat(40)) }), '{"n":3}')).status, 200)
   t.match((await stream.events.find(({ type }) => type === 'end')).data, '"code":"unauthorized"')
 
@@ -141,6 +141,6 @@ test('SIGHUP: secrets of peers are changed one by one, and no client is dropped'
   await until('it is let in', () => joined(url, 3))
   for (const stream of streams) {
     await stream.events.first(1 + 3 + 6)
-    t.notOk(stream.ended || stream.socket.destroyed, 'who reads stays')
+    t.notOk(stream.ended || stream.socket.destroyed, 'subscribers stay connected')
   }
 })

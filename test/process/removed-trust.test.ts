@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { production } from '../support/limits.js'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:https'
 import { connect } from 'node:net'
@@ -22,7 +23,7 @@ const [old, young] = ['the secret that counted last year', 'the secret that coun
 
 /** Starts two members. A third member and an observer link with `before`, and keep it when the two change to `after`. */
 const checkExclusion = async (t: Test, before: Partial<Options>, after: Partial<Options>): Promise<void> => {
-  const common = { ...before, suspectTimeout: 1 }
+  const common = { ...before, suspectTimeout: production.suspectTimeout }
   const one = await startNode(t, { ...common, name: 'one' })
   const two = await startNode(t, { ...common, name: 'two', join: [one.address] })
   const member = await startNode(t, { ...common, name: 'member', join: [one.address] })
@@ -51,7 +52,7 @@ test('a member and an observer lose their links when their CA is removed', (t) =
   return checkExclusion(t, mutualTls(new Authority(folder, 'old')), mutualTls(new Authority(folder, 'young')))
 })
 
-test('a connection from before the removal of a CA gives no lasting link', async (t) => {
+test('a connection from before the removal of a CA is closed after its handshake', async (t) => {
   const folder = t.testdir()
   const [before, after] = [mutualTls(new Authority(folder, 'old')), mutualTls(new Authority(folder, 'young'))]
   const node = await startNode(t, { ...before, cluster: 'test' })

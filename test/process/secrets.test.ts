@@ -139,7 +139,7 @@ const partsOf = (secret: string): readonly string[] => {
 test('no token, ticket, cookie, secret or password is in any line of a log, at any level', async (t) => {
   const secrets: Secrets = {
     peer: 'canary-of-peers-0123456789-0123456789',
-    stranger: 'canary-of-strangers-0123456789-012345',
+    otherCluster: 'canary-of-another-cluster-0123456789',
     jwt: 'canary-of-who-signs-tokens-0123456789',
     server: 'canary-of-servers-0123456789',
     database: 'canary-of-the-database',
@@ -160,13 +160,13 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
     CARILLON_JWKS_URL: `http://${at(6)}/keys`,
     CARILLON_TRYTON_LISTEN: `postgresql://user:${secrets.database}@${at(7)}/main`,
   })
-  await start(t, [...listen(4, 'stranger'), '--join', `${at(1)},${at(3)}`], { CARILLON_SECRET: secrets.stranger })
+  await start(t, [...listen(4, 'foreign'), '--join', `${at(1)},${at(3)}`], { CARILLON_SECRET: secrets.otherCluster })
   const [port = 0, , other = 0] = ports
   await until('two nodes are linked', () => /linked peer=json/.test(two.stderr))
 
   const authorization = { Authorization: `Bearer ${secrets.good}` }
-  const told = await fetch(`http://${at(0)}/main/bus/ticket`, { method: 'POST', headers: authorization })
-  const { ticket } = (await told.json()) as { ticket: string }
+  const issued = await fetch(`http://${at(0)}/main/bus/ticket`, { method: 'POST', headers: authorization })
+  const { ticket } = (await issued.json()) as { ticket: string }
   const foreign = await mint({ subscribe: ['*'] }, { key: rsa().privateKey, alg: 'RS256' })
   const all: Secrets = { ...secrets, ticket, foreign }
   const asked = await fetch(`http://${at(2)}/cluster`, { headers: { Authorization: `Bearer ${foreign}` } })
@@ -184,7 +184,7 @@ test('no token, ticket, cookie, secret or password is in any line of a log, at a
   await socket.frames.first(1)
   socket.close()
   await Promise.all([assail(port, all), assail(other, all)])
-  await until('the stranger has been refused', () => /peer[ _]rejected/.test(one.stderr))
+  await until('the foreign node has been refused', () => /peer[ _]rejected/.test(one.stderr))
   await until('the keys have been asked for', () => /keys[ _]unavailable/.test(two.stderr))
   await until('the database has been asked', () => /tryton[ _]lost/.test(two.stderr))
 

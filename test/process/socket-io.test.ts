@@ -9,7 +9,7 @@ import { TcpProxy } from '../support/tcp-proxy.js'
 import { until } from '../support/until.js'
 import type { Command } from './socket-io-server.js'
 
-// Unchanged clients of Socket.IO behind a balancer, and servers that die, restart, or lose each other.
+// Unchanged clients of Socket.IO behind a balancer, and servers that crash, restart, or lose each other.
 
 /** A process with a server and its node. Other nodes reach it through a proxy that the test can cut. */
 class Process {
@@ -131,20 +131,20 @@ test('clients recover exactly, or are told that they did not', async (t) => {
   await membersAre(3)
   await until('all sockets', async () => (await askAll('sockets')).every((count) => count === 20))
 
-  await phase('a cut at the client only', async (t) => {
+  await phase('clients recover after a disconnect that the server does not notice', async (t) => {
     cutAtClients()
     await allRecover(t, 20)
     t.strictSame(await askAll('sockets'), [20, 20, 20], 'the old sockets are closed')
     closeRemains()
   })
 
-  await phase('SIGKILL of a server', async (t) => {
+  await phase('clients recover after SIGKILL of their server', async (t) => {
     servers.shift()?.child.kill('SIGKILL')
     await t.resolves(askAll('sockets'), 'fetchSockets does not wait for the dead server until its time limit')
     await allRecover(t, 6)
   })
 
-  await phase('a rolling restart', async (inner) => {
+  await phase('clients recover through a rolling restart', async (inner) => {
     for (const name of ['d', 'e', 'f']) {
       const next = await Process.start(t, name, servers)
       await next.ask('start')
@@ -157,14 +157,14 @@ test('clients recover exactly, or are told that they did not', async (t) => {
     await allRecover(inner, 20)
   })
 
-  await phase('a split that heals', async (t) => {
+  await phase('no client silently misses an event across a network partition', async (t) => {
     for (const { proxy } of servers) {
       proxy.lay(1)
       proxy.cut()
     }
     await membersAre(1)
     await flowing()
-    // Some clients stay, some change the side, and some are away until the split has healed.
+    // Some clients stay, some change the side, and some are away until the partition has healed.
     const [moving, away] = [clients.slice(7, 13), clients.slice(13)]
     for (const { client } of away) client.io.reconnection(false)
     for (const { client } of [...moving, ...away]) client.io.engine.close()
@@ -176,7 +176,7 @@ test('clients recover exactly, or are told that they did not', async (t) => {
     t.equal((await check(t)).length, 13)
   })
 
-  await phase('a cut after the split', async (t) => {
+  await phase('clients recover again after the partition has healed', async (t) => {
     cutAtClients()
     t.strictSame(await check(t), Array(20).fill(true))
   })

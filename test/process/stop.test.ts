@@ -9,8 +9,8 @@ const program = carillon
 
 /** Two nodes that never suspect each other. While one is paused, no publish of the other is acknowledged. */
 const pair = async (t: Test, drainTimeout: number): Promise<readonly [TestProcess, TestProcess]> => {
-  const patient = ['--suspect-timeout', '300', '--publish-timeout', '300', '--drain-timeout', `${drainTimeout}`]
-  const cluster = await TestProcesses.launch(2, patient, [program, program])
+  const flags = ['--suspect-timeout', '300', '--publish-timeout', '300', '--drain-timeout', `${drainTimeout}`]
+  const cluster = await TestProcesses.launch(2, flags, [program, program])
   t.teardown(async () => {
     hangUp()
     await cluster.stop()
@@ -25,7 +25,7 @@ const publish = (node: TestProcess) =>
 
 const isPublishing = async (node: TestProcess): Promise<boolean> => (await node.status())?.gauges.publishing === 1
 
-test('SIGTERM: a publish under way gets its answer, readers are told, the exit code is 0', async (t) => {
+test('after SIGTERM, a pending publish gets its response, subscribers are told, and the exit status is 0', async (t) => {
   const [one, two] = await pair(t, 300)
   const poll = ask(one.url, 'POST', '/main/bus/poll', { channels: ['quiet'], timeout: 300 })
   const events = new EventReader(one.port, '/main/bus/events?channel=quiet')
@@ -40,7 +40,7 @@ test('SIGTERM: a publish under way gets its answer, readers are told, the exit c
   const publishing = publish(one)
   await until('it is under way', () => isPublishing(one))
   const stopped = one.stop()
-  t.match(JSON.parse((await poll).text), { messages: { length: 0 }, cursor: /./ }, 'who waits is answered')
+  t.match(JSON.parse((await poll).text), { messages: { length: 0 }, cursor: /./ }, 'a waiting poll gets its response')
   t.equal((await ask(one.url, 'GET', '/readyz')).status, 503)
   t.match(await ask(one.url, 'POST', '/main/bus/publish', { channel: 'a', message: {} }), {
     status: 503,
@@ -57,12 +57,12 @@ test('SIGTERM: a publish under way gets its answer, readers are told, the exit c
   t.match(JSON.parse(kept.text), { messages: [{ message: { n: 1 } }] })
 })
 
-test('SIGTERM: a publish that is stuck does not hold the end beyond --drain-timeout', async (t) => {
+test('after SIGTERM, a stuck publish does not delay the exit beyond --drain-timeout', async (t) => {
   const [one, two] = await pair(t, 1)
   two.pause()
   const publishing = publish(one)
   await until('it is under way', () => isPublishing(one))
   // The node would wait for minutes, longer than this test may take.
   t.match(await one.stop(), { code: 0, signal: null })
-  t.match(await publishing, { status: 503, text: /"outcome":"unknown"/ }, 'as one whose time is up')
+  t.match(await publishing, { status: 503, text: /"outcome":"unknown"/ }, 'like a publish that has timed out')
 })

@@ -7,12 +7,12 @@ const planFor = (script: string, command = process.execPath) => ({
 })
 
 test('a process is restarted after a crash, but not after a kill or a stop', async (t) => {
-  const told: unknown[] = []
+  const events: unknown[] = []
   let onReady = (): void => {}
   const child = new SupervisedProcess(planFor("process.on('message', (said) => process.send(said)); process.send(0)"), {
     onReady: () => onReady(),
-    onMessage: (message) => told.push(message),
-    onCrash: (how, restartMs) => told.push(how, restartMs),
+    onMessage: (message) => events.push(message),
+    onCrash: (how, restartMs) => events.push(how, restartMs),
   })
   t.teardown(() => child.stop())
   await child.start()
@@ -23,7 +23,7 @@ test('a process is restarted after a crash, but not after a kill or a stop', asy
   process.kill(first, 'SIGKILL')
   await again
   t.not(child.pid, first)
-  t.strictSame(told.splice(0), ['by SIGKILL', 500])
+  t.strictSame(events.splice(0), ['by SIGKILL', 500])
 
   await child.kill()
   await child.start()
@@ -31,7 +31,7 @@ test('a process is restarted after a crash, but not after a kill or a stop', asy
   await child.stop()
   await child.start()
   t.throws(() => process.kill(child.pid ?? 0, 0), 'it has ended for good')
-  t.strictSame(told, [], 'there was no crash')
+  t.strictSame(events, [], 'there was no crash')
 })
 
 test('a process that was never ready is not restarted', async (t) => {

@@ -1,4 +1,5 @@
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { expectStatus } from '../support/request.js'
 import { request } from 'node:https'
 import { join } from 'node:path'
 import { connect, type TLSSocket } from 'node:tls'
@@ -54,7 +55,7 @@ const shownAt = (address: string, ca: string, own?: Certificate): Promise<string
 
 const shownBy = (node: NodeRuntime, ca: string): Promise<string> => shownAt(new URL(node.url).host, ca)
 
-test('clients by TLS: requests, polls, sockets; another certificate without dropping anyone', async (t) => {
+test('requests, polls and WebSockets work over TLS, and a new certificate drops no client', async (t) => {
   const authority = new Authority(t.testdir(), 'ca')
   const ca = authority.pem
   const [one, two] = [authority.issue('one'), authority.issue('two')]
@@ -77,7 +78,7 @@ test('clients by TLS: requests, polls, sockets; another certificate without drop
   copyFileSync(two.key, one.key)
   await reload(node, optionsOf(one))
   t.equal(await shownBy(node, ca), 'two')
-  await ask(node, ca, 'POST', '/main/bus/publish', '{"channel":"a","message":{"n":2}}')
+  await expectStatus(ask(node, ca, 'POST', '/main/bus/publish', '{"channel":"a","message":{"n":2}}'))
   await until('the second message', () => frames.some((frame) => frame.includes('"n":2')))
   await t.rejects(fetch(node.url.replace('https', 'http')), 'nothing but TLS')
   await t.rejects(
@@ -119,9 +120,9 @@ test('a node with TLS and one without name the remedy and do not serve alone', a
   ]
   for (const [what, founderOptions, options] of pairs) {
     const founder = await startNode(t, { name: 'founder', secret, ...founderOptions })
-    const told: string[] = []
+    const reasons: string[] = []
     founder.report = ({ event, detail }) => {
-      if (event === 'peer_rejected') told.push(String(detail?.['reason']))
+      if (event === 'peer_rejected') reasons.push(String(detail?.['reason']))
     }
     const node = await startNode(t, {
       name: 'joining',
@@ -132,8 +133,8 @@ test('a node with TLS and one without name the remedy and do not serve alone', a
     })
     await until(`${what}: it knows why`, () => node.status().refusals?.length === 1)
     t.match(node.status().refusals, [{ address: founder.address, reason: /TLS.*--tls-cert/ }], what)
-    await until(`${what}: the other one knows, too`, () => told.length > 0)
-    t.match(told[0], /TLS.*--tls-cert/, what)
+    await until(`${what}: the other one knows, too`, () => reasons.length > 0)
+    t.match(reasons[0], /TLS.*--tls-cert/, what)
     t.notOk(node.ready, what)
     t.ok(founder.ready, what)
     const { status, text } = await (options.tlsCert ? ask(node, authority.pem, 'GET', '/readyz') : askPlain(node))
@@ -142,7 +143,7 @@ test('a node with TLS and one without name the remedy and do not serve alone', a
   }
 })
 
-test('peers take on other certificates, of another CA at last, and the view stays', async (t) => {
+test('peers rotate their certificates and then their CA, without a view change', async (t) => {
   const folder = t.testdir()
   const [old, young] = [new Authority(folder, 'old'), new Authority(folder, 'young')]
   const peerCa = join(folder, 'peers.pem')
@@ -186,7 +187,7 @@ test('peers take on other certificates, of another CA at last, and the view stay
   t.strictSame(namesInView(first), ['first', 'second', 'third'])
 })
 
-test('peers by certificates that machines trust, and a secret: names are checked', async (t) => {
+test('with a secret and certificates that the system trusts, peers check host names', async (t) => {
   const folder = t.testdir({ secret })
   const authority = new Authority(folder, 'ca')
   const [good, misnamed] = [authority.issue('good'), authority.issue('misnamed', ['127.0.0.9'])]

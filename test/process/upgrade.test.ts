@@ -91,7 +91,7 @@ test('one older node and two newer ones are a cluster', async (t) => {
   t.strictSame(await textsAt(old.url), first, 'an old node that joins')
 })
 
-test('upgraded one after the other under load: nothing lost, doubled or out of order, no error', async (t) => {
+test('a rolling upgrade under load loses, repeats and reorders nothing, and causes no error', async (t) => {
   const cluster = await launch(t, [older, older, older])
   const course = await roll({
     cluster,

@@ -43,7 +43,7 @@ const readAll = async (url: string): Promise<readonly number[]> => {
   return read
 }
 
-test('a worker that dies is replaced, and its clients go on', async (t) => {
+test('a worker that crashes is replaced, and its clients go on', async (t) => {
   const [port, peerPort] = await Promise.all([freePort(), freePort()])
   const args = [
     '--name',

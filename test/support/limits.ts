@@ -17,8 +17,13 @@ export const production = {
   loadShedding: { http: { shedding: sheddingDefaults } },
 }
 
+/** The flags that give a process the suspect timeout of production. */
+export const suspectFlags = ['--suspect-timeout', `${production.suspectTimeout}`]
+
 const tolerant: typeof production = {
-  suspectTimeout: 300,
+  // Longer than any stall, but shorter than a wait may take. A node that is killed and restarted before its peers have
+  // found its port closed is admitted only after this time.
+  suspectTimeout: 30,
   pauseDetection: { core: { stalePauseMs: dayMs } },
   loadShedding: { http: { shedding: { ...sheddingDefaults, delayMaxMs: dayMs, targetMs: dayMs, floodMs: dayMs } } },
 }

@@ -11,7 +11,7 @@ import { ask } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
-test('CARILLON_SERVER names the nodes, whose users keep their tenant to themselves', async (t) => {
+test('CARILLON_SERVER names the nodes, and the benchmark uses a tenant of its own', async (t) => {
   const { url } = await startNode(t)
   const env = { CARILLON_SERVER: url }
   const { code, stderr, results } = await runBench(['--rate', '100', ...brief], env)
@@ -20,7 +20,7 @@ test('CARILLON_SERVER names the nodes, whose users keep their tenant to themselv
   const [node] = results[0]?.runs[0]?.steps[0]?.nodes ?? []
   t.ok(node && node.subscribers === 6 && node.published > 0 && node.cores > 0 && node.memoryMiB > 0, 'from /metrics')
   t.equal(node?.version, version)
-  const channels = (await ask(url, 'GET', '/top', undefined)).text
+  const channels = (await ask(url, 'GET', '/top')).text
   t.match(channels, /"bench"/)
   t.notMatch(channels, /"main"/)
   t.match(await run(['bench'], '', env), { code: 2, stderr: /--allow-overload/ })
@@ -131,7 +131,7 @@ const runDisturbed = async (t: Test, cluster: TestProcesses, workload: string, d
   return results[0]?.runs[0]
 }
 
-test('nodes that pause or stop', async (t) => {
+test('a benchmark reports nodes that pause or stop', async (t) => {
   const cluster = await TestProcesses.launch(3)
   t.teardown(() => cluster.stop())
   const [, second, third] = cluster.nodes

@@ -88,7 +88,7 @@ test('a node that is killed costs a pause, and no message', async (t) => {
   t.match(unwrap(stdout), /disconnected [1-6] subscribers?\. Time to resubscribe: median [\d,.]+ ms, longest \d/)
 })
 
-test('clusters of several sizes, with an observer or workers, published through one node', async (t) => {
+test('a benchmark compares cluster sizes, with an observer or workers, and publishes through one node', async (t) => {
   const args = ['mixed', '--channels', '3', '--through', '1', '--rate', '100', ...brief]
   const observed = await runBench([...args, '--nodes', '1,2', '--observers', '1', '--transport', 'poll'])
   const loads = observed.results.map(({ runs }) => runs[0]?.steps[0]?.nodes.map(({ delivered }) => delivered > 0))

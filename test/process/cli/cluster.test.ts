@@ -5,7 +5,7 @@ import { until } from '../../support/until.js'
 
 const three = 'node-1, node-2, node-3'
 
-test('a cluster of three, from the command line', async (t) => {
+test('carillon cluster runs three nodes that the other commands can use', async (t) => {
   const cluster = await TestCluster.start(t, 3, undefined, ['--cors-origin', 'https://example.org'])
   const [one = '', two = '', last = ''] = cluster.urls
 
@@ -16,7 +16,7 @@ test('a cluster of three, from the command line', async (t) => {
     t.end()
   })
 
-  await t.test('allows pages of this machine, and those of --cors-origin', async (t) => {
+  await t.test('allows origins on this machine, and those of --cors-origin', async (t) => {
     for (const origin of ['http://localhost:8000', 'https://example.org']) {
       const { headers } = await fetch(`${one}/cluster`, { headers: { origin } })
       t.equal(headers.get('access-control-allow-origin'), origin)
@@ -45,7 +45,7 @@ test('a cluster of three, from the command line', async (t) => {
     t.equal((await watching.ended).code, 130)
   })
 
-  await t.test('a subscriber of one node gets the messages of another, also after a node has died', async (t) => {
+  await t.test('a subscriber of one node gets the messages of another, also after a node has crashed', async (t) => {
     const subscriber = new Cli(['subscribe', 'hello', '--server', two])
     t.teardown(() => subscriber.kill())
     await subscriber.shows(/subscribed/, 'stderr')
@@ -86,9 +86,9 @@ test('a cluster of three, from the command line', async (t) => {
     t.match(refused, { code: 1, stdout: '', stderr: /refused: / })
     t.match(unnamed, { code: 1, stdout: '', stderr: /refused: / })
     const args = ['subscribe', 'user:7', '--from', 'earliest', '--count', '1', '--quiet', '--server', last]
-    const heard = await run(args)
-    t.match(heard, { code: 0, stderr: '' })
-    t.match(JSON.parse(heard.stdout), { channel: 'user:7', message: { title: 'Done', priority: 1 } })
+    const received = await run(args)
+    t.match(received, { code: 0, stderr: '' })
+    t.match(JSON.parse(received.stdout), { channel: 'user:7', message: { title: 'Done', priority: 1 } })
   })
 
   await t.test('Ctrl-C ends all of it, with 130', async (t) => {

@@ -12,7 +12,7 @@ import { wholeProgram } from '../../support/program.js'
 
 const commands = ['start', 'cluster', 'publish', 'subscribe', 'presence', 'notify', 'status', 'token', 'config']
 
-/** A port without a server, so it refuses at once. `fetch` never connects to port 1. */
+/** A port without a server, so it refuses immediately. `fetch` never connects to port 1. */
 const nowhere = 'http://127.0.0.1:2'
 
 const serve = async (t: Test, script: Script): Promise<FakeServer> => {
@@ -27,33 +27,33 @@ const refusal = (code: string, message: string, more: object = {}): string =>
 const keyOf = ({ body }: Asked): unknown => JSON.parse(body).messages[0].key
 
 /** Parses arguments without a process, which is faster. */
-const inside = async (args: readonly string[]): Promise<{ code: number; out: string; talk: string }> => {
-  let [out, talk, code] = ['', '', 0]
+const inside = async (args: readonly string[]): Promise<{ code: number; out: string; errors: string }> => {
+  let [out, errors, code] = ['', '', 0]
   const writeOut = (text: string): void => {
     out += text
   }
   const writeErr = (text: string): void => {
-    talk += text
+    errors += text
   }
   try {
     await (await program(undefined, { writeOut, writeErr })).parseAsync([...args], { from: 'user' })
   } catch (error) {
     const verdict = exitFor(error)
-    talk += verdict.message
+    errors += verdict.message
     code = verdict.exitCode
   }
-  return { code, out, talk }
+  return { code, out, errors }
 }
 
 test('help begins with the description, and ends with examples that can be copied', async (t) => {
   for (const name of ['', ...commands]) {
-    const { code, out, talk } = await inside(name === '' ? ['--help'] : [name, '--help'])
+    const { code, out, errors } = await inside(name === '' ? ['--help'] : [name, '--help'])
     t.match(
       out,
       new RegExp(`^Usage: .*\n\n[A-Z][^]*\nOptions:[^]*\n\nExamples:\n  \\$ (CARILLON_\\S+ )?carillon ${name}`),
       name,
     )
-    t.strictSame({ code, talk }, { code: 0, talk: '' }, name)
+    t.strictSame({ code, errors }, { code: 0, errors: '' }, name)
   }
 })
 
@@ -78,7 +78,7 @@ test('version is a command, too', async (t) => {
   t.strictSame(command, flag)
 })
 
-test('short forms and times with units', async (t) => {
+test('commands have short forms, and times take units', async (t) => {
   t.match(await inside(['-h']), { code: 0, out: /^Usage: carillon / })
   t.match(await inside(['pub', '-h']), { code: 0, out: /carillon publish/ })
   t.match(await inside(['sub', '-h']), { code: 0, out: /carillon subscribe/ })
@@ -164,14 +164,14 @@ test('wrong usage ends with status 2 and prints nothing on standard output', asy
     [['status', '--watch', 'often'], /--watch/],
   ]
   for (const [args, words] of table) {
-    const { code, out, talk } = await inside(args)
+    const { code, out, errors } = await inside(args)
     t.strictSame({ code, out }, { code: 2, out: '' }, args.join(' '))
-    t.match(talk, words)
-    if (args.length > 0) t.match(talk, /^carillon: /)
+    t.match(errors, words)
+    if (args.length > 0) t.match(errors, /^carillon: /)
   }
 })
 
-test('status 3 where no server is reached, and the others are named', async (t) => {
+test('a command that reaches no server exits with status 3, and names each server', async (t) => {
   const server = ['--server', `${nowhere},127.0.0.1:3`]
   const asking = [
     ['publish', 'a', '{}'],
@@ -180,11 +180,11 @@ test('status 3 where no server is reached, and the others are named', async (t) 
     ['notify', 'a', '--user', '1'],
   ]
   for (const args of [...asking.map((each) => [...each, '--timeout', '1.5']), ['status']]) {
-    const { code, out, talk } = await inside([...args, ...server])
+    const { code, out, errors } = await inside([...args, ...server])
     t.strictSame({ code, out }, { code: 3, out: '' }, args.join(' '))
-    t.match(talk, /`carillon cluster`/)
-    t.notMatch(talk, 'npm')
-    for (const port of [2, 3]) t.match(talk, `http://127.0.0.1:${port}`)
+    t.match(errors, /`carillon cluster`/)
+    t.notMatch(errors, 'npm')
+    for (const port of [2, 3]) t.match(errors, `http://127.0.0.1:${port}`)
   }
 })
 
@@ -253,14 +253,14 @@ test('a publish with unknown outcome reports it with its key', async (t) => {
   t.match(stderr, /unknown.*k-17/)
 })
 
-test('too few nodes is not the same as none', async (t) => {
+test('too few replicas are reported as a refusal, not as unreachable servers', async (t) => {
   const body = refusal('too_few_replicas', 'the view has 3 of 5 nodes')
   const server = await serve(t, () => ({ status: 503, body }))
   const servers = ['--server', `${nowhere},${server.url}`, '--timeout', '3']
-  const { code, talk } = await inside(['publish', 'a', '{}', '--min-replicas', '5', ...servers])
+  const { code, errors } = await inside(['publish', 'a', '{}', '--min-replicas', '5', ...servers])
   t.equal(code, 1)
-  t.match(talk, /3 of 5/)
-  t.notMatch(talk, /reachable/)
+  t.match(errors, /3 of 5/)
+  t.notMatch(errors, /reachable/)
 })
 
 test('a final refusal is not repeated', async (t) => {
@@ -276,17 +276,17 @@ test('a final refusal is not repeated', async (t) => {
 
 test('status waits for a silent node as long as --timeout says', async (t) => {
   const { url } = await serve(t, () => 'hang')
-  t.match(await inside(['status', '--server', url, '--timeout', '0.1']), { code: 3, talk: /within 0\.1 s/ })
-  t.match(await inside(['status', '--server', url]), { code: 3, talk: /within 2 s/ })
+  t.match(await inside(['status', '--server', url, '--timeout', '0.1']), { code: 3, errors: /within 0\.1 s/ })
+  t.match(await inside(['status', '--server', url]), { code: 3, errors: /within 2 s/ })
 })
 
-test('status explains an answer for clients without admin rights', async (t) => {
+test('status explains the response that a client without the admin permission gets', async (t) => {
   const body = JSON.stringify({ ready: true, observers: [], members: [{ url: nowhere, state: 'alive' }] })
   const server = await serve(t, () => ({ body }))
   for (const flags of [[], ['--json']]) {
-    const { code, out, talk } = await inside(['status', '--server', server.url, ...flags])
+    const { code, out, errors } = await inside(['status', '--server', server.url, ...flags])
     t.strictSame({ code, out }, { code: 1, out: '' })
-    t.match(talk, /set CARILLON_TOKEN/)
+    t.match(errors, /set CARILLON_TOKEN/)
   }
   const withKey = await run(['status', '--server', server.url], '', { CARILLON_TOKEN: 'a-key-without-admin' })
   t.match(withKey, { code: 1, stderr: /CARILLON_TOKEN lacks the admin permission/ })

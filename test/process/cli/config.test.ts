@@ -70,7 +70,7 @@ test('an invalid setting is refused with its place and a suggestion', (t) => {
   t.end()
 })
 
-test('flags before variables before the file before defaults, and each value knows where it is from', (t) => {
+test('flags override variables, the file and the defaults in this order, and each value names its source', (t) => {
   const config = fileWith(
     t,
     'a.toml',
@@ -177,7 +177,7 @@ test('a file that this user may not read is named with the remedy, and is wrong 
   t.end()
 })
 
-test('carillon config', async (t) => {
+test('carillon config checks, shows and prints configurations', async (t) => {
   const good = fileWith(t, 'good.toml', toml)
   const [fine, bad, shown, byDefault, table, unread, production] = await Promise.all([
     run(['config', 'check', '--config', good], '', { CARILLON_MAX_STRAEMING_CONNECTIONS: '5' }),

@@ -105,7 +105,7 @@ test('the doctor sees all nodes through one admin port, with or without a token'
   t.equal(user.stdout, anonymous.stdout)
 })
 
-test('a node that hides its state is not called well if the others lost it', async (t) => {
+test('a node that hides its state is not reported as healthy if the others have lost it', async (t) => {
   const node = await startNode(t, { name: 'b', auth: 'jwt', jwtSecret })
   const report: DoctorReport = JSON.parse(JSON.stringify(node.status()))
   const [member] = report.members
@@ -123,12 +123,12 @@ test('a node that hides its state is not called well if the others lost it', asy
   t.match(await examineAs({ ready: false }), /error: b .*not ready/)
 })
 
-test('without the rights of an admin, the doctor says what it needs', async (t) => {
+test('without the admin permission, the doctor says what it needs', async (t) => {
   const url = await serve(t, {} as DoctorReport, () => ({ ready: true, members: [] }))
   t.match(textOf(await examine(url)), /^warning: .*CARILLON_TOKEN/m)
 })
 
-test('a node that answers nobody is not said to run', async (t) => {
+test('an unresponsive node is not reported as running', async (t) => {
   const node = await startNode(t, { name: 'a' })
   const report: DoctorReport = JSON.parse(JSON.stringify(node.status()))
   const [member] = report.members

@@ -17,7 +17,7 @@ test('no node outlives a cluster command that was killed', async (t) => {
 })
 
 /** A node that never finds its peers, and its address. */
-const lonely = async (t: Test, more: readonly string[] = []): Promise<{ readonly cli: Cli; readonly url: string }> => {
+const startIsolated = async (t: Test, more: readonly string[] = []): Promise<{ readonly cli: Cli; readonly url: string }> => {
   const where = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--join', '127.0.0.1:1']
   const cli = new Cli(['start', ...where, ...more], limitsEnv({ core: { bootstrapMs: 3_600_000 } }))
   t.teardown(() => cli.kill())
@@ -25,8 +25,8 @@ const lonely = async (t: Test, more: readonly string[] = []): Promise<{ readonly
   return { cli, url }
 }
 
-test('one node: status 3 until it is ready, 1 where its port is taken, 0 or 130 by how it is ended', async (t) => {
-  const [first, second] = await Promise.all([lonely(t), lonely(t)])
+test('the exit status is 3 until a node is ready, 1 if its port is taken, 0 after SIGTERM and 130 after SIGINT', async (t) => {
+  const [first, second] = await Promise.all([startIsolated(t), startIsolated(t)])
   const { host, port } = new URL(first.url)
   const [status, taken, cluster, publish] = await Promise.all([
     run(['status', '--server', first.url]),

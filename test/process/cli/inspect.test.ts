@@ -10,7 +10,7 @@ import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
 import { clientAt, startWays, type Way } from '../../support/kinds-of-nodes.js'
 import { startProcess } from '../../support/node-processes.js'
-import { askAnew } from '../../support/request.js'
+import { expectStatus, askAnew } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
@@ -23,9 +23,9 @@ const portOf = ({ url }: { url: string }): number => Number(new URL(url).port)
 const carillon = ({ url }: { url: string }, ...args: string[]) =>
   run([...args, '--server', url, '--timeout', '60'], '', { CARILLON_TOKEN: admin })
 const get = async <T>(node: { url: string }, path: string): Promise<T> =>
-  JSON.parse((await askAnew(portOf(node), path, undefined, admin)).text)
+  JSON.parse((await expectStatus(askAnew(portOf(node), path, undefined, admin))).text)
 const publish = (node: { url: string }, channel: string, message: object) =>
-  askAnew(portOf(node), '/main/bus/publish', { channel, message }, admin)
+  expectStatus(askAnew(portOf(node), '/main/bus/publish', { channel, message }, admin))
 const untilListed = (node: { url: string }, user: string, holds: (list: ClientList) => boolean) =>
   until(`the list of ${user}`, async () => holds(await get(node, `/clients?user=${user}`)))
 
@@ -38,7 +38,7 @@ const openStream = async (t: { teardown(end: () => unknown): void }, node: { url
   await once(socket, 'readable')
 }
 
-test('a misspelt channel, seen from a member, an observer and a worker', async (t) => {
+test('a misspelt channel is visible from a member, an observer and a worker', async (t) => {
   await untilListed(member, '42', ({ answered }) => answered.length === 5)
   for (const way of ways) clientAt(t, way, { sub: '42', subscribe: 'user:42' }).subscribe('user:42', () => {})
   await publish(member, 'users:42', { text: 'Grüße' })
@@ -62,11 +62,11 @@ test('a misspelt channel, seen from a member, an observer and a worker', async (
   t.match((await carillon(observer, 'history', 'users:42')).stdout, /^\S+Z {2}ops {2}\{"message_id":.*"Grüße"\}\n$/)
 })
 
-test('an expired token, and a missing right', async (t) => {
-  const poll = (way: Way, token: string) => askAnew(portOf(way), '/main/bus/poll', { channels: ['user:43'] }, token)
-  await poll(workers, sign({ sub: '43', subscribe: '*', exp: 1000 }, Buffer.from(jwtSecret), {}))
-  await poll(observer, await signToken({ sub: '43', subscribe: 'news' }, jwtSecret))
-  await poll(member, sign({ sub: '43', subscribe: '*', exp: 1000 }, Buffer.from('x'.repeat(32)), {}))
+test('clients lists the refusals for an expired token and a missing permission', async (t) => {
+  const poll = (status: number, way: Way, token: string) => expectStatus(askAnew(portOf(way), '/main/bus/poll', { channels: ['user:43'] }, token), status)
+  await poll(401, workers, sign({ sub: '43', subscribe: '*', exp: 1000 }, Buffer.from(jwtSecret), {}))
+  await poll(403, observer, await signToken({ sub: '43', subscribe: 'news' }, jwtSecret))
+  await poll(401, member, sign({ sub: '43', subscribe: '*', exp: 1000 }, Buffer.from('x'.repeat(32)), {}))
   const { stdout } = await carillon(member, 'clients', '--user', '43')
   t.match(stdout, /^0 clients connected/)
   t.match(stdout, / 43 .* refusal +1 +unauthorized: the token has expired\n/)
@@ -74,7 +74,7 @@ test('an expired token, and a missing right', async (t) => {
   t.match(stdout, /\(unknown\).*the signature of the token is invalid/, 'a forged token names nobody')
 })
 
-test('a slow reader, and a full node', async (t) => {
+test('clients shows a slow subscriber, and a refusal by a full node', async (t) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret, maxStreamingConnections: 1 })
   await openStream(t, node, 'slow')
   await openStream(t, node, 'late')
@@ -97,7 +97,7 @@ test('a slow reader, and a full node', async (t) => {
 test('history prints all pages, and says that the beginning is lost', async (t) => {
   const node = await startNode(t, { retentionCount: 250 })
   const messages = Array.from({ length: 300 }, (_, n) => ({ channel: 'a', message: { n } }))
-  await askAnew(portOf(node), '/main/bus/publish', { messages })
+  await expectStatus(askAnew(portOf(node), '/main/bus/publish', { messages }))
   const { stdout, code } = await carillon(node, 'history', 'a', '--json')
   const [gap, ...lines] = stdout
     .trim()
@@ -112,7 +112,7 @@ test('history prints all pages, and says that the beginning is lost', async (t) 
   t.match((await carillon(node, 'history', 'a')).stdout, /^Gap: earlier messages were evicted/)
 })
 
-test('a node that hangs is named', async (t) => {
+test('clients and top name a node that does not respond', async (t) => {
   const node = await startNode(t, { name: 'awake' })
   const hung = await startProcess(t, ['--name', 'hung', '--join', node.address])
   await hung.answers('/readyz', 200)

@@ -1,11 +1,12 @@
 import { once } from 'node:events'
+import { ask, expectStatus } from '../../support/request.js'
 import { connect } from 'node:net'
 import { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { limitsEnv } from '../../support/limits.js'
 
-/** Closes the reader of the process's output, makes it log a line, and returns its next answer. */
+/** Closes the reader of the process's output, makes it log a line, and returns the statuses of its next responses. */
 const statusesWithoutReader = async (cli: Cli, url: string): Promise<readonly number[]> => {
   cli.process.stdout?.destroy()
   cli.process.stderr?.destroy()
@@ -20,7 +21,7 @@ const statusesWithoutReader = async (cli: Cli, url: string): Promise<readonly nu
 
 const answered = [404, ...new Array<number>(19).fill(200)]
 
-const startNode = async (t: Test, flags: readonly string[]): Promise<{ readonly cli: Cli; readonly url: string }> => {
+const startLogging = async (t: Test, flags: readonly string[]): Promise<{ readonly cli: Cli; readonly url: string }> => {
   const cli = new Cli(
     ['start', '--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', ...flags],
     limitsEnv({ http: { reportMs: 0 } }),
@@ -42,14 +43,14 @@ const askMany = async (url: string, path: string, count: number): Promise<void> 
 
 for (const format of ['text', 'json']) {
   test(`a node runs on after the reader of its log has ended: ${format}`, async (t) => {
-    const { cli, url } = await startNode(t, ['--log-format', format])
+    const { cli, url } = await startLogging(t, ['--log-format', format])
     t.strictSame(await statusesWithoutReader(cli, url), answered)
     cli.process.kill('SIGTERM')
     t.equal((await cli.ended).code, 0)
   })
 
   test(`a node runs on while the reader of its log is stopped: ${format}`, async (t) => {
-    const { cli, url } = await startNode(t, ['--log-format', format])
+    const { cli, url } = await startLogging(t, ['--log-format', format])
     const { stderr } = cli.process
     stderr?.pause()
     // Each refusal is one line of at least 100 bytes. The pipe and the buffer of the log hold fewer bytes than this.
@@ -77,7 +78,7 @@ test('a cluster runs on when its output is not read', async (t) => {
 })
 
 test('publish publishes all lines though nothing reads the ids', async (t) => {
-  const { url } = await startNode(t, [])
+  const { url } = await startLogging(t, [])
   const cli = new Cli(['publish', 'a', '--server', url])
   t.teardown(() => cli.kill())
   const { stdin, stdout } = cli.process
@@ -94,14 +95,13 @@ test('publish publishes all lines though nothing reads the ids', async (t) => {
 })
 
 test('subscribe runs on when its status lines are not read', async (t) => {
-  const { url } = await startNode(t, [])
+  const { url } = await startLogging(t, [])
   const cli = new Cli(['subscribe', 'a', '--server', url, '--count', '2'])
   t.teardown(() => cli.kill())
   await cli.shows(/subscribed to a/, 'stderr')
   cli.process.stderr?.destroy()
-  const headers = { 'content-type': 'application/json' }
   for (const n of [1, 2])
-    await fetch(`${url}/main/bus/publish`, { method: 'POST', headers, body: `{"channel":"a","message":{"n":${n}}}` })
+    await expectStatus(ask(url, 'POST', '/main/bus/publish', { channel: 'a', message: { n } }))
   const { code, stdout } = await cli.ended
   t.equal(code, 0)
   t.equal(stdout.trimEnd().split('\n').length, 2)

@@ -62,7 +62,7 @@ test('after Ctrl-C, the cursor continues behind the last line, also if the reade
   t.match(await closed.ended, { code: 0, stderr: '' }, 'a closed pipe ends it without a message')
 })
 
-test('publish in a pipe reports a failure at once, and says which lines were published', async (t) => {
+test('publish in a pipe reports a failure immediately, and says which lines were published', async (t) => {
   const node = await startNode(t, { maxMessageBytes: 1024 })
   const cli = new Cli(['publish', 'a', '--server', node.url])
   t.teardown(() => cli.kill())

@@ -13,15 +13,17 @@ const serve = async (t: Test, script: Script): Promise<FakeServer> => {
 }
 
 const page = '<!doctype html><title>Welcome</title>'
+/** A command retries for this long and then fails. Its first response must arrive earlier, also after a stall. */
+const retrySeconds = '5'
 const published = { body: '{"message_ids":["id-1"],"replicas":1}' }
 
-test('publish tries other servers after any answer of a proxy, with one line for each error', async (t) => {
+test('publish tries other servers after any response of a proxy, with one line for each error', async (t) => {
   const well = await serve(t, () => published)
-  for (const said of [{ body: page }, { status: 521, body: page }, { status: 404, body: page }]) {
+  const check = async (said: { status?: number; body: string }): Promise<void> => {
     const odd = await serve(t, () => said)
     const servers = `${odd.url},${well.url}`
     t.match(await run(['publish', 'a', '{}', '--server', servers]), { code: 0, stdout: 'id-1\n' })
-    const alone = await run(['publish', 'a', '{}', '--server', odd.url, '--timeout', '1'])
+    const alone = await run(['publish', 'a', '{}', '--server', odd.url, '--timeout', retrySeconds])
     t.ok([1, 3].includes(alone.code ?? 0), `status ${alone.code}`)
     t.match(alone.stderr, /^(carillon: .*\n){2}$/, 'the trouble, and the error')
     t.equal(
@@ -30,15 +32,16 @@ test('publish tries other servers after any answer of a proxy, with one line for
       'one key for each command',
     )
   }
+  await Promise.all([{ body: page }, { status: 521, body: page }, { status: 404, body: page }].map(check))
 })
 
-test('commands say that something else answers', async (t) => {
+test('commands report a response that is not from a node', async (t) => {
   const odd = await serve(t, () => ({ body: page }))
   t.match(await run(['status', '--server', odd.url]), {
     code: 3,
     stderr: /not from a node/,
   })
-  const notify = ['notify', 'Done', '--user', '7', '--timeout', '1', '--server', odd.url]
+  const notify = ['notify', 'Done', '--user', '7', '--timeout', retrySeconds, '--server', odd.url]
   t.match(await run(notify), { code: 1, stderr: /not from a node/ })
 })
 

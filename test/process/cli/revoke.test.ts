@@ -1,5 +1,6 @@
 // Locking a user out: by the command and the library, at every kind of node, and through restarts.
 import { type Test, test } from 'tap'
+import { production } from '../../support/limits.js'
 import { sign } from '../../../src/auth/jwt.js'
 import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
@@ -41,7 +42,7 @@ const startThird = async (t: Test, join: string, ...flags: string[]) => {
   const files = ['--secret-file', `${folder}/secret`, '--auth', 'jwt', '--jwt-secret-file', `${folder}/jwtSecret`]
   const node = await startProcess(t, [...files, '--name', 'third', '--join', join, ...flags])
   await node.answers('/readyz', 200)
-  return Object.assign(node, { url: `http://${host}:${node.port}` })
+  return node
 }
 
 test('a user is gone from members, an observer and a worker, and stays out after a rolling restart', async (t) => {
@@ -80,8 +81,9 @@ test('a user is gone from members, an observer and a worker, and stays out after
 })
 
 test('a node that was cut off is named, and ends the connection when it returns', async (t) => {
-  const node = await startNode(t, { ...access, name: 'first' })
-  const away = await startThird(t, node.address)
+  const { suspectTimeout } = production
+  const node = await startNode(t, { ...access, name: 'first', suspectTimeout })
+  const away = await startThird(t, node.address, '--suspect-timeout', `${suspectTimeout}`)
   const subscription = clientOf(t, away, await tokenOf('eve')).subscribe('a', () => {})
   await subscription.ready
   away.cli.process.kill('SIGSTOP')

@@ -9,7 +9,7 @@ import { ec, pemOf, rsa, secret } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
 import { TestCluster } from '../../support/node-processes.js'
 
-test('carillon token', async (t) => {
+test('carillon token signs tokens that another library verifies', async (t) => {
   const folder = t.testdir({ secret: `${secret}\nan older one\n`, empty: '\n' })
   const at = (name: string): string => join(folder, name)
   for (const [name, pair] of [['rsa', rsa()] as const, ['ec', ec()] as const]) {
@@ -65,7 +65,7 @@ test('the command needs exactly one secret or key', async (t) => {
   await t.rejects(readSecrets({ ...defaults, auth: 'jwt', jwtSecretFile }), /jwtSecret .*32/)
 })
 
-test('files that everybody knows, or that hold no key, are no secrets', async (t) => {
+test('a file with public content, or without a key, is refused as a secret', async (t) => {
   const begin = '-----BEGIN OPENSSH PRIVATE KEY-----'
   const folder = t.testdir({
     pem: `${begin}\n${'A'.repeat(64)}\n`,

@@ -16,7 +16,7 @@ const kept = async (node: NodeRuntime): Promise<readonly number[]> => {
   return batch.messages.map(({ message }) => message.n)
 }
 
-test('three nodes hear the same database: each message once, in order, though one of them stops', async (t) => {
+test('three nodes that listen to one database store each message once and in order, although one stops', async (t) => {
   const postgres = await FakePostgres.start(t)
   const nodes = await startNodes(t, 3, { trytonListen: [postgres.url('tryton')] })
   const [one, two, three] = nodes as [NodeRuntime, NodeRuntime, NodeRuntime]
@@ -37,7 +37,7 @@ test('three nodes hear the same database: each message once, in order, though on
   t.match(feeds, [{ database: 'tryton', state: 'listening', heard: total, waiting: 0, dropped: 0, losses: 0 }])
 })
 
-test('the commands come in with a token', async (t) => {
+test('with --auth trytond, the commands authenticate with an API key', async (t) => {
   const token = 'a-token-of-the-tests'
   const node = await startNode(t, { auth: 'trytond=http://127.0.0.1:1', apiKey: token })
   const publish = ['publish', 'a', '{"n":1}', '--server', node.url, '--timeout', '5']

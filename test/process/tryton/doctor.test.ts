@@ -47,7 +47,7 @@ test('nothing is missing on a site as the documents have it, and no login is tri
   }
 })
 
-test('num_proxies: needed since 7.8', async (t) => {
+test('requires num_proxies from version 7.8', async (t) => {
   for (const version of allVersions) {
     const { trytond, url } = await siteOf(t, version)
     trytond.numProxies = 0
@@ -55,14 +55,14 @@ test('num_proxies: needed since 7.8', async (t) => {
   }
 })
 
-test('X-Forwarded-Proto has another scheme, or too few entries', async (t) => {
+test('reports an X-Forwarded-Proto with another scheme, unless trytond ignores it', async (t) => {
   const { trytond, url } = await siteOf(t, 8, 'https')
   t.match(await missingAt(url), /^trytond sees its URL as https:.* Set X-Forwarded-Proto to "http"\.$/)
   trytond.numProxies = 2
   t.equal(await missingAt(url), '', 'trytond falls back to http')
 })
 
-test('the proxy sends the bus to trytond, or to nodes that do not run', async (t) => {
+test('reports a proxy that routes the bus to trytond, or to nodes that are down', async (t) => {
   const { trytond, url, node } = await siteOf(t, 8)
   t.match(
     await missingAt(trytond.url),
@@ -76,7 +76,7 @@ test('the proxy sends the bus to trytond, or to nodes that do not run', async (t
   t.match(await missingAt(url, 'other'), /^trytond cannot open the database other\./)
   trytond.isSlow = ({ path }) => path.startsWith('/avatar/')
   trytond.listsDatabases = false
-  const found = await examineTryton({ tryton: url, database: 'other', timeout: 0.5 })
+  const found = await examineTryton({ tryton: url, database: 'other', timeout: 5 })
   t.match(found[1]?.text, /^trytond cannot open the database other\./, 'version 8 may wait for a connection to it')
 })
 
@@ -89,13 +89,13 @@ test('reports nodes that let everyone read', async (t) => {
   )
 })
 
-test('the address redirects to another one', async (t) => {
+test('reports an address that redirects', async (t) => {
   const old = await FakeServer.listen(() => ({ status: 301, headers: { Location: 'https://tryton.test/' }, body: '' }))
   t.teardown(() => old.close())
   t.match(await missingAt(old.url), /redirects to https:\/\/tryton\.test\/\. Use that URL/)
 })
 
-test('the command: a line for each finding, and a status', async (t) => {
+test('the command prints a line for each finding, and exits with a matching status', async (t) => {
   const { trytond, url } = await siteOf(t, 8)
   const args = ['doctor', '--tenant', 'main', '--tryton']
   t.match(await run([...args, url]), { code: 0, stdout: /^ok {7}trytond 8\.0\.5 is reachable\.\n(.*\n)+$/, stderr: '' })

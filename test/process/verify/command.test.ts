@@ -1,4 +1,5 @@
 import { spawn } from 'node:child_process'
+import { seed } from '../../support/seed.js'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'tap'
@@ -36,7 +37,7 @@ const start = (args: readonly string[], interruptAt?: RegExp): Promise<Ended> =>
     child.once('close', (code) => resolve({ code, stdout, stderr }))
   })
 
-test('nodes without a rule: status 1, with evidence', async (t) => {
+test('nodes that break a rule give status 1, with evidence', async (t) => {
   const { code, stdout, stderr } = await start([plantedVerify, 'ackAll', '{"faults":["kill"],"duration":3}'])
   t.equal(code, 1, stderr)
   t.match(stdout, /^id mismatch +[1-9]/m)
@@ -45,21 +46,21 @@ test('nodes without a rule: status 1, with evidence', async (t) => {
 })
 
 test('the guarantees hold with observers while processes are killed', async (t) => {
-  const args = ['--observers', '2', '--faults', 'kill', '--duration', '4']
+  const args = ['--observers', '2', '--faults', 'kill', '--duration', '4', '--seed', `${seed}`]
   const { code, stdout, stderr } = await start([command, 'verify', ...args])
   t.equal(code, 0, stdout + stderr)
 })
 
 test('an interrupted run ends with status 130 and a verdict so far', async (t) => {
-  const args = [command, 'verify', '--nodes', '1', '--duration', '600', '--json']
+  const args = [command, 'verify', '--nodes', '1', '--duration', '600', '--seed', `${seed}`, '--json']
   const { code, stdout, stderr } = await start(args, /running .* [1-9]\d* published/)
   t.equal(code, 130, stderr)
   t.match(JSON.parse(stdout), { ok: true, complete: false })
   t.match(stderr, /interruption/)
 })
 
-test('a running cluster, without disturbing its users', async (t) => {
-  // Without the right to read the nodes' status.
+test('--server checks a running cluster without disturbing its users', async (t) => {
+  // Without the permission to read the nodes' status.
   const token = await mint({ publish: ['verify-*'], subscribe: ['verify-*'] })
   const node = await startNode(t, { name: 'solo', auth: 'jwt', jwtSecret: secret })
   const brief = ['--duration', '1', '--publishers', '2', '--subscribers', '2', '--seed', '5']
@@ -75,7 +76,7 @@ test('a running cluster, without disturbing its users', async (t) => {
   t.match(refused, { code: 2, stderr: /--faults/ })
 })
 
-test('a history alone', async (t) => {
+test('--check judges a saved history', async (t) => {
   const dir = t.testdir()
   const write = async (name: string, text: string): Promise<string> => {
     await writeFile(join(dir, name), text)
