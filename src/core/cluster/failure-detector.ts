@@ -95,7 +95,8 @@ export class PeerState {
     this.aliveMs = nowMs
     this.refusals = 0
     this.isRemoved = false
-    this.reported = 'alive'
+    // A restarted node is superseded until its former process is suspected, and must not be reported as lost each time.
+    if (!this.superseded) this.reported = 'alive'
     return true
   }
 

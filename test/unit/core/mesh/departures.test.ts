@@ -1,6 +1,7 @@
 import { test } from 'tap'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { noInfo } from '../../../../src/core/status.js'
+import { compare } from '../../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
@@ -35,6 +36,17 @@ test('a crashed node is reported once, and shown until --dead-node-timeout', (t)
   net.pass(1500)
   t.equal(statesAt(a), 'alive,alive')
   t.strictSame(lossesAt(a), ['c'])
+  t.end()
+})
+
+test('a node that restarts before it is suspected is not reported with each of its heartbeats', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b']) as Three
+  net.suspend(b)
+  const next = net.add('b', { founder: false })
+  net.link(a, next)
+  net.until(() => next.engine.ready)
+  compare(t, lossesAt(a).length, '<=', 2, 'at most once for each of the two processes')
   t.end()
 })
 
