@@ -1,4 +1,6 @@
+// Attacks on a node without authentication: floods, slow clients, bad input and costly requests.
 import { connect, type Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { frames, greetings, http, peerHttp } from '../integration/node/bad-input.js'
 import { get, post, refusalOf, statusOf, talk, upgrade } from '../integration/node/raw-requests.js'
 import { frame } from '../support/raw-socket.js'
@@ -10,8 +12,6 @@ export interface Target {
 
 /** Counters of the attackers. */
 export type Counts = Map<string, number>
-
-const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
 /** An attack that runs until it is stopped. */
 export interface Assault {
@@ -117,7 +117,7 @@ const slowloris = ({ port }: Target, counts: Counts): readonly Assault[] =>
   )
 
 /**
- * Asks for much data and never reads it. Each transport has its own address, because the unread polls of one address
+ * Requests much data and never reads it. Each transport has its own address, because the unread polls of one address
  * would pause its streams before their sockets are full.
  */
 const slowSubscribers = ({ port }: Target): readonly Assault[] => {
@@ -146,14 +146,14 @@ const greedySubscribers = ({ port }: Target, counts: Counts): Assault =>
       socket.write(kept(post('/main/bus/poll', JSON.stringify({ channels }))))
     }
     socket.setEncoding('latin1').on('data', (text: string) => {
-      const answers = text.split('HTTP/1.1 ').length - 1
-      count(counts, 'polls of many channels', answers)
-      for (let i = 0; i < answers; i++) poll()
+      const responses = text.split('HTTP/1.1 ').length - 1
+      count(counts, 'polls of many channels', responses)
+      for (let i = 0; i < responses; i++) poll()
     })
     for (let i = 0; i < 5; i++) poll()
   })
 
-/** Sends requests behind the one for an event stream, which can have no answer. */
+/** Sends requests behind the one for an SSE stream, so they can get no response. */
 const requestsBehindStreams = ({ port }: Target, counts: Counts): Assault =>
   new Crowd(port, '127.0.0.11', 4, (socket) => {
     socket.resume().once('data', () => count(counts, 'streams with requests behind them'))
@@ -210,14 +210,14 @@ export const abandon = async ({ port }: Target, total: number, counts: Counts): 
       sockets.push(socket.on('error', () => {}))
       socket.write(i === 0 ? last : kept(last))
     }
-    await pause(5)
+    await sleep(5)
   }
-  await pause(1000)
+  await sleep(1000)
   count(counts, 'polls abandoned', sockets.length)
   for (const [i, socket] of sockets.entries()) {
     if (i % 2 === 0) socket.resetAndDestroy()
     else socket.destroy()
-    if (i % 100 === 0) await pause(10)
+    if (i % 100 === 0) await sleep(10)
   }
 }
 
@@ -225,14 +225,14 @@ export const abandon = async ({ port }: Target, total: number, counts: Counts): 
 const badInput = ({ port, peerPort }: Target, counts: Counts): Assault => {
   let isOver = false
   const check = async (what: string, got: Promise<number | string>, expected: number): Promise<void> => {
-    const answer = await got
+    const status = await got
     if (isOver) return
     count(counts, 'bad inputs')
     // On a busy machine, the short time limits of the soak can end a request first.
-    if (answer === 408) count(counts, 'bad inputs timed out')
+    if (status === 408) count(counts, 'bad inputs timed out')
     // The attackers overload the node on purpose, so it may shed a request before it reads the bad part.
-    else if (answer === 503) count(counts, 'bad inputs shed')
-    else if (answer !== expected) count(counts, `wrong answer: ${what}: ${answer}, not ${expected}`)
+    else if (status === 503) count(counts, 'bad inputs shed')
+    else if (status !== expected) count(counts, `wrong response: ${what}: ${status}, not ${expected}`)
   }
   const tasks = [
     ...http.map(
@@ -276,7 +276,7 @@ const costlyRequests = (target: Target, counts: Counts): readonly Assault[] => [
   greedyTenant(target),
 ]
 
-/** Runs all attacks at once. */
+/** Runs all attacks together. */
 export const assail = (target: Target, counts: Counts, isFloodOnly: boolean): Assault => {
   const assaults = [
     ...flood(target, counts),

@@ -1,9 +1,9 @@
+// The attackers run in a process of their own, so their load does not count as the node's.
 import { constants, setPriority } from 'node:os'
 import { type Assault, abandon, assail, type Counts, type Target } from './assault.js'
 import { yieldAll } from './cores.js'
 import { attackLimit, type LimitAttack, type SecureTarget } from './limit-attacks.js'
 
-/** The attackers run in a process of their own, so their load does not count as the node's. */
 export type Order =
   | { readonly type: 'begin'; readonly target: Target; readonly polls: number; readonly isFloodOnly: boolean }
   | { readonly type: 'limit'; readonly name: LimitAttack; readonly target: SecureTarget }
@@ -14,7 +14,7 @@ export type Order =
 /** Their counters, printed at the end. */
 export type AttackCounts = Readonly<Record<string, number>>
 
-// Real attackers have machines of their own. Here they get only processor time that nothing else needs.
+// Real attackers have machines of their own. Here they get only CPU time that nothing else needs.
 // Otherwise the test would measure the scheduler.
 if (process.argv.includes('yield')) {
   setPriority(constants.priority.PRIORITY_LOW)

@@ -5,6 +5,7 @@ import { brief, startDropper, startProxy, unwrap } from '../support/bench.js'
 import { Cli, run } from '../support/cli.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { startNode } from '../support/test-nodes.js'
+import { chooseCases } from './form.js'
 
 test('a lost message is caught even if no later one follows it', async (t) => {
   const dropper = await startDropper(t, (await startNode(t)).url, (n) => n === 50)
@@ -38,22 +39,20 @@ test('a search repeats a step with one short pause, but only once', async (t) =>
   t.match(steps, /^ +20 .* brief stall\n +20 .* p99 too high\n$/)
 })
 
-test('clients leave a node that stays frozen, and give up if all nodes do', async (t) => {
-  for (const [workload, frozen] of [
-    ['app', 1],
-    ['channels', 1],
-    ['channels', 3],
-  ] as const) {
+for (const [workload, paused] of chooseCases([
+  ['app', 1],
+  ['channels', 1],
+  ['channels', 3],
+] as const))
+  test(`${workload}: clients ${paused === 1 ? 'leave a paused node' : 'give up if all are paused'}`, async (t) => {
     const cluster = await TestProcesses.launch(3)
     t.teardown(() => cluster.stop())
     // More subscribers than may connect concurrently.
     const load = [...brief, '--subscribers', '150', '--rate', '100,100,100', '--duration', '1']
     const cli = new Cli(['bench', workload, '--server', cluster.urls.join(), ...load])
     await cli.shows(/^ +100 /m)
-    for (const node of cluster.nodes.slice(0, frozen)) node.pause()
+    for (const node of cluster.nodes.slice(0, paused)) node.pause()
     const expected =
-      frozen === 1 ? { code: 0, stdout: /300 messages: none lost/ } : { code: 1, stderr: /not responded for 20 s/ }
-    t.match(await cli.ended, expected, `${workload} with ${frozen} frozen`)
-    await cluster.stop()
-  }
-})
+      paused === 1 ? { code: 0, stdout: /300 messages: none lost/ } : { code: 1, stderr: /not responded for 20 s/ }
+    t.match(await cli.ended, expected)
+  })

@@ -1,4 +1,4 @@
-// A third node copies from two healthy members under load: from far away, on a narrow line, with many channels, after a
+// A third node copies from two healthy members under load: from far away, on a slow link, with many channels, after a
 // pause, and with a small heap. How long publishes have waited is only printed, because it depends on the machine.
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -11,15 +11,16 @@ import { freePort, host } from '../support/free-port.js'
 import { TestProcess } from '../support/node-processes.js'
 import { ask } from '../support/request.js'
 import { until } from '../support/until.js'
-import type { LinePlan } from './line.js'
+import { chooseCases, isLong } from './form.js'
 import type { PacedPlan, PacedResult } from './paced-publisher.js'
+import type { LinkPlan } from './slow-link.js'
 
 const call = async <Result>(worker: Worker): Promise<Result> => {
   worker.postMessage('report')
   return (await once(worker, 'message'))[0]
 }
 
-const startWorker = (t: Test, file: string, workerData: LinePlan | PacedPlan): Worker => {
+const startWorker = (t: Test, file: string, workerData: LinkPlan | PacedPlan): Worker => {
   const worker = new Worker(new URL(file, import.meta.url), { workerData })
   t.teardown(() => worker.terminate())
   return worker
@@ -28,10 +29,10 @@ const startWorker = (t: Test, file: string, workerData: LinePlan | PacedPlan): W
 const joined = (node: TestProcess, size: number): Promise<unknown> =>
   until(`${node.name} is in a view of ${size}`, () => sleep(200).then(() => node.joined(size)))
 
-/** Starts two members. The third node is not started yet, and reaches them over the given line. */
-const startMembers = async (t: Test, line?: Omit<LinePlan, 'ports'>, flags: readonly string[] = [], heapMib = 512) => {
+/** Starts two members. The third node is not started yet, and reaches them over the given link. */
+const startMembers = async (t: Test, link?: Omit<LinkPlan, 'ports'>, flags: readonly string[] = [], heapMib = 512) => {
   const ports = await Promise.all([1, 2, 3].map(() => Promise.all([freePort(), freePort(), freePort()])))
-  const addresses = ports.map(([, peer, proxy]) => `${host}:${line ? proxy : peer}`)
+  const addresses = ports.map(([, peer, proxy]) => `${host}:${link ? proxy : peer}`)
   const env = {
     NODE_OPTIONS: `--max-old-space-size=${heapMib} ${heapOption}`,
     CARILLON_SECRET: 'a secret that only the tests know',
@@ -47,7 +48,8 @@ const startMembers = async (t: Test, line?: Omit<LinePlan, 'ports'>, flags: read
       env,
     })
   }) as [TestProcess, TestProcess, TestProcess]
-  const proxies = line && startWorker(t, './line.js', { ...line, ports: ports.map(([, peer, proxy]) => [proxy, peer]) })
+  const proxies =
+    link && startWorker(t, './slow-link.js', { ...link, ports: ports.map(([, peer, proxy]) => [proxy, peer]) })
   if (proxies) await once(proxies, 'message')
   t.teardown(() => Promise.all([a, b, c].map((node) => node.kill())))
   for (const node of [a, b]) node.start()
@@ -90,9 +92,9 @@ const settings = {
   'with 200,000 channels': [undefined, { perSecond: 10_000, bytes: 200, channels: 200_000 }],
 } as const
 
-for (const [name, [line, plan]] of Object.entries(settings))
+for (const [name, [link, plan]] of chooseCases(Object.entries(settings)))
   test(`a node joins under load, and returns after it has missed 160 MB: ${name}`, async (t) => {
-    const { a, c } = await startMembers(t, line)
+    const { a, c } = await startMembers(t, link)
     const report = await startLoad(t, a, plan, 30 * plan.perSecond)
     const admit = async (how: string): Promise<void> => {
       const [startMs, views] = [performance.now(), await countViews(a)]
@@ -121,9 +123,9 @@ test('a node that can never catch up stays unready, says why, and changes no vie
   const report = await startLoad(t, a, { perSecond: 1000, bytes: 1000, channels: 1000 }, 5000)
   const views = await countViews(a)
   c.start()
-  await until('it answers', async () => (await c.status()) !== undefined)
+  await until('it responds', async () => (await c.status()) !== undefined)
   const statuses = new Set<number>()
-  for (const endMs = performance.now() + 300_000; performance.now() < endMs; await sleep(250))
+  for (const endMs = performance.now() + (isLong ? 300_000 : 45_000); performance.now() < endMs; await sleep(250))
     statuses.add((await ask(c.url, 'GET', '/readyz')).status)
   const { faults, longestMs } = await report()
   t.comment(`the longest publish took ${longestMs} ms`)
@@ -133,12 +135,12 @@ test('a node that can never catch up stays unready, says why, and changes no vie
   t.match((await ask(c.url, 'GET', '/readyz')).text, /\d+ messages behind, and copies more slowly than the cluster/)
 })
 
-for (const [bytes, bytesPerSecond] of [
+for (const [bytes, bytesPerSecond] of chooseCases([
   [200, 500_000],
   [1_000_000, 500_000],
   [1_000_000, 200_000],
-] as const)
-  test(`a line of ${bytesPerSecond} B/s carries each byte once: messages of ${bytes} bytes`, async (t) => {
+] as const))
+  test(`a link of ${bytesPerSecond} B/s carries each byte once: messages of ${bytes} bytes`, async (t) => {
     const { a, c, countBytes } = await startMembers(t, { roundTripMs: 2, bytesPerSecond })
     await fill(a, 6e6 / bytes, bytes - 11)
     c.start()
@@ -148,7 +150,7 @@ for (const [bytes, bytesPerSecond] of [
     t.equal(await countRetained(c), await countRetained(a))
   })
 
-for (const bytes of [200, 4000])
+for (const bytes of chooseCases([200, 4000]))
   test(`a worker with a heap of 192 MiB copies 240 MB: messages of ${bytes} bytes`, async (t) => {
     const { a, c } = await startMembers(t, undefined, ['--workers', '1'], 192)
     await fill(a, 240e6 / (bytes + 220), bytes)

@@ -1,11 +1,14 @@
-// centrifuge-js through 20 minutes of `verify` with all faults, and through a quarter of that with a quorum.
-// `CARILLON_SOAK_MINUTES` sets another duration.
+// centrifuge-js through `verify` with all faults.
 import { test } from 'tap'
 import { verifySdk } from '../interop/centrifugo/verify-sdk.js'
+import { chooseCases, chooseMinutes } from './form.js'
 
-const seconds = 60 * Number(process.env['CARILLON_SOAK_MINUTES'] ?? 20)
+const minutes = chooseMinutes(1)
 const plan = { retentionSeconds: 60, tokenSeconds: 20 }
 
-test('without a quorum', (t) => verifySdk(t, { ...plan, seconds, quorum: 1 }))
-
-test('with a majority quorum', (t) => verifySdk(t, { ...plan, seconds: seconds / 4, quorum: 2 }))
+for (const { quorum, seconds } of chooseCases([
+  { quorum: 1, seconds: 60 * minutes },
+  { quorum: 2, seconds: 60 * Math.max(1, minutes / 4) },
+]))
+  test(`centrifuge-js loses, repeats and reorders nothing with a quorum of ${quorum}`, (t) =>
+    verifySdk(t, { ...plan, seconds, quorum }))

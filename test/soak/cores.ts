@@ -1,15 +1,13 @@
+// Assigns CPU cores. Node, clients and attackers are processes of one machine here. If the system placed them,
+// a busy node would wait for a core that others hold, and the test would measure the scheduler. So the main thread of
+// the node has a core to itself, with and without attacks. All others share the rest.
+//
+// The helper threads of V8 stay on the shared cores: each would take the core for some milliseconds when it wakes up.
+//
+// This needs util-linux and two cores. Otherwise the system places all processes.
 import { spawnSync } from 'node:child_process'
 import { constants, setPriority } from 'node:os'
 
-/**
- * Assigns processor cores. Node, clients and attackers are processes of one machine here. If the system placed them,
- * a busy node would wait for a core that others hold, and the test would measure the scheduler. So the main thread of
- * the node has a core to itself, with and without attacks. All others share the rest.
- *
- * The helper threads of V8 stay on the shared cores: each would take the core for some milliseconds when it wakes up.
- *
- * This needs util-linux and two cores. Otherwise the system places all processes.
- */
 export interface Cores {
   readonly node: string
   readonly others: string

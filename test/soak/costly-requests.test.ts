@@ -1,5 +1,5 @@
-// Ordinary users beside one who sends the dearest requests that a search can find. The test fails if they are refused or
-// lose a message, or if a member is excluded. It prints their p99 from publish to delivery, with and without the attack.
+// Ordinary users beside one who sends the costliest requests that a search finds. The test fails if they are refused or
+// lose a message, or if a member is excluded. It prints the p99 of their deliveries, with and without the attack.
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -8,14 +8,17 @@ import { signToken } from '../../src/auth/sign-token.js'
 import { connect } from '../../src/client/index.js'
 import { TestProcesses } from '../support/node-processes.js'
 import { fromRoot } from '../support/paths.js'
+import { seed } from '../support/seed.js'
 import { until } from '../support/until.js'
+import { quantile } from './attacked-node.js'
 import type { Found, Genes, Order } from './costly-requests.js'
-import { quantile } from './soak.js'
+import { chooseCases, isLong } from './form.js'
 
 const secret = 'a secret that signs the tokens of this test'
 const users = 20
 const searchRounds = 15
-const stretchMs = 5000
+const attackMs = 5000
+const quietMs = isLong ? attackMs : 1000
 
 /** Requests that have stalled a node, or filled its memory, before it had budgets. */
 const usual = { channels: 1, patterns: 0, subscriptions: 1000, from: 'earliest', hasNewTenant: false } as const
@@ -27,10 +30,10 @@ const known: readonly Genes[] = [
   { ...usual, route: 'batch', names: 'fresh', channels: 1000 },
 ]
 
-for (const heapMib of [2048, 192])
-  test(`one user cannot spoil a cluster with heaps of ${heapMib} MiB`, async (t) => {
-    process.env['NODE_OPTIONS'] = `--max-old-space-size=${heapMib}`
-    const cluster = await TestProcesses.launch(3, ['--auth', 'jwt'], [], { CARILLON_JWT_SECRET: secret })
+for (const heapMib of chooseCases([192, 2048]))
+  test(`one user cannot degrade a cluster with heaps of ${heapMib} MiB`, async (t) => {
+    const env = { NODE_OPTIONS: `--max-old-space-size=${heapMib}`, CARILLON_JWT_SECRET: secret }
+    const cluster = await TestProcesses.launch(3, ['--auth', 'jwt'], [], env)
     t.teardown(() => cluster.stop())
     const [attacked = '', other = ''] = cluster.urls
     const createToken = (sub: string): Promise<string> => {
@@ -72,7 +75,7 @@ for (const heapMib of [2048, 192])
       await post(server, token, 'publish', { channel: `${member}:new`, message: {} })
     }
     /** Returns the p99 of the users' messages in one stretch, in milliseconds. */
-    const serve = async (): Promise<number> => {
+    const serve = async (stretchMs: number): Promise<number> => {
       const requests: Promise<void>[] = []
       delays = []
       for (let n = 0, endMs = performance.now() + stretchMs; performance.now() < endMs; n++, await sleep(5)) {
@@ -87,7 +90,9 @@ for (const heapMib of [2048, 192])
       return quantile(delays, 0.99)
     }
 
-    const eve = fork(fromRoot('dist/test/soak/costly-requests.js'), [attacked, await createToken('eve')], { env: {} })
+    const eve = fork(fromRoot('dist/test/soak/costly-requests.js'), [attacked, await createToken('eve'), `${seed}`], {
+      env: {},
+    })
     t.teardown(() => void eve.kill())
     const order = async (given: Order): Promise<unknown> => {
       eve.send(given)
@@ -95,10 +100,10 @@ for (const heapMib of [2048, 192])
     }
     const viewBefore = (await cluster.nodes[0]?.status())?.view.id
     const found = (await order({ search: searchRounds })) as readonly Found[]
-    await serve()
+    await serve(attackMs)
     for (const genes of [...found.map((each) => each.genes), ...known]) {
-      const quiet = await serve()
-      const [p99] = await Promise.all([serve(), order({ attack: genes, ms: stretchMs })])
+      const quiet = await serve(quietMs)
+      const [p99] = await Promise.all([serve(attackMs), order({ attack: genes, ms: attackMs })])
       const figures = `p99 ${quiet.toFixed(1)} to ${p99.toFixed(1)} ms, ${(p99 / quiet).toFixed(1)} times`
       t.same(faults.splice(0).slice(0, 3), [], `${Object.values(genes).join(' ')}: ${figures}`)
     }

@@ -1,11 +1,12 @@
-// One hostile user with a valid token, as a process of its own. It searches for the requests that hold up a node longest,
-// and then sends them without a pause. A request is described by a few genes, which the search changes at random.
+// One hostile user with a valid token, as a process of its own. It searches for the requests that hold up a node
+// longest, and then sends them without a pause. A request is described by a few genes, which the search changes at
+// random.
 import { once } from 'node:events'
 import { constants, setPriority } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { WebSocket } from 'ws'
 import { Prng } from '../../src/verify/prng.js'
-import { ask } from '../support/request.js'
+import { ask, expectStatus } from '../support/request.js'
 
 const alleles = {
   route: ['poll', 'subscriptions', 'events', 'socket', 'publish', 'batch', 'tryton'],
@@ -22,14 +23,14 @@ export type Genes = { readonly [Gene in keyof typeof alleles]: (typeof alleles)[
 
 export type Order = { readonly search: number } | { readonly attack: Genes; readonly ms: number }
 
-/** A request, and the longest time for which the node answered nobody else meanwhile. */
+/** A request, and the longest time for which the node served nobody else meanwhile. */
 export interface Found {
   readonly genes: Genes
   readonly stallMs: number
 }
 
-const [url = '', token = ''] = process.argv.slice(2)
-const prng = new Prng('costly')
+const [url = '', token = '', seed = ''] = process.argv.slice(2)
+const prng = new Prng(seed)
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 let serial = 0
 
@@ -52,6 +53,7 @@ const createSubscriptions = (genes: Genes) => {
   return range(count).map((subscription) => ({ subscription, from: genes.from, ...createInterest(genes, each) }))
 }
 
+/** Ignores the response, because the node may refuse any request of this user. */
 const post = async (path: string, body: object, ms = 60_000): Promise<void> => {
   const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
   const request = { method: 'POST', headers, body: JSON.stringify(body), signal: AbortSignal.timeout(ms) }
@@ -104,14 +106,14 @@ const measure = async (genes: Genes): Promise<Found> => {
   await sleep(0)
   while (!isDone) {
     const startMs = performance.now()
-    await ask(url, 'GET', '/livez', undefined)
+    await expectStatus(ask(url, 'GET', '/livez'))
     stallMs = Math.max(stallMs, performance.now() - startMs)
   }
   await sent
   return { genes, stallMs }
 }
 
-/** Returns the dearest request of each route. Each round changes a third of the genes of the best one so far. */
+/** Returns the costliest request of each route. Each round changes a third of the genes of the best one so far. */
 const search = async (rounds: number): Promise<readonly Found[]> => {
   await prepare()
   const best = new Map<string, Found>()
@@ -134,7 +136,7 @@ const attack = (genes: Genes, untilMs: number): Promise<unknown> =>
     }),
   )
 
-// A real attacker has a machine of its own. Here it gets only the processor time that nothing else needs.
+// A real attacker has a machine of its own. Here it gets only the CPU time that nothing else needs.
 setPriority(constants.priority.PRIORITY_LOW)
 process.on('disconnect', () => process.exit(0))
 process.on('message', async (order: Order) =>

@@ -27,8 +27,8 @@ const { url, nodes, clients } = workerData as CrowdPlan
 const crowd = new Crowd({ teardown() {} }, nodes)
 
 /**
- * Publishes a message, waits for its delivery, and pauses. A fixed rate would saturate this thread on a slow machine, and
- * its clients would miss their own timeouts.
+ * Publishes a message, waits for its delivery, and pauses. A fixed rate would saturate this thread on a slow machine,
+ * and its clients would miss their own timeouts.
  */
 const broadcast = async (): Promise<void> => {
   await crowd.publish()

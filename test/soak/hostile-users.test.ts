@@ -1,14 +1,13 @@
-// The application of the tutorial with 300 users, beside one hostile user for each right that its tokens grant. The test
-// fails if an ordinary user or the backend is refused, or if history is lost. It prints the longest step of each node.
-// The nodes have no publish rate, and the backend has only a token, so nothing but the sharing of capacity protects
-// them.
-import { fork } from 'node:child_process'
-import { once } from 'node:events'
+// The application of the tutorial with 300 users, beside one hostile user for each permission that its tokens grant.
+// The test fails if an ordinary user or the backend is refused, or if history is lost. It prints the longest step of
+// each node. The nodes have no publish rate, and the backend has only a token, so nothing but the sharing of capacity
+// protects them.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Test, test } from 'tap'
+import { test } from 'tap'
 import { signToken } from '../../src/auth/sign-token.js'
 import { connect } from '../../src/client/index.js'
-import { fromRoot } from '../support/paths.js'
+import { TestProcesses } from '../support/node-processes.js'
+import { expectStatus } from '../support/request.js'
 import { SocketReader } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
 
@@ -22,21 +21,15 @@ const tokenFor = (id: string): Promise<string> => {
   return signToken({ sub: id, info: { name: id }, sender: true, subscribe, publish, patterns: true }, secret)
 }
 
-const startNode = async (t: Test, join: readonly string[]) => {
-  const access = { auth: 'jwt', jwtSecret: secret, secret, listen: '127.0.0.1:0', peerListen: '127.0.0.1:0' }
-  const limits = { retentionSeconds: 3600, channelRetention: ['metric:*=newest'], maxStreamingConnections: 1000 }
-  const options = JSON.stringify({ ...access, ...limits, join, name: `node-${join.length}`, logLevel: 'error' })
-  const child = fork(fromRoot('dist/test/soak/timed-node.js'), [options], { execArgv: ['--max-old-space-size=512'] })
-  t.teardown(() => void child.kill())
-  const [{ url, address }] = await once(child, 'message')
-  await until('the node is ready', async () => (await fetch(`${url}/readyz`)).ok)
-  return { child, url: url as string, address: address as string }
-}
+const flags = [
+  ...['--auth', 'jwt', '--max-streaming-connections', '1000'],
+  ...['--retention-seconds', '3600', '--channel-retention', 'metric:*=newest'],
+]
 
 const post = async (url: string, token: string, action: string, body: object) => {
   const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
   const response = await fetch(`${url}/main/bus/${action}`, { method: 'POST', headers, body: JSON.stringify(body) })
-  return { ok: response.ok, text: await response.text() }
+  return { ok: response.ok, status: response.status, text: await response.text() }
 }
 
 /** For each hostile user, how many requests it keeps open, and its n-th request. */
@@ -55,9 +48,11 @@ const attacks: { readonly [user: string]: readonly [number, (n: number) => reado
 }
 
 test('hostile users get nobody refused, and cost nobody their history', async (t) => {
-  const first = await startNode(t, [])
-  const nodes = [first, await startNode(t, [first.address])]
-  const { url } = first
+  const programs = range(2).map(() => 'test/soak/timed-node.ts')
+  const env = { NODE_OPTIONS: '--max-old-space-size=512', CARILLON_JWT_SECRET: secret }
+  const cluster = await TestProcesses.launch(2, flags, programs, env)
+  t.teardown(() => cluster.stop())
+  const [url = ''] = cluster.urls
   const faults: string[] = []
   const backend = await signToken({ sub: 'app:backend', publish: '*', subscribe: '*' }, secret)
   // Plain HTTP shows each refusal, which the library would hide by a retry.
@@ -113,15 +108,15 @@ test('hostile users get nobody refused, and cost nobody their history', async (t
     await publish(token, { channel: 'typing', message: { isTyping: true }, ttl: 4 })
     await publish(backend, { channels: [`user:${id}`, `user:new-${id}`], message: {} })
   }
+  // The assertions below say what is missing.
   await until('all messages have arrived', () => received >= users * 53 || faults.length > 0).catch(() => {})
   isOver = true
   t.strictSame(faults.slice(0, 5), [], `no refusal beside ${JSON.stringify([...counts])}`)
   t.equal(received, users * 53, 'each user has the chat, the metric and both notifications')
-  for (const node of nodes) {
-    const { text } = await post(node.url, backend, 'poll', { channels: ['chat'], cursor: 'earliest', timeout: 0 })
+  for (const node of cluster.nodes) {
+    const history = { channels: ['chat'], cursor: 'earliest', timeout: 0 }
+    const { text } = await expectStatus(post(node.url, backend, 'poll', history))
     t.equal(JSON.parse(text).messages.length, 50)
-    node.child.send('longest')
-    const [{ ms, input }] = await once(node.child, 'message')
-    t.comment(`the longest step took ${ms.toFixed(0)} ms of CPU time, for the input ${input}`)
+    t.comment(`${node.name}: ${node.said.match(/^longest step .*$/gm)?.at(-1)}`)
   }
 })

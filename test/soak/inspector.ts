@@ -1,5 +1,9 @@
+// Reads the memory of a node process through its inspector, so the node needs no code for that.
 import { once } from 'node:events'
 import { WebSocket } from 'ws'
+import { host } from '../support/free-port.js'
+import type { TestProcess } from '../support/node-processes.js'
+import type { Teardown } from '../support/test-nodes.js'
 
 export interface Memory {
   readonly heapUsed: number
@@ -13,7 +17,9 @@ interface Reply {
   readonly result: { readonly result?: { readonly value?: string } }
 }
 
-/** Reads the memory of another process by its inspector, so the node needs no code for it. */
+/** The part of `NODE_OPTIONS` that a node needs for `Inspector.attach`. */
+export const inspectOption = `--inspect=${host}:0`
+
 export class Inspector {
   readonly #socket: WebSocket
   #count = 0
@@ -22,9 +28,11 @@ export class Inspector {
     this.#socket = socket
   }
 
-  /** `url` is what a process started with --inspect prints. */
-  static async attach(url: string): Promise<Inspector> {
-    const socket = new WebSocket(url)
+  /** The connection closes when the test ends. */
+  static async attach(t: Teardown, node: TestProcess): Promise<Inspector> {
+    const [url] = await node.cli.shows(/ws:\/\/\S+(?=\s)/, 'stderr')
+    const socket = new WebSocket(url).on('error', () => {})
+    t.teardown(() => socket.terminate())
     await once(socket, 'open')
     return new Inspector(socket)
   }
@@ -36,10 +44,6 @@ export class Inspector {
     const { result } = await this.#call('Runtime.evaluate', { expression })
     const { heapUsed, external, rss } = JSON.parse(result?.value ?? '{}')
     return { heapUsed, external, rss }
-  }
-
-  close(): void {
-    this.#socket.terminate()
   }
 
   #call(method: string, params: object = {}): Promise<Reply['result']> {

@@ -1,3 +1,4 @@
+// Nodes on JetStream while the NATS server that leads their stream is killed or paused.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
@@ -6,8 +7,9 @@ import { urlsOf } from '../interop/jetstream/nats.js'
 import { compare } from '../support/compare.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
+import { isLong } from './form.js'
 
-// docs/integrations/jetstream.md quotes the pauses that this test prints.
+// docs/integrations/jetstream.md quotes the pauses that the long form of this test prints.
 test('while NATS elects a leader, some node stays ready, and subscribers lose nothing', async (t) => {
   const { servers, manager } = await startNatsCluster(t)
   const options = { jetstream: urlsOf(servers), jetstreamReplicas: 3 }
@@ -33,7 +35,7 @@ test('while NATS elects a leader, some node stays ready, and subscribers lose no
   })()
   for (const signal of ['SIGKILL', 'SIGSTOP'] as const) {
     const pauses: string[] = []
-    for (let i = 0; i < 5; i++) {
+    for (let i = 0; i < (isLong ? 5 : 1); i++) {
       const leader = await leaderOf(manager, servers, 'carillon_main')
       await sleep(3000)
       longestMs = 0
@@ -53,4 +55,5 @@ test('while NATS elects a leader, some node stays ready, and subscribers lose no
   compare(t, leastReady, '>', 0)
 })
 
-test('verify finds nothing wrong while NATS leaders are killed', (t) => verifyUnderElections(t, 120))
+// For the short form, jetstream-kills.test.ts is enough: it runs `verify` under elections, too.
+if (isLong) test('verify finds nothing wrong while NATS leaders are killed', (t) => verifyUnderElections(t, 120))

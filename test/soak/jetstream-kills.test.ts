@@ -1,5 +1,5 @@
-// Load on JetStream while nodes and NATS servers are killed. `CARILLON_SOAK_MINUTES=60` runs the long form, which must
-// pass before the backend loses the label "experimental".
+// Load on JetStream while nodes and NATS servers are killed. A long form of 60 minutes must pass before the backend
+// loses the label "experimental".
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
 import { signToken } from '../../src/index.js'
@@ -10,15 +10,17 @@ import { TestProcess } from '../support/node-processes.js'
 import { clientOf, jwtSecret } from '../support/occupancy.js'
 import { askAnew } from '../support/request.js'
 import { until } from '../support/until.js'
+import { chooseMinutes } from './form.js'
 
-const minutes = Number(process.env['CARILLON_SOAK_MINUTES'] ?? 2)
+const minutes = chooseMinutes(1)
 
 tap.jobs = 2
 
 /** Each round publishes this many ordinary messages, and five last values. */
 const eventsPerRound = 45
 
-test('verify finds nothing wrong', (t) => verifyUnderElections(t, 60 * minutes, ['--faults', 'kill,pause']))
+test('verify finds nothing wrong while nodes and NATS leaders are killed', (t) =>
+  verifyUnderElections(t, 60 * minutes, ['--faults', 'kill,pause']))
 
 test('no confirmed message, last value or ban is lost', async (t) => {
   const { servers, manager } = await startNatsCluster(t)
@@ -70,7 +72,7 @@ test('no confirmed message, last value or ban is lost', async (t) => {
       bans++
     }
   }
-  /** Asks until the node decides. At a node that is starting, that is the first request that it authenticates. */
+  /** Repeats a publish until the node decides. A starting node must refuse the first one that it authenticates. */
   const checkBan = async ({ name, port }: TestProcess, user: number): Promise<void> => {
     const token = await signToken({ sub: `user ${user}`, publish: '*' }, jwtSecret)
     const ask = async () => {
@@ -78,7 +80,7 @@ test('no confirmed message, last value or ban is lost', async (t) => {
       return status !== 0 && status !== 503 && status
     }
     const status = await until(`${name} decides`, ask)
-    if (status !== 401) faults.push(`${name} has answered banned user ${user} with ${status}`)
+    if (status !== 401) faults.push(`${name} has responded to banned user ${user} with ${status}`)
   }
   const restart = (node: TestProcess) =>
     Promise.all([start(node), bans > 0 && checkBan(node, 0), bans > 0 && checkBan(node, bans - 1)])
@@ -101,6 +103,7 @@ test('no confirmed message, last value or ban is lost', async (t) => {
   await load
   const wrongIn = (values: Map<string, unknown>) => [...confirmed].filter(([name, n]) => values.get(name) !== n)
   const hasAll = (): boolean => received >= rounds * eventsPerRound && wrongIn(shown).length === 0
+  // The assertions below say what is missing.
   await until('all messages have arrived', hasAll).catch(() => {})
   t.equal(received, rounds * eventsPerRound, 'the subscriber has each event once')
   t.strictSame(wrongIn(shown), [], 'the subscriber has the last values')

@@ -1,4 +1,4 @@
-// A node whose line from NATS carries half of what is published falls ever further behind, and must say so.
+// A node whose link from NATS carries half of what is published falls ever further behind, and must say so.
 import { once } from 'node:events'
 import { type AddressInfo, connect as connectTcp, createServer } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -15,8 +15,8 @@ const bytesPerSecond = 100_000
 const messagesPerSecond = 20
 const seconds = 40
 
-/** Returns the URL of a proxy that passes the bytes from a NATS server at `bytesPerSecond` while `line.isNarrow`. */
-const narrow = async (t: Test, port: number, line: { isNarrow: boolean }): Promise<string> => {
+/** Returns the URL of a proxy that passes the bytes from a NATS server at `bytesPerSecond` while `link.isSlow`. */
+const throttle = async (t: Test, port: number, link: { isSlow: boolean }): Promise<string> => {
   const proxy = createServer(async (near) => {
     const far = connectTcp(port, host)
     near.on('error', () => {}).on('close', () => far.destroy())
@@ -24,9 +24,9 @@ const narrow = async (t: Test, port: number, line: { isNarrow: boolean }): Promi
     try {
       for await (const chunk of far)
         for (let at = 0; at < chunk.length && near.writable; at += 5000) {
-          const piece = chunk.subarray(at, at + 5000)
-          near.write(piece)
-          if (line.isNarrow) await sleep((1000 * piece.length) / bytesPerSecond)
+          const packet = chunk.subarray(at, at + 5000)
+          near.write(packet)
+          if (link.isSlow) await sleep((1000 * packet.length) / bytesPerSecond)
         }
     } catch {
       // The node has given up this connection.
@@ -38,7 +38,7 @@ const narrow = async (t: Test, port: number, line: { isNarrow: boolean }): Promi
   return `nats://${host}:${(proxy.address() as AddressInfo).port}`
 }
 
-test('a node on a narrow line from NATS is not ready while it is behind', async (t) => {
+test('a node on a slow link from NATS is not ready while it is behind', async (t) => {
   const [server] = await startNats(t)
   const start = async (name: string, jetstream: string) => {
     const node = await startProcess(t, ['--jetstream', jetstream, '--name', name])
@@ -47,9 +47,9 @@ test('a node on a narrow line from NATS is not ready while it is behind', async 
     t.teardown(() => bus.close())
     return { node, bus }
   }
-  const line = { isNarrow: true }
+  const link = { isSlow: true }
   const fast = await start('fast', server?.url ?? '')
-  const slow = await start('slow', await narrow(t, server?.port ?? 0, line))
+  const slow = await start('slow', await throttle(t, server?.port ?? 0, link))
   await fast.bus.publish('creates', {})
   const received: unknown[] = []
   await slow.bus.subscribe('a', ({ message }) => received.push(message?.['n'] ?? 'gap')).ready
@@ -71,7 +71,7 @@ test('a node on a narrow line from NATS is not ready while it is behind', async 
   )
   t.equal(whileReady.filter((ms) => ms > coreDefaults.maxObserverLagMs + 1000).length, 0)
   t.equal((await askAnew(slow.node.port, '/readyz')).status, 503)
-  line.isNarrow = false
+  link.isSlow = false
   await until('the subscriber has all messages', () => received.length >= storedMs.length)
   t.strictSame(received, [...storedMs.keys()])
 })

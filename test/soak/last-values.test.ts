@@ -1,12 +1,16 @@
-// 100,000 last values through rolling restarts. Smaller versions are in test/core and test/process.
+// 100,000 last values through rolling restarts. Smaller versions are in test/simulation and test/process.
 import { test } from 'tap'
 import { rollProcesses } from '../support/last-value-processes.js'
 import { rollValues } from '../unit/core/channels/last-value-cluster.js'
+import { isLong } from './form.js'
 
-test('two rolling restarts of real nodes', (t) => rollProcesses(t, 100_000, 2))
+test('last values survive rolling restarts of real nodes', (t) => rollProcesses(t, 100_000, isLong ? 2 : 1))
 
-test('100 rolling restarts in virtual time', (t) => {
-  const { origins, ...rest } = rollValues(100_000, 100, 20_000)
+// Each round adds three origins, so cursors that kept them would exceed the bound in the fourth.
+const rounds = isLong ? 100 : 8
+
+test(`last values survive ${rounds} rolling restarts in virtual time, and cursors stay short`, (t) => {
+  const { origins, ...rest } = rollValues(100_000, rounds, 20_000)
   t.strictSame(rest, { complete: [true, true, true], repeated: 0, broken: [] })
   t.ok(origins <= 12, `at most ${origins} origins in a cursor or id`)
   t.end()

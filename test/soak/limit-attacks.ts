@@ -1,3 +1,4 @@
+// Attacks on a node with TLS and tokens. Each aims at one limit.
 import type { Socket } from 'node:net'
 import { connect, createSecureContext } from 'node:tls'
 import type { Limit } from '../../src/shared/errors.js'
@@ -92,7 +93,7 @@ export const limitAttacks = {
     },
   },
   'polls that end in the same moment': { counters: [], connections: 1800, begin: pollTogether },
-  // Old channels and keys give way, so these publishes need not be refused.
+  // Old channels and keys are evicted first, so these publishes need not be refused.
   'new channels and keys': {
     counters: ['keys_evicted'],
     connections: 1,

@@ -8,6 +8,7 @@ import { Site } from '../interop/tryton/site.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
 import type { CrowdPlan, CrowdResult } from './crowd-thread.js'
+import { chooseCases } from './form.js'
 
 const clients = 3000
 
@@ -64,34 +65,42 @@ const setUp = async (t: Test, proxy: ProxyName, edit: Edit) => {
   return { three, fourth, finish }
 }
 
-for (const proxy of ['nginx', 'haproxy'] as const)
-  for (const [policy, edit] of Object.entries({ asDocumented, roundRobin }))
-    test(`the load evens out behind ${proxy}: ${policy}`, async (t) => {
-      const { three, fourth, finish } = await setUp(t, proxy, edit)
-      for (const node of three) {
-        await node.stop()
-        node.start()
-        await until(`${node.name} is back`, () => node.joined(3))
-      }
-      await evensOut(t, 'after a rolling restart', three)
-      await sleep(10_000)
-      fourth.start()
-      await until('the fourth node has joined', () => fourth.joined(4))
-      await evensOut(t, 'after a fourth node has joined', [...three, fourth])
-      await sleep(20_000)
-      const { mostMoves } = await finish()
-      t.ok(mostMoves <= 3, `a client has moved ${mostMoves} times at most`)
-    })
+const checkEvenLoad = async (t: Test, proxy: ProxyName, edit: Edit): Promise<void> => {
+  const { three, fourth, finish } = await setUp(t, proxy, edit)
+  for (const node of three) {
+    await node.stop()
+    node.start()
+    await until(`${node.name} is back`, () => node.joined(3))
+  }
+  await evensOut(t, 'after a rolling restart', three)
+  await sleep(10_000)
+  fourth.start()
+  await until('the fourth node has joined', () => fourth.joined(4))
+  await evensOut(t, 'after a fourth node has joined', [...three, fourth])
+  await sleep(20_000)
+  const { mostMoves } = await finish()
+  t.ok(mostMoves <= 3, `a client has moved ${mostMoves} times at most`)
+}
 
-for (const [policy, edit] of Object.entries({ ipHash, asDocumented }))
-  test(`few clients move if moving is useless: ${policy}`, async (t) => {
-    const { three, finish } = await setUp(t, 'nginx', edit)
-    await sleep(120_000)
-    const before = await movedAt(three)
-    await sleep(60_000)
-    const moved = (await movedAt(three)) - before
-    t.ok(moved < clients / 100, `${moved} moved in the third minute, ${before} before; ${await countsAt(three)}`)
-    const { skew } = await until('the first node reports its status', () => three[0]?.status())
-    t.equal(skew !== undefined, policy === 'ipHash', skew ?? 'no skew is shown')
-    await finish()
-  })
+const checkFewMoves = async (t: Test, edit: Edit): Promise<void> => {
+  const { three, finish } = await setUp(t, 'nginx', edit)
+  await sleep(120_000)
+  const before = await movedAt(three)
+  await sleep(60_000)
+  const moved = (await movedAt(three)) - before
+  t.ok(moved < clients / 100, `${moved} moved in the third minute, ${before} before; ${await countsAt(three)}`)
+  const { skew } = await until('the first node reports its status', () => three[0]?.status())
+  t.equal(skew !== undefined, edit === ipHash, skew ?? 'no skew is shown')
+  await finish()
+}
+
+const cases = {
+  'the load evens out behind nginx as documented': (t: Test) => checkEvenLoad(t, 'nginx', asDocumented),
+  'the load evens out behind nginx with round robin': (t: Test) => checkEvenLoad(t, 'nginx', roundRobin),
+  'the load evens out behind HAProxy as documented': (t: Test) => checkEvenLoad(t, 'haproxy', asDocumented),
+  'the load evens out behind HAProxy with round robin': (t: Test) => checkEvenLoad(t, 'haproxy', roundRobin),
+  'few clients move if `ip_hash` sends them straight back': (t: Test) => checkFewMoves(t, ipHash),
+  'few clients move if the load is even': (t: Test) => checkFewMoves(t, asDocumented),
+}
+
+for (const [title, check] of chooseCases(Object.entries(cases))) test(title, check)

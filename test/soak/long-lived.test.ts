@@ -1,20 +1,20 @@
-// One long-lived message in every batch of 1,000 must not keep the memory of its batch. Such messages are last values
-// and messages of quiet channels in turn, and all stay until the end. `CARILLON_SOAK_MINUTES=20` runs the long form.
+// One long-lived message in every batch of 1,000 must not retain the memory of its batch. Such messages are last values
+// and messages of quiet channels in turn, and all stay until the end.
 //
 // The memory that a node *holds* is its heap and its buffers after a full garbage collection, less those of the empty
-// node. V8 measures it, so a mistake in the node's own accounts cannot hide a leak. The *retained* bytes are computed
+// node. V8 measures it, so a bug in the node's own accounts cannot hide a leak. The *retained* bytes are computed
 // from what was published, as `--retention-bytes` counts them: the payload and 200 bytes for each message.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { heapOption } from '../../src/runtime/supervised-process.js'
 import { compare } from '../support/compare.js'
-import { host } from '../support/free-port.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
-import { ask, hangUp } from '../support/request.js'
-import { Inspector } from './inspector.js'
+import { ask, expectStatus, hangUp } from '../support/request.js'
+import { chooseMinutes } from './form.js'
+import { Inspector, inspectOption } from './inspector.js'
 
-const minutes = Number(process.env['CARILLON_SOAK_MINUTES'] ?? 3)
+const minutes = chooseMinutes(1.5)
 const batchesPerMinute = 600
 const channels = 100
 const retentionCount = 2000
@@ -33,8 +33,7 @@ const inMib = (bytes: number): string => (bytes / 2 ** 20).toFixed(1)
 
 /** Measures the empty node, and returns a function that checks its memory after a number of batches. */
 const watch = async (t: Test, node: TestProcess): Promise<(batches: number) => Promise<void>> => {
-  const inspector = await Inspector.attach(/ws:\/\/\S+/.exec(node.said)?.[0] ?? '')
-  t.teardown(() => inspector.close())
+  const inspector = await Inspector.attach(t, node)
   const empty = await inspector.memory()
   t.comment(`${node.name}, empty, in MiB: resident ${inMib(empty.rss)}, held ${inMib(empty.heapUsed + empty.external)}`)
   let first: { readonly batches: number; readonly held: number; readonly rss: number } | undefined
@@ -66,18 +65,17 @@ const watch = async (t: Test, node: TestProcess): Promise<(batches: number) => P
 test('long-lived messages do not keep their batches in memory', async (t) => {
   const retention = ['--retention-seconds', '24h', '--retention-count', `${retentionCount}`]
   const flags = [...retention, '--channel-retention', 'value:*=newest:30d', '--suspect-timeout', '30']
-  const cluster = await TestProcesses.launch(3, flags, [], { NODE_OPTIONS: `${heapOption} --inspect=${host}:0` })
+  const cluster = await TestProcesses.launch(3, flags, [], { NODE_OPTIONS: `${heapOption} ${inspectOption}` })
   t.teardown(() => cluster.stop())
   t.teardown(hangUp)
   const checks = await Promise.all(cluster.nodes.map((node) => watch(t, node)))
   const startMs = performance.now()
   let batches = 0
-  for (let minute = 1; minute <= minutes; minute++) {
-    for (; batches < minute * batchesPerMinute; batches++) {
+  for (let minute = 1; minute <= Math.ceil(minutes); minute++) {
+    for (; batches < Math.min(minute, minutes) * batchesPerMinute; batches++) {
       await sleep(Math.max(0, startMs + (60_000 * batches) / batchesPerMinute - performance.now()))
       const url = cluster.urls[batches % cluster.urls.length] ?? ''
-      const { status, text } = await ask(url, 'POST', '/main/bus/publish', { messages: createBatch(batches) })
-      if (status !== 200) throw new Error(text)
+      await expectStatus(ask(url, 'POST', '/main/bus/publish', { messages: createBatch(batches) }))
     }
     t.comment(`minute ${minute}: ${batches} batches`)
     for (const check of checks) await check(batches)
@@ -86,6 +84,6 @@ test('long-lived messages do not keep their batches in memory', async (t) => {
     const bus = connect({ servers: [url], discover: false })
     const { messages } = await bus.history({ patterns: ['value:*', 'quiet:*'] })
     await bus.close()
-    t.equal(messages.filter((each) => each.message['text'] === message.text).length, batches, 'all are still kept')
+    t.equal(messages.filter((each) => each.message['text'] === message.text).length, batches, 'all are still retained')
   }
 })

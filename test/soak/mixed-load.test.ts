@@ -1,16 +1,19 @@
 // Loads that a count of connections alone does not even out.
 import { setTimeout as sleep } from 'node:timers/promises'
-import { test } from 'tap'
+import { type Test, test } from 'tap'
+import { Prng } from '../../src/verify/prng.js'
 import { launch } from '../interop/browser/view.js'
 import { startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
 import { Crowd, crowdKinds } from '../support/crowd.js'
 import { TestProcesses } from '../support/node-processes.js'
+import { seed } from '../support/seed.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNodes } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
+import { chooseCases } from './form.js'
 
-test('behind nginx, a restarted node does not keep all long polls', async (t) => {
+const checkLongPolls = async (t: Test): Promise<void> => {
   const cluster = await TestProcesses.launch(3)
   t.teardown(() => cluster.stop())
   const [first, , last] = cluster.nodes
@@ -29,14 +32,15 @@ test('behind nginx, a restarted node does not keep all long polls', async (t) =>
   }
   await until('streams and polls are both even', isEven)
   await t.resolves(until('every client has every message once', () => crowd.wronged.length === 0))
-})
+}
 
-test('pages that also publish spread behind a TCP balancer', async (t) => {
+const checkBrowsers = async (t: Test): Promise<void> => {
+  const random = new Prng(`${seed}`)
   const nodes = await startNodes(t, 3, { corsOrigin: ['*'], suspectTimeout: 30 })
   // Each client has a port of its own, because a browser shares the connections to one port.
   const ports = await Promise.all(Array.from({ length: 90 }, () => TcpProxy.open(t)))
   const chooseAmong = (count: number): void => {
-    for (const port of ports) port.lay(nodes[Math.floor(Math.random() * count)]?.http.port ?? 0)
+    for (const port of ports) port.lay(nodes[random.below(count)]?.http.port ?? 0)
   }
   chooseAmong(2)
   const page = await (await launch(t)).newPage()
@@ -56,4 +60,11 @@ test('pages that also publish spread behind a TCP balancer', async (t) => {
   }
   await until('the load is even', isEven)
   t.strictSame(await page.evaluate('failures'), [])
-})
+}
+
+const cases = {
+  'behind nginx, a restarted node does not keep all long polls': checkLongPolls,
+  'browsers that also publish spread behind a TCP balancer': checkBrowsers,
+}
+
+for (const [title, check] of chooseCases(Object.entries(cases))) test(title, check)

@@ -1,28 +1,26 @@
 // A node with a small heap takes a new channel for each message, for as long as the load lasts.
 import { setTimeout as sleep } from 'node:timers/promises'
-import tap from 'tap'
+import { test } from 'tap'
 import { signToken } from '../../src/index.js'
-import { Cli } from '../support/cli.js'
-import { freePort, host } from '../support/free-port.js'
+import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { askAnew } from '../support/request.js'
-import { until } from '../support/until.js'
+import { chooseMinutes } from './form.js'
 
-const minutes = Number(process.env['MINUTES'] ?? 20)
+/** The channels of the short form would exceed the heap if the node did not free them. */
+const minutes = chooseMinutes(1.5)
 const batchSize = 300
 const batchesPerSecond = 10
 const jwtSecret = 'k'.repeat(32)
 
-tap.test('3,000 new channels a second, kept for 10 s, fit a heap of 192 MiB', async (t) => {
-  const port = await freePort()
-  const flags = ['--listen', `${host}:${port}`, '--peer-listen', `${host}:0`, '--retention-seconds', '10']
+test('3,000 new channels a second, retained for 10 s, fit a heap of 192 MiB', async (t) => {
   const env = { CARILLON_JWT_SECRET: jwtSecret, NODE_OPTIONS: '--max-old-space-size=192' }
-  const node = new Cli(['start', '--tethered', '--auth', 'jwt', ...flags], env, 'tethered')
-  t.teardown(() => node.kill())
-  await until('the node is ready', async () => (await askAnew(port, '/readyz')).status === 200)
+  const cluster = await TestProcesses.launch(1, ['--auth', 'jwt', '--retention-seconds', '10'], [], env)
+  t.teardown(() => cluster.stop())
+  const [node] = cluster.nodes as [TestProcess]
   const refusals = new Set<string>()
   const post = async (route: string, sub: string, body: object): Promise<string> => {
     const token = await signToken({ sub, publish: '*', subscribe: '*' }, jwtSecret)
-    const { status, text } = await askAnew(port, `/main/bus/${route}`, body, token)
+    const { status, text } = await askAnew(node.port, `/main/bus/${route}`, body, token)
     if (status !== 200) refusals.add(`${route}: ${status} ${text}`)
     return text
   }
@@ -37,5 +35,5 @@ tap.test('3,000 new channels a second, kept for 10 s, fit a heap of 192 MiB', as
   }
   t.comment(`${Math.round((batches * batchSize * 1000) / (performance.now() - startMs))} channels a second`)
   t.strictSame([...refusals], [])
-  t.notMatch(node.stderr, /messages_evicted/, 'each message was kept for its whole time')
+  t.notMatch(node.said, /messages_evicted/, 'each message was retained for its whole time')
 })

@@ -7,6 +7,8 @@ import { clock, createMessage, type DeliveryFaults, noFaults, SequenceCheck } fr
 import { createNetwork } from '../../bench/network.js'
 import { upTo } from '../../bench/plan.js'
 import { MinimalSubscriber } from '../../bench/subscriber.js'
+import { Prng } from '../../src/verify/prng.js'
+import { seed } from '../support/seed.js'
 
 export interface Latencies {
   /** In milliseconds: until a publish is acknowledged, and until its message is read. */
@@ -63,7 +65,7 @@ export class NormalClients {
     return { acknowledged: this.#acknowledged.splice(0), delivered: this.#delivered.splice(0) }
   }
 
-  /** Stops publishing. Resolves when all publishes are answered. */
+  /** Stops publishing. Resolves when all publishes have a response. */
   async stopPublishing(): Promise<void> {
     this.#isPublishing = false
     await Promise.all(this.#publishing)
@@ -86,7 +88,7 @@ export class NormalClients {
   }
 
   async #publish(i: number): Promise<void> {
-    for (let at = Math.ceil(clock() + Math.random() * intervalMs); ; at += intervalMs) {
+    for (let at = Math.ceil(clock() + new Prng(`${seed} publisher ${i}`).between(0, intervalMs)); ; at += intervalMs) {
       await sleep(Math.max(0, Math.ceil(at - clock())))
       if (!this.#isPublishing) return
       const n = (this.#published[i] ?? 0) + 1

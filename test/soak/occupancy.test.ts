@@ -18,7 +18,7 @@ import {
 import { ask } from '../support/request.js'
 import { until } from '../support/until.js'
 
-test('a watcher is right after each fault, and users who stay cause no event', async (t) => {
+test('a watcher is correct after each fault, and users who stay cause no event', async (t) => {
   const flags = [
     '--auth',
     'jwt',
@@ -91,7 +91,7 @@ test('a watcher is right after each fault, and users who stay cause no event', a
     await fault(() => Promise.all(users.map((user) => user.close())))
     const endMs = performance.now()
     for (const { shows } of watchers) await shows(stayers)
-    t.comment(`right ${Math.round(performance.now() - endMs)} ms after ${name}`)
+    t.comment(`correct ${Math.round(performance.now() - endMs)} ms after ${name}`)
     for (const { events } of watchers)
       t.strictSame(
         events.splice(0).filter((event) => /^-.*stays/.test(event)),

@@ -1,8 +1,12 @@
 // Independent publishers of batches, with a fixed timeout and their own retries, which ignore `Retry-After`.
 import { Agent, request } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Prng } from '../../src/verify/prng.js'
+import { seed } from '../support/seed.js'
 
-const attemptTimeoutMs = 5000
+export const attemptTimeoutMs = 5000
+
+const random = new Prng(`${seed}`)
 
 const messages = Array.from({ length: 100 }, (_, i) => ({ channel: `c${i}`, message: { text: 'x'.repeat(180) } }))
 const body = Buffer.from(JSON.stringify({ messages }))
@@ -16,6 +20,8 @@ export interface Batch {
 export class Publishers {
   /** The number of attempts by their status, which is 0 if there was no response. */
   readonly statuses = new Map<number, number>()
+  /** When an attempt has last failed, by `performance.now()`. */
+  lastFailureMs = 0
   readonly #agent = new Agent({ keepAlive: true, maxFreeSockets: 10_000 })
   readonly #batches: Promise<Batch>[] = []
   #sent = 0
@@ -59,7 +65,7 @@ export class Publishers {
   async #publish(attempts: number): Promise<Batch> {
     const startMs = performance.now()
     for (let attempt = 0; attempt < attempts; attempt++) {
-      if (attempt > 0) await sleep(Math.random() * 250 * 2 ** attempt)
+      if (attempt > 0) await sleep(random.between(0, 250 * 2 ** attempt))
       if ((await this.#attempt()) === 200) return { startMs, confirmedMs: performance.now() }
     }
     return { startMs, confirmedMs: undefined }
@@ -80,6 +86,7 @@ export class Publishers {
       sent.on('error', closed).on('close', closed).end(body)
     })
     this.statuses.set(status, (this.statuses.get(status) ?? 0) + 1)
+    if (status !== 200) this.lastFailureMs = performance.now()
     return status
   }
 }

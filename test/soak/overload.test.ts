@@ -10,15 +10,15 @@ import { startNats } from '../interop/jetstream/nats.js'
 import { eventSource, trytonClient } from '../interop/proxies/plain-clients.js'
 import { startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
-import { bearer, mint, secret } from '../support/auth-server.js'
+import { mint, secret } from '../support/auth-server.js'
 import { compare } from '../support/compare.js'
 import { limitCpu } from '../support/cpu-share.js'
 import { host } from '../support/free-port.js'
 import { startProcess, type TestProcess, TestProcesses } from '../support/node-processes.js'
-import { askAnew } from '../support/request.js'
+import { ask, askAnew, expectStatus } from '../support/request.js'
 import { until } from '../support/until.js'
-import { poll } from '../unit/http/in-memory.js'
-import { Publishers } from './open-loop.js'
+import { chooseCases } from './form.js'
+import { attemptTimeoutMs, Publishers } from './open-loop.js'
 
 interface Target {
   readonly urls: readonly string[]
@@ -64,8 +64,8 @@ const targets: { readonly [name: string]: (t: Test) => Promise<Target> } = {
 }
 
 /**
- * Opens a few thousand short connections before the CPU is limited. A node that has accepted few connections has a lower
- * goodput at first, probably because V8 has yet to optimize that code.
+ * Opens a few thousand short connections before the CPU is limited. A node that has accepted few connections has a
+ * lower goodput at first, probably because V8 has yet to optimize that code.
  */
 const warmUpAccepting = async ({ urls }: Target): Promise<void> => {
   for (let round = 0; round < 60; round++) {
@@ -76,10 +76,10 @@ const warmUpAccepting = async ({ urls }: Target): Promise<void> => {
 }
 
 /**
- * Offers three times the capacity for a minute, and then half of it for `calmSeconds`. The speed of a machine varies from
- * second to second, so a twin of the target shows what the capacity is meanwhile.
+ * Offers three times the capacity for a minute, and then half of it until the target has recovered. The speed of a
+ * machine varies from second to second, so a twin of the target shows what the capacity is meanwhile.
  */
-const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: number, calmSeconds: number) => {
+const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: number, leastGoodput: number) => {
   const [target, twin] = [await start(t), await start(t)]
   const [publishers, reference] = [new Publishers(target.urls), new Publishers(twin.urls)]
   t.teardown(() => [publishers, reference].forEach((each) => void each.close()))
@@ -91,42 +91,26 @@ const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: 
   t.equal(failed.length, 0, 'half the capacity passes')
   const capacity = await publishers.offer(3, reference, 60, attempts)
   const fellMs = performance.now()
-  await publishers.offer(0.5, reference, calmSeconds, attempts)
+  // The load must not pause, because a backlog that sustains itself would drain meanwhile.
+  await until('attempts have stopped failing', async () => {
+    await publishers.offer(0.5, reference, 1, attempts)
+    return performance.now() - Math.max(fellMs, publishers.lastFailureMs) > 2 * attemptTimeoutMs
+  })
+  const calmMs = Math.max(fellMs, publishers.lastFailureMs)
   const batches = await publishers.finish()
   const goodput = batches.filter(({ confirmedMs = fellMs }) => confirmedMs < fellMs).length / 60 / capacity
   const lastFailed = batches.findLast(({ confirmedMs }) => !confirmedMs)?.startMs ?? fellMs
   const recovery = (lastFailed - fellMs) / 1000
   t.comment(`capacity ${capacity}; goodput ${goodput}; recovery ${recovery} s`, publishers.statuses)
+  compare(t, goodput, '>=', leastGoodput)
+  compare(t, lastFailed, '<=', calmMs, 'the target has recovered')
   t.notMatch(target.said(), /member_lost|member_stalled|not_ready/, 'no node has looked dead')
   // HAProxy takes a node out of rotation for up to a second if a connection times out. That breaks a connection flood:
   // with backup servers that were always in rotation, the goodput fell to 0.4.
   if (target.isProxied) compare(t, (publishers.statuses.get(503) ?? 0) / batches.length, '<=', 0.1)
-  return { goodput, recovery }
 }
 
-for (const [name, start] of Object.entries(targets))
-  test(`${name}: three times the capacity for a minute`, async (t) => {
-    const { goodput, recovery } = await overload(t, start, 1, 10)
-    // One node reaches about 0.8, and runs differ by a tenth.
-    compare(t, goodput, '>=', 0.7)
-    compare(t, recovery, '<=', 5)
-  })
-
-test('a newly started node: three times the capacity for a minute', async (t) => {
-  const { goodput, recovery } = await overload(t, async (t) => ({ ...(await launch(t, 1)), isCold: true }), 1, 10)
-  // Runs have reached 0.65 to 0.81.
-  compare(t, goodput, '>=', 0.6)
-  compare(t, recovery, '<=', 5)
-})
-
-// With five attempts each, the node gets 13 times its capacity, and rejecting a batch costs a tenth of storing it.
-test('publishers that retry without a budget lower the goodput, but the node recovers', async (t) => {
-  const { goodput, recovery } = await overload(t, (t) => launch(t, 1), 5, 50)
-  compare(t, goodput, '>=', 0.3)
-  compare(t, recovery, '<=', 40)
-})
-
-test('a library client that offers too much keeps its goodput, and knows what was not stored', async (t) => {
+const overloadByLibrary = async (t: Test): Promise<void> => {
   const { urls, pids } = await launch(t, 1)
   const bus = connect({ servers: urls, publishTimeoutMs: 6000 })
   t.teardown(() => bus.close())
@@ -162,17 +146,36 @@ test('a library client that offers too much keeps its goodput, and knows what wa
   // A full garbage collection takes seconds at this share, so the two requests in flight may miss their deadline.
   compare(t, counts.unknown, '<=', 2 * outboxLimits.batchCount)
   t.equal(counts.rejected, rejected, 'it has recovered')
-})
+}
 
-test('800 library clients and 200 EventSources that connect at once are all served', async (t) => {
+type Check = (t: Test) => Promise<void>
+
+const overloads: (readonly [title: string, check: Check])[] = [
+  // One node reaches about 0.8, and runs differ by a tenth.
+  ...Object.entries(targets).map(([name, start]): [string, Check] => [
+    `goodput holds at three times the capacity: ${name}`,
+    (t) => overload(t, start, 1, 0.7),
+  ]),
+  // Runs have reached 0.65 to 0.81.
+  [
+    'goodput holds at three times the capacity: a newly started node',
+    (t) => overload(t, async (t) => ({ ...(await launch(t, 1)), isCold: true }), 1, 0.6),
+  ],
+  // With five attempts each, the node gets 13 times its capacity, and rejecting a batch costs a tenth of storing it.
+  [
+    'publishers that retry without a budget lower the goodput, but the node recovers',
+    (t) => overload(t, (t) => launch(t, 1), 5, 0.3),
+  ],
+  ['a library client that offers too much keeps its goodput, and knows what was not stored', overloadByLibrary],
+]
+
+for (const [title, check] of chooseCases(overloads)) test(title, check)
+
+const floodWithLibraries = async (t: Test): Promise<void> => {
   const withTokens = await launch(t, 1, ['--auth', 'jwt'])
   const open = await launch(t, 1)
   const tokens = await Promise.all(Array.from({ length: 800 }, (_, i) => mint({ sub: `${i}`, subscribe: ['news'] })))
-  await fetch(`${open.urls[0]}/main/bus/publish`, {
-    method: 'POST',
-    headers: { 'content-type': 'application/json' },
-    body: '{"channel":"news","message":{"n":"first"}}',
-  })
+  await expectStatus(ask(open.first.url, 'POST', '/main/bus/publish', { channel: 'news', message: { n: 'first' } }))
   t.teardown(limitCpu([withTokens.pids, open.pids], 0.05))
   const startMs = performance.now()
   const clients = tokens.map((token) => connect({ servers: withTokens.urls, token }))
@@ -185,12 +188,12 @@ test('800 library clients and 200 EventSources that connect at once are all serv
   await until('each EventSource has the message', () => sources.every(({ seen }) => seen.length === 1))
   t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms`)
   t.pass('all are served')
-})
+}
 
-test('800 Tryton clients that connect at once are all served, and the probes pass meanwhile', async (t) => {
+const floodWithTryton = async (t: Test): Promise<void> => {
   const node = await startProcess(t, [])
   await node.answers('/readyz', 200)
-  // A Tryton client that has had no message gets no old ones, so the test keeps publishing.
+  // A Tryton client that has had no message gets no old ones, so the test keeps publishing. The node may shed some.
   const timer = setInterval(() => askAnew(node.port, '/main/bus/publish', { channel: 'news', message: {} }), 30_000)
   t.teardown(() => clearInterval(timer))
   t.teardown(limitCpu([[node.cli.pid]], 0.05))
@@ -209,7 +212,14 @@ test('800 Tryton clients that connect at once are all served, and the probes pas
   await until('each client has a message', areServed)
   t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms`)
   t.strictSame([...statuses], [200])
-})
+}
+
+const floods = {
+  '800 library clients and 200 EventSources that connect together are all served': floodWithLibraries,
+  '800 Tryton clients that connect together are all served, and the probes pass meanwhile': floodWithTryton,
+}
+
+for (const [title, check] of chooseCases(Object.entries(floods))) test(title, check)
 
 test('subscribers at an observer keep up as well as those at a member', async (t) => {
   const { urls, first } = await launch(t, 2)
@@ -243,30 +253,4 @@ test('subscribers at an observer keep up as well as those at a member', async (t
   t.comment(`the highest lag was ${atMember} messages at the member, and ${atObserver} at the observer`)
   compare(t, atObserver, '<=', 2 * atMember)
   t.notMatch(observer.cli.stderr, 'not_ready')
-})
-
-test('refusing an expired token costs less than serving a valid one', async (t) => {
-  const { first } = await launch(t, 1, ['--auth', 'jwt'])
-  /** Returns how long the node needs for 200 connections that pipeline 250 polls each. */
-  const measure = async (expires: number): Promise<number> => {
-    const token = await mint({ sub: 'ann', subscribe: ['a'] }, { expires })
-    const request = poll(bearer(token), 'Prefer: wait=0').replace('Host: test', `Host: ${host}`)
-    const startMs = performance.now()
-    const pipeline = async (): Promise<void> => {
-      const socket = connectTcp(first.port, host).setEncoding('latin1')
-      socket.write(request.repeat(250))
-      let responses = 0
-      for await (const text of socket) {
-        responses += text.split('HTTP/1.1 ').length - 1
-        if (responses === 250) return
-      }
-    }
-    await Promise.all(Array.from({ length: 200 }, pipeline))
-    return performance.now() - startMs
-  }
-  const ratios: number[] = []
-  // A single ratio varies by a fifth, which is more than a refusal saves.
-  for (let run = 0; run < 41; run++) ratios.push((await measure(-3600)) / (await measure(3600)))
-  t.comment(`the ratios were ${ratios}`)
-  compare(t, ratios.sort((a, b) => a - b)[20] ?? 0, '<', 1)
 })

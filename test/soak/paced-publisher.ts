@@ -13,7 +13,7 @@ export interface PacedPlan {
   readonly channels: number
 }
 
-/** The thread answers each message with what has happened since the previous one. */
+/** The thread replies to each message with what has happened since the previous one. */
 export interface PacedResult {
   /** The number of all messages that were confirmed so far. */
   readonly confirmed: number

@@ -1,26 +1,18 @@
+// Each test sends more than the heap holds, within the default limits. The node would crash with that on its heap.
 import { once } from 'node:events'
 import { test } from 'tap'
 import { WebSocket } from 'ws'
-import { Cli } from '../support/cli.js'
-import { freePort, host } from '../support/free-port.js'
-import { ask } from '../support/request.js'
-import { until } from '../support/until.js'
-
-// Each test sends more than the heap holds, within the default limits. The node would end if it kept that on its heap.
+import { host } from '../support/free-port.js'
+import { type TestProcess, TestProcesses } from '../support/node-processes.js'
+import { ask, expectStatus } from '../support/request.js'
 
 const heapMib = 64
 const sentBytes = 1.25 * heapMib * 2 ** 20
-const port = await freePort()
-const url = `http://${host}:${port}`
-const args = ['start', '--tethered', '--listen', `${host}:${port}`, '--peer-listen', `${host}:0`]
-const cli = new Cli(args, { NODE_OPTIONS: `--max-old-space-size=${heapMib}` }, 'tethered')
-await until('ready', async () => (await ask(url, 'GET', '/readyz').catch(() => undefined))?.status === 200)
+const cluster = await TestProcesses.launch(1, [], [], { NODE_OPTIONS: `--max-old-space-size=${heapMib}` })
+const [{ cli, port, url }] = cluster.nodes as [TestProcess]
 
-const send = async (action: string, body: object): Promise<string> => {
-  const { status, text } = await ask(url, 'POST', `/main/bus/${action}`, body)
-  if (status !== 200) throw new Error(text)
-  return text
-}
+const send = async (action: string, body: object): Promise<string> =>
+  (await expectStatus(ask(url, 'POST', `/main/bus/${action}`, body))).text
 
 const traceparent = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01'
 const text = (length: number): string => 'x'.repeat(length)
@@ -31,7 +23,7 @@ const contents = {
 }
 
 for (const [name, { count, item }] of Object.entries(contents))
-  test(name, async (t) => {
+  test(`${name} do not fill the heap`, async (t) => {
     const rounds = sentBytes / (count * JSON.stringify(item).length)
     for (let i = Math.ceil(rounds); i >= 0; i--)
       await send('publish', { messages: Array(count).fill({ channel: `${name} ${i % 50}`, ...item }) })
@@ -41,7 +33,7 @@ for (const [name, { count, item }] of Object.entries(contents))
     t.equal(JSON.stringify(rest), JSON.stringify({ ...item.message, message_id: undefined }), 'it is unchanged')
   })
 
-test('names in the requests of streams that are behind', async (t) => {
+test('names in the requests of streams that are behind do not fill the heap', async (t) => {
   const names = Array.from({ length: 950 }, (_, i) => `${' '.repeat(2050)}"channel number ${i}"`)
   const backlog = Array.from({ length: 50 }, (_, i) => `"large messages ${i}"`)
   const request = `{"type":"subscribe","subscription":1,"from":"earliest","channels":[${[...backlog, ...names]}]}`
@@ -56,7 +48,7 @@ test('names in the requests of streams that are behind', async (t) => {
   t.ok(await send('publish', { channel: 'others', message: {} }))
 })
 
-test('the node has not ended', async (t) => {
+test('the node has not crashed', async (t) => {
   t.equal(cli.process.exitCode, null)
   await cli.kill()
 })

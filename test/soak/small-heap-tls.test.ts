@@ -1,46 +1,35 @@
+// One node with TLS, tokens and a heap of 192 MiB serves all tests of this file. Its shares are the defaults.
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import tap, { type Test, test } from 'tap'
 import type { Status } from '../../src/core/status.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { Authority } from '../support/certificates.js'
-import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
 import { limitsEnv } from '../support/limits.js'
+import { TestProcess } from '../support/node-processes.js'
 import { RawConnection, type Reply } from '../support/raw-connection.js'
+import { expectStatus } from '../support/request.js'
 import { until } from '../support/until.js'
-
-// One node with TLS, tokens and a heap of 192 MiB serves all tests of this file. Its shares are the defaults.
 
 const { cert, key } = new Authority(tap.testdir(), 'ca').issue('node')
 RawConnection.tls = { cert: readFileSync(`${tap.testdirName}/ca.pem`, 'utf8'), key: '' }
 const port = await freePort()
-const cli = new Cli(
-  [
-    'start',
-    '--tethered',
-    '--listen',
-    `${host}:${port}`,
-    '--peer-listen',
-    `${host}:0`,
-    '--tls-cert',
-    cert,
-    '--tls-key',
-    key,
-    '--auth',
-    'jwt',
-    '--max-streaming-connections',
-    '20',
-    '--max-connections-per-address',
-    '120',
+const node = new TestProcess({
+  name: 'node',
+  port,
+  args: [
+    ...['--listen', `${host}:${port}`, '--peer-listen', `${host}:0`],
+    ...['--tls-cert', cert, '--tls-key', key, '--auth', 'jwt'],
+    ...['--max-streaming-connections', '20', '--max-connections-per-address', '120'],
   ],
-  {
+  env: {
     NODE_OPTIONS: '--max-old-space-size=192',
     CARILLON_JWT_SECRET: secret,
     ...limitsEnv({ core: { subscribersMax: 100 }, http: { headerTimeoutMs: 300_000, bodyTimeoutMs: 300_000 } }),
   },
-  'tethered',
-)
+})
+node.start()
 
 const headersOf = async (sub: string): Promise<readonly string[]> => [
   bearer(await mint({ sub, subscribe: '*', admin: true })),
@@ -54,7 +43,8 @@ const ask = async (path: string, body?: object, from = host): Promise<Reply> => 
 }
 
 const count = async (name: string): Promise<number> => {
-  const { counters, gauges }: Status = JSON.parse((await ask('/cluster')).body)
+  const { status, body } = await ask('/cluster')
+  const { counters, gauges }: Status = JSON.parse((await expectStatus({ status, text: body })).text)
   return counters[name] ?? gauges[name] ?? 0
 }
 
@@ -66,8 +56,8 @@ const serves = async (t: Test): Promise<void> => {
 const open = (length: number): Promise<RawConnection[]> =>
   Promise.all(Array.from({ length }, () => RawConnection.open(port, '127.0.0.2')))
 
-const leave = async (wires: readonly RawConnection[]): Promise<void> => {
-  for (const connection of wires) connection.close()
+const leave = async (connections: readonly RawConnection[]): Promise<void> => {
+  for (const connection of connections) connection.close()
   await until('the memory returns', async () => (await count('memory_bytes')) + (await count('streams')) === 0)
 }
 
@@ -88,31 +78,32 @@ test('connections count before their handshake', async (t) => {
 })
 
 test('one user leaves polls to others in its tenant', async (t) => {
-  const wires = await open(100)
-  for (const connection of wires) connection.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
+  const connections = await open(100)
+  for (const connection of connections)
+    connection.send('POST', '/main/bus/poll', '{"channels":["a"],"timeout":300}', greedy)
   await until(
     'all are taken or refused',
     async () => (await count('subscribers')) + (await count('limit_user_quota')) === 100,
   )
   t.equal(await count('subscribers'), 81)
   await serves(t)
-  await leave(wires)
+  await leave(connections)
 })
 
 test('one user leaves streams to others in its tenant, and gets its share back', async (t) => {
   for (let round = 0; round < 2; round++) {
-    const wires = await open(20)
+    const connections = await open(20)
     const replies = await Promise.all(
-      wires.map((connection) => connection.send('GET', '/main/bus/events?channel=a', undefined, greedy).reply()),
+      connections.map((connection) => connection.send('GET', '/main/bus/events?channel=a', undefined, greedy).reply()),
     )
     t.equal(replies.filter(({ status }) => status === 200).length, 17)
     t.equal((await ask('/main/bus/events?channel=a')).status, 200)
-    await leave(wires)
+    await leave(connections)
   }
   t.equal(await count('limit_streaming_connections'), 6)
 })
 
-test('what comes behind a stream or behind the last response is not kept', async (t) => {
+test('what comes behind a stream or behind the last response is not retained', async (t) => {
   const more = Buffer.alloc(8 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n')
   const [streams, refused] = [await open(4), await open(4)]
   for (const connection of streams) connection.send('GET', '/main/bus/events?channel=a', undefined, greedy).write(more)
@@ -123,7 +114,7 @@ test('what comes behind a stream or behind the last response is not kept', async
   await leave(streams)
 })
 
-test('the node has not ended', async (t) => {
-  t.equal(cli.process.exitCode, null)
-  await cli.kill()
+test('the node has not crashed', async (t) => {
+  t.equal(node.cli.process.exitCode, null)
+  await node.kill()
 })

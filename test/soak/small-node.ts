@@ -1,16 +1,21 @@
-import { fork } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
+// Drives a node with a small heap into each limit of `limit-attacks.ts`, beside one normal client.
 import { Agent, request } from 'node:https'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { SignJWT } from 'jose'
+import type { Test } from 'tap'
 import { sum } from '../../bench/plan.js'
 import { Authority } from '../support/certificates.js'
 import { host } from '../support/free-port.js'
 import { until } from '../support/until.js'
+import {
+  type AttackedNode,
+  bytesInUse,
+  countsAfter,
+  order,
+  startAttackedNode,
+  startAttackers,
+} from './attacked-node.js'
 import { type LimitAttack, limitAttacks, type SecureTarget } from './limit-attacks.js'
-import { AttackedNode, bytesInUse, countsAfter, order, program } from './soak.js'
 
 export interface SmallPlan {
   /** Scales the attacks and the limits, up to 1. */
@@ -64,7 +69,12 @@ const sampleDuring = async ({ port, ca }: SecureTarget, attack: () => Promise<vo
   }
 }
 
-const drive = async (node: AttackedNode, target: SecureTarget, seconds: number): Promise<Map<string, Sample[]>> => {
+const drive = async (
+  t: Test,
+  node: AttackedNode,
+  target: SecureTarget,
+  seconds: number,
+): Promise<Map<string, Sample[]>> => {
   const before = bytesInUse(await node.inspector.memory())
   const isFree = async (): Promise<boolean> => {
     const { counters, gauges } = await node.status()
@@ -73,63 +83,46 @@ const drive = async (node: AttackedNode, target: SecureTarget, seconds: number):
     return bytesInUse(await node.inspector.memory()) <= before + keptBytesMax
   }
   const results = new Map<string, Sample[]>()
-  const attackers = fork(program('./attackers'))
-  try {
-    for (const name of Object.keys(limitAttacks) as LimitAttack[]) {
-      const { counters: names, connections } = limitAttacks[name]
-      const countDefences = async (): Promise<number> => {
-        const { counters } = await node.status()
-        return sum(names.map((counter) => counters[counter] ?? 0))
-      }
-      const earlier = await countDefences()
-      const samples = await sampleDuring(target, async () => {
-        order(attackers, { type: 'limit', name, target })
-        const hasBegun = async (): Promise<boolean> =>
-          names.length > 0
-            ? (await countDefences()) > earlier
-            : Number((await node.status()).counters.http_connections) >= connections * target.scale
-        await until(`${name}: counted by ${names.join(' or ') || 'nothing'}`, hasBegun)
-        await pause(seconds * 1000)
-      })
-      results.set(name, samples)
-      await countsAfter(attackers, 'stop')
-      await until(`${name}: the memory returns`, isFree)
+  const attackers = startAttackers(t)
+  for (const name of Object.keys(limitAttacks) as LimitAttack[]) {
+    const { counters: names, connections } = limitAttacks[name]
+    const countDefences = async (): Promise<number> => {
+      const { counters } = await node.status()
+      return sum(names.map((counter) => counters[counter] ?? 0))
     }
-    return results
-  } finally {
-    attackers.kill('SIGKILL')
+    const earlier = await countDefences()
+    const samples = await sampleDuring(target, async () => {
+      order(attackers, { type: 'limit', name, target })
+      const hasBegun = async (): Promise<boolean> =>
+        names.length > 0
+          ? (await countDefences()) > earlier
+          : Number((await node.status()).counters.http_connections) >= connections * target.scale
+      await until(`${name}: counted by ${names.join(' or ') || 'nothing'}`, hasBegun)
+      await sleep(seconds * 1000)
+    })
+    results.set(name, samples)
+    await countsAfter(attackers, 'stop')
+    await until(`${name}: the memory returns`, isFree)
   }
+  return results
 }
 
 /**
  * Drives a node with TLS, tokens and a heap of 192 MiB into one limit after the other. Returns the requests of a normal
  * client by attack. Rejects if the node does not count the limit by name, or if its memory does not return.
  */
-export const soakSmallNode = async ({ scale, seconds, flags }: SmallPlan): Promise<Map<string, Sample[]>> => {
-  const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
-  let node: AttackedNode | undefined
-  try {
-    const authority = new Authority(folder, 'ca')
-    const { cert, key } = authority.issue('node')
-    const all = [
-      '--tls-cert',
-      cert,
-      '--tls-key',
-      key,
-      '--auth',
-      'jwt',
-      '--max-connections-per-address',
-      `${2000 * scale}`,
-      ...flags,
-    ]
-    const limits = { core: { subscriptionsMax: 80_000 * scale }, http: { excessMax: Math.ceil(256 * scale) } }
-    node = await AttackedNode.launch(
-      { flags: all, limits },
-      { NODE_OPTIONS: '--max-old-space-size=192', CARILLON_JWT_SECRET: secret },
-    )
-    return await drive(node, { port: node.port, ca: authority.pem, token: await tokenOf('greedy'), scale }, seconds)
-  } finally {
-    await node?.kill()
-    rmSync(folder, { recursive: true })
-  }
+export const attackSmallNode = async (
+  t: Test,
+  { scale, seconds, flags }: SmallPlan,
+): Promise<Map<string, Sample[]>> => {
+  const authority = new Authority(t.testdir(), 'ca')
+  const { cert, key } = authority.issue('node')
+  const access = ['--tls-cert', cert, '--tls-key', key, '--auth', 'jwt']
+  const node = await startAttackedNode(t, {
+    flags: [...access, '--max-connections-per-address', `${2000 * scale}`, ...flags],
+    limits: { core: { subscriptionsMax: 80_000 * scale }, http: { excessMax: Math.ceil(256 * scale) } },
+    env: { NODE_OPTIONS: '--max-old-space-size=192', CARILLON_JWT_SECRET: secret },
+  })
+  const target = { port: node.process.port, ca: authority.pem, token: await tokenOf('greedy'), scale }
+  return await drive(t, node, target, seconds)
 }

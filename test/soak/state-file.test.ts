@@ -1,13 +1,17 @@
-// 100,000 last values and 10,000 bans through 20 stops of all nodes, half of them by SIGKILL.
+// 100,000 last values and 10,000 bans through stops of all nodes, half of them by SIGKILL.
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
+import { Prng } from '../../src/verify/prng.js'
 import { TestProcesses } from '../support/node-processes.js'
+import { expectStatus } from '../support/request.js'
 import { scratchFolder } from '../support/scratch-folder.js'
+import { seed } from '../support/seed.js'
 import { until } from '../support/until.js'
+import { isLong } from './form.js'
 
-const stops = Number(process.env['CARILLON_SOAK_STOPS'] ?? 20)
+const stops = isLong ? 20 : 2
 const [valueCount, banCount] = [100_000, 10_000]
 const token = 'an-api-key-for-the-tests'
 const secrets = { CARILLON_API_KEY: token, CARILLON_JWT_SECRET: 'k'.repeat(32) }
@@ -24,8 +28,9 @@ const inGroups = async (count: number, size: number, run: (n: number) => Promise
 }
 
 test('values and bans survive every stop', async (t) => {
+  const random = new Prng(`${seed}`)
   const folder = scratchFolder()
-  const programs = [0, 1, 2].map(() => 'test/soak/saving-node.ts')
+  const programs = [0, 1, 2].map(() => 'test/soak/timed-node.ts')
   const cluster = await TestProcesses.launch(3, flags, programs, secrets, (name) => [
     '--state-file',
     join(folder, name),
@@ -53,9 +58,11 @@ test('values and bans survive every stop', async (t) => {
     await until('all nodes have saved the ban', isSaved)
     // The nodes are busy with further saves when they are killed.
     const noise = inGroups(1000, 1000, (n) => bus.publish(`sensor:${n}`, { n, version: versions[n] })).catch(() => {})
-    await sleep(Math.random() * 1000)
+    await sleep(random.between(0, 1000))
     for (const kind of ['save', 'restore'] as const) {
-      const said = cluster.nodes.flatMap(({ said }) => [...said.matchAll(new RegExp(`^longest ${kind} (.*)$`, 'gm'))])
+      const said = cluster.nodes.flatMap(({ said }) => [
+        ...said.matchAll(new RegExp(`^longest ${kind} ([0-9.]+)`, 'gm')),
+      ])
       longest[kind].push(Math.max(...said.map(([, ms]) => Number(ms))))
     }
     await Promise.all([...cluster.nodes.map((node) => (isKill ? node.kill() : node.stop())), bus.close(), noise])
@@ -68,7 +75,8 @@ test('values and bans survive every stop', async (t) => {
     const { messages, gap } = await bus.history({ patterns: ['sensor:*'] }, { from: 'last' })
     const wrong = messages.filter(({ message }) => message['version'] !== versions[Number(message['n'])])
     t.strictSame([gap, messages.length, wrong.length], [undefined, valueCount, 0], `values after stop ${stop}`)
-    const listed = await fetch(`${url}/revocations?limit=1`, { headers: { authorization: `Bearer ${token}` } })
+    const headers = { authorization: `Bearer ${token}` }
+    const listed = await expectStatus(fetch(`${url}/revocations?limit=1`, { headers }))
     t.equal(JSON.parse(await listed.text()).total, 2 * (banCount + stop), 'a ban and a revocation for each user')
   }
   await bus.close()

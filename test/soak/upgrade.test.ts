@@ -10,7 +10,7 @@ import tap, { type Test, test } from 'tap'
 import { type Protocols, protocols } from '../../src/backend/wire/versions.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { carillon, fromRoot, root } from '../support/paths.js'
-import { ask, hangUp } from '../support/request.js'
+import { ask, expectStatus, hangUp } from '../support/request.js'
 import { check, roll } from '../support/rolling-restart.js'
 import { until } from '../support/until.js'
 
@@ -62,14 +62,15 @@ const launch = async (t: Test, program: string): Promise<TestProcesses> => {
 const publishAt = ({ url }: TestProcess) => ask(url, 'POST', '/main/bus/publish', { channel: 'first', message: {} })
 
 const readAt = async ({ url }: TestProcess): Promise<readonly unknown[]> => {
-  const { text } = await ask(url, 'POST', '/main/bus/poll', { channels: ['first'], cursor: 'earliest', timeout: 1 })
+  const request = { channels: ['first'], cursor: 'earliest', timeout: 1 }
+  const { text } = await expectStatus(ask(url, 'POST', '/main/bus/poll', request))
   return JSON.parse(text).messages
 }
 
 const upgradeAndReturn = async (t: Test): Promise<void> => {
   const cluster = await launch(t, earlier)
   const [first] = cluster.nodes as [TestProcess]
-  await publishAt(first)
+  await expectStatus(publishAt(first))
   const history = await readAt(first)
   t.equal(history.length, 1)
   for (const program of [carillon, earlier]) {
@@ -89,7 +90,7 @@ const refuse = async (t: Test, ofCluster: string, ofStranger: string): Promise<v
   const replicas = new Set<number>()
   const publishAtBoth = async (): Promise<boolean> => {
     statuses.add((await publishAt(stranger)).status)
-    replicas.add(JSON.parse((await publishAt(member)).text).replicas)
+    replicas.add(JSON.parse((await expectStatus(publishAt(member))).text).replicas)
     const self = (await stranger.status())?.members.find(({ self }) => self)
     return (self?.uptime_seconds ?? 0) > refusedSeconds
   }

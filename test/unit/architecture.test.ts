@@ -30,10 +30,13 @@ const sources = ['src', 'bin', 'bench'].flatMap((folder) =>
 
 const frontEnds = new Set(sources.flatMap(({ file }) => /^src\/protocols\/[^/]+\//.exec(file) ?? []))
 
-/** A place may import itself and the places of later rows. Places of one row do not import each other. */
+/**
+ * A place may import itself and the places of later rows. Places of one row do not import each other. No place may
+ * import a file that has no layer, such as one in `test/`.
+ */
 const layers = [
   ['bench/compare/'],
-  ['bin/', 'test/support/'],
+  ['bin/'],
   ['bench/'],
   ['src/cli/'],
   ['src/verify/'],

@@ -1,3 +1,4 @@
+// A network for `verify` whose faults are rules of the kernel's packet filter.
 import { execFileSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import type { Cut, CutKind, FaultyNetwork } from '../../../src/verify/fault-network.js'

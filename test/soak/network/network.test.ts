@@ -1,3 +1,4 @@
+// Runs `verify` on nodes in network namespaces, whose packets the kernel drops or rejects.
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -10,12 +11,13 @@ import { compare } from '../../support/compare.js'
 import { carillon as program } from '../../support/paths.js'
 import { seed } from '../../support/seed.js'
 import { foundIn } from '../../unit/verify/story.js'
+import { chooseCases, chooseMinutes } from '../form.js'
 import type { NetworkRun } from './run.js'
 
-/** The length of each run, without start and final reads. */
-const seconds = Number(process.env['CARILLON_NETWORK_SECONDS'] ?? 45)
+/** The length of each run, without start and final reads. It is halved, so that three fit the timeout of this file. */
+const seconds = (60 * chooseMinutes(1.5)) / 2
 
-/** Users other than root get the rights that this needs within a user namespace, where the system allows that. */
+/** Users other than root get the permissions that this needs within a user namespace, where the system allows that. */
 const isolate = ['unshare', ...(process.getuid?.() === 0 ? [] : ['--map-root-user']), '--net', '--mount']
 
 for (const name of ['iproute2', 'nftables']) requirePackage(name)
@@ -35,8 +37,8 @@ const runs = [
   { nodes: 5, losesPower: true, clockMinutes: 2 },
 ]
 
-for (const each of runs) {
-  test(`${each.nodes} members, ${each.quorum ?? 1} in a view, with cut links, kills, pauses and moving clocks (seed ${seed})`, async (t) => {
+for (const each of chooseCases(runs)) {
+  test(`${each.nodes} members with a quorum of ${each.quorum ?? 1} survive all faults`, async (t) => {
     const dir = t.testdir()
     const verdict = await verdictOf({
       ...each,

@@ -1,5 +1,6 @@
 // Measures heap usage, to calibrate the memory estimates in `src/core/channels/usage.ts`.
 import { randomUUID } from 'node:crypto'
+import { test } from 'tap'
 import { formatTable } from '../../src/cli/terminal.js'
 import { accountCost } from '../../src/core/channels/dedup-quota.js'
 import { costs } from '../../src/core/channels/usage.js'
@@ -9,6 +10,8 @@ import { MeshLog } from '../../src/core/mesh/mesh-log.js'
 import { coreDefaults } from '../../src/core/options.js'
 import type { Input, Poll } from '../../src/core/step.js'
 import { createDedupKey } from '../../src/protocols/publishing.js'
+import { compare } from '../support/compare.js'
+import { heapUsed } from '../support/fuzz.js'
 
 const count = 50_000
 const large = 2 ** 40
@@ -42,10 +45,9 @@ const measureHeap = (make: (i: number) => Input, retentionCount = large): number
     for (let i = from; i < to; i++) engine.step(make(i), now)
   }
   const used = (): number => {
-    globalThis.gc?.()
-    globalThis.gc?.()
-    const { heapUsed, arrayBuffers } = process.memoryUsage()
-    return heapUsed + (retentionCount === large ? 0 : arrayBuffers)
+    // Buffers are freed only by the second collection.
+    heapUsed()
+    return heapUsed() + (retentionCount === large ? 0 : process.memoryUsage().arrayBuffers)
   }
   fill(0, 100)
   const before = used()
@@ -57,19 +59,23 @@ const measureHeap = (make: (i: number) => Input, retentionCount = large): number
   return Math.round(bytes)
 }
 
-const message = measureHeap(() => publish('a'))
-const subscriber = measureHeap(() => poll(['a']))
-const rows = [
-  ['channel', measureHeap((i) => publish(`c${i}`)), costs.channel],
-  ['message, on one node', message, costs.message],
-  ['key, with its memory outside the heap', measureHeap(() => withDedupKey('', 1), 1), costs.key],
-  ['producer, likewise', measureHeap(() => withDedupKey(''), 1), costs.key],
-  [
-    'producer with a user of its own, likewise',
-    measureHeap(() => withDedupKey(randomUUID()), 1),
-    costs.key * (1 + accountCost),
-  ],
-  ['subscriber, without its connection', subscriber, costs.subscriber],
-  ['subscription', Math.round((measureHeap(() => poll([...hundred])) - subscriber) / 99), costs.subscription],
-] as const
-console.log(formatTable(['bytes', 'measured', 'counted'], rows).join('\n'))
+test('each kind of object takes a measurable amount of memory', (t) => {
+  const message = measureHeap(() => publish('a'))
+  const subscriber = measureHeap(() => poll(['a']))
+  const rows = [
+    ['channel', measureHeap((i) => publish(`c${i}`)), costs.channel],
+    ['message, on one node', message, costs.message],
+    ['key, with its memory outside the heap', measureHeap(() => withDedupKey('', 1), 1), costs.key],
+    ['producer, likewise', measureHeap(() => withDedupKey(''), 1), costs.key],
+    [
+      'producer with a user of its own, likewise',
+      measureHeap(() => withDedupKey(randomUUID()), 1),
+      costs.key * (1 + accountCost),
+    ],
+    ['subscriber, without its connection', subscriber, costs.subscriber],
+    ['subscription', Math.round((measureHeap(() => poll([...hundred])) - subscriber) / 99), costs.subscription],
+  ] as const
+  t.comment(formatTable(['bytes', 'measured', 'counted'], rows).join('\n'))
+  for (const [name, bytes] of rows) compare(t, bytes, '>', 0, name)
+  t.end()
+})

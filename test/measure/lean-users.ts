@@ -1,11 +1,14 @@
-// A process with thousands of users, each with a token and a WebSocket. They imitate the frames of the client library in
-// less CPU time, and stand for clients that we do not control: their timeouts are fixed, and they ignore `Retry-After`.
+// A process with thousands of users, each with a token and a WebSocket. They imitate the frames of the client library
+// in less CPU time, and stand for clients that we do not control: their timeouts are fixed, and they ignore
+// `Retry-After`.
 import { connect, type Socket } from 'node:net'
 import { sign } from '../../src/auth/jwt.js'
+import { Prng } from '../../src/verify/prng.js'
 import { host } from '../support/free-port.js'
 import { frame } from '../support/raw-socket.js'
+import { seed } from '../support/seed.js'
 
-/** The first message to the process. It answers each further one with its `Tally`. */
+/** The first message to the process. It replies to each further one with its `Tally`. */
 export interface UsersPlan {
   readonly first: number
   readonly count: number
@@ -37,6 +40,7 @@ class LeanUser {
   #next = 0
   #failures = 0
   readonly #token: string
+  readonly #random: Prng
 
   constructor(
     private readonly id: number,
@@ -45,6 +49,7 @@ class LeanUser {
   ) {
     const token = sign({ sub: `${id}`, subscribe: [`user.${id}`], exp: 4e9 }, Buffer.from(plan.secret), {})
     this.#token = Buffer.from(token).toString('base64url')
+    this.#random = new Prng(`${seed} user ${id}`)
     this.#connect(id)
   }
 
@@ -131,8 +136,8 @@ class LeanUser {
     this.dueMs = Number.POSITIVE_INFINITY
     // As in the library, the back-off grows only when all nodes have failed.
     const rounds = ++this.#failures % length === 0 ? this.#failures / length - 1 : 0
-    const backoffMs = Math.random() * Math.min(10_000, 250 * 2 ** rounds)
-    setTimeout(() => this.#connect(Math.floor(Math.random() * length)), backoffMs)
+    const backoffMs = this.#random.between(0, Math.min(10_000, 250 * 2 ** rounds))
+    setTimeout(() => this.#connect(this.#random.below(length)), backoffMs)
   }
 }
 

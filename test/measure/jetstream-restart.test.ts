@@ -15,7 +15,7 @@ const load = { count: 100, pauseMs: 50 }
 const publishBatch = (client: Client): Promise<unknown> =>
   Promise.all(Array.from({ length: load.count }, (_, n) => client.publish(`busy:${n}`, { text: 'x'.repeat(50) })))
 
-test('a rolling restart with a million recent messages makes no client wait for a node that loads them', async (t) => {
+test('a restarted node reads a million recent messages before it is ready, and loses none', async (t) => {
   const jetstream = urlsOf(await startNats(t))
   const createNode = async (name: string): Promise<TestProcess> => {
     const port = await freePort()

@@ -1,27 +1,27 @@
-// TCP proxies that make one node far away, or put it behind a narrow line. They run in a worker thread, because tap's
+// TCP proxies that make one node far away, or put it behind a slow link. They run in a worker thread, because tap's
 // async hooks would make them the bottleneck.
 import { once } from 'node:events'
 import { connect, createServer, type Socket } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { host } from '../support/free-port.js'
 
-/** The `workerData` of the thread. It posts a message when it listens, and answers each message with its byte count. */
-export interface LinePlan {
+/** The `workerData` of the thread. It posts a message when it listens, and replies to each with its byte count. */
+export interface LinkPlan {
   /** The port of each proxy, and the port that it leads to. */
   readonly ports: readonly (readonly [from: number, to: number])[]
   readonly roundTripMs: number
   readonly bytesPerSecond: number
 }
 
-const { ports, roundTripMs, bytesPerSecond } = workerData as LinePlan
+const { ports, roundTripMs, bytesPerSecond } = workerData as LinkPlan
 /** Connections that are opened before the first message are near and fast: those between the healthy members. */
 let isSlow = false
 let carried = 0
-/** A narrow line carries packets of this size. */
+/** A slow link carries packets of this size. */
 const packetBytes = Math.min(2 ** 16, Math.ceil(bytesPerSecond / 100))
-/** The line reads no more while this much time's worth of bytes waits in it, so that the sender feels back-pressure. */
+/** The link reads no more while this much time's worth of bytes waits in it, so that the sender feels back-pressure. */
 const bufferMs = 500
-/** All connections share the line. */
+/** All connections share the link. */
 let freeAtMs = 0
 
 const carry = (from: Socket, to: Socket): void => {

@@ -1,11 +1,11 @@
 // A deployment as the guides advise it: three members with a majority, an observer, nginx, and tokens that expire. It
 // takes 10,000 messages a second from the client library. After four fifths of the run, a member is killed, and all
-// nodes are restarted in turn. `CARILLON_SOAK_MINUTES=60` runs the long form. The test needs almost one core.
+// nodes are restarted in turn. The run needs almost one core.
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
-import { type Test, test } from 'tap'
+import type { Test } from 'tap'
 import { median } from '../../bench/histogram.js'
 import { heapOption } from '../../src/runtime/supervised-process.js'
 import { Site } from '../interop/tryton/site.js'
@@ -14,14 +14,15 @@ import { freePort, host } from '../support/free-port.js'
 import { TestProcess, TestProcesses } from '../support/node-processes.js'
 import { readText } from '../support/paths.js'
 import { until } from '../support/until.js'
+import { chooseMinutes } from './form.js'
 import type { SteadyPlan, SteadyResult } from './steady-clients.js'
 
-const durationMs = 60_000 * Number(process.env['CARILLON_SOAK_MINUTES'] ?? 5)
+const durationMs = 60_000 * chooseMinutes(3)
 const fifthMs = durationMs / 5
 /** The memory is full well before the second fifth, which is compared with the fourth. */
 const retentionSeconds = Math.min(60, Math.round(fifthMs / 1500))
 /**
- * Few subscribers and large batches need the least processor time. Behind a round robin, a publisher's batch waits
+ * Few subscribers and large batches need the least CPU time. Behind a round robin, a publisher's batch waits
  * until the one before it is replicated, so a single publisher would fall behind on a busy machine.
  */
 const load = { subscribers: 100, publishers: 5, tickMs: 200, tokenSeconds: 20 }
@@ -61,7 +62,7 @@ const startProxy = (t: Test, urls: readonly string[]): Promise<string> => {
   return Site.bare(t).nginx(urls, '', configuration)
 }
 
-/** A node that does not answer has no figures. */
+/** A node that does not respond has no figures. */
 const measure = async (node: TestProcess) => {
   const status = await node.status()
   const mib = status && Math.round((status.gauges['resident_bytes'] ?? 0) / 2 ** 20)
@@ -69,7 +70,7 @@ const measure = async (node: TestProcess) => {
 }
 
 const checkLimits = async (t: Test, node: TestProcess): Promise<void> => {
-  const { counters } = await until(`${node.name} answers`, () => node.status())
+  const { counters } = await until(`${node.name} responds`, () => node.status())
   // A request that has overtaken a failed one is sent back to keep the order, and the library repeats both.
   const { limit_publish_queue: sentBack, ...others } = counters
   if (sentBack) t.comment(`${node.name} has made a publisher repeat ${sentBack} requests`)
@@ -77,7 +78,7 @@ const checkLimits = async (t: Test, node: TestProcess): Promise<void> => {
   t.strictSame(reached, [], `${node.name} has reached no limit`)
 }
 
-test('a deployment loses, repeats and refuses nothing, and its memory is flat', async (t) => {
+export const loadDeployment = async (t: Test): Promise<void> => {
   const nodes = await startNodes(t)
   const [observer, oldest] = nodes
   const urls = nodes.map(({ url }) => url)
@@ -143,4 +144,4 @@ test('a deployment loses, repeats and refuses nothing, and its memory is flat', 
     await checkLimits(t, node)
     compare(t, Number(late[i]), '<=', 1.2 * Number(early[i]), `${node.name} went from ${early[i]} to ${late[i]} MiB`)
   }
-})
+}

@@ -1,5 +1,5 @@
-// nginx with the limits and the site of docs/operations/load-balancing.md, and with the two workers that it has on a
-// small machine.
+// Measures how long 10,000 users take to connect through nginx, and to return after a restart of a node. nginx has the
+// limits and the site of docs/operations/load-balancing.md, and the two workers that it has on a small machine.
 import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { eventSource, type PlainClient } from '../interop/proxies/plain-clients.js'
@@ -29,16 +29,20 @@ test('the documented nginx holds 10,000 users, also through a restart of a node'
     until(`${clients.length} users have "${n}"`, () => clients.every(({ seen }) => seen.includes(n)))
 
   await bus.publish('news', { n: 'first' })
+  const connectMs = performance.now()
   while (clients.length < users) {
     clients.push(...Array.from({ length: wave }, () => eventSource(url, 'news', 'earliest')))
     await untilAllHave('first')
   }
+  t.comment(`all were connected after ${Math.round(performance.now() - connectMs)} ms`)
   t.notMatch(site.said, /worker_connections|open files/, 'nginx has reached no limit')
+  const restartMs = performance.now()
   await cluster.nodes[0]?.stop()
   cluster.nodes[0]?.start()
   await cluster.joined()
   await bus.publish('news', { n: 'last' })
   await untilAllHave('last')
+  t.comment(`all had a new message ${Math.round(performance.now() - restartMs)} ms after the restart began`)
   t.equal(clients.filter(({ seen }) => seen.join() === 'first,last').length, users, 'each message once')
   t.strictSame(clients.flatMap(({ errors }) => errors).slice(0, 3), [])
 })

@@ -3,11 +3,11 @@ import { spawn } from 'node:child_process'
 import { existsSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
-import { findCommands, guideValues, runShell } from '../interop/kubernetes/chart.js'
-import { freePort, host } from '../support/free-port.js'
-import { fromRoot } from '../support/paths.js'
-import { scratchFolder } from '../support/scratch-folder.js'
-import { until } from '../support/until.js'
+import { findCommands, guideValues, runShell } from '../../interop/kubernetes/chart.js'
+import { freePort, host } from '../../support/free-port.js'
+import { fromRoot } from '../../support/paths.js'
+import { scratchFolder } from '../../support/scratch-folder.js'
+import { until } from '../../support/until.js'
 
 test('the chart installs and upgrades under the Pod Security level restricted', async (t) => {
   const home = scratchFolder()

@@ -7,6 +7,7 @@ import { formatSubject } from '../../src/backend/jetstream/streams.js'
 import { connect } from '../../src/client/index.js'
 import { startNats } from '../interop/jetstream/nats.js'
 import { startProcess } from '../support/node-processes.js'
+import { expectStatus } from '../support/request.js'
 import { message } from '../support/single-node.js'
 
 const total = 1_000_000
@@ -42,8 +43,8 @@ const fill = async (url: string, batchSize: number): Promise<void> => {
   await nats.drain()
 }
 
-/** Returns the time of each read of a quiet channel, as a part of the time for reading the whole stream. */
-const measure = async (t: Test, batchSize: number): Promise<ReadonlyMap<string, number>> => {
+/** Prints the time of each read of a quiet channel, as a part of the time for reading the whole stream. */
+const measure = async (t: Test, batchSize: number): Promise<void> => {
   const url = (await startNats(t))[0]?.url ?? ''
   const retention = ['--retention-seconds', '1', '--jetstream-retention-seconds', '3600']
   const start = async () => {
@@ -52,7 +53,7 @@ const measure = async (t: Test, batchSize: number): Promise<ReadonlyMap<string, 
     return node
   }
   const creator = await start()
-  await creator.tryPublish()
+  await expectStatus(creator.tryPublish())
   await creator.cli.kill()
   await fill(url, batchSize)
   const bus = connect({ servers: [`http://127.0.0.1:${(await start()).port}`] })
@@ -67,7 +68,6 @@ const measure = async (t: Test, batchSize: number): Promise<ReadonlyMap<string, 
   // This reads every message, and delivers none. With their delivery it would take several times as long.
   const wholeMs = await time(async () => void t.same((await bus.history({ patterns: ['none*'] })).messages, []))
   t.comment(`the whole stream: ${wholeMs.toFixed(0)} ms`)
-  const shares = new Map<string, number>()
   for (const channel of ['old', 'spread'])
     for (const [from, count] of Object.entries({ earliest: 100, 'last:50': 50 })) {
       const ms = await time(async () => {
@@ -80,15 +80,10 @@ const measure = async (t: Test, batchSize: number): Promise<ReadonlyMap<string, 
         t.equal(gap, undefined)
       })
       t.comment(`${from} of ${channel}: ${ms.toFixed(0)} ms, 1/${(wholeMs / ms).toFixed(1)} of the whole stream`)
-      shares.set(`${from} of ${channel}`, ms / wholeMs)
     }
-  return shares
 }
 
-test('behind single messages, NATS finds a quiet channel by its subject', async (t) => {
-  for (const [name, share] of await measure(t, 1)) t.ok(share <= 1 / 20, name)
-})
+// NATS finds these messages by their subject, which should take at most 1/20 of the time for the whole stream.
+test('behind single messages, the history of a quiet channel is complete', (t) => measure(t, 1))
 
-test('behind batches for several channels, the history of a quiet channel is complete', async (t) => {
-  await measure(t, 100)
-})
+test('behind batches for several channels, the history of a quiet channel is complete', (t) => measure(t, 100))

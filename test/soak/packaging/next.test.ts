@@ -4,13 +4,13 @@ import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { type Test, test } from 'tap'
-import { launch, View } from '../interop/browser/view.js'
-import { requireFile } from '../interop/debian.js'
-import { blockWith } from '../interop/docs/markdown.js'
-import { emptyFolder } from '../interop/packaging/installed.js'
-import { freePort } from '../support/free-port.js'
-import { fromRoot } from '../support/paths.js'
-import { until } from '../support/until.js'
+import { launch, View } from '../../interop/browser/view.js'
+import { requireFile } from '../../interop/debian.js'
+import { blockWith } from '../../interop/docs/markdown.js'
+import { emptyFolder } from '../../interop/packaging/installed.js'
+import { freePort } from '../../support/free-port.js'
+import { fromRoot } from '../../support/paths.js'
+import { until } from '../../support/until.js'
 
 const recipe = (text: string): string => blockWith('docs/integrations/frameworks.md', text)
 

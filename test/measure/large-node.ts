@@ -1,10 +1,10 @@
-// A program that fills one node with 50,000 users and a million channels, asks an operator's questions, and prints the
-// answers with the longest turn of the event loop. The users' sockets are in memory, for lack of file descriptors.
+// A program that fills one node with 50,000 users and a million channels, sends an operator's queries, and prints the
+// responses with the longest turn of the event loop. The users' sockets are in memory, for lack of file descriptors.
 import type { Socket } from 'node:net'
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { Duplex } from 'node:stream'
 import { signToken } from '../../src/index.js'
-import { askAnew } from '../support/request.js'
+import { askAnew, expectStatus } from '../support/request.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
@@ -21,7 +21,7 @@ const admin = await signToken({ sub: 'ops', admin: true, publish: '*' }, jwtSecr
 
 for (let first = 0; first < channels; first += batchSize) {
   const messages = Array.from({ length: batchSize }, (_, i) => ({ channel: `user:${first + i}`, message: {} }))
-  await askAnew(node.http.port, '/main/bus/publish', { messages }, admin)
+  await expectStatus(askAnew(node.http.port, '/main/bus/publish', { messages }, admin))
 }
 for (let user = 0; user < users; user++) {
   const token = await signToken({ sub: `${user}`, subscribe: '*' }, jwtSecret)
@@ -36,13 +36,13 @@ const measure = async (name: string, ask: () => Promise<unknown>): Promise<void>
   const delays = monitorEventLoopDelay({ resolution: 1 })
   const startMs = performance.now()
   delays.enable()
-  const answer = await ask()
+  const response = await ask()
   delays.disable()
   const [ms, longestMs] = [performance.now() - startMs, delays.max / 1e6].map(Math.round)
-  process.stdout.write(`${JSON.stringify({ name, ms, longestMs, answer })}\n`)
+  process.stdout.write(`${JSON.stringify({ name, ms, longestMs, response })}\n`)
 }
-await measure('no question', () => new Promise((resolve) => setTimeout(resolve, 5000)))
+await measure('no query', () => new Promise((resolve) => setTimeout(resolve, 5000)))
 const headers = { authorization: `Bearer ${admin}` }
 for (const path of ['/clients?limit=1', '/top?limit=1', '/top?channel=user:999999'])
-  await measure(path, async () => (await fetch(node.url + path, { headers })).json())
+  await measure(path, async () => (await expectStatus(fetch(node.url + path, { headers }))).json())
 process.exit(0)

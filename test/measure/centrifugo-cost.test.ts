@@ -7,12 +7,11 @@ import { WebSocket } from 'ws'
 import { median } from '../../bench/histogram.js'
 import { connect } from '../../src/client/index.js'
 import { signToken } from '../../src/index.js'
+import { Inspector, inspectOption } from '../soak/inspector.js'
 import { endpointOf } from '../support/centrifugo.js'
-import { Cli } from '../support/cli.js'
 import { compare } from '../support/compare.js'
-import { freePort, host } from '../support/free-port.js'
+import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { until } from '../support/until.js'
-import { Inspector } from './inspector.js'
 
 const [clients, broadcasts, rounds] = [1000, 100, 5]
 const [jwtSecret, apiKey] = ['k'.repeat(32), 'a'.repeat(32)]
@@ -58,14 +57,12 @@ const readCpuNs = (pid: number): number =>
   )
 
 const startKind = async (t: Test, open: (typeof kinds)[keyof typeof kinds]) => {
-  const address = `${host}:${await freePort()}`
-  const url = `http://${address}`
-  const env = { CARILLON_JWT_SECRET: jwtSecret, CARILLON_API_KEY: apiKey, NODE_OPTIONS: `--inspect=${host}:0` }
-  const flags = ['--listen', address, '--peer-listen', `${host}:0`, '--auth', 'jwt', '--heartbeat-interval', '3000']
-  const node = new Cli(['start', '--tethered', ...flags], env, 'tethered')
-  t.teardown(() => node.kill())
-  const inspector = await Inspector.attach((await node.shows(/ws:\/\/\S+/, 'stderr'))[0])
-  t.teardown(() => inspector.close())
+  const env = { CARILLON_JWT_SECRET: jwtSecret, CARILLON_API_KEY: apiKey, NODE_OPTIONS: inspectOption }
+  const cluster = await TestProcesses.launch(1, ['--auth', 'jwt', '--heartbeat-interval', '3000'], [], env)
+  t.teardown(() => cluster.stop())
+  const [node] = cluster.nodes as [TestProcess]
+  const { url } = node
+  const inspector = await Inspector.attach(t, node)
   const bus = connect({ servers: [url], token: apiKey })
   t.teardown(() => bus.close())
   await bus.publish('other', {})
@@ -106,7 +103,7 @@ const startKind = async (t: Test, open: (typeof kinds)[keyof typeof kinds]) => {
   return { bytes: perConnection('heapUsed') + perConnection('external'), rss: perConnection('rss'), broadcast }
 }
 
-test('a Centrifugo client costs little more than a native one', async (t) => {
+test('a Centrifugo client needs little more memory than a native one', async (t) => {
   const native = await startKind(t, kinds.native)
   for (const name of ['json', 'protobuf'] as const) {
     const other = await startKind(t, kinds[name])

@@ -1,4 +1,5 @@
-// A large site with default options: the budgets that restrain a hostile user must refuse none of its ordinary users.
+// Measures the memory of a large site with default options. The budgets that restrain a hostile user must refuse none
+// of its ordinary users.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { signToken } from '../../src/auth/sign-token.js'
@@ -60,6 +61,7 @@ test('10,000 users with 20 subscriptions and 5 rooms each meet no refusal', asyn
   for (const node of cluster.nodes) {
     const { counters, gauges } = await until(`${node.name} reports its status`, () => node.status())
     const reached = Object.entries(counters).filter(([name, count]) => name.startsWith('limit_') && count > 0)
-    t.same(reached, [], `${node.name} has reached no limit, with ${(gauges['resident_bytes'] ?? 0) >> 20} MiB`)
+    t.comment(`${node.name}: ${Math.round((gauges['resident_bytes'] ?? 0) / 2 ** 20)} MiB resident`)
+    t.same(reached, [], `${node.name} has reached no limit`)
   }
 })
