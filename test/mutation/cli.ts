@@ -1,23 +1,23 @@
-// Mutation testing: plants random mistakes one at a time, and prints those that no test catches.
+// Mutation testing: plants random bugs one at a time, and prints those that no test catches.
 import { execFileSync } from 'node:child_process'
 import { hash, randomInt } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import { parseArgs } from 'node:util'
 import { fromRoot } from '../support/paths.js'
+import { type Bug, listBugs, plant } from './bugs.js'
 import { type Coverage, measureCoverage } from './coverage.js'
-import { listMistakes, type Mistake, plant } from './mistakes.js'
 import { Sandbox } from './sandbox.js'
 import { createTypeCheck } from './type-errors.js'
 
 const usage = `Usage: npm run mutate -- [options] [files or folders of src]
 
-  --seed TEXT     the same seed draws the same mistakes from the same sources (random)
-  --count N       the number of mistakes (60)
-  --since COMMIT  plant mistakes only in lines that were added or changed since this commit
+  --seed TEXT     the same seed draws the same bugs from the same sources (random)
+  --count N       the number of bugs (60)
+  --since COMMIT  plant bugs only in lines that were added or changed since this commit
   --tests PATH    use only these test files or folders; may be repeated (all but test/soak, and of test/interop
                   only those with NATS, Tryton and browsers)
-  --seconds N     start no further test for a mistake after this long, and count it as a survivor (120)
+  --seconds N     start no further test for a bug after this long, and count it as a survivor (120)
 `
 
 const { values, positionals } = parseArgs({
@@ -71,15 +71,15 @@ const measureAll = async (): Promise<Coverage[]> => {
     for (const test of queue) {
       const coverage = await measureCoverage(sandbox, test)
       if (coverage) all.push(coverage)
-      else say(`${test} is left out, because it fails without a mistake`)
+      else say(`${test} is left out, because it fails without a bug`)
     }
   }
   await Promise.all([work(), work()])
   return all
 }
 
-/** Returns the tests that run the line of a mistake. Those with a similar path and a short duration come first. */
-const chooseTests = (all: readonly Coverage[], { file, statementLine }: Mistake): Coverage[] => {
+/** Returns the tests that run the line of a bug. Those with a similar path and a short duration come first. */
+const chooseTests = (all: readonly Coverage[], { file, statementLine }: Bug): Coverage[] => {
   const line = sandbox.read(file).split('\n')[statementLine - 1]?.trim() ?? ''
   const words = file.split(/\W/)
   const cost = ({ test, ms }: Coverage): number =>
@@ -92,10 +92,10 @@ const chooseTests = (all: readonly Coverage[], { file, statementLine }: Mistake)
   return [...new Set([...inNode, ...inBrowser])].sort((a, b) => cost(a) - cost(b))
 }
 
-/** Runs these tests against a mistake, until one fails twice in a row. A single failure could be chance. */
-const hunt = async (mistake: Mistake, chosen: readonly Coverage[]): Promise<{ caughtBy?: string; tried: number }> => {
-  const [path, source] = [join(sandbox.root, mistake.file), sandbox.read(mistake.file)]
-  writeFileSync(path, plant(source, mistake))
+/** Runs these tests against a bug, until one fails twice in a row. A single failure could be chance. */
+const hunt = async (bug: Bug, chosen: readonly Coverage[]): Promise<{ caughtBy?: string; tried: number }> => {
+  const [path, source] = [join(sandbox.root, bug.file), sandbox.read(bug.file)]
+  writeFileSync(path, plant(source, bug))
   sandbox.build()
   writeFileSync(path, source)
   const endMs = performance.now() + 1000 * seconds
@@ -112,9 +112,9 @@ const hunt = async (mistake: Mistake, chosen: readonly Coverage[]): Promise<{ ca
 const checkServer = createTypeCheck(join(sandbox.root, 'tsconfig.json'))
 const checkPage = createTypeCheck(join(sandbox.root, 'src/admin/page/tsconfig.json'))
 
-const compiles = (mistake: Mistake): boolean => {
-  const check = isIn(['src/admin/page'], mistake.file) ? checkPage : checkServer
-  return check(new Map([[join(sandbox.root, mistake.file), plant(sandbox.read(mistake.file), mistake)]])).length === 0
+const compiles = (bug: Bug): boolean => {
+  const check = isIn(['src/admin/page'], bug.file) ? checkPage : checkServer
+  return check(new Map([[join(sandbox.root, bug.file), plant(sandbox.read(bug.file), bug)]])).length === 0
 }
 
 /** Returns the lines of `src` that differ from a commit, each as `file:line`. Moving a file changes no line. */
@@ -134,17 +134,17 @@ const changed = values.since === undefined ? undefined : listChangedLines(values
 say(`seed ${values.seed}; measuring the coverage of ${tests.length} test files`)
 const coverage = await measureAll()
 const drawn = sources
-  .flatMap((file) => listMistakes(file, sandbox.read(file)))
+  .flatMap((file) => listBugs(file, sandbox.read(file)))
   .filter(({ file, line }) => changed?.has(`${file}:${line}`) ?? true)
-  .map((mistake) => ({ mistake, lot: hash('sha1', values.seed + JSON.stringify(mistake)) }))
+  .map((bug) => ({ bug, lot: hash('sha1', values.seed + JSON.stringify(bug)) }))
   .sort((a, b) => (a.lot < b.lot ? -1 : 1))
 const tally = { caught: 0, planted: 0 }
-for (const { mistake } of drawn) {
+for (const { bug } of drawn) {
   if (tally.planted >= count) break
-  if (!compiles(mistake)) continue
-  const { file, line, kind, start, end, text } = mistake
-  const chosen = chooseTests(coverage, mistake)
-  const { caughtBy, tried } = await hunt(mistake, chosen)
+  if (!compiles(bug)) continue
+  const { file, line, kind, start, end, text } = bug
+  const chosen = chooseTests(coverage, bug)
+  const { caughtBy, tried } = await hunt(bug, chosen)
   tally.planted++
   if (caughtBy) {
     tally.caught++

@@ -18,7 +18,7 @@ export interface Coverage {
 
 const testMaxMs = 600_000
 
-/** Resolves with undefined if the test fails even without a mistake. */
+/** Resolves with undefined if the test fails even without a bug. */
 export const measureCoverage = async (sandbox: Sandbox, test: string): Promise<Coverage | undefined> => {
   const key = hash('sha1', test + sandbox.read(test))
   const kept = fromRoot('coverage/mutation', `${key}.json`)

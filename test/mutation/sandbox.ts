@@ -1,4 +1,4 @@
-// A temporary copy of the project in which mistakes are planted, so that an interrupted run never spoils the checkout.
+// A temporary copy of the project in which bugs are planted, so that an interrupted run never spoils the checkout.
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { cpSync, existsSync, mkdtempSync, readFileSync, realpathSync, rmSync, symlinkSync } from 'node:fs'

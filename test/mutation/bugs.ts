@@ -1,27 +1,27 @@
-// Lists the small mistakes that can be planted in a source file.
+// Lists the small bugs that can be planted in a source file.
 import ts from 'typescript'
 
 /** Replaces the characters from `start` to `end` of a file by `text`. */
-export interface Mistake {
+export interface Bug {
   readonly kind: 'condition removed' | 'condition turned' | 'limit dropped' | 'call left out'
   readonly file: string
   /** Counted from 1. */
   readonly line: number
-  /** The first line of the statement with the mistake. The tests that have run that line may catch it. */
+  /** The first line of the statement with the bug. The tests that have run that line may catch it. */
   readonly statementLine: number
   readonly start: number
   readonly end: number
   readonly text: string
 }
 
-export const listMistakes = (file: string, source: string): Mistake[] => {
+export const listBugs = (file: string, source: string): Bug[] => {
   const tree = ts.createSourceFile(file, source, ts.ScriptTarget.ES2023, true)
   const lineOf = (node: ts.Node): number => tree.getLineAndCharacterOfPosition(node.getStart()).line + 1
-  const mistakes: Mistake[] = []
+  const bugs: Bug[] = []
   const visit = (node: ts.Node): void => {
     for (const [kind, target, text] of listChanges(node)) {
       const statementLine = lineOf(ts.findAncestor(target, ts.isStatement) ?? target)
-      mistakes.push({
+      bugs.push({
         kind,
         file,
         line: lineOf(target),
@@ -34,13 +34,13 @@ export const listMistakes = (file: string, source: string): Mistake[] => {
     ts.forEachChild(node, visit)
   }
   visit(tree)
-  return mistakes
+  return bugs
 }
 
-export const plant = (source: string, { start, end, text }: Mistake): string =>
+export const plant = (source: string, { start, end, text }: Bug): string =>
   source.slice(0, start) + text + source.slice(end)
 
-function* listChanges(node: ts.Node): Generator<readonly [Mistake['kind'], ts.Node, string]> {
+function* listChanges(node: ts.Node): Generator<readonly [Bug['kind'], ts.Node, string]> {
   if (ts.isIfStatement(node)) {
     // Without its condition, an early exit is never taken, and any other branch always runs.
     yield ['condition removed', node.expression, leaves(node.thenStatement) ? 'Boolean(0)' : 'Boolean(1)']
