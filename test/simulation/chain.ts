@@ -27,7 +27,7 @@ interface Taken extends Given {
 /** What a chain needs to know of the run. */
 export interface RunFacts {
   readonly truth: Truth
-  /** Was the cluster split at this moment, or at any time after it? */
+  /** Was the cluster partitioned at this moment, or at any time after it? */
   readonly splitSince: (ms: number) => boolean
   /** The same, or all ready nodes have died since then. */
   readonly mayLose: (ms: number) => boolean
@@ -90,7 +90,7 @@ export class Chain {
   readonly #leftOut = new Set<NodeId>()
   /** Skipped, as they repeat a key: then the one that has it must come. */
   readonly #repeats: Attempt[] = []
-  /** Skipped behind a gap, because the node had evicted them. The other side of a split may still keep them. */
+  /** Skipped behind a gap, because the node had evicted them. The other side of a partition may still keep them. */
   readonly #evicted = new Set<Attempt>()
 
   constructor(
@@ -222,7 +222,7 @@ export class Chain {
       if (behind && !late && attempt.time < last.time) this.#fail('C3', `gets ${attempt} late, unmarked`)
     } else if (behind) this.#fail('C3', `is given ${attempt} after ${last}`)
     else if (late && !this.#facts.splitSince(this.#timeMs) && !this.#beginsInOldOrder)
-      this.#fail('C3', `is told that ${attempt} is late, without a split`)
+      this.#fail('C3', `is told that ${attempt} is late, without a partition`)
   }
 
   /** A subscriber without a cursor waits at the time of its observer. New members may have an earlier clock. */
@@ -236,7 +236,7 @@ export class Chain {
       for (let i = (this.#vector.get(origin) ?? 0) + 1; i <= seq; i++) {
         const cause = this.#facts.truth.at(origin, i)
         if (!cause || !this.#channels.has(cause.payload.channel) || this.seen.has(cause)) continue
-        // An observer may have come from the other side of a split, or all members have restarted.
+        // An observer may have come from the other side of a partition, or all members have restarted.
         if (attempt.isForwarded && this.#facts.mayLose(cause.sentMs)) continue
         if (i <= (this.#reported.get(origin) ?? 0) || this.#goneAtStart.has(cause)) continue
         if (!this.#excused(cause) && !this.#mayForget(origin, i) && !this.#isDropped(cause))
@@ -286,14 +286,14 @@ export class Chain {
     return !last || nowMs() - last.sentMs > 4 * retentionMs * 0.999 || isCrowdedOut(last)
   }
 
-  /** After a gap, a cursor without space for all origins leaves out those that the subscriber has heard of. */
+  /** After a gap, a cursor without space for all origins leaves out those that the subscriber was told of. */
   #mayLeaveOut(): boolean {
     return this.gaps > 0 && this.#facts.isCrowded() && this.#facts.splitSince(this.#basedMs)
   }
 
   /**
-   * One side of a split had to forget this origin early, because cursors have no space for so many restarts. The other
-   * side has kept it, so its messages may come again.
+   * One side of a partition had to forget this origin early, because cursors have no space for so many restarts. The
+   * other side has kept it, so its messages may come again.
    */
   #mayReturn(attempt: Attempt, origin: NodeId): boolean {
     return this.#leftOut.has(origin) || (this.#facts.splitSince(attempt.sentMs) && this.#facts.isCrowdedOut(attempt))
@@ -303,7 +303,7 @@ export class Chain {
     for (let seq = from + 1; seq <= to; seq++) {
       const attempt = this.#facts.truth.at(origin, seq)
       if (!attempt || !this.#channels.has(attempt.payload.channel) || fresh.has(attempt)) continue
-      // The id of a later message may name a forgotten origin, after the subscriber has heard of that gap.
+      // The id of a later message may name a forgotten origin, after the subscriber has received that gap.
       if (this.#gapMs > attempt.sentMs && this.#mayReturn(attempt, origin)) continue
       // The origin was forgotten before the subscriber began. An observer that is behind still names it.
       if (from === 0 && this.#basedMs - attempt.sentMs > 4 * this.#facts.retentionMs) continue
@@ -384,7 +384,7 @@ export class Chain {
     }
   }
 
-  /** Both sides of a split may accept one key. A subscriber that got one message may skip the other. */
+  /** Both sides of a partition may accept one key. A subscriber that got one message may skip the other. */
   #hasRepeat(attempt: Attempt): boolean {
     return this.#facts.splitSince(attempt.sentMs) && attempt.rivals.some((other) => this.seen.has(other))
   }

@@ -9,7 +9,7 @@ import { Violation } from './violation.js'
 import type { World } from './world.js'
 
 const tenant = 'crowded'
-/** The light publisher stops after this many messages, so that it never holds most. */
+/** The light publisher stops after this many messages, so that it is never the heaviest. */
 const lightMost = 8
 
 /** An acknowledged message. */

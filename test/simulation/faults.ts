@@ -30,7 +30,7 @@ export type Fault = { readonly atMs: number; readonly forMs: number } /**
   | { readonly kind: 'reset'; readonly a: number; readonly b: number }
   /** Everything to, from and on this host takes longer. */
   | { readonly kind: 'slow'; readonly host: number; readonly byMs: number }
-  /** The host is far away, behind a narrow line, and slow at taking records. */
+  /** The host is far away, behind a slow link, and slow at taking records. */
   | { readonly kind: 'weak'; readonly host: number; readonly weakness: Weakness }
   /** The wall clock is set to another time. */
   | { readonly kind: 'jump'; readonly host: number; readonly byMs: number }
@@ -135,8 +135,8 @@ const make = (kind: FaultKind, span: Span, plan: FaultPlan, prng: Prng): Fault[]
 }
 
 /**
- * One node, or one on each side of a split, starts and dies again and again; then, if there was no split, all others are
- * restarted, too.
+ * One node, or one on each side of a partition, starts and dies again and again; then, if there was no partition, all
+ * others are restarted, too.
  */
 export const manyIncarnations = (hosts: number, incarnations: number, prng: Prng): Fault[] => {
   const lifetimeMs = 1200
@@ -163,7 +163,7 @@ export const manyIncarnations = (hosts: number, incarnations: number, prng: Prng
   return [...faults, ...others.map(leave)]
 }
 
-/** One node stands still again and again, like a program with a long handler. It is too short a time to be excluded. */
+/** One node is paused again and again, like a program with a long handler. It is too short a time to be excluded. */
 export const pausesInARow = (hosts: number, untilMs: number, prng: Prng): Fault[] => {
   const [host, forMs, everyMs] = [prng.below(hosts), prng.pick([700, 1700, 1700]), prng.between(5500, 9000)]
   const count = prng.chance(0.8) ? Math.floor(untilMs / everyMs) : 0
@@ -176,7 +176,7 @@ const drawWeakness = (prng: Prng): Weakness => ({
   recordMs: prng.chance(0.5) ? prng.scaled(0.5, 30) : 0,
 })
 
-/** One host is weak until everything heals. Now and then it dies, is restarted, or stands still. */
+/** One host is weak until everything heals. Now and then it dies, is restarted, or is paused. */
 export const weakIncarnation = (host: number, untilMs: number, prng: Prng): Fault[] => {
   const faults: Fault[] = [
     { kind: 'weak', host, weakness: drawWeakness(prng), atMs: prng.scaled(1, 8000), forMs: untilMs },

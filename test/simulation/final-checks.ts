@@ -98,7 +98,7 @@ const sameRings = (run: Run): void => {
           throw new Violation('C7', `${one.name} keeps ${attempt}, ${other.name} does not`)
 }
 
-/** A message has one id. After a split, the id that a subscriber gets also covers what it has read before. */
+/** A message has one id. After a partition, the id that a subscriber gets also covers what it has read before. */
 const sameIds = (run: Run): void => {
   if (run.views.splitSince(0)) return
   const ids = new Map<Attempt, string>()
@@ -117,8 +117,8 @@ const inOrder = (name: string, kept: readonly Attempt[]): void => {
 }
 
 /**
- * On two sides of a split the same key may have been free and taken: then each keeps what it has shown, or has kept it
- * until it was evicted.
+ * On two sides of a partition the same key may have been free and taken: then each keeps what it has shown, or has kept
+ * it until it was evicted.
  */
 const isRepeat = ({ views }: Run, attempt: Attempt, wasKept: (other: Attempt) => boolean): boolean =>
   views.splitSince(attempt.sentMs) && attempt.rivals.some((other) => other.origin !== undefined && wasKept(other))

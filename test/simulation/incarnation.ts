@@ -12,7 +12,7 @@ export interface Pending {
 /** As true time begins: 2023. */
 const epochMs = 1_700_000_000_000
 
-/** What a weak host lacks: it is far from the others, its line is narrow, and it needs time for each record. */
+/** What a weak host lacks: it is far from the others, its link is slow, and it needs time for each record. */
 export interface Weakness {
   /** One way. */
   readonly farMs: number
@@ -37,7 +37,7 @@ export class Host {
   incarnations = 0
   /** What its wall clock showed when it was last started. */
   startedWall = 0
-  /** How long its monotonic clock has stood still, in all suspends together. */
+  /** How long its monotonic clock was stopped, in all suspends together. */
   #stoodMs = 0
   /** When the present suspend began, in true time. */
   #suspendedMs = Number.POSITIVE_INFINITY
@@ -75,7 +75,7 @@ export class Host {
     this.#suspendedMs = Math.min(nowMs, this.#suspendedMs)
   }
 
-  /** Returns how long the monotonic clock stood still. */
+  /** Returns how long the monotonic clock was stopped. */
   wake(nowMs: number): number {
     const stoodMs = Math.max(0, nowMs - this.#suspendedMs)
     this.#stoodMs += stoodMs

@@ -146,7 +146,7 @@ export class Inject {
     host.weakness = weakness
     this.#for(forMs, () => {
       host.weakness = undefined
-      // Frames that were sent over the narrow line still take their full time, and block those behind them.
+      // Frames that were sent over the slow link still take their full time, and block those behind them.
       const { schedule, nowMs } = this.#world
       const ends = [...(host.incarnation?.links.values() ?? [])].flatMap((link) => link.ends)
       schedule.at(Math.max(nowMs, ...ends.map(({ freeMs }) => freeMs)), () => this.#world.changed())

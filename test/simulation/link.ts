@@ -11,7 +11,7 @@ interface End {
   generation: number
   /** When the last of it arrives: what is sent later arrives later. */
   arrivesMs: number
-  /** When a narrow line, or a slow node at the other end, is done with all of it. */
+  /** When a slow link, or a slow node at the other end, is done with all of it. */
   freeMs: number
   /** Stuck in a cut; goes on in order when the cut heals. */
   stuck: (() => void)[]
@@ -55,7 +55,7 @@ export class Link {
     this.ends = [end(dialer), end(acceptor)]
   }
 
-  /** The acceptor has it at once, the dialer when the last word of the handshake is there. */
+  /** The acceptor has it immediately, the dialer when the last word of the handshake is there. */
   open(): void {
     this.#opened(1)
     this.#carry(1, () => this.#opened(0))
@@ -67,7 +67,7 @@ export class Link {
     const peer = this.ends[other(side)].incarnation
     const old = end.incarnation.links.get(peer.id)
     if (old === this || end.closed || !end.incarnation.alive) return
-    // The other end may have kept the old one: both can dial at once.
+    // The other end may have kept the old one: both can dial at the same time.
     if (old) old.close(end.incarnation, true)
     end.open = true
     end.incarnation.links.set(peer.id, this)

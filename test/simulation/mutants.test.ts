@@ -25,7 +25,7 @@ test('scenarios catch their mutants, and pass without them', async (t) => {
 /** The compiler's codes for a name, a property or an export that does not exist, and for a missing argument. */
 const typingErrors = [2304, 2305, 2339, 2551, 2552, 2554]
 
-test('no mutant dies of its own typing error', (t) => {
+test('no mutant is caught merely because of a typing error', (t) => {
   const check = createTypeCheck(fromRoot('tsconfig.json'))
   const findErrors = (sources: ReadonlyMap<string, string>) =>
     check(sources)
@@ -67,7 +67,7 @@ test('seeds catch their mutants, and pass without them', async (t) => {
   const controls = new Map<string, Task>()
   for (const { mutant, profile } of named) {
     const found = caught.get(mutant) ?? (await search(tasksFor(profile, 1, searchedSeeds, mutant)))
-    t.ok(found, `${mutant}: ${found?.verdict.rule ?? `not caught by ${searchedSeeds} seeds of ${profile}`}`)
+    t.ok(found, `${mutant}: ${found?.verdict.rule ?? `no seed of ${profile} catches it: write a scenario for it`}`)
     if (!found) continue
     const { seed } = found.verdict
     if (!caught.has(mutant)) t.comment(`update mutants.ts: ${mutant} is now caught by seed ${seed}`)

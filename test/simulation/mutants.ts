@@ -300,7 +300,7 @@ export const mutants = {
     edits: [['channel.raise(origin, seq, nowMs)', '']],
     caughtBy: ['tiny', 4, 'C4'],
   },
-  /** R8: the publisher who holds most gives way, at every node. */
+  /** R8: the heaviest publisher is evicted first, at every node. */
   publisherIsCopied: {
     edits: [["if (this.publisher !== '') record.publisher = this.publisher", '']],
     caughtBy: ['crowded', 5, 'fair'],
@@ -651,7 +651,7 @@ export const mutants = {
     edits: [['sentMs - behindMs', 'this.now.ms - behindMs']],
     caughtBy: 'linkIsSlow',
   },
-  /** An observer moves to the larger side of a split. */
+  /** An observer moves to the larger side of a partition. */
   followLargerSide: {
     edits: [['return wasBetter && isBetter', 'return false']],
     caughtBy: 'sourceIsCutOff',
@@ -666,7 +666,7 @@ export const mutants = {
     edits: [['origin.received === 0 && !missed', '!missed']],
     caughtBy: 'observerMissesQuietRestart',
   },
-  /** An origin is not forgotten while an observer may serve that has not heard of its end. */
+  /** An origin is not forgotten while an observer may serve that has not learned of its end. */
   forgetAfterLag: {
     edits: [['!this.#isNews(origin, nowMs) &&', '']],
     caughtBy: 'observerMissesRestart',
@@ -681,7 +681,7 @@ export const mutants = {
     edits: [['this.pausedTooLong || this.tooFew !== undefined', 'this.pausedTooLong || (this.tooFew = undefined)']],
     caughtBy: ['majority', 2845, 'deaf'],
   },
-  /** R10: a node without a majority excludes nobody for being stalled, and takes back those that it has excluded. */
+  /** R10: a node without a majority excludes nobody for being stalled, and readmits those that it has excluded. */
   noExclusionWithoutMajority: {
     edits: [
       ['this.frozen || this.tooFew !== undefined', 'this.frozen'],
@@ -713,7 +713,7 @@ export const mutants = {
     edits: [['for (const pattern of channel.patterns) this.#touch(pattern)', '']],
     caughtBy: ['features', 1, 'C2'],
   },
-  /** A poll whose search stops answers at once. */
+  /** A poll whose search stops answers immediately. */
   searchAnswers: {
     edits: [['found.length > 0 || start.hasMore || (gap', 'found.length > 0 || (gap']],
     caughtBy: 'searchStops',
@@ -1075,7 +1075,7 @@ export const mutants = {
     ],
     caughtBy: 'nodeStops',
   },
-  /** The announcer waits while the order stands still. */
+  /** The announcer waits while no record is committed. */
   announcerWaits: {
     edits: [['!this.orderedLog.origins.some(isWaiting)', 'true']],
     caughtBy: 'reloadDuringFailure',

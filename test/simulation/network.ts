@@ -74,7 +74,7 @@ export class Network {
     )
   }
 
-  /** How long a message occupies the line of a weak host, and the processor of a weak receiver. */
+  /** How long a message occupies the link of a weak host, and the CPU of a weak receiver. */
   busyMs(from: Host, to: Host, message: PeerMessage): number {
     const bytesPerMs = Math.min(
       from.weakness?.bytesPerMs ?? Number.POSITIVE_INFINITY,

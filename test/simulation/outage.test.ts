@@ -64,7 +64,7 @@ const outage = (seed: number, away: number, forMs: number): string | undefined =
 }
 
 for (const forMs of [1200, 1600])
-  test(`${forMs} ms without a network change no view, and messages flow again soon`, (t) => {
+  test(`an outage of ${forMs} ms changes no view, and messages flow again soon`, (t) => {
     for (let seed = 1; seed <= 3; seed++)
       for (const away of [0, 1, 2]) t.equal(outage(seed, away, forMs), undefined, `seed ${seed}, node ${away}`)
     t.end()

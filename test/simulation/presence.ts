@@ -392,7 +392,7 @@ export class Presence {
     if (this.#holderOf(id)) throw new Violation('false leave', `${id} leaves, and has a tab at a node that serves`)
   }
 
-  /** Lists may differ while the network is split, and just after all nodes have lost their memory. */
+  /** Lists may differ while the network is partitioned, and just after all nodes have lost their memory. */
   #mayHaveSplit(sinceMs: number): boolean {
     const isCut = this.world.scenario.faults.some(({ kind }) => kind === 'partition')
     return (isCut && this.views.splitSince(sinceMs)) || this.views.amnesiaMs > sinceMs

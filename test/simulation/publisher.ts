@@ -286,7 +286,7 @@ export class Publisher {
     return told
   }
 
-  /** C9: without a split, what one publisher was told in turn is in that order. */
+  /** C9: without a partition, what one publisher was told in turn is in that order. */
   #inTurn({ after, told, payloads }: Job): void {
     if (!after || this.#run.views.splitSince(after.sentMs)) return
     // A repeated key stands for an older message, perhaps of another publisher.

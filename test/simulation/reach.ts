@@ -15,9 +15,9 @@ const searchMs = 1000
 const leastSuspectMs = 2000
 
 /**
- * A whole view stays whole: once all nodes are in one view, and as long as each can talk to each other, directly or over
- * one neighbour, no view may leave a live node out. One cut cable of three is no excuse, nor is an outage of less than half
- * the suspicion time, unless it lasts until connections time out.
+ * A whole view stays whole: once all nodes are in one view, and as long as each can talk to each other, directly or
+ * over one neighbour, no view may leave a live node out. One cut link of three is no excuse, nor is an outage of less
+ * than half the suspicion time, unless it lasts until connections time out.
  */
 export class Reach {
   readonly #world: World

@@ -10,7 +10,7 @@ const noticeMs = 1500
 
 /**
  * Checks once a second that no ready node is deaf: it shows what was acknowledged more than `maxObserverLagMs` ago, and
- * the time in which a member notices a fault. Sides of a split that both commit owe each other nothing.
+ * the time in which a member notices a fault. Sides of a partition that both commit owe each other nothing.
  */
 export const watchReadiness = (run: Run): void => {
   const { world, truth, facts, scenario } = run

@@ -5,7 +5,7 @@ import type { World } from './world.js'
 
 export type Settled = Effect & { readonly type: 'answer' | 'refuse' | 'published' }
 
-/** What a client learns: the effect that settled it; nothing was even taken; or it never hears of it. */
+/** What a client learns: the effect that settled it; nothing was even taken; or it never gets a response. */
 export type Result = Settled | 'unreachable' | 'unknown'
 
 /** A node may be this late with an answer, besides the slowness of its host: timers, coarse deadlines. */

@@ -111,7 +111,7 @@ export class Run {
       retentionMs,
       quorum: scenario.core.quorum ?? 1,
       isCrowdedOut: ({ origin, time, sentMs }) => {
-        // The other side of a split knows only what this origin said before it.
+        // The other side of a partition knows only what this origin said before it.
         const last = this.views.splitSince(sentMs) ? time : ((origin && this.truth.lastOf(origin)?.time) ?? time)
         return this.truth.laterThan(last) >= Math.floor(cursorOriginsMax / 4)
       },
@@ -177,7 +177,9 @@ export class Run {
     return channels.map((name) => prng.pick([name, patternName(`${name}*`), patternName(name.replace('c', '*'))]))
   }
 
-  /** The first has a key that every node must know when the second comes: acknowledged, young, and no split since. */
+  /**
+   * The first has a key that every node must know when the second comes: acknowledged, young, and no partition since.
+   */
   mustKnow(first: Attempt, second: Attempt): boolean {
     if (first.acknowledgedMs > second.sentMs) return false
     return this.isYoung(first) && !this.facts.mayLose(first.sentMs)
@@ -214,7 +216,7 @@ export class Run {
 
   /**
    * The first had its key for so long that it was free again when the second came. Nodes hold keys by their monotonic
-   * clocks, which stand still while a machine is suspended.
+   * clocks, which stop while a machine is suspended.
    */
   isExpired(first: Attempt, second: Attempt): boolean {
     const { hosts, nowMs } = this.world

@@ -151,7 +151,7 @@ const withObservers: Tuning = {
   kinds: swarm,
   hosts: (prng) => prng.pick([1, 2, 3, 3, 3]),
   observers: (prng) => prng.pick([1, 2, 2, 4]),
-  // An observer hears of a new member late, and then tells it from one that is long dead by its clock.
+  // An observer learns of a new member late, and then tells it from one that is long dead by its clock.
   skewMs: (prng) => (prng.chance(0.5) ? prng.scaled(1, 10_000) : 0),
   faultyMs: (prng) => prng.between(3000, 10_000),
   core: (prng) => ({
@@ -183,7 +183,7 @@ const withOccupancy: Tuning = {
 
 const withFeatures: Tuning = {
   ...withObservers,
-  // The age of a message stands still while its machine is suspended.
+  // The age of a message does not grow while its machine is suspended.
   kinds: (prng) => swarm(prng).filter((kind) => kind !== 'suspend'),
   observers: (prng) => prng.pick([0, 1, 2]),
   core: (prng) => ({
@@ -294,7 +294,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
   calm: { kinds: () => [], hosts: usualHosts },
   crashes: { kinds: () => ['crash', 'twice'], hosts: (prng) => prng.whole(2, 5) },
   cuts: { kinds: () => ['cut', 'partition', 'swizzle', 'reset', 'pause'], hosts: (prng) => prng.whole(2, 5) },
-  /** One cable after the other is cut for long, and all nodes stay reachable. */
+  /** One link after the other is cut for long, and all nodes stay reachable. */
   cables: {
     kinds: () => ['cut'],
     hosts: (prng) => prng.whole(3, 5),
@@ -339,7 +339,7 @@ export const profiles: { readonly [name: string]: Tuning } = {
     faultyMs: () => 100_000,
     load: (prng) => ({ ...lightLoad(prng), publishers: 4, publishEveryMs: 100 }),
   },
-  /** Nodes die while they send many records at once. */
+  /** Nodes die while they send many records together. */
   batches: {
     kinds: () => ['crash'],
     hosts: (prng) => prng.whole(2, 4),
@@ -414,7 +414,8 @@ export const profiles: { readonly [name: string]: Tuning } = {
   featuresmajority: { ...withFeatures, hosts: () => 3, hasMajority: true },
   lasting: withLastValues,
   /**
-   * Splits outlast `--dead-node-timeout`, so each side carries the values of the other, and forgets origins that live.
+   * Partitions outlast `--dead-node-timeout`, so each side carries the values of the other, and forgets origins that
+   * live.
    */
   lastingsplits: {
     ...withLastValues,
@@ -454,7 +455,9 @@ export const profiles: { readonly [name: string]: Tuning } = {
   occupancymajority: { ...withOccupancy, hosts: () => 3, hasMajority: true },
   presence: withPresence,
   presencesplits: { ...withPresence, kinds: () => ['partition', 'crash'] },
-  /** Short pauses follow each other beside splits and long pauses. Leases are short, so that a seed costs little. */
+  /**
+   * Short pauses follow each other beside partitions and long pauses. Leases are short, so that a seed costs little.
+   */
   ghosts: {
     ...withPresence,
     kinds: (prng) => prng.pick([['pause'], ['partition'], ['pause', 'partition', 'crash', 'leave']] as const),

@@ -52,7 +52,7 @@ const shares: readonly (readonly [profile: string, count: number])[] = [
   ['weakswarm', 10],
 ]
 
-test('no seed breaks a promise', async (t) => {
+test('no seed violates a guarantee', async (t) => {
   const tasks: Task[] = shares.flatMap(([profile, count]) => tasksFor(profile, firstSeed, count))
   // An observer changes sides in a partition, and drops a message that it has delivered to other subscribers.
   tasks.push(...tasksFor('agesshort', 940_018, 1))

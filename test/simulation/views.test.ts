@@ -14,7 +14,7 @@ import {
 
 // These scenarios take seconds. The quick ones are in test/unit/core/mesh.
 
-test('one cut cable of three changes no view, whichever it is and however it is cut', (t) => {
+test('one cut link of three changes no view, whichever it is and however it is cut', (t) => {
   play(t, cutCable)
   t.end()
 })
@@ -29,7 +29,7 @@ test('a new node keeps the messages that it has confirmed', (t) => {
   t.end()
 })
 
-test('messages of a node that died on the other side of a long split are reported as a gap', (t) => {
+test('messages of a node that died on the other side of a long partition are reported as a gap', (t) => {
   play(t, otherSideForgets)
   t.end()
 })
@@ -44,12 +44,12 @@ test('a subscriber that has read all of a node that is forgotten early gets no g
   t.end()
 })
 
-test('a node that joins late tells no false gap when it forgets nodes that died before', (t) => {
+test('a node that joins late reports no false gap when it forgets nodes that died earlier', (t) => {
   play(t, lateLifeMeetsCursor)
   t.end()
 })
 
-test('nodes take the cursors that they give, however often nodes died on both sides of a split', (t) => {
+test('nodes accept their own cursors, however often nodes died on both sides of a partition', (t) => {
   play(t, dieOftenApart)
   t.end()
 })

@@ -18,12 +18,12 @@ interface View {
 }
 
 /**
- * Which view each life is in, and when the cluster was split: a live node left out of a view, or two ready nodes at work
- * in different views (checker C3). Only what was sent by the end of a split may come late.
+ * Which view each life is in, and when the cluster was partitioned: a live node left out of a view, or two ready nodes
+ * at work in different views (checker C3). Only what was sent by the end of a partition may come late.
  */
 export class Views {
   split = false
-  /** When the last split ended: never, while the cluster is split. */
+  /** When the last partition ended: never, while the cluster is partitioned. */
   #splitEndMs = Number.NEGATIVE_INFINITY
   /** When the last ready node died. */
   amnesiaMs = Number.NEGATIVE_INFINITY
@@ -72,7 +72,8 @@ export class Views {
 
   /**
    * If the last node that was ever ready dies, all messages and keys are lost. The order continues by the wall clock
-   * (R1). If clocks differ, or a new node or an observer has copied a part, clients cannot distinguish this from a split.
+   * (R1). If clocks differ, or a new node or an observer has copied a part, clients cannot distinguish this from a
+   * partition.
    */
   died(incarnation: Incarnation): void {
     if (incarnation.host.isObserver) return
@@ -107,7 +108,7 @@ export class Views {
     this.#splits(`with ${host.name}, a majority has lost its memory`)
   }
 
-  /** Was the cluster split at this moment, or at any time after it? */
+  /** Was the cluster partitioned at this moment, or at any time after it? */
   splitSince(ms: number): boolean {
     return this.#splitEndMs > ms
   }
@@ -268,6 +269,6 @@ export class Views {
     if (this.#quorum > 1 && !this.#hasLostMajority) return
     this.split = true
     this.#splitEndMs = Number.POSITIVE_INFINITY
-    this.#world.trace.tell(this.#world.nowMs, () => `split: ${why}`)
+    this.#world.trace.tell(this.#world.nowMs, () => `partition: ${why}`)
   }
 }

@@ -183,7 +183,7 @@ export class SimulatedNetwork {
     }
   }
 
-  mend(a: SimulatedNode, b: SimulatedNode): void {
+  heal(a: SimulatedNode, b: SimulatedNode): void {
     for (const pair of [a.id + b.id, b.id + a.id]) this.#cuts.delete(pair)
     this.link(a, b)
   }
@@ -209,7 +209,7 @@ export class SimulatedNetwork {
 
   wake(node: SimulatedNode): void {
     node.isAsleep = false
-    for (const other of this.nodes) this.mend(node, other)
+    for (const other of this.nodes) this.heal(node, other)
   }
 
   /** Ends the process: its sockets close, and its port refuses connections. */

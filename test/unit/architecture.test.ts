@@ -63,7 +63,7 @@ const places = layers.flat().sort((a, b) => b.length - a.length)
 const placeOf = (file: string): string | undefined => places.find((place) => file.startsWith(place))
 const layerOf = (place: string | undefined): number => layers.findIndex((row) => row.includes(place ?? ''))
 
-test('imports point one way', (t) => {
+test('each file imports only from lower layers', (t) => {
   const upward = sources.flatMap(({ file, imports }) =>
     imports
       .filter((target) => target.endsWith('.ts') && placeOf(target) !== placeOf(file))
@@ -86,7 +86,7 @@ test('Tryton has one entry point', (t) => {
   t.end()
 })
 
-test('no files import each other in a circle', (t) => {
+test('there are no circular imports', (t) => {
   const importsOf = new Map(sources.map(({ file, imports }) => [file, imports]))
   const done = new Set<string>()
   const circles: string[] = []

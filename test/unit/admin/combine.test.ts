@@ -75,7 +75,7 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
   t.end()
 })
 
-test('what an ended worker did still counts, but it has no clients', (t) => {
+test('the counters of an ended worker still count, but its clients do not', (t) => {
   const { status, traffic } = plusWorker(snapshotOf('node', 1), endedWorker(snapshotOf('x', 2)))
   t.match(status, { counters: { delivered: 3 }, gauges: { subscribers: 1 } })
   t.match(traffic, { requests: 3, connections: 1, streams: { sse: 1 }, delivered: { ws: 3 } })

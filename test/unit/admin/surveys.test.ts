@@ -20,7 +20,7 @@ const createCircle = (count: number, answer: (index: number) => unknown, isCheap
   return nodes.map((node, i) => node.define('test', (_: null) => answer(i), isCheap))
 }
 
-test('each node answers once, also one that the asker has no link to', async (t) => {
+test('each node answers a survey once, even without a direct link to the node that asks', async (t) => {
   const asked: number[] = []
   const [ask] = createCircle(6, (i) => asked.push(i) && i)
   t.strictSame((await ask?.(null))?.values, [0, 1, 2, 3, 4, 5])
@@ -32,7 +32,7 @@ test('a node whose answer fails, or is too large, is missing', async (t) => {
   t.strictSame(await ask?.(null), { answered: ['n0'], missing: ['n1', 'n2'], values: [''] })
 })
 
-test('a node asks and answers only a few questions at a time', async (t) => {
+test('a node starts and answers a limited number of concurrent surveys', async (t) => {
   let release = (_: number): void => {}
   const held = new Promise((resolve) => {
     release = resolve
@@ -46,7 +46,7 @@ test('a node asks and answers only a few questions at a time', async (t) => {
   t.strictSame((await first?.(null))?.missing, [])
 })
 
-test('a node answers any number of cheap questions at a time', async (t) => {
+test('a node answers any number of concurrent surveys if they are cheap', async (t) => {
   let [started, release] = [0, (_: number): void => {}]
   const held = new Promise((resolve) => {
     release = resolve

@@ -48,7 +48,7 @@ test('claims of the wrong form are refused, and explained', async (t) => {
   for (const sub of ['api-key', 'api-key:shop', 'no-sub:1']) await t.rejects(admit(await signed({ sub })), /reserved/)
 })
 
-test('either right lets a token connect', async (t) => {
+test('a token may connect if it has the permission to publish or to subscribe', async (t) => {
   const { admit } = withTokens()
   await t.resolves(admit(await signed({ subscribe: [], publish: 'a' })))
   await t.rejects(admit(await signed({ subscribe: [] })), { code: 'forbidden' })
@@ -89,7 +89,7 @@ test('a reload withdraws revoked tokens, removed API keys, and the tickets of a 
   await t.rejects(admit({ known: byTicket }), /no longer accepted/)
 })
 
-test('only the current source of keys is watched, and its news is passed on', (t) => {
+test('only the current source of keys is watched, and its changes and failures are passed on', (t) => {
   const watched = new Map<string, Parameters<Required<KeySource>['watch']>>()
   const createSource = (name: string): KeySource => ({
     ...secretKeys([secret]),
@@ -110,7 +110,7 @@ test('only the current source of keys is watched, and its news is passed on', (t
 })
 
 for (const outage of [new KeysUnavailable('down'), new BusError('auth_unavailable', 'down')])
-  test(`without keys, new clients are told to retry, and old ones stay until a reload: ${outage.constructor.name}`, async (t) => {
+  test(`a key outage defers new clients, and keeps old ones until a reload: ${outage.constructor.name}`, async (t) => {
     const source = secretKeys([secret])
     const { guard, admit, secrets, reports } = withTokens(source)
     const known = await admit(await signed())
@@ -145,7 +145,7 @@ test('a revocation refuses older tokens in its tenant, and the admins of that te
   await t.resolves(ask({ permission: 'admin' }, { admin: false }))
 })
 
-test('a cookie counts behind a proxy that sends Forwarded, and a foreign page is told why its cookie does not', async (t) => {
+test('a cookie is accepted behind a proxy that sends Forwarded, and refused from another origin', async (t) => {
   const cookie = `jwt=${await signToken(ann, secret)}`
   for (const { admit } of [withTokens(), withSessions(({ headers }) => (headers.cookie ? ann : undefined))]) {
     await t.resolves(admit({ headers: { cookie, host: 'site', origin: 'https://site', forwarded: 'proto=https' } }))
@@ -175,7 +175,7 @@ test('signToken takes a key object and a key id, and explains wrong arguments', 
   await t.rejects(signToken(ann, String(privateKey.export({ type: 'pkcs8', format: 'pem' }))), /createPrivateKey/)
 })
 
-test('a session has its rights only, and holds only while they stay the same', async (t) => {
+test('a session has only its own permissions, and is valid only while they stay the same', async (t) => {
   const session = { ...ann }
   const { admit } = withSessions(() => session)
   const known = await admit()

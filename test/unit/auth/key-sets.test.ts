@@ -34,7 +34,7 @@ test('the pause between requests is a second until there are keys, and then paus
   t.equal(await count('2'), 1)
 })
 
-test('during the pause, a token joins a running refresh, and a removed key is refused for good', async (t) => {
+test('during the pause, a token waits for a running refresh, and a removed key is refused', async (t) => {
   const { issuer, source, count } = createSource(t)
   await source.fetch()
   issuer.text = writeSet('2')
@@ -61,7 +61,7 @@ test('only a newer set of the same URL is adopted, and only other keys count as 
   t.end()
 })
 
-test('a set from before a reload is refreshed immediately, and a failure is reported once for all who wait', async (t) => {
+test('a set from before a reload is refreshed immediately, and a failure is reported only once', async (t) => {
   const { issuer, source, count } = createSource(t)
   const failures: string[] = []
   source.adopt({ url, text: issuer.text, atMs: 1 })

@@ -24,7 +24,7 @@ test('no pattern takes long to match', (t) => {
   t.end()
 })
 
-test('one of several', (t) => {
+test('a list of patterns allows a name that matches any of them', (t) => {
   const patterns = new Patterns(['a', 'b.*'])
   t.strictSame(
     ['a', 'b.', 'b.c', 'ab', 'b', '*'].map((text) => patterns.allow(text)),

@@ -22,7 +22,7 @@ test('a rule may have a comment, tabs, and a value in quotes', (t) => {
   t.end()
 })
 
-test('a line that would revoke nothing by mistake is refused', (t) => {
+test('a malformed line that would revoke nothing is refused', (t) => {
   const values = ['bob#fired', 'bob #1234', 'bob // fired', 'ann bob', 'ann,bob', 'bob;', "'bob'", '“bob”', 'bob\u200b']
   const others = ['user-*', '""', '"bob', '"\\x"', '# bob', `bob befor ${time}`, `bob ${time}`, 'bob before']
   for (const line of [...[...values, ...others].map((value) => `sub ${value}`), `jti abc before ${time}`])
@@ -31,7 +31,7 @@ test('a line that would revoke nothing by mistake is refused', (t) => {
   t.end()
 })
 
-test('of several times the latest counts, in any order', (t) => {
+test('the latest of several revocation times applies, in any order', (t) => {
   const iat = Date.parse(time) / 1000
   for (const start of ['before', 'sub bob before']) {
     const lines = [`${start} ${time}`, `${start} 2020-01-01T00:00Z`]

@@ -17,7 +17,7 @@ test('a ticket names the user of its token, if there is one', (t) => {
   t.end()
 })
 
-test('a ticket lasts as long as it says, also at the end of a second', (t) => {
+test('a ticket is valid for its expires_in, even if it is issued at the end of a second', (t) => {
   const tickets = new Tickets([], { ticketTimeout: 1, jwtLeeway: 0 })
   const permissions = new TokenPermissions({}, { expires: 2000, untilMs: 0, source: { alg: 'HS256', key: 'k' } })
   for (const nowMs of [1_000_000, 1_000_999, 1_999_500]) {

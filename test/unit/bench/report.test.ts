@@ -61,7 +61,7 @@ const compare = (result: BenchResult, baseline: BenchResult): Judged => ({
 const baseline = createSearch([19_000, 20_000, 21_000])
 const report: BenchReport = { format: reportFormat, machine: readMachine(), variables: [], results: [baseline] }
 
-test('the sentence says how much, how fast, and what the limit was', (t) => {
+test('the summary states the rate, the latency and the bottleneck', (t) => {
   t.equal(
     summarize(baseline),
     "3 nodes delivered 20,000 messages per second at p50 5 ms and p99 30 ms; the limit was this machine's 2 cores.",

@@ -69,7 +69,7 @@ test('one pause is a single short stretch of high latency', (t) => {
   t.end()
 })
 
-test('the bottleneck is the processor that had no time left', (t) => {
+test('the bottleneck is the machine or process that had no CPU time left', (t) => {
   const judge = (cores: number, used: number, generator: number, node: number, server: readonly string[] = []) => {
     const nodes = [{ url: 'http://a:1', cores: node }]
     return judgeUtilization(

@@ -97,7 +97,7 @@ test('a healthy node shows no warning and no empty table', (t) => {
   t.end()
 })
 
-test('each state of a member has its word, and only a running member has figures', (t) => {
+test('each state of a member has its own label, and only a running member has figures', (t) => {
   const rows = [
     [{ state: 'partitioned' }, `partitioned|${figures}`],
     [{ state: 'partitioned', ready: false }, `joining|${figures}`],

@@ -47,7 +47,7 @@ test('a transport that was chosen, or has worked, is given up after its third fa
   t.end()
 })
 
-test('a better transport is tried ever more rarely, until it has worked', (t) => {
+test('a better transport is retried at growing intervals until it has worked', (t) => {
   const script = new Script({ idleTimeoutMs: never })
   script.subscribe()
   const stayOnFallback = (): number => {
@@ -60,7 +60,7 @@ test('a better transport is tried ever more rarely, until it has worked', (t) =>
   t.end()
 })
 
-test('a socket that times out gets more time, up to a limit, and heartbeats take it back', (t) => {
+test('the timeout of a socket grows up to a limit when it expires, and heartbeats shrink it again', (t) => {
   const script = new Script({ transport: 'ws', idleTimeoutMs: 1000 })
   script.subscribe()
   const measureLimit = (...frames: readonly object[]): number => {
@@ -79,7 +79,7 @@ test('a socket that times out gets more time, up to a limit, and heartbeats take
   t.end()
 })
 
-test('an event stream that times out gets no more time, because it shows every byte', (t) => {
+test('an SSE connection that times out gets no more time, because it shows every byte', (t) => {
   const script = new Script({ transport: 'sse' })
   script.subscribe()
   script.awaitEnd(script.last.accept())
@@ -209,7 +209,7 @@ test('a polling client that is asked to move pauses, and tells no subscription t
   t.end()
 })
 
-test('only the steady event stream of a room member may end without counting as a failure', (t) => {
+test('only the steady SSE connection of a room member may end without counting as a failure', (t) => {
   const cases = [
     ['sse', 'ann', 'timeout', 'connected'],
     ['sse', undefined, 'timeout', 'waiting'],
@@ -227,7 +227,7 @@ test('only the steady event stream of a room member may end without counting as 
   t.end()
 })
 
-test('an event stream that ends before its first frame has failed, even after a steady one', (t) => {
+test('an SSE connection that ends before its first frame has failed, even after a steady one', (t) => {
   const script = new Script({ transport: 'sse' })
   const room = script.subscribe('room', { member: 'ann' })
   script.last.accept()

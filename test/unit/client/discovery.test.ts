@@ -42,7 +42,7 @@ test('the request for the list does not keep an idle or closed client busy', (t)
   t.end()
 })
 
-test('a failed check ends a waiting poll, if it speaks against the node and there is another', (t) => {
+test('a failed check ends a waiting poll if the node is at fault and there is another node', (t) => {
   const cases: readonly (readonly [readonly string[], (check: Call) => unknown, boolean])[] = [
     [[a, b], (check) => check.fail(), false],
     [[a, b], (check) => check.reply({ status: 502, text: '' }), false],

@@ -103,7 +103,7 @@ test('the error of a publish explains the reply, and says whether the message ma
   t.end()
 })
 
-test("an error frame in a gateway's words is no refusal", (t) => {
+test("an error frame with a gateway's error code is not treated as a refusal", (t) => {
   const script = new Script()
   const news = script.subscribe()
   script.last.accept().send({ error: { code: 'Forbidden' } })

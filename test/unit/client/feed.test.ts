@@ -101,7 +101,7 @@ for (const transport of ['sse', 'poll'] as const) {
   })
 }
 
-test('subscriptions that did not fit into the answer to a poll come first in the next, and closed ones get nothing', (t) => {
+test('subscriptions that did not fit into one poll come first in the next, and closed ones get nothing', (t) => {
   const script = new Script({ transport: 'poll' })
   const [, closed] = script.together(() => ['busy', 'closed', 'starved'].map((name) => script.subscribe(name)))
   script.last.accept()
@@ -194,7 +194,7 @@ test('a forbidden subscription ends when a second node agrees, and an invalid on
   t.end()
 })
 
-test('a subscription that loses its right takes the others along to a second node, each time', (t) => {
+test('each time a subscription loses its permission, all subscriptions move to another node', (t) => {
   const script = new Script({ token: 'key' })
   script.subscribe()
   script.subscribe('other')

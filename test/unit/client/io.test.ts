@@ -71,7 +71,7 @@ for (const [from, url, status, requests] of [
   ['http://a/poll', 'http://a:81/poll', 405, 1],
   ['https://a/poll', 'https://a:444/poll', 405, 1],
 ] as const)
-  test(`a request from ${from} that gets ${status} at ${url} is ${requests > 1 ? '' : 'not '}repeated there`, async (t) => {
+  test(`a request from ${from} is ${requests > 1 ? '' : 'not '}repeated after ${status} at ${url}`, async (t) => {
     const moved = Object.defineProperties(new Response('', { status }), {
       redirected: { value: true },
       url: { value: url },
@@ -102,7 +102,7 @@ for (const [isStream, status, type, inputs] of [
     t.equal(calls[0]?.signal?.aborted, inputs[0] === 'frames', 'only an unfinished request is aborted')
   })
 
-test('a question goes to the next node after a strange answer, but not after a refusal', async (t) => {
+test('a query goes to the next node after an unexpected response, but not after a refusal', async (t) => {
   const refusal = new Response(errorReply(403, 'forbidden').text, { status: 403 })
   const calls = replaceFetch(t, new Response('{}'), new Response('[]', { status: 502 }), new Response('[]'), refusal)
   const question = { path: '/cluster', timeoutMs: 600_000, isAnswer: Array.isArray }
@@ -116,7 +116,7 @@ test('a question goes to the next node after a strange answer, but not after a r
   t.strictSame(calls[3]?.headers, { authorization: 'Bearer key', 'content-type': 'application/json' })
 })
 
-test('a question that fails says why', async (t) => {
+test('a query that fails says why', async (t) => {
   const question = { path: '/cluster', timeoutMs: 600_000, signal: AbortSignal.abort(new Error('enough')) }
   await t.rejects(askNode('http://127.0.0.1:2', question), {
     code: 'unreachable',

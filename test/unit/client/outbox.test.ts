@@ -70,7 +70,7 @@ test('a request is also full when the next message does not fit', (t) => {
   t.end()
 })
 
-test('the failure of a second request is not held against its messages', (t) => {
+test('the failure of an overlapping second request does not fail its messages', (t) => {
   setLimits(t, { batchCount: 1 })
   const script = new Script()
   publishAll(script, 'abc')
@@ -95,7 +95,7 @@ test('a retry keeps its numbers, and takes new messages only if theirs follow wi
   t.end()
 })
 
-test('after a search for a bad message, requests grow step by step, and overlap again when the queue was empty', (t) => {
+test('after a search for a bad message, requests grow step by step, and overlap again after an empty queue', (t) => {
   setLimits(t, { batchCount: 4 })
   const script = new Script()
   publishAll(script, 'ab')
@@ -155,7 +155,7 @@ test('a refusal that no single message can cause rejects the whole request', (t)
   t.end()
 })
 
-test('each forbidden message gets the opinion of a second node', (t) => {
+test('each forbidden message is retried at a second node', (t) => {
   setLimits(t, { batchCount: 1 })
   const script = new Script()
   publishAll(script, 'AB')
@@ -273,7 +273,7 @@ test("a member's state does not wait behind messages, and is retried like them",
   t.end()
 })
 
-test('a large request gets twice the time after each timeout, up to a limit, and successes take it back', (t) => {
+test('the timeout of a large request doubles each time up to a limit, and successes shrink it again', (t) => {
   const script = new Script({ servers: [a], attemptTimeoutMs: 100, publishTimeoutMs: Number.POSITIVE_INFINITY })
   const measureSeconds = (): number => {
     const ms = script.awaitEnd()
@@ -281,7 +281,7 @@ test('a large request gets twice the time after each timeout, up to a limit, and
     return Math.round(ms / 1000)
   }
   script.publish()
-  t.equal(script.awaitEnd(), 100, 'the timeout of a small request says nothing about the line')
+  t.equal(script.awaitEnd(), 100, 'the timeout of a small request says nothing about the link')
   script.awaitRetry()
   script.run(50)
   script.last.confirm()
@@ -293,11 +293,11 @@ test('a large request gets twice the time after each timeout, up to a limit, and
   t.equal(measureSeconds(), 25)
   script.last.confirm()
   publishAll(script, 'a', 600_000)
-  t.strictSame([1, 2].map(measureSeconds), [0, 24], 'a fast line that times out counts as slow')
+  t.strictSame([1, 2].map(measureSeconds), [0, 24], 'a fast link that times out counts as slow')
   t.end()
 })
 
-test('the refusal of a message names the value at fault, and its other values pass', (t) => {
+test('the refusal of a message names the invalid value, and valid values are accepted', (t) => {
   const error = Object.assign(new Error('a'), { toJSON: () => ({}) })
   t.throws(() => encodeMessage({ error }), /^a message must .* "error", which is of type Error$/)
   t.throws(() => encodeMessage({ at: new Date('soon') }), /"at", which is Invalid Date$/)

@@ -128,7 +128,7 @@ test('many calls that are shed together delay a subscription by backoff.maxMs at
   t.end()
 })
 
-test('a fallback after a timeout backs off, takes from the budget, and asks for the list of nodes only with polls', (t) => {
+test('a fallback after a timeout backs off, uses the budget, and asks for the list of nodes only with polls', (t) => {
   const script = new Script({ servers: [a], discover: true })
   script.subscribe()
   t.strictSame(
@@ -336,7 +336,7 @@ class Pipeline {
 }
 
 for (const shedEvery of [never, 20])
-  test(`a publisher that offers three times the capacity keeps the goodput, with every ${shedEvery}th request shed`, (t) => {
+  test(`goodput holds at three times the capacity, with every ${shedEvery}th request shed`, (t) => {
     setLimits(t, { batchCount: 50 })
     const node = Object.assign(new Pipeline({ publishTimeoutMs: 6000 }), { messageMs: 10, shedEvery })
     node.offer(3, 60_000)

@@ -38,7 +38,7 @@ test('the first server is random, and the client stays there', (t) => {
   t.end()
 })
 
-test('a node that failed is passed over for a while, and there is always one to go to', (t) => {
+test('a node that has failed is avoided for a while, and there is always a node to choose', (t) => {
   const pool = new Pool([`${a}/`, b], () => 0)
   t.equal(pool.pick(0), a)
   pool.failed(a, 0)
@@ -54,7 +54,7 @@ test('a node that failed is passed over for a while, and there is always one to 
   t.end()
 })
 
-test('the longer it fails the longer it is passed over', (t) => {
+test('a node is avoided for longer after each further failure, up to a limit', (t) => {
   const isBack = (failures: number, nowMs: number): boolean => {
     const pool = new Pool([a, b], () => 0)
     for (let i = 0; i < failures; i++) pool.failed(a, 0)
@@ -105,7 +105,7 @@ test('discovery never leads to the client’s own machine, from TLS to plain tex
   t.end()
 })
 
-test('of two by chance the one with less, but never for certain: loads are old news', (t) => {
+test('the less loaded of two random nodes is usually chosen, but not always, because loads are stale', (t) => {
   const random = prng()
   const count = (loads: readonly number[]): number => {
     let first = 0

@@ -12,7 +12,7 @@ test('publishes of one moment share a request, within its limits and terms', (t)
   for (const n of numbers(outboxLimits.batchCount + 2)) world.publish('a', n)
   world.publish('a', -1, { ack: 'local' })
   world.run(1000)
-  t.strictSame(sizes(world), [582, 420, 1], 'the first request holds what a slow line carries in a second')
+  t.strictSame(sizes(world), [582, 420, 1], 'the first request holds what a slow link carries in a second')
   t.strictSame(
     world.log.map(({ n }) => n),
     [...numbers(outboxLimits.batchCount + 2), -1],
@@ -21,7 +21,7 @@ test('publishes of one moment share a request, within its limits and terms', (t)
 
   for (const n of numbers(3 * outboxLimits.batchCount)) world.publish('a', n)
   world.run(1000)
-  t.equal(Math.max(...sizes(world)), outboxLimits.batchCount, 'once the line is known, requests are full')
+  t.equal(Math.max(...sizes(world)), outboxLimits.batchCount, 'once the link is known, requests are full')
   const before = sizes(world).length
 
   for (const n of numbers(3)) world.publish('a', n, { traceparent: 'x'.repeat(outboxLimits.batchSize / 2) })
@@ -74,7 +74,7 @@ test('a duplicate is reported for the keys of the user, and not for a retry', (t
   t.end()
 })
 
-test('timeoutMs holds from the call: behind another publish, and while the token function hangs', (t) => {
+test('timeoutMs counts from the call, also behind another publish or while the token function hangs', (t) => {
   for (const tokenFunction of ['works', 'hangs'] as const) {
     const world = Object.assign(new World({ token: () => '' }), { tokenFunction })
     for (const server of servers) world.set(server, 'dead')
@@ -87,7 +87,7 @@ test('timeoutMs holds from the call: behind another publish, and while the token
   t.end()
 })
 
-test('a message that may be stored is never called refused', (t) => {
+test('a message that may be stored is never reported as refused', (t) => {
   for (const refusal of [errorReply(401, 'unauthorized'), errorReply(400, 'bad_request'), { status: 413, text: '' }]) {
     const world = new World()
     for (const server of servers) world.set(server, 'mute')
@@ -114,7 +114,7 @@ test('after a rate limit, the client waits as long as it was asked to, at the sa
   t.end()
 })
 
-test('no answer of a proxy counts as that of a node', (t) => {
+test('a response of a proxy is never taken for that of a node', (t) => {
   const strange: readonly (readonly [HttpReply, string])[] = [
     [{ status: 200, text: '<html>Log in</html>' }, 'outcome_unknown'],
     [
@@ -146,7 +146,7 @@ test('no answer of a proxy counts as that of a node', (t) => {
   t.end()
 })
 
-test('values that would not arrive as they are, are refused', (t) => {
+test('values that JSON cannot carry unchanged are refused', (t) => {
   const circle: { self?: object } = {}
   circle.self = circle
   const wrong = [Buffer.from('a'), new Uint8Array(1), new ArrayBuffer(1), new Map(), new Set(), new Error('a'), 1n, NaN]

@@ -46,7 +46,7 @@ for (const transport of ['auto', 'ws', 'sse', 'poll'] as const) {
   })
 }
 
-test('one node that has the key is enough', (t) => {
+test('a publish succeeds if only one node accepts its token', (t) => {
   for (const seed of seeds) {
     const world = new World({}, seed)
     for (const server of servers.slice(1)) world.set(server, unauthorized)

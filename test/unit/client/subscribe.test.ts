@@ -49,7 +49,7 @@ for (const transport of transports) {
     t.end()
   })
 
-  test(`${transport}: all subscriptions live through many tokens, with one call for each`, (t) => {
+  test(`${transport}: all subscriptions survive many token renewals, with one call for each token`, (t) => {
     const world = Object.assign(new World({ transport, token: () => '' }), { tokenSeconds: 8 })
     const consumers = numbers(5).map(() => world.subscribe(['a'], { from: 'earliest' }))
     for (const n of numbers(600)) world.after(100 * n, () => world.publish('a', n))
@@ -213,7 +213,7 @@ test('behind a proxy, discovery asks only at the start', (t) => {
 
 for (const transport of ['ws', 'sse'] as const)
   for (const isBehindProxy of [true, false])
-    test(`${transport}: a served client ${isBehindProxy ? 'behind a proxy asks for no' : 'asks for the'} list in an outage`, (t) => {
+    test(`${transport}: an outage triggers ${isBehindProxy ? 'no discovery behind a proxy' : 'discovery'}`, (t) => {
       const world = new World({ servers: ['http://a'], discover: true, transport })
       if (!isBehindProxy) world.loads = new Map([['http://a', 0]])
       world.subscribe(['a'])
@@ -242,7 +242,7 @@ test('parts of JSON text keep every byte', (t) => {
   t.end()
 })
 
-test('a member whose event stream is ended returns to its node at once, and nobody is told', (t) => {
+test('a member whose SSE connection is ended reconnects to its node immediately and silently', (t) => {
   const world = new World({ transport: 'sse' })
   const consumer = Object.assign(world.subscribe(['a']), { member: 'ann' })
   for (const n of numbers(5)) {

@@ -10,7 +10,7 @@ import { message, openOffline, refusal, stateOf } from './offline.js'
 const caughtUp = { type: 'caught_up', cursor: 'c1' }
 const countTimers = (): number => process.getActiveResourcesInfo().filter((name) => name === 'Timeout').length
 
-test('close waits for the running handler, also without a time limit, and that handler may still publish', async (t) => {
+test('close waits for the running handler, also without a time limit, and the handler may still publish', async (t) => {
   const { bus, send, published } = openOffline(t)
   const work = deferred()
   const subscription = bus.subscribe('a', () => work.promise.then(() => bus.publish('b', {})))

@@ -89,7 +89,7 @@ for (const transport of ['ws', 'sse'] as const)
     t.end()
   })
 
-test('an event stream is reopened with each new token', (t) => {
+test('an SSE connection is reopened with each new token', (t) => {
   const { script } = subscribe({ transport: 'sse' })
   script.giveToken(lasting(40))
   t.equal(script.last.accept().isOpen, true)
@@ -99,7 +99,7 @@ test('an event stream is reopened with each new token', (t) => {
   t.end()
 })
 
-test('when a stream ends over its token, the client returns to its node silently, with a new token if need be', (t) => {
+test('when a stream ends because of its token, the client silently returns to its node with a valid one', (t) => {
   const cases = [
     [errorFrame('unauthorized'), 'new'],
     [errorFrame('auth_unavailable', { id: 0 }), 'old'],

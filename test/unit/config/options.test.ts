@@ -31,7 +31,7 @@ test('a node has at most 80 options', (t) => {
   t.end()
 })
 
-test('an option sets its limits and no others', (t) => {
+test('an option sets its own limits and no others', (t) => {
   const flat = (options: Options): ReadonlyMap<string, string> =>
     new Map(
       Object.entries(limitsFor(options)).flatMap(([part, limits]) =>
@@ -217,7 +217,7 @@ test('unprotected ports are refused unless asked for, and the error names the re
   t.end()
 })
 
-test('addresses go both ways', (t) => {
+test('a valid address is formatted as it was parsed, and an invalid one is refused', (t) => {
   for (const text of ['a.example:1', '127.0.0.1:0', '[::1]:7400', '[fe80::1%eth0]:65535']) {
     const address = parseAddress(text)
     t.equal(address && formatAddress(address), text)
@@ -228,7 +228,7 @@ test('addresses go both ways', (t) => {
   t.end()
 })
 
-test('every option but the secret is a flag, and flags go before variables', (t) => {
+test('every option but the secret is a flag, and flags take precedence over variables', (t) => {
   const command = addNodeFlags(new Command())
   const flags = command.options.map((option) => option.attributeName())
   t.strictSame(flags, [...optionNames.filter((name) => !specOf(name).secret), 'helpAll'])
@@ -265,7 +265,7 @@ test('every option but the secret is a flag, and flags go before variables', (t)
   t.end()
 })
 
-test('a list may be given piece by piece', (t) => {
+test('a list may be given with commas and with repeated flags', (t) => {
   const [one, two, three] = ['postgresql://h/one', 'postgres://h/two', 'postgresql://u:p@h/three?sslmode=require']
   const command = addNodeFlags(new Command())
   command.parse(['--tryton-listen', `${one},${two}`, '--tryton-listen', `${three}`], { from: 'user' })
@@ -273,7 +273,7 @@ test('a list may be given piece by piece', (t) => {
   t.end()
 })
 
-test('secrets are passed to other processes by variables', (t) => {
+test('secrets are passed to other processes in environment variables', (t) => {
   const given = {
     trytonListen: ['postgresql://u:p@h/one', 'postgresql://h/two'],
     apiKey: 'a token of ours!',
@@ -340,7 +340,7 @@ test('options of access control are refused without --auth, where they would pro
   t.end()
 })
 
-test('addresses of NATS and PostgreSQL, and words, are checked before a node starts', (t) => {
+test('addresses of NATS and PostgreSQL, prefixes and names are validated before a node starts', (t) => {
   const bad = {
     jetstream: ['a:4222', 'nats://', 'nats://a,http://b', 'nats://a,b c', `nats://${'a'.repeat(9000)}`, ['nats://a']],
     jetstreamPrefix: ['a.b', 'a'.repeat(33), ['a']],

@@ -175,7 +175,7 @@ test('full nodes fill a small node, and then stop moving', (t) => {
   t.end()
 })
 
-test('equal counts are uneven if one node has all the polls', (t) => {
+test('equal subscriber counts are rebalanced if one node has all the polls', (t) => {
   const loads = [0, 0, 80].map((polls, i) => ({ id: `${i}`, subscribers: 80, polls, weight: 1, capacity: 1000 }))
   const [first, , last] = loads.map((own) => {
     const balancer = new MixedBalancer()

@@ -1,4 +1,4 @@
-// What the engine does around its log: it takes back what a large principal holds, wakes in time, and contains bugs.
+// What the engine does around its log: it reclaims what a large principal holds, wakes in time, and contains bugs.
 import { test } from 'tap'
 import { leaseTenantOf, patternName } from '../../../src/core/channels/names.js'
 import { MeshLog } from '../../../src/core/mesh/mesh-log.js'
@@ -114,7 +114,7 @@ test('a node that is not ready reserves no channels for the requests that it ref
   t.end()
 })
 
-test('the patterns of the largest principal give way, too', (t) => {
+test('the patterns of the heaviest principal are evicted, too', (t) => {
   const node = new SingleNode({ maxMemory: 200_000 })
   for (let n = 0; n < 200; n++)
     node.poll('now', [patternName(`${n}*`)], { subscriber: { principal: 'eve' }, waitMs: 0 })
@@ -159,7 +159,7 @@ test('a node without capacity for channels still takes the leases and lists that
   t.end()
 })
 
-test('an eviction that does not fit into one step continues at once, without waiting for the next sweep', (t) => {
+test('an eviction that does not fit into one step continues immediately, without waiting for the next sweep', (t) => {
   const node = new SingleNode({ retentionBytes: 5000, stepWorkMax: 10 })
   node.pass(1)
   node.publish(Array.from({ length: 200 }, (_, n) => message(`${n}`, n)))

@@ -16,7 +16,7 @@ const seeds = {
   cuts: 4,
 }
 
-test('simulated clusters keep every promise', (t) => {
+test('simulated clusters keep every guarantee', (t) => {
   for (const [profile, seed] of Object.entries(seeds)) {
     const { message, acknowledged } = simulate({ profile, seed })
     t.equal(message, undefined, `npm run simulate -- --profile ${profile} --seed ${seed} --trace`)

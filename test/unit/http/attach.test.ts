@@ -49,7 +49,7 @@ test('a large response counts as unsent until its client has read it', async (t)
   t.strictSame(socket.statuses, [200, 200])
 })
 
-test("the node's limits apply to heads, and its idle time closes nothing of the program", async (t) => {
+test("the node's limits apply to heads, but its idle timeout closes no connection of the program", async (t) => {
   const { server, connect, pass } = openProgram(t)
   const socket = await connect().send(get('/push/livez', 'Host: second'), health)
   t.strictSame(socket.statuses, [400, 200])

@@ -94,7 +94,7 @@ test('a large head holds memory until its request is answered or abandoned', asy
   t.equal(bus.polls.length, 3)
 })
 
-test('an unfinished body holds memory until it is handled or abandoned, and one of the largest size always fits', async (t) => {
+test('an unfinished body holds memory until it is handled or abandoned, and the largest one always fits', async (t) => {
   const { connect } = openPort(t, { inboundBytes: 28 })
   const start = publish().slice(0, -1)
   const first = await connect().send(start)
@@ -139,7 +139,7 @@ test('only a limited number of refused connections linger', async (t) => {
   t.equal(third.state, 'closed')
 })
 
-test('a node that is full or outvoted ends a connection after a 503, so that a balancer may choose another', async (t) => {
+test('a node that is full or has an auth mismatch closes the connection after a 503', async (t) => {
   const { bus, connect } = openPort(t)
   bus.outcome = () => ({ ok: false, unknown: false, code: 'overloaded', reason: 'no memory' })
   t.equal((await connect().send(publish())).state, 'open')
@@ -300,7 +300,7 @@ test('a closing port still takes the rest of a request, and lets a last response
   await closed
 })
 
-test('a move takes each waiting poll once, and leaves browsers alone that publish or are between polls', async (t) => {
+test('a move ends each waiting poll once, and spares browsers that are publishing or between polls', async (t) => {
   const { bus, server, connect } = openPort(t)
   const browser = 'User-Agent: Mozilla/5'
   const others = [await connect().send(poll(browser)), await connect().send(publish(browser).slice(0, -1))]

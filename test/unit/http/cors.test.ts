@@ -108,7 +108,7 @@ test("a page is the node's own by Host, or by the headers of a trusted proxy", (
   t.end()
 })
 
-test('an open node answers for names that no attacker can own, and for those that it was given', (t) => {
+test('a node without access control serves only host names that are configured or that no attacker can own', (t) => {
   const own = ['10.0.0.1:7400', '[::ffff:10.0.0.1]', 'push', 'push.internal', 'node.example:7400']
   const all = [...own, 'given.example.', 'app.example', 'evil.example']
   const findAllowed = (allowHost: string[], corsOrigins: string[], hasAccessControl = false): string[] => {

@@ -54,7 +54,7 @@ test('after a long turn more handshakes begin, and the newest of an address with
   for (const socket of sockets) socket.destroy()
 })
 
-test('no handshake is spent on a client that has gone, or has waited too long', async (t) => {
+test('no handshake is started for a client that has disconnected, or has waited too long', async (t) => {
   const clock = stopClock(t)
   const { started, connect, counters } = setUp(t)
   const [late, gone] = [connect('127.0.0.2'), connect('127.0.0.3')]
@@ -77,7 +77,7 @@ test('a silent connection is closed after the time limit', async (t) => {
   t.strictSame(timedOut, ['127.0.0.2'])
 })
 
-test('a connection that ends without a byte is closed at once', async (t) => {
+test('a connection that ends without a byte is closed immediately', async (t) => {
   const { started, timedOut, connect } = setUp(t)
   await once(connect('127.0.0.2').end(), 'close')
   t.strictSame(started, [])

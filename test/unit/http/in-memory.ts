@@ -1,4 +1,4 @@
-// A client port before a fake bus, whose connections are streams in memory and whose clock stands still. A test decides
+// A client port before a fake bus, whose connections are streams in memory and whose clock is stopped. A test decides
 // how much time passes, and whether a client reads.
 import type { Socket } from 'node:net'
 import { Duplex } from 'node:stream'

@@ -1,4 +1,4 @@
-// How a poll with several subscriptions passes them to the core, and takes them back.
+// How a poll with several subscriptions passes them to the core, and cancels them.
 import { test } from 'tap'
 import type { Effect, Poll } from '../../../src/core/step.js'
 import type { ResultHandler } from '../../../src/http/bus.js'
@@ -11,7 +11,7 @@ const tell = (input: Poll | undefined, effect: object): void =>
   (input?.subscriber as ResultHandler | undefined)?.settle(effect as Effect)
 const describe = ({ channels, waitMs }: Poll): string => `${channels} ${waitMs}`
 
-test('after one result, the other subscriptions are read without waiting, unless their answer is on its way', async (t) => {
+test('after one result, the other subscriptions are read without waiting, unless they have a result due', async (t) => {
   const { bus, connect } = openPort(t)
   const socket = await connect().send(request)
   const [a, b, c] = bus.polls as [Poll, Poll, Poll]

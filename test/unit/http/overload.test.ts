@@ -1,4 +1,4 @@
-// What each kind of client gets from a port that is overloaded or full. The clock stands still unless a test moves it.
+// What each kind of client gets from a port that is overloaded or full. The clock is stopped unless a test moves it.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import { anonymous } from '../../../src/http/access/authenticator.js'
@@ -135,7 +135,7 @@ test('the next poll of a connected subscriber is never shed, but a publish on it
   t.strictSame(socket.statuses, [200, 200, 503])
 })
 
-test('nothing is spent on a client that has gone', async (t) => {
+test('no work is done for a client that has disconnected', async (t) => {
   const { connect, deliver, delay, bus, counters, checked } = openBusyPort(t)
   const leave = (request: string): MemorySocket => {
     const socket = deliver(connect(), request)
@@ -219,7 +219,7 @@ test('a full node answers probes, and refuses clients in the form that they retr
   t.equal(server.streams.connections, 0)
 })
 
-test('a client that gives up its request takes the priority from accepting, for one turn', async (t) => {
+test('when a client abandons its request, queued work takes priority over accepting for one turn', async (t) => {
   const { server, connect, clock } = openPort(t)
   const { workQueue } = server.context
   const [idle, waiting] = [await connect().send(get('/livez')), await connect().send(poll())]

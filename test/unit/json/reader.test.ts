@@ -137,7 +137,7 @@ test('accepts and refuses the same texts as JSON.parse', (t) => {
   t.end()
 })
 
-test('edges that chance may miss', (t) => {
+test('edge cases are accepted or refused as by JSON.parse', (t) => {
   const nested = (levels: number): string => '['.repeat(levels) + ']'.repeat(levels)
   const objects = (levels: number): string => `${'{"a":'.repeat(levels)}1${'}'.repeat(levels)}`
   // biome-ignore format: a list of words reads better than a column
@@ -204,7 +204,7 @@ const complaint = (bytes: Buffer, by: Begin): string => {
   }
 }
 
-test('escapes and broken characters anywhere in a long string, and its end anywhere in them', (t) => {
+test('a long string with escapes or invalid characters is read as by JSON.parse, wherever it is cut off', (t) => {
   const wrong: string[] = []
   // biome-ignore format: a list of words reads better than a column
   const pieces = ['\\\\', '\\"', '\\n', '\\u00e9', '\\ud83d\\ude00', '\\u12g4', '\\x', 'é', '😀', '\u0001', '\n', '"']
@@ -248,7 +248,7 @@ test('reports the byte at which a text is invalid', (t) => {
   t.end()
 })
 
-test('keeps a slice of a large request that is mostly message, and copies from others', (t) => {
+test('a value is extracted unchanged, however much of the request surrounds it', (t) => {
   const large = `{"a":"${'x'.repeat(5000)}"}`
   for (const [before, after] of [
     ['', ''],

@@ -6,7 +6,7 @@ import { Results } from '../../../src/core/results.js'
 import { production } from '../../support/limits.js'
 import { embed } from '../../support/test-nodes.js'
 
-test('a program that has blocked its node can publish at once', async (t) => {
+test('a program that has blocked its node can publish immediately', async (t) => {
   const node = await embed(t, { limits: production.pauseDetection })
   await node.publish('a', {})
   const refusals = t.capture(Results.prototype, 'refuse', Results.prototype.refuse)

@@ -19,7 +19,7 @@ const told = (report: Report, level = 'debug'): string => {
   return text.replace(/^\d\d:\d\d:\d\d\.\d{3} /, '')
 }
 
-test('each report is as loud as it matters, and calls nodes by their names', (t) => {
+test('each report is logged at its own level, with names instead of node ids', (t) => {
   const rows: readonly (readonly [report: Report, text: string])[] = [
     [{ event: 'view_proposed', detail: { view: 7, members: ['-a1', '-x'] } }, 'debug view proposed view=7 members='],
     [{ event: 'view_abandoned', detail: { silent: ['-a2'] } }, 'info  view abandoned silent=["node-2"]\n'],

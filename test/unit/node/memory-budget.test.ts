@@ -9,7 +9,7 @@ const fit = (maxConnectionsPerAddress: number) => {
   return fitToMemory(limits, { heapBytes: 2 ** 27, totalBytes: 2 ** 29 }).limits.http
 }
 
-test('a small limit for an address stays, and a large one keeps its share', (t) => {
+test('a small connection limit per address is unchanged, and a large one shrinks with the total limit', (t) => {
   t.equal(fit(100).maxConnectionsPerAddress, 100)
   const { maxConnectionsPerAddress, maxConnections } = fit(100_000)
   t.equal(maxConnectionsPerAddress, maxConnections)

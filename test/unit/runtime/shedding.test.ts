@@ -122,7 +122,7 @@ test('pings and deliveries get most of the time beside a thousand users, but not
   compare(t, order.lastIndexOf('ping'), '>', 390)
 })
 
-test('queued work yields to a burst of connections however long turns take, but gets half the time in a flood', async (t) => {
+test('queued work yields to a burst of connections even in long turns, but still runs in a flood', async (t) => {
   const { add, drain, queue, log, clock } = setUp()
   for (let i = 0; i < 200; i++) add('ann', 'a')
   const accept = async (turns: number, ms: number): Promise<number[]> => {
@@ -148,7 +148,7 @@ test('queued work yields to a burst of connections however long turns take, but 
   await drain()
 })
 
-test('in a flood of connections, the queue stops leaving turns empty until the accept queue has been empty', async (t) => {
+test('in a flood of connections, the queue stops yielding turns until the accept queue has been empty', async (t) => {
   const { add, drain, queue, log, clock } = setUp()
   const turn = async (ms: number, hasAccepted = true): Promise<number> => {
     if (hasAccepted) queue.accepted()

@@ -7,7 +7,7 @@ const shot = (fired: string[], name: string, length = 100) => ({
   write: () => void fired.push(name),
 })
 
-test('a single write happens at once; many in a row are batched in order', async (t) => {
+test('a single write happens immediately, and many in a row are batched in order', async (t) => {
   const fired: string[] = []
   const volley = new WriteBatch((error) => t.fail(String(error)))
   volley.add(shot(fired, 'alone'), 10)
@@ -23,8 +23,8 @@ test('a single write happens at once; many in a row are batched in order', async
 
 test('a failed write does not prevent the others', async (t) => {
   const fired: string[] = []
-  const mistakes: unknown[] = []
-  const volley = new WriteBatch((error) => mistakes.push(error))
+  const errors: unknown[] = []
+  const volley = new WriteBatch((error) => errors.push(error))
   volley.add(shot(fired, 'alone'), 10)
   volley.add(
     {
@@ -38,10 +38,10 @@ test('a failed write does not prevent the others', async (t) => {
   volley.add(shot(fired, 'behind'), 10)
   await new Promise(setImmediate)
   t.strictSame(fired, ['alone', 'behind'])
-  t.match(mistakes, [{ message: 'it fails' }])
+  t.match(errors, [{ message: 'it fails' }])
 })
 
-test('of very many, the first are not kept until all of them are ready', async (t) => {
+test('a very large batch starts writing before the turn ends', async (t) => {
   const fired: string[] = []
   const volley = new WriteBatch((error) => t.fail(String(error)))
   const names = Array.from({ length: 1000 }, (_, n) => `${n}`)
@@ -52,7 +52,7 @@ test('of very many, the first are not kept until all of them are ready', async (
   t.strictSame(fired, names)
 })
 
-test('very many large ones are written a stretch at a time, and others have their turn in between', async (t) => {
+test('large writes are spread over several turns of the event loop, in order', async (t) => {
   const fired: string[] = []
   const volley = new WriteBatch((error) => t.fail(String(error)))
   const large = ['a', 'b', 'c', 'd', 'e']

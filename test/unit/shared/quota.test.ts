@@ -24,7 +24,7 @@ test('two greedy users reach a balance, and stay there', (t) => {
   t.end()
 })
 
-test('a user who holds little does not give way, even as the largest holder', (t) => {
+test('a light user is not evicted, even as the largest holder', (t) => {
   const take = createTaker(1000, 100)
   take('largest', 5)
   for (let i = 0; i < 995; i++) take(`user ${i}`, 1)
@@ -32,7 +32,7 @@ test('a user who holds little does not give way, even as the largest holder', (t
   t.end()
 })
 
-test('nothing is admitted at the expense of a user who has nothing to give back', (t) => {
+test('nothing is admitted at the expense of a user who has nothing that can be reclaimed', (t) => {
   const take = createTaker(1000, 100)
   take('a', 1000, 'main', false)
   t.equal(take('b', 1000), 20)
@@ -48,14 +48,14 @@ test('a tenant that has used up its share takes nothing from a smaller one', (t)
   t.end()
 })
 
-test('a user gives way to a tenant that holds less than that user', (t) => {
+test('a user is evicted in favour of a tenant that holds less than that user', (t) => {
   const take = createTaker(1000, 90)
   take('eve', 1000, 'large')
   t.equal(take('bo', 250, 'small'), 250)
   t.end()
 })
 
-test('one user cannot fill a queue, and is forgiven when the queue has capacity again', (t) => {
+test('one user cannot fill a queue, and is admitted again when the queue has capacity', (t) => {
   const capacity = new Headroom(1000)
   let used = 0
   while (capacity.take('eve', 1, used)) used++

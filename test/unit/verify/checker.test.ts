@@ -31,7 +31,7 @@ test('a correct history has no findings', (t) => {
   t.end()
 })
 
-test('lost: acknowledged and never delivered', (t) => {
+test('a message that was acknowledged and never delivered is reported as lost', (t) => {
   const story = two().publish('m').publish('n').give('r', 'n').give('s', 'n').end('r', 's')
   t.strictSame(story.found, { lost: 2 })
   const [example] = story.judge().rows[0]?.examples ?? []
@@ -43,7 +43,7 @@ test('lost: acknowledged and never delivered', (t) => {
   t.end()
 })
 
-test('lost: messages without a promise do not count', (t) => {
+test('a message that was not acknowledged, or was not due to a subscriber, is not reported as lost', (t) => {
   t.strictSame(two().publish('m', { outcome: 'unknown' }).publish('n', { outcome: 'refused' }).end('r', 's').found, {})
   const before = new Story().whole().publish('m').subscriber('r', 'a').end('r')
   t.strictSame(before.found, {}, 'who comes later has not missed it')
@@ -54,7 +54,7 @@ test('lost: messages without a promise do not count', (t) => {
   t.end()
 })
 
-test('unreported gap: one has it, the other went past it', (t) => {
+test('a subscriber that silently skips a message which another one has received has an unreported gap', (t) => {
   const story = (): Story => two().publish('m').give('r', 'm').publish('n').give('r', 'n').give('s', 'n')
   t.strictSame(story().end('r', 's').found, { 'unreported gap': 1 })
   t.strictSame(story().add({ type: 'end', complete: false }).found, { 'unreported gap': 1 }, 'also before the end')
@@ -86,7 +86,7 @@ test('a reported gap excuses exactly the messages in it', (t) => {
   t.end()
 })
 
-test('lost with all that had it is not promised', (t) => {
+test('a message is excused if all nodes that held it have died', (t) => {
   const died = (replicas: number): Story =>
     two()
       .view('alone', 'node-1')
@@ -134,7 +134,7 @@ test('a node that answers a poll without a message must not lack an old one', (t
   t.end()
 })
 
-test('with a majority, a split excuses no late message and no loss', (t) => {
+test('with a majority, a partition excuses no late message and no loss', (t) => {
   const split = (): Story => two().fault('cut', 'node-1', 'begin').view('less', 'node-1').publish('m', { replicas: 1 })
   const late = split().give('r', 'm').give('s', 'm', { late: true }).end('r', 's')
   const lost = split().fault('kill', 'node-1', 'begin').whole().end('r', 's')
@@ -146,21 +146,21 @@ test('with a majority, a split excuses no late message and no loss', (t) => {
   t.end()
 })
 
-test('duplicated', (t) => {
+test('a message that is delivered twice is reported, unless both sides of a partition accepted its key', (t) => {
   t.strictSame(two().publish('m').give('r', 'm').give('s', 'm').give('r', 'm').end('r', 's').found, { duplicated: 1 })
   const split = (): Story => two().fault('cut', 'node-1', 'begin').publish('m', { outcome: 'unknown' })
   const other = { id: 'other', node: 'node-2', replicas: 2, try: 1 } as const
   const twice = split().publish('m', other).fault('cut', 'node-1', 'end').whole()
   for (const subscriber of ['r', 's'])
     twice.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm', { late: true })
-  t.strictSame(twice.end('r', 's').found, {}, 'a key can be taken on both sides of a split')
+  t.strictSame(twice.end('r', 's').found, {}, 'a key can be taken on both sides of a partition')
   const united = two().publish('m', { outcome: 'unknown' }).publish('m', other)
   for (const subscriber of ['r', 's']) united.give(subscriber, 'm', { id: 'other' }).give(subscriber, 'm')
   t.match(united.end('r', 's').found, { duplicated: 2, 'id mismatch': 1 }, 'but not without one')
   t.end()
 })
 
-test('out of order: two saw two orders', (t) => {
+test('two subscribers that see different orders are reported as out of order', (t) => {
   const story = two().publish('m', { publisher: 'p' }).publish('n', { publisher: 'q' })
   const found = story.give('r', 'm').give('r', 'n').give('s', 'n').give('s', 'm').end('r', 's')
   t.strictSame(found.found, { 'out of order': 1 })
@@ -168,7 +168,7 @@ test('out of order: two saw two orders', (t) => {
   t.end()
 })
 
-test('out of order: three subscribers with a circular order', (t) => {
+test('three subscribers whose orders form a cycle are reported as out of order', (t) => {
   const story = new Story().whole()
   for (const name of ['r', 's', 'u']) story.subscriber(name, 'a')
   for (const name of ['k', 'm', 'n']) story.publish(name, { publisher: name, outcome: 'unknown' })
@@ -177,7 +177,7 @@ test('out of order: three subscribers with a circular order', (t) => {
   t.end()
 })
 
-test('not out of order: equal times on two sides of a split', (t) => {
+test('messages with equal times from two sides of a partition may come in either order', (t) => {
   const idAt = (time: number, by: number): string =>
     formatPosition({ time, origins: [makeNodeId(by, () => 0)], seqs: [time] })
   const course = (time: number, isSplit: boolean): Story => {
@@ -190,11 +190,11 @@ test('not out of order: equal times on two sides of a split', (t) => {
   }
   t.strictSame(course(7, true).found, {})
   t.strictSame(course(8, true).found, { 'out of order': 1 }, 'with another time one of them would have to be late')
-  t.strictSame(course(7, false).found, { 'out of order': 1 }, 'and without a split ties are decided')
+  t.strictSame(course(7, false).found, { 'out of order': 1 }, 'and without a partition ties are decided')
   t.end()
 })
 
-test('not out of order: three equal times, of which one was sent just after a split', (t) => {
+test('three messages with equal times are in order if one was sent just after a partition', (t) => {
   const by = (node: number): { id: string; publisher: string } => ({
     id: formatPosition({ time: 7, origins: [makeNodeId(node, () => 0)], seqs: [1] }),
     publisher: `p${node}`,
@@ -206,18 +206,18 @@ test('not out of order: three equal times, of which one was sent just after a sp
   t.end()
 })
 
-test('out of order: messages that one publisher sent in turn', (t) => {
+test('consecutive messages of one publisher that arrive in reverse are reported as out of order', (t) => {
   const story = (): Story => new Story().whole().subscriber('r', 'a')
   t.strictSame(story().publish('m').publish('n').give('r', 'n').give('r', 'm').end('r').found, { 'out of order': 1 })
   const split = (node: 'node-1' | 'node-2'): Story =>
     story().fault('cut', 'node-1', 'begin').publish('m').publish('n', { node }).fault('cut', 'node-1', 'end')
   const late = (of: Story): Story => of.whole().give('r', 'n').give('r', 'm', { late: true }).end('r')
-  t.strictSame(late(split('node-2')).found, {}, 'not across a split')
+  t.strictSame(late(split('node-2')).found, {}, 'not across a partition')
   t.strictSame(late(split('node-1')).found, { 'out of order': 1 }, 'but through one node also then')
   t.end()
 })
 
-test('a cluster that splits without a fault at a member gets no excuse', (t) => {
+test('a partition without a fault at a member excuses nothing', (t) => {
   const foundAfter = (story: Story) =>
     story.view('alone', 'node-1').publish('m').whole().give('r', 'm', { late: true }).give('s', 'm').end('r', 's').found
   const fault = { type: 'fault', fault: 'cut', node: 'node-2', phase: 'begin' } as const
@@ -246,7 +246,7 @@ test('the verdict says which share of the run was excused', (t) => {
   t.end()
 })
 
-test('out of order: late without a split', (t) => {
+test('a late message without a partition is reported as out of order', (t) => {
   const late = { late: true } as const
   t.strictSame(two().publish('m').give('r', 'm', late).give('s', 'm').end('r', 's').found, { 'out of order': 1 })
   const split = two().fault('pause', 'node-1', 'begin').publish('m').fault('pause', 'node-1', 'end').whole()
@@ -254,7 +254,7 @@ test('out of order: late without a split', (t) => {
   t.end()
 })
 
-test('phantom', (t) => {
+test('a message that was refused, or never published to its channel, is reported as a phantom', (t) => {
   t.strictSame(two().give('r', 'm').end('r', 's').found, { phantom: 1 }, 'nobody published it')
   const refused = two().publish('m', { outcome: 'refused' }).give('r', 'm').give('s', 'm').end('r', 's')
   t.strictSame(refused.found, { phantom: 2 }, 'it was refused')
@@ -267,7 +267,7 @@ test('phantom', (t) => {
   t.end()
 })
 
-test('altered, and under another id', (t) => {
+test('a message that arrives with another payload or id is reported', (t) => {
   const one = (given: object): Story => two().publish('m').give('r', 'm', given).give('s', 'm').end('r', 's')
   t.strictSame(one({ sum: 'other' }).found, { altered: 1 })
   t.strictSame(one({ id: 'other' }).found, { 'id mismatch': 1 })
@@ -277,7 +277,7 @@ test('altered, and under another id', (t) => {
   t.end()
 })
 
-test('wrong outcome: the results of repeated keys', (t) => {
+test('a wrong duplicate flag or too few replicas are reported as a wrong outcome', (t) => {
   const read = (story: Story): Story => story.give('r', 'm').give('s', 'm').end('r', 's')
   const again = (given: object): Story =>
     read(
@@ -299,7 +299,7 @@ test('wrong outcome: the results of repeated keys', (t) => {
   t.end()
 })
 
-test('stuck, and failed', (t) => {
+test('a stuck subscriber, a stuck cluster and a crashed node are reported', (t) => {
   const story = two().publish('m').give('r', 'm').add({ type: 'done', subscriber: 's', complete: false }).end('r')
   t.strictSame(story.found, { stuck: 1 })
   const apart = two().add({ type: 'end', complete: true, stuck: 'the nodes are not in one view' })
@@ -308,14 +308,14 @@ test('stuck, and failed', (t) => {
   t.end()
 })
 
-test('other users of a shared cluster are no finding', (t) => {
+test('a reported gap is not a finding on a shared cluster', (t) => {
   const story = new Story(false).subscriber('r', 'a').subscriber('s', 'a').publish('l').give('r', 'l').give('s', 'l')
   story.publish('m').give('r', 'm').publish('n').give('r', 'n').gap('s').give('s', 'n').end('r', 's')
   t.strictSame(story.found, {}, 'what is evicted is told')
   t.end()
 })
 
-test('waits are measured', (t) => {
+test('delivery delays are measured separately for each kind of fault', (t) => {
   const story = two().publish('m').give('r', 'm').wait(300).give('s', 'm').wait(10_000)
   story.fault('kill', 'node-1', 'begin').publish('n').wait(400).give('r', 'n').give('s', 'n')
   story.fault('kill', 'node-1', 'end').whole().end('r', 's')
@@ -326,7 +326,7 @@ test('waits are measured', (t) => {
   t.end()
 })
 
-test('a history is read strictly, but for a last line that was cut short', (t) => {
+test('a malformed history is refused, but a truncated last line is ignored', (t) => {
   const text = two()
     .publish('m')
     .lines.map((line) => JSON.stringify(line))
@@ -339,7 +339,7 @@ test('a history is read strictly, but for a last line that was cut short', (t) =
   t.end()
 })
 
-test('whatever happens, a good course is accepted and a spoilt one is not', (t) => {
+test('a random correct history is accepted, and each corruption of it is detected', (t) => {
   fc.assert(
     fc.property(fc.integer(), (seed) => {
       const prng = new Prng(`${seed}`)
@@ -423,7 +423,7 @@ test('a present member must be listed without a break', (t) => {
     [room(), reloaded(7000), fault('kill'), fault('cut').wait(9000)].map(blinks),
     Array(4).fill({ 'false leave': 1 }),
   )
-  t.strictSame([reloaded(9000), fault('cut')].map(blinks), [{}, {}], 'a late reconnect and a split excuse a leave')
+  t.strictSame([reloaded(9000), fault('cut')].map(blinks), [{}, {}], 'a late reconnect and a partition excuse a leave')
   t.strictSame(fault('cut').list().wait(20_000).end().found, { 'false leave': 1 }, 'but not for long')
   t.strictSame(
     room().member('bo', 'connected').wait(8000).end().found,

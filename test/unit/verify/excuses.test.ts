@@ -12,7 +12,7 @@ const at = { subscriber: 'r', node: 'node-1', transport: 'poll' }
 const textsOf = (story: Story): string[] =>
   story.judge().rows.flatMap(({ examples }) => examples.map(({ what }) => what))
 
-test('each wrong delivery is described for what it is', (t) => {
+test('each kind of wrong delivery has its own description', (t) => {
   const both = (): Story => one('b').publish('m', { also: 'b' })
   const cases = {
     'which was never published': one().give('r', 'm'),
@@ -27,7 +27,7 @@ test('each wrong delivery is described for what it is', (t) => {
   t.end()
 })
 
-test('a retry during a split excuses a second id, but not the same id twice', (t) => {
+test('a retry during a partition excuses a second id, but not the same id twice', (t) => {
   const retried = (story: Story): Story =>
     story.publish('m', { outcome: 'unknown' }).publish('m', { try: 1, node: 'node-3' }).give('r', 'm')
   t.strictSame(retried(split()).give('r', 'm', { id: 'other' }).found, {})
@@ -36,14 +36,14 @@ test('a retry during a split excuses a second id, but not the same id twice', (t
   t.end()
 })
 
-test('the id of a delivery may differ only around a split', (t) => {
+test('the id of a delivery may differ only around a partition', (t) => {
   t.strictSame(one().publish('m').give('r', 'm', { id: 'other' }).found, { 'id mismatch': 1 })
   t.strictSame(split().publish('m').give('r', 'm', { id: 'other' }).found, {})
   t.strictSame(one().publish('m').give('r', 'm', { id: 'other', late: true }).found, { 'out of order': 1 })
   t.end()
 })
 
-test('during a split, only one incarnation of one member must keep a publisher’s order', (t) => {
+test('during a partition, only one incarnation of one member must keep a publisher’s order', (t) => {
   const swapped = (story: Story) => story.give('r', 'n').give('r', 'm').found
   const unknown = { outcome: 'unknown' } as const
   t.strictSame(swapped(split().publish('m').publish('n')), { 'out of order': 1 })
@@ -60,7 +60,7 @@ test('during a split, only one incarnation of one member must keep a publisher�
   t.end()
 })
 
-test('a message may be late only while the cluster can be split', (t) => {
+test('a message may be late only while the cluster can be partitioned', (t) => {
   const withLate = (story: Story): Story => story.wait(2000).publish('m').give('r', 'm', { late: true })
   const healed = (): Story => split().fault('cut', 'node-3', 'end')
   const killed = (): Story => one().fault('kill', 'node-3', 'begin')
@@ -85,7 +85,7 @@ test('a message may be late only while the cluster can be split', (t) => {
   }
   for (const [why, story] of Object.entries(unexcused)) t.strictSame(story.found, { 'out of order': 1 }, why)
   const lines = withLate(split()).lines.map((line) => (line.type === 'start' ? { ...line, hasMajority: true } : line))
-  t.strictSame(foundIn(judge(lines)), { 'out of order': 1 }, 'a majority has one order even in a split')
+  t.strictSame(foundIn(judge(lines)), { 'out of order': 1 }, 'a majority has one order even in a partition')
   t.end()
 })
 
@@ -129,7 +129,7 @@ test('a subscriber is owed nothing before a node has answered it', (t) => {
   t.end()
 })
 
-test('a node is deaf only if it says, long after a publish and without a split, that it has nothing', (t) => {
+test('a stale read is reported only if a node has nothing long after a publish, without a partition', (t) => {
   const answered = (story: Story, afterMs: number, more: object = { isEnd: true }) =>
     story
       .publish('m')

@@ -17,13 +17,13 @@ test('faults overlap, and leave one node that has everything', (t) => {
     t.equal(Math.max(...all.map((strikes) => strikes.length)), count - 1)
     for (const strikes of all) {
       if (new Set(strikes.map(({ node }) => node)).size < strikes.length) t.fail('a node is struck twice')
-      if (strikes.filter(({ kind }) => kind === 'cut').length > 1) t.fail('two cuts at once')
+      if (strikes.filter(({ kind }) => kind === 'cut').length > 1) t.fail('two simultaneous cuts')
     }
   }
   t.end()
 })
 
-test('one or two nodes are struck one at a time', (t) => {
+test('a cluster of one or two nodes gets one fault at a time', (t) => {
   for (const count of [1, 2]) t.ok(plans(count).every((strikes) => strikes.length === 1))
   t.ok(plans(4, ['cut']).every((strikes) => strikes.length === 1))
   t.end()

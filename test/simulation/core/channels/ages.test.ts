@@ -13,7 +13,7 @@ for (const [name, scenario] of Object.entries(scenarios))
     t.end()
   })
 
-test('a count may have an age', (t) => {
+test('a retention rule may have both a count and an age', (t) => {
   t.match(parseRetentionRule('user:*=100:24h'), { count: 100, isState: false, ageMs: 86_400_000, lastsMs: undefined })
   for (const rule of ['5:', '5:30', '5:0s', '0:1h', ':1h']) t.equal(parseRetentionRule(`a=${rule}`), undefined, rule)
   t.end()
@@ -48,7 +48,7 @@ test('a late message is evicted on arrival only if it has reached the age of its
   t.end()
 })
 
-test('passing over long-lived messages is spread over steps', (t) => {
+test('a sweep skips long-lived messages over several steps', (t) => {
   const store = new TestStore({ channelRetention: ['long=1000:1h'], stepWorkMax: 10 })
   store.add(blockOn([...times(200, () => 'long'), 'usual']))
   store.sweep(2000)

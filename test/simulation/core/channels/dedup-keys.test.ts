@@ -68,13 +68,13 @@ test('the ids of a repeat are exact when the requests of two nodes have mixed', 
   t.end()
 })
 
-test('a number that was never stored is no repeat, and a settled one stays a repeat', (t) => {
+test('a number that was never stored is not a repeat, and a settled number remains a repeat', (t) => {
   t.equal(retrySkippedNumber(), undefined)
   t.equal(wakeOldAttempt(), undefined)
   t.end()
 })
 
-test('a number is the property of one user, and is refused with another message', (t) => {
+test("a producer's number belongs to one user, and is refused with a different message", (t) => {
   const { publish } = start()
   publish(numbered(0, 2))
   t.match(publish(numbered(0, 2, 0, 'p', 'ann')), { duplicates: [false, false] })
@@ -98,7 +98,7 @@ test('a request that overtakes the previous one waits for it at any node, for a 
   t.end()
 })
 
-test('a producer that skips numbers keeps a limited number of holders', (t) => {
+test('a producer that skips numbers keeps a limited number of deduplication records', (t) => {
   const { node, send } = start()
   for (let i = 0; i < dedupRecordsMax + 10; i++) send(numbered(2 * i, 1))
   t.equal(node.status.gauges['producers'], dedupRecordsMax)
@@ -120,7 +120,7 @@ test('keys and producers are forgotten after the retention time, with their reco
   t.end()
 })
 
-test('a full budget ends the oldest keys of the publisher that holds most, and says so', (t) => {
+test('a full budget evicts the oldest keys of the heaviest publisher, and reports it', (t) => {
   const { node, publish, send } = start({ keysMax: 100 })
   publish(keyed('order-17', 'shop'))
   for (let i = 0; i < 1000; i++) send([...keyed(`k${i}`, 'busy'), ...numbered(0, 1, 0, `p${i}`, 'shop')])
@@ -139,14 +139,14 @@ test('a full budget ends the oldest keys of the publisher that holds most, and s
   t.end()
 })
 
-test('if both sides of a split accept a key or a number, all nodes then name the same message', (t) => {
+test('if both sides of a partition accept a key or a number, all nodes then name the same message', (t) => {
   const { net, nodes, publish } = start({}, ['a', 'b'])
   const [a, b] = nodes
   net.cut(a, b)
   net.until(() => a.view === 'a' && b.view === 'b')
   publish([...keyed('k'), ...numbered(0, 4)], a)
   const later = publish([...keyed('k'), ...numbered(2, 1, undefined)], b)
-  net.mend(a, b)
+  net.heal(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   for (const node of [a, b]) {
     t.strictSame(idsOf(publish([...keyed('k'), ...retried(2)], node)), idsOf(later))
@@ -172,14 +172,14 @@ test('a repeat never gets an id that no message has', (t) => {
   t.end()
 })
 
-test('after a split, a retry finds its id although the other side has stored its neighbours', (t) => {
+test('after a partition, a retry finds its id although the other side has stored its neighbours', (t) => {
   const { net, nodes, publish } = start({}, ['a', 'b'])
   const [a, b] = nodes
   net.cut(a, b)
   net.until(() => a.view === 'a' && b.view === 'b')
   const ids = idsOf(publish(numbered(0, 4)))
   publish([0, 2, 3].flatMap(retried), b)
-  net.mend(a, b)
+  net.heal(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   for (const node of [a, b]) t.strictSame(idsOf(publish(retried(1), node)), [ids[1]])
   t.end()
@@ -322,7 +322,7 @@ test('a settled number stays refused after a retry that says nothing about settl
   t.end()
 })
 
-test('a request needs one holder, and releases the holders of the requests that it settles', (t) => {
+test('a request needs one deduplication record, and releases those of the requests that it settles', (t) => {
   const store = new TestStore()
   const dedupRecords = [numbered(0, 3), numbered(3, 3, 0), numbered(6, 3)].map((request) => {
     for (const each of request) store.add(each)
@@ -332,7 +332,7 @@ test('a request needs one holder, and releases the holders of the requests that 
   t.end()
 })
 
-test('a repeat gets its own id although a message of another node has come between two of its request', (t) => {
+test("a repeat gets its own id although another node's message was stored in the middle of its request", (t) => {
   const store = new TestStore()
   const [first, second] = numbered(0, 2) as [Owned, Owned]
   const id = formatId(store.add(first)[0])

@@ -1,4 +1,4 @@
-// Who gives way when retained messages and their channels fill the memory, and how much one step removes.
+// What is evicted when retained messages and their channels fill the memory, and how much one step removes.
 import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { coreDefaults } from '../../../../src/core/options.js'
@@ -45,7 +45,7 @@ test('many publishers of one tenant cannot push out the only publisher of a smal
   t.end()
 })
 
-test('large messages do not give way when small ones fill the heap', (t) => {
+test('large messages are not evicted when small ones fill the heap', (t) => {
   const node = new SingleNode({ maxMemory: 100_000 })
   node.publish(message('file', 'x'.repeat(500_000), bob))
   flood(node, 'typing')
@@ -66,7 +66,7 @@ test('a message that makes its publisher the largest at a full node is still del
   t.end()
 })
 
-test('a reader without a cursor is told of a hole among the messages that it gets', (t) => {
+test('a reader without a cursor receives a gap if a message between those that it gets was evicted', (t) => {
   const node = new SingleNode({ retentionBytes: 50_000 })
   node.publish([message('chat', 1, bob), message('chat', 2, eve), message('chat', 3, bob)])
   node.publish([message('state', 'old', bob), message('state', 'new', eve)])
@@ -137,7 +137,7 @@ test('large messages evict small ones over several steps, and must wait if evict
 
 for (const limit of [{ maxMemory: 1_000_000 }, { maxChannels: 500 }])
   for (const retentionMs of [2000, 300_000])
-    test(`ever new channels that are kept for ${retentionMs} ms never reach ${Object.keys(limit)}`, (t) => {
+    test(`a flood of new channels that are retained for ${retentionMs} ms never reaches ${Object.keys(limit)}`, (t) => {
       const node = new SingleNode({ ...limit, retentionMs, stepWorkMax: 50 })
       const cursor = tipOf(node)
       node.publish(message('chat', 1, bob))
@@ -171,7 +171,7 @@ test('a burst of new channels does not have to wait for the next sweep', (t) => 
   t.end()
 })
 
-test('when subscribers fill the memory, dead channels give way, but messages do not', (t) => {
+test('when subscribers fill the memory, dead channels are evicted, but messages are not', (t) => {
   const node = new SingleNode({ maxMemory: 1_000_000, retentionMs: 2000 })
   node.publish(times(100, (i) => message(`dead:${i}`, i)))
   node.pass(2500)
@@ -185,7 +185,7 @@ test('when subscribers fill the memory, dead channels give way, but messages do 
   t.end()
 })
 
-test('a channel counts for the publisher of its latest message, even if that message is recent', (t) => {
+test('a channel is charged to the publisher of its latest message, even if that message is recent', (t) => {
   const node = new SingleNode({ maxChannels: 100 })
   const names = times(80, (i) => `job:${i}`)
   node.publish(times(900, (i) => message('chat', i, bob)))
@@ -197,7 +197,7 @@ test('a channel counts for the publisher of its latest message, even if that mes
   t.end()
 })
 
-test('the dead channels of many small publishers go before the messages of the largest', (t) => {
+test('the dead channels of many small publishers are evicted before the messages of the largest', (t) => {
   const node = new SingleNode({ maxChannels: 500, retentionMs: 2000 })
   times(350, (i) => node.publish(message(`job:${i}`, i, { publisher: `user ${i % 70}` })))
   node.pass(2500)
@@ -208,7 +208,7 @@ test('the dead channels of many small publishers go before the messages of the l
   t.end()
 })
 
-test('at a node that subscribers have half filled, channels from elsewhere leave capacity for others', (t) => {
+test("when subscribers use half of the memory, one publisher's new channels leave capacity for others", (t) => {
   const node = new SingleNode({ maxMemory: 1_000_000 })
   times(125, () => node.poll('now', ['a']))
   for (let i = 0; i < 500; i++) {
@@ -248,7 +248,7 @@ test('the largest publisher loses its dead channels and then its messages, while
   t.end()
 })
 
-test('a publisher with a third of the channels gives way only when almost none are left', (t) => {
+test('a publisher with a third of the channels loses some only when almost no capacity is left', (t) => {
   const kept = [45, 55].map((pinned) => {
     const store = new TestStore({ maxChannels: 100, maxTenantShare: 100 })
     fill(store, 'eve', 40, 'live')
@@ -260,7 +260,7 @@ test('a publisher with a third of the channels gives way only when almost none a
   t.end()
 })
 
-test('new channels ask for an early sweep only if they are scarce, and have grown since the last one', (t) => {
+test('new channels trigger an early sweep only near the limit, and only if their number has grown', (t) => {
   const store = new TestStore({ maxChannels: 200, maxTenantShare: 100 })
   const { eviction } = store.usage
   const add = (prefix: string, count: number): boolean => {

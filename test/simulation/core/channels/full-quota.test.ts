@@ -176,7 +176,7 @@ test('a pattern that survives one reclaim can still be reclaimed after its creat
   t.end()
 })
 
-test('a new subscriber answers for its part of the patterns of others, which is small in a crowd', (t) => {
+test('a new subscriber is charged for its share of the patterns that others have created', (t) => {
   const node = startCrowded(0, 0.3)
   const channels = node.engine.channels[0] as Channels
   const name = patternName('inbox:*')

@@ -106,7 +106,7 @@ test('a value on several channels is refused, also by a node that knows the valu
   t.end()
 })
 
-test('beyond a full share, a value can still be replaced, also in one batch with ordinary messages', (t) => {
+test('when the quota is full, a value can still be replaced, also in one batch with ordinary messages', (t) => {
   const store = new TestStore({ ...rule, maxChannels: 10 })
   const check = (...channels: string[]) => store.channels.lastValues.check([blockOn(channels)])?.limit
   for (let i = 0; i < 5; i++) store.add(message(`v:${i}`, 0, { lastValue }))

@@ -32,7 +32,7 @@ test('retentionMs evicts old messages', (t) => {
   t.equal(node.gauge('retained_messages'), 0)
   t.equal(node.gauge('retained_bytes'), 0)
   const asked = node.poll({ cursor: start }, ['a'])
-  t.equal(asked.delivery?.gap?.reason, 'evicted', 'told at once, also with nothing to read')
+  t.equal(asked.delivery?.gap?.reason, 'evicted', 'reported immediately, also with nothing to read')
   t.equal(asked.delivery?.gap?.oldest, undefined)
   node.pass(10_000)
   t.equal(node.gauge('channels'), 0, 'and the channel with it')
@@ -40,7 +40,7 @@ test('retentionMs evicts old messages', (t) => {
   t.end()
 })
 
-test('retentionBytes: the oldest of all channels go', (t) => {
+test('retentionBytes evicts the oldest messages of all channels', (t) => {
   const each = sizeOf(message('a', 1))
   const node = new SingleNode({ retentionBytes: 4 * each })
   for (let i = 1; i <= 6; i++) node.publish(message(i % 2 ? 'a' : 'b', i))
@@ -49,7 +49,7 @@ test('retentionBytes: the oldest of all channels go', (t) => {
   t.end()
 })
 
-test('a node on its own never has unconfirmed messages', (t) => {
+test('a single node refuses a message that exceeds unacknowledgedBytes, and stores nothing', (t) => {
   const node = new SingleNode({ unacknowledgedBytes: 100 })
   t.equal(failure(node.publish(message('a', 1))), 'overloaded false')
   t.equal(limitOf(node.publish(message('a', 1))), 'unacknowledged_bytes')
@@ -57,7 +57,7 @@ test('a node on its own never has unconfirmed messages', (t) => {
   t.end()
 })
 
-test('subscribersMax', (t) => {
+test('subscribersMax limits waiting subscribers, but not polls that do not wait', (t) => {
   const node = new SingleNode({ subscribersMax: 2 })
   const first = node.poll('now', ['a'])
   node.poll('now', ['b'])
@@ -68,7 +68,7 @@ test('subscribersMax', (t) => {
   t.end()
 })
 
-test('subscriptionsMax: each subscriber counts once for each of its channels', (t) => {
+test('subscriptionsMax counts each subscriber once for each of its channels', (t) => {
   const node = new SingleNode({ subscriptionsMax: 4 })
   const poll = node.poll('now', ['a', 'b'])
   const stream = node.poll('now', ['a', 'c'], { isStream: true })
@@ -82,7 +82,7 @@ test('subscriptionsMax: each subscriber counts once for each of its channels', (
   t.end()
 })
 
-test('a subscriber that returns to an idle channel and opens new ones hears of all', (t) => {
+test('a subscriber that returns to an idle channel and opens new ones receives messages on all of them', (t) => {
   for (const names of [
     ['a', 'b', 'c', 'd'],
     ['d', 'c', 'b', 'a'],
@@ -99,7 +99,7 @@ test('a subscriber that returns to an idle channel and opens new ones hears of a
   t.end()
 })
 
-test('maxTenantShare: one tenant always leaves capacity for the next', (t) => {
+test('maxTenantShare makes each tenant leave capacity for the next', (t) => {
   const node = new SingleNode({ maxChannels: 100, subscriptionsMax: 100, subscribersMax: 100, maxTenantShare: 90 })
   const publish = (tenant: string, i: number): boolean => node.publish({ ...message(`c${i}`, i), tenant })?.ok === true
   const poll = (tenant: string, i: number): boolean => node.poll('now', [`w${i}`], { tenant }).refusal === undefined
@@ -113,7 +113,7 @@ test('maxTenantShare: one tenant always leaves capacity for the next', (t) => {
   t.end()
 })
 
-test('maxMemory: channels and subscribers are refused by name, and all of it comes back', (t) => {
+test('maxMemory refuses new channels by the name of the limit, and all memory is released later', (t) => {
   const node = new SingleNode({ maxMemory: 200_000, retentionMs: 1000 })
   const takers = [
     (i: number) => node.publish(message(`c${i}`, i)),
@@ -137,7 +137,7 @@ test('maxMemory: channels and subscribers are refused by name, and all of it com
   t.end()
 })
 
-test('maxMemory: one tenant, and one user, leave memory to others', (t) => {
+test('neither one tenant nor one user can take all of maxMemory', (t) => {
   const node = new SingleNode({ maxMemory: 2_000_000 })
   for (let i = 0; i < 2000; i++) node.publish({ ...message(`c${i}`, i), tenant: 'greedy' })
   const publish = (tenant: string): string | undefined => limitOf(node.publish({ ...message('new', 1), tenant }))
@@ -153,7 +153,7 @@ test('maxMemory: one tenant, and one user, leave memory to others', (t) => {
   t.end()
 })
 
-test('maxMemory: cursors and request heads of waiting subscribers count', (t) => {
+test('the cursors and request heads of waiting subscribers count towards maxMemory', (t) => {
   const node = new SingleNode({ maxMemory: 100_000 })
   const origins = Array.from({ length: 200 }, (_, i) => nodeId(i))
   const cursor = formatCursor({ time: 5, origins, seqs: origins.map(() => 1), marks: origins.map(() => 1) })
@@ -168,7 +168,7 @@ test('maxMemory: cursors and request heads of waiting subscribers count', (t) =>
   t.end()
 })
 
-test('maxTenantShare: a batch takes no more channels than single messages', (t) => {
+test('maxTenantShare allows a batch no more channels than single messages', (t) => {
   const node = new SingleNode({ maxChannels: 100, maxTenantShare: 90 })
   const batch = (count: number): string | undefined =>
     limitOf(node.publish(Array.from({ length: count }, (_, i) => message(`c${i}`, i))))
@@ -180,7 +180,7 @@ test('maxTenantShare: a batch takes no more channels than single messages', (t) 
   t.end()
 })
 
-test('maxChannels', (t) => {
+test('maxChannels refuses publishes to new channels, and does not count channels that only have subscribers', (t) => {
   const node = new SingleNode({ maxChannels: 2 })
   node.publish([message('a', 1), message('b', 2)])
   t.equal(failure(node.publish(message('c', 3))), 'overloaded false')
@@ -193,7 +193,7 @@ test('maxChannels', (t) => {
   t.end()
 })
 
-test('cursorOriginsMax', (t) => {
+test('a cursor beyond cursorOriginsMax is refused, but a Tryton client starts again', (t) => {
   const node = new SingleNode({ cursorOriginsMax: 1 })
   node.publish(message('a', 1))
   const of = (count: number): string => {
@@ -207,7 +207,7 @@ test('cursorOriginsMax', (t) => {
   t.end()
 })
 
-test('a subscriber that has seen many clusters come and go does not carry all of them', (t) => {
+test('a cursor that has been used with many clusters keeps at most cursorOriginsMax origins', (t) => {
   let cursor = ''
   for (let i = 0; i < 40; i++) {
     const node = new SingleNode({ name: `cluster ${i}`, cursorOriginsMax: 8 }, 1000 + 60_000 * i)
@@ -232,7 +232,7 @@ test('a cursor with too many unknown origins gets one gap, and then continues', 
   t.end()
 })
 
-test('a cursor of a younger cluster hears of its gap, even if its subscriber continues meanwhile', (t) => {
+test('a cursor of a younger cluster gets exactly one gap, even if its subscriber continues meanwhile', (t) => {
   const here = new SingleNode()
   const elsewhere = new SingleNode({}, 1500)
   elsewhere.publish(message('a', 'elsewhere'))
@@ -250,7 +250,7 @@ test('a cursor of a younger cluster hears of its gap, even if its subscriber con
   t.end()
 })
 
-test('answerBytes: an answer ends before it grows too large, but one message always fits', (t) => {
+test('deliveryBytes limits the size of a response, but one message always fits', (t) => {
   const size = message('a', 1).tail.length
   const node = new SingleNode({ deliveryBytes: 2 * size })
   node.publish([1, 2, 3, 4, 5].map((text) => message('a', text)))
@@ -265,7 +265,7 @@ test('answerBytes: an answer ends before it grows too large, but one message alw
   t.end()
 })
 
-test('answerBytes: the next answer continues where the last one ended, on any number of channels', (t) => {
+test('a response that deliveryBytes has cut short is continued by the next, on any number of channels', (t) => {
   const all = Array.from({ length: 24 }, (_, i) => i + 1)
   for (const names of [['a'], ['a', 'b'], ['c', 'a', 'b']])
     for (let deliveryBytes = 1; deliveryBytes < 8 * message('a', 1).tail.length; deliveryBytes += 7) {
@@ -284,7 +284,7 @@ test('answerBytes: the next answer continues where the last one ended, on any nu
   t.end()
 })
 
-test('keysMax: beyond it the oldest keys are forgotten, not the messages', (t) => {
+test('keysMax evicts the oldest keys, but not their messages', (t) => {
   const node = new SingleNode({ keysMax: 1 })
   const first = { key: 'k1', digest: '1' }
   node.publish(message('a', 1, first))
@@ -295,7 +295,7 @@ test('keysMax: beyond it the oldest keys are forgotten, not the messages', (t) =
   t.end()
 })
 
-test('a key names one message: again it is a duplicate, for another body a conflict', (t) => {
+test('a repeated key is a duplicate with the same body, and a conflict with another body', (t) => {
   const node = new SingleNode()
   const outcome = node.publish(message('a', 1, { key: 'k', digest: '1' }))
   const again = node.publish(message('a', 1, { key: 'k', digest: '1' }))
@@ -309,14 +309,14 @@ test('a key names one message: again it is a duplicate, for another body a confl
   t.end()
 })
 
-test('minReplicas is refused before anything is accepted', (t) => {
+test('a publish whose minReplicas cannot be met is refused, and nothing is stored', (t) => {
   const node = new SingleNode()
   t.equal(failure(node.publish(message('a', 1), { minReplicas: 2 })), 'too_few_replicas false')
   t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
   t.end()
 })
 
-test('a node that joins or stops accepts no publish', (t) => {
+test('a node that is joining or stopping refuses publishes and polls', (t) => {
   const joining = new SingleNode({ founder: false })
   t.notOk(joining.engine.ready)
   t.equal(failure(joining.publish(message('a', 1))), 'not_ready false')

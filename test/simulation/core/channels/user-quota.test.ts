@@ -147,7 +147,7 @@ test('a message on many long names is matched with patterns only once', (t) => {
   t.end()
 })
 
-test('the patterns of one principal are limited, and keep out nobody else', (t) => {
+test('the patterns of one principal are limited, and do not block those of others', (t) => {
   const node = new SingleNode()
   const ask = (principal: string | undefined, pattern: string): string | undefined =>
     node.poll('now', [patternName(pattern)], { subscriber: { principal }, waitMs: 0 }).refusal
@@ -161,7 +161,7 @@ test('the patterns of one principal are limited, and keep out nobody else', (t) 
   t.end()
 })
 
-test('the rooms of one principal are limited until their leases end, and a refusal concerns nobody else', (t) => {
+test('the rooms of one principal are limited until their leases end, and others are not affected', (t) => {
   const node = new SingleNode({ bootstrapMs: 0 })
   const rooms = range(maintenanceLimits.count).map(String)
   t.equal(join(node, 'eve', rooms).refusal, undefined)
@@ -175,7 +175,7 @@ test('the rooms of one principal are limited until their leases end, and a refus
   t.end()
 })
 
-test('a principal with all its rooms can still leave them, but its leaves and states have a limit, too', (t) => {
+test('a principal at its limit on rooms can still leave them, but its leaves and states are limited, too', (t) => {
   const node = new SingleNode({ bootstrapMs: 0 })
   const rooms = range(maintenanceLimits.count).map(String)
   join(node, 'eve', rooms)
@@ -197,7 +197,7 @@ const takers: { readonly [what: string]: (node: SingleNode, principal: string, n
 }
 
 for (const [what, take] of Object.entries(takers))
-  test(`${what} of one principal leave memory for the others, also under many names, and all of it comes back`, (t) => {
+  test(`${what} of one principal leave memory for others, also under many names, and are all released`, (t) => {
     const node = new SingleNode({ maxMemory: 2 ** 21, retentionMs: 1000 })
     // Each further node or worker knows the same user as a principal of its own.
     for (const process of range(10))

@@ -49,8 +49,8 @@ const moveAway = (net: SimulatedNetwork, ms: number): void => {
   net.delay = (_, to) => (to.name === 'new' ? ms : 0)
 }
 
-/** Lets each record of a page occupy the line to the node `new` for this long. */
-const narrowLine = (net: SimulatedNetwork, recordMs: number): void => {
+/** Lets each record of a page occupy the link to the node `new` for this long. */
+const slowDownLink = (net: SimulatedNetwork, recordMs: number): void => {
   let freeMs = 0
   net.lose = (_, to, sent) => {
     if (to.name === 'new' && sent.type === 'page') freeMs = Math.max(freeMs, net.ms) + recordMs * countRecords([sent])
@@ -192,7 +192,7 @@ test('an observer stops serving before it stages more than its source can retain
   net.until(() => node.engine.ready)
   net.lose = (_, to) => to === node
   fill(a, 2000)
-  narrowLine(net, 0.5)
+  slowDownLink(net, 0.5)
   net.kill(b)
   let most = 0
   for (let i = 0; i < 300; i++) {
@@ -219,11 +219,11 @@ test('a receiver that acknowledges nothing is sent one window', (t) => {
   t.end()
 })
 
-test('a node that loses ground stays out, and says what to do', (t) => {
+test('a node that keeps falling behind stays out of the view, and its status gives advice', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as Three
   fill(a, 1000)
-  narrowLine(net, 10)
+  slowDownLink(net, 10)
   const node = kinds.member(a)
   const views = b.status.counters['views']
   for (let ms = 0; ms < losingMs + 2000; ms += 500) {

@@ -20,22 +20,22 @@ test('an observer that has dropped the origins of dead members reports a gap', (
   t.end()
 })
 
-test('a subscriber that changes between the sides of a split hears of no false gap', (t) => {
+test('a subscriber that changes between the sides of a partition receives no false gap', (t) => {
   play(t, subscriberHops)
   t.end()
 })
 
-test('after a suspended machine wakes old messages are not given twice', (t) => {
+test('old messages are not delivered twice after a suspended machine resumes', (t) => {
   play(t, machineSleeps)
   t.end()
 })
 
-test('a subscriber that waits at a new node hears of no gap when the node joins others', (t) => {
+test('a subscriber that waits at a new node receives no gap when the node joins others', (t) => {
   play(t, subscriberWaitsAhead)
   t.end()
 })
 
-test('a split that outlasts all messages leaves no gap to a subscriber that has read them', (t) => {
+test('a partition that outlasts all messages causes no gap for a subscriber that has read them', (t) => {
   play(t, splitOutlastsMessages)
   t.end()
 })

@@ -31,7 +31,7 @@ const selections = { names: ['c:quiet', 'c:busy'], 'a pattern': [patternName('c:
 
 for (const [selection, channels] of Object.entries(selections))
   for (const channelRetention of [[], ['sensor=newest:30d']])
-    test(`by ${selection}, beside ${channelRetention.length} last values`, (t) => {
+    test(`an eviction between pages of ${selection} is one gap, beside ${channelRetention.length} last values`, (t) => {
       for (const [cause, evict] of Object.entries(evictions)) {
         const node = prepare({ channelRetention })
         const first = node.poll({ last: 3 }, channels, { limit: 1 })

@@ -32,7 +32,7 @@ const readAll = (node: SimulatedNode, from: From, channels: readonly string[], l
 
 const fetchesOf = (node: SimulatedNode): number => node.engine.status(node.now).counters['stream_fetches'] ?? 0
 
-test('the stream gives what rings without a limit would give', (t) => {
+test('reads from the stream return what rings without a limit would return', (t) => {
   const name = fc.constantFrom('a', 'b', 'c', 'state:x', 'state:y')
   const one = fc.record({
     names: fc.array(name, { minLength: 1, maxLength: 2 }),
@@ -236,7 +236,7 @@ test('one user gets one page at a time, and its reads count among its subscriber
   t.end()
 })
 
-test('a forged cursor of last cannot keep a node reading', (t) => {
+test('a forged cursor of a read of the last messages cannot keep a node reading', (t) => {
   const { node, send } = begin()
   for (const n of range(9)) send(message('a', n))
   const cursor = node.ask('earliest', ['a'], { limit: 1 })?.cursor ?? ''
@@ -350,7 +350,7 @@ test('a node that finds the stream emptied gives the same cursor as a node that 
   t.end()
 })
 
-test('the rings serve what the stream has deleted', (t) => {
+test('messages that the stream has deleted are served from the rings', (t) => {
   for (const deleted of [
     [1, 2, 3, 4, 5],
     [2, 3, 4, 5],

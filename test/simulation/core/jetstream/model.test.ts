@@ -223,7 +223,7 @@ class Play {
         break
       case 'cut':
         if (simulatedNode?.line.connected) simulatedNode.cut()
-        else simulatedNode?.mend()
+        else simulatedNode?.heal()
         break
       case 'restart':
         if (!simulatedNode) break
@@ -269,7 +269,7 @@ class Play {
 
   /** Repairs all faults and lets every subscriber read to the end. */
   end(): string | undefined {
-    for (const simulatedNode of this.simulatedNodes) if (!simulatedNode.line.connected) simulatedNode.mend()
+    for (const simulatedNode of this.simulatedNodes) if (!simulatedNode.line.connected) simulatedNode.heal()
     this.site.pass(20_000)
     for (const follower of this.followers) {
       const before = this.truth.all.length
@@ -302,7 +302,7 @@ class Play {
   }
 }
 
-test('on a log that loses, breaks and forgets: each message once, in order, or a gap', (t) => {
+test('despite faults of the stream, a subscriber gets each message once and in order, or a gap', (t) => {
   fc.assert(
     fc.property(moves, fc.integer({ min: 1, max: 12 }), (list, perChannel) => {
       // A cursor from before the first stream cannot tell that stream from one that has replaced it.

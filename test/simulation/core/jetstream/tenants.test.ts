@@ -74,7 +74,7 @@ test('a subscriber creates no stream, and misses nothing of the one that a publi
   t.strictSame(
     three.ask({ cursor: later }, ['a']),
     { messages: [], cursor: later },
-    'a node that has not heard of it yet',
+    'a node that has not learned of it yet',
   )
   site.pass(200)
   t.strictSame(
@@ -223,7 +223,7 @@ test('a node that opens a tenant just after an election waits for the leases tha
   t.end()
 })
 
-test('a node that only announces closes the tenant', (t) => {
+test('a node closes a tenant for which it is only the announcer', (t) => {
   const site = new SimulatedCluster()
   const one = site.start('one')
   site.pass(10)
@@ -328,7 +328,7 @@ test('after an outage, a node is ready only when it takes publishes again', (t) 
   site.pass(1000)
   node.cut()
   site.pass(coreDefaults.suspectTimeoutMs + 1000)
-  node.mend()
+  node.heal()
   t.equal(node.engine.ready, false)
   site.pass(100)
   t.equal(node.engine.ready, true)
@@ -380,7 +380,7 @@ const withSlowNode = () => {
   return { site, one, slow }
 }
 
-test('a lagging node whose line falls silent does not wait as if for an election', (t) => {
+test('a lagging node whose link falls silent becomes unready without waiting for an election', (t) => {
   const { site, one, slow } = withSlowNode()
   one.publish(message('a', 1))
   site.ms += 1500
@@ -396,7 +396,7 @@ test('a node is not ready after a slow reconnection, until it has read what was 
   const { site, one, slow } = withSlowNode()
   slow.cut()
   one.publish(message('a', 1))
-  slow.mend()
+  slow.heal()
   while (slow.line.events[0]?.type !== 'reading') slow.listen(1)
   site.log.flow(slow.line)
   one.publish(message('a', 2))
@@ -408,7 +408,7 @@ test('a node is not ready after a slow reconnection, until it has read what was 
   t.end()
 })
 
-test('subscribers that a proxy routes by tenant are not evened out', (t) => {
+test('subscribers that a proxy routes by tenant are not rebalanced', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.simulatedNode('one'), site.simulatedNode('two')]
   const weights = (): unknown[] => {
@@ -515,7 +515,7 @@ test('a user at its limit may still join rooms in the tenants that it has create
 test('no leases are opened for a tenant that cannot be opened', (t) => {
   const node = new SimulatedCluster().simulatedNode('one')
   node.cut()
-  t.match(node.refusals.get(join(node, 'ann')), { code: 'not_ready', reason: /NATS is unreachable: the line is cut/ })
+  t.match(node.refusals.get(join(node, 'ann')), { code: 'not_ready', reason: /NATS is unreachable: the link is cut/ })
   t.strictSame(node.tenants, [])
   t.end()
 })
@@ -554,11 +554,11 @@ test('a node announces a new stream, and answers a new node, without waiting for
     return count
   }
   const causes = [() => site.simulatedNode('two'), () => publish(one, 'main'), () => publish(one, 'main')]
-  t.strictSame([...causes, () => site.simulatedNodes[1]?.mend()].map(countAfter), [1, 1, 0, 0])
+  t.strictSame([...causes, () => site.simulatedNodes[1]?.heal()].map(countAfter), [1, 1, 0, 0])
   t.end()
 })
 
-test('a node remembers at most 4,096 others, and still hears those that it knows', (t) => {
+test('a node remembers at most 4,096 others, and still receives the announcements of those that it knows', (t) => {
   const site = new SimulatedCluster()
   const node = site.simulatedNode('one')
   const announcements: Announcement[] = []
@@ -636,7 +636,7 @@ test('a node is ready immediately after a brief reconnection', (t) => {
   site.pass(1000, 250)
   node.cut()
   site.pass(100)
-  node.mend()
+  node.heal()
   t.equal(node.engine.ready, true)
   t.end()
 })
@@ -645,13 +645,13 @@ test('a node does not look for a stream that another node has not found either',
   const site = new SimulatedCluster()
   const [one, two] = [site.start('one'), site.start('two')]
   site.pass(2000)
-  two.mend()
+  two.heal()
   one.listen(one.line.events.length)
   t.strictSame(one.line.events, [])
   t.end()
 })
 
-test('a dead node with subscribers is no sign that a proxy routes clients by tenant', (t) => {
+test('a dead node with subscribers does not indicate that a proxy routes clients by tenant', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = ['one', 'two'].map((tenant) => {
     const node = site.simulatedNode(tenant)

@@ -67,7 +67,7 @@ test('through restarts, outages and deletions, a chain of cursors gets one order
     const chain = { from: now(node), last: -1, excused: -1 }
     const reach = (i: number): SimulatedNode => {
       const at = nodes[i] as SimulatedNode
-      if (!at.line.connected) at.mend()
+      if (!at.line.connected) at.heal()
       at.ask('now', ['a'])
       return at
     }
@@ -260,7 +260,7 @@ test('a user cannot exceed the quota by filling tenants in turn and then opening
   t.end()
 })
 
-test('a saved value is replaced by a later one only', (t) => {
+test('a saved value is replaced only by a later one', (t) => {
   const saved = { stream: makeStreamId(2, 0), offset: 5000, storedMs: hourMs, message: message('v', 1) }
   t.notOk(replaces(saved, saved))
   t.notOk(replaces({ ...saved, offset: 4000, storedMs: hourMs + 1000 }, saved))
@@ -282,7 +282,7 @@ test('a node serves nobody before it has the revocations, and never unloads them
   first.publish(ban)
   first.listen()
   site.log.stream(revocationTenant).purge(1)
-  away.mend()
+  away.heal()
   site.log.leaderless.add(revocationTenant)
   const late = site.simulatedNode('late', options)
   site.pass(2000)
@@ -307,7 +307,7 @@ test('a node does not serve while it may lack a ban', (t) => {
       send()
       site.pass(4000)
       site.log.leaderless.add(revocationTenant)
-      node.mend()
+      node.heal()
       node.listen()
       return node
     },
@@ -384,7 +384,7 @@ test('a node that skips deleted messages restores only the values that it has mi
   node.cut()
   send(message('v:2', 2), other)
   purge()
-  node.mend()
+  node.heal()
   site.pass(1000)
   t.strictSame(read(node, { last: 1 }, values), [1, 2])
   t.strictSame(node.engine.audit(), [])
@@ -491,7 +491,7 @@ test('messages that have passed their age cause one gap, and none for a read of 
   t.end()
 })
 
-test('revocations alone do not make a node ready, and a value expires no earlier than the one that it replaces', (t) => {
+test('revocations alone do not make a node ready, and a value expires no earlier than its predecessor', (t) => {
   const { site, node, send } = begin({ hasUsers: true })
   send(message('v:1', 1))
   const other = site.start('other', { channelRetention: ['v:*=newest:1s'] })

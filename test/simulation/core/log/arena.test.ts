@@ -82,7 +82,7 @@ const play = (list: readonly Move[]): string | undefined => {
   return arena.bytes === 0 && arena.capacity === 0 ? undefined : 'something is left'
 }
 
-test('held texts never change, and little more memory is used', (t) => {
+test('stored texts never change, and the arena uses little more memory than they need', (t) => {
   const anywhere = moves(fc.nat(1000))
   const oldest = moves(fc.constant(0))
   const newest = moves(fc.constant(-1))
@@ -97,7 +97,7 @@ test('held texts never change, and little more memory is used', (t) => {
   t.end()
 })
 
-test('where one of many is left in each region, they are moved together', (t) => {
+test('compaction frees the regions in which only a few texts are left', (t) => {
   const store = new Store()
   const { arena } = store
   const all: Held[] = []
@@ -112,7 +112,7 @@ test('where one of many is left in each region, they are moved together', (t) =>
   t.end()
 })
 
-test('a copy is made for each step', (t) => {
+test('a long text can be read again in a later step, until it is released', (t) => {
   const store = new Store()
   const held = store.hold(textOf(1, 5000))
   t.equal(store.read(held), textOf(1, 5000))
@@ -123,7 +123,7 @@ test('a copy is made for each step', (t) => {
   t.end()
 })
 
-test('a released text is not read again, and is released once', (t) => {
+test('a released text cannot be read, and a second release changes nothing', (t) => {
   const store = new Store()
   for (const length of [1, 5000]) {
     const held = store.hold(textOf(1, length))

@@ -81,7 +81,7 @@ test('a record is unchanged while it is held, and until the end of the step that
   t.end()
 })
 
-test('slabs that are empty go, but for a few, and are taken again, by whomever', (t) => {
+test('all but a few empty slabs are freed, and those few are reused by any origin', (t) => {
   const twin = new Twin()
   twin.come(20 * slabCells, 0)
   const most = twin.slabs.size
@@ -99,7 +99,7 @@ test('slabs that are empty go, but for a few, and are taken again, by whomever',
   t.end()
 })
 
-test('of many that come and go, with a few that stay, there are no more slabs than needed', (t) => {
+test('a few long-lived records among many short-lived ones occupy no more slabs than needed', (t) => {
   const twin = new Twin()
   for (let round = 0; round < 100; round++) {
     twin.come(slabCells, 0)

@@ -51,7 +51,7 @@ test('a new node whose copies come slowly joins when it has them, and members do
   t.end()
 })
 
-test('a part of the messages does not outlive the nodes that had all of them', (t) => {
+test('a new node drops its partial copy when all nodes with the complete log have died', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { frameBytes: 1 }) as [SimulatedNode, SimulatedNode]
   b.publish(message('a', 'question'))
@@ -81,7 +81,7 @@ test('a part of the messages does not outlive the nodes that had all of them', (
   t.end()
 })
 
-test('copies of a node that is not in the view bring no position of another order', (t) => {
+test('records copied from a node outside the view do not make a cursor skip a message', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   const cursor = tipOf(b)
@@ -99,22 +99,22 @@ test('copies of a node that is not in the view bring no position of another orde
   for (const [one, other] of pairs) net.cut(one, other)
   net.until(() => a.view === 'a' && b.view === 'b' && c.view === 'c')
   net.lose = (_, __, message) => message.type === 'propose'
-  net.mend(a, b)
+  net.heal(a, b)
   net.pass(600)
   net.cut(a, b)
   net.lose = () => false
-  net.mend(b, c)
+  net.heal(b, c)
   net.until(() => b.view === 'bc' && c.view === 'bc')
   const then = read(b, cursor)
   t.strictSame(then.texts, ['second'])
-  net.mend(a, b)
-  net.mend(a, c)
+  net.heal(a, b)
+  net.heal(a, c)
   net.until(() => b.view === 'abc')
   t.strictSame(read(b, then.cursor).texts, ['first'])
   t.end()
 })
 
-test('a new node joins soon, at any rate of messages', (t) => {
+test('a new node joins promptly at any message rate', (t) => {
   for (let everyMs = 50; everyMs <= 500; everyMs += 25) {
     const net = new SimulatedNetwork()
     const [a] = net.start(['a']) as [SimulatedNode]
@@ -134,7 +134,7 @@ test('a new node joins soon, at any rate of messages', (t) => {
   t.end()
 })
 
-/** Splits a cluster into these sides. Each letter is a node. */
+/** Partitions a cluster into these sides. Each letter is a node. */
 const split = (...names: readonly string[]) => {
   const net = new SimulatedNetwork()
   const nodes = net.start([...names.join('')], { suspectTimeoutMs: 1000 })
@@ -144,7 +144,7 @@ const split = (...names: readonly string[]) => {
   net.until(() => nodes.every((node) => node.view === sideOf(node) && node.state === 'ready'))
   const ready = (): string => nodes.flatMap(({ engine, name }) => (engine.ready ? name : [])).join('')
   const heal = (): void => {
-    for (const pair of pairs) net.mend(...pair)
+    for (const pair of pairs) net.heal(...pair)
   }
   return { net, nodes, ready, heal }
 }

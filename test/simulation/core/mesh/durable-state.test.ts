@@ -26,7 +26,7 @@ const restoreLate = (cluster: LastValueCluster, value: NewMessage) => {
   return { a, cursor }
 }
 
-test('the scenarios of the state file', (t) => {
+test('every scenario of the state file ends as expected', (t) => {
   t.equal(scenarios.membersRestoreInTurn(), undefined)
   t.equal(scenarios.restartAppendsNothing(), undefined)
   t.equal(scenarios.lateFileGivesGap(), undefined)

@@ -21,7 +21,7 @@ const read = (
   return { texts: delivery ? textsOf(delivery) : [], cursor: delivery?.cursor ?? '', gap: delivery?.gap?.reason }
 }
 
-test('three nodes: published on one, read on another, the same order and ids on all', (t) => {
+test('messages that are published on any of three nodes have the same order and ids on all', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   const waiting = b.poll('now', ['a'], { waitMs: 5000 })
@@ -42,7 +42,7 @@ test('three nodes: published on one, read on another, the same order and ids on 
   t.end()
 })
 
-test('after a kill nothing acknowledged is lost, and the others continue at once', (t) => {
+test('after a kill nothing acknowledged is lost, and the others continue immediately', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   const publisher = a.publish(message('a', 1))
@@ -101,7 +101,7 @@ test('a new node knows what was evicted before it joined', (t) => {
   t.end()
 })
 
-test('after a split, each side gets the other’s messages once, marked as late', (t) => {
+test('after a partition, each side gets the other’s messages once, marked as late', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 'before'))
@@ -116,7 +116,7 @@ test('after a split, each side gets the other’s messages once, marked as late'
   const right = read(b, cursor)
   t.strictSame(right.texts, ['right'])
   t.strictSame(read(a, cursor).texts, ['left'])
-  net.mend(a, b)
+  net.heal(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   t.strictSame(a.texts(), ['before', 'left', 'right'])
   t.strictSame(b.texts(), a.texts())
@@ -147,7 +147,7 @@ test('an unconfirmed publish has an unknown outcome, and a retry delivers it onc
   const again = b.publish(message('a', 1, key))
   net.pass(10)
   t.match(b.outcomes.get(again), { ok: true })
-  net.mend(a, b)
+  net.heal(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   const third = a.publish(message('a', 1, key))
   net.pass(10)
@@ -250,7 +250,7 @@ test('a publish during a view change waits for the view, as many as queueMax', (
   t.end()
 })
 
-test('min copies: refused when the view is too small, unknown when it shrinks meanwhile', (t) => {
+test('minReplicas refuses a publish if the view is too small, and its outcome is unknown if the view shrinks', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
   const refused = a.publish(message('a', 1), { minReplicas: 4 })
@@ -265,7 +265,7 @@ test('min copies: refused when the view is too small, unknown when it shrinks me
   t.end()
 })
 
-test('ack local is answered at once', (t) => {
+test('a publish with ack local is acknowledged immediately', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   const publisher = a.publish(message('a', 1), { ack: 'local' })
@@ -307,7 +307,7 @@ test('a node that leaves confirms messages until the others have a view without 
   t.end()
 })
 
-test('a restart is a new life: the old one is replaced, and has no part in views', (t) => {
+test('a restarted node replaces its former incarnation in the view', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 1))
@@ -351,7 +351,7 @@ test('dead origins are forgotten when no cursor can need them', (t) => {
   t.end()
 })
 
-test('a restart with the clock set back is taken in all the same', (t) => {
+test('a node that restarts with its clock set back is admitted', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   a.publish(message('a', 1))
@@ -367,7 +367,7 @@ test('a restart with the clock set back is taken in all the same', (t) => {
   t.end()
 })
 
-test('two living nodes of one name: the newcomer steps out, and the cluster does not notice', (t) => {
+test('a new node with the name of a running node stops, and causes no view change', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   const twin = net.add('a', { founder: false })
@@ -388,7 +388,7 @@ test('a node whose name was taken while it was away leaves when it returns', (t)
   const twin = net.add('a', { founder: false })
   for (const node of [b, c]) net.link(twin, node)
   net.until(() => twin.engine.ready && b.view === 'abc')
-  for (const node of [b, c]) net.mend(a, node)
+  for (const node of [b, c]) net.heal(a, node)
   net.link(a, twin)
   net.until(() => a.state === 'draining')
   net.pass(5000)
@@ -398,7 +398,7 @@ test('a node whose name was taken while it was away leaves when it returns', (t)
   t.end()
 })
 
-test('messages that are kept for their key alone are copied, too', (t) => {
+test('records that are retained only for their keys are copied to a new node', (t) => {
   const net = new SimulatedNetwork()
   const limits = { retentionCount: 3 }
   const [a] = net.start(['a', 'b'], limits) as [SimulatedNode, SimulatedNode]

@@ -47,22 +47,22 @@ class BusyCluster {
     const [first, ...others] = this.running as [SimulatedNode, ...SimulatedNode[]]
     for (const other of others) this.net.cut(first, other)
     this.pass(5000)
-    for (const other of others) this.net.mend(first, other)
+    for (const other of others) this.net.heal(first, other)
     this.start('')
   }
 }
 
 const operations: readonly [title: string, names: string, operate: (cluster: BusyCluster) => void][] = [
-  ['two nodes join together', 'abc', (cluster) => cluster.start('de')],
+  ['a joint start of two new nodes', 'abc', (cluster) => cluster.start('de')],
   ['a rolling restart of two nodes', 'ab', (cluster) => cluster.roll(true)],
   ['a rolling restart of three nodes', 'abc', (cluster) => cluster.roll(true)],
-  ['each node is killed in turn', 'abc', (cluster) => cluster.roll(false)],
-  ['a split of nodes that all have --join', 'bcd', (cluster) => cluster.split()],
+  ['killing each node in turn', 'abc', (cluster) => cluster.roll(false)],
+  ['a partition of nodes that all have --join', 'bcd', (cluster) => cluster.split()],
 ]
 
 for (const [title, names, operate] of operations)
   for (const quorum of [1, 2])
-    test(`no gap: ${title}, with --quorum ${quorum}`, (t) => {
+    test(`${title} causes no gap, with --quorum ${quorum}`, (t) => {
       const cluster = new BusyCluster(quorum)
       cluster.start(names, 700)
       const cursors = cluster.running.map(tipOf)

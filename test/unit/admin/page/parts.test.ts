@@ -24,7 +24,7 @@ const histogramOf = (...ms: readonly number[]): ReturnType<Histogram['data']> =>
   return histogram.data()
 }
 
-test('below which value a share of the times lies', (t) => {
+test('a quantile is estimated from the difference of two histograms', (t) => {
   const none = histogramOf()
   t.equal(quantile(0.5, none, none), undefined)
   t.equal(quantile(0.5, histogramOf(7, 7), none), 7.5, 'in the middle of the bucket from 5 to 10')
@@ -40,7 +40,7 @@ const status = (published: number, id = 'n1'): CounterSample['status'] => ({
   times: { publish: histogramOf(), delivery: histogramOf(...Array(published).fill(7)) },
 })
 
-test('rates between one report and the next', (t) => {
+test('rates are computed between two reports, but not across a restart', (t) => {
   const first = { status: status(0), atMs: 0 }
   const point = computePoint(first, { status: status(10), atMs: 2000 })
   t.strictSame(point, { published: 5, committed: 10, delivered: 0, delivery99: 9.95 })
@@ -49,7 +49,7 @@ test('rates between one report and the next', (t) => {
   t.end()
 })
 
-test('numbers in words', (t) => {
+test('rates, durations, sizes and names are formatted for display', (t) => {
   t.strictSame([undefined, 0, 2, 0.25, 99.94, 1234.5].map(perSecond), ['–', '0', '2', '0.3', '99.9', '1,235'])
   const times = [undefined, 0.26, 2, 47.6, 1500, 20_000, 120_000, 7_200_000]
   t.strictSame(times.map(duration), ['–', '0.3 ms', '2 ms', '48 ms', '1.5 s', '20 s', '2 min', '2 h'])
@@ -61,7 +61,7 @@ test('numbers in words', (t) => {
   t.end()
 })
 
-test('shortens names as far as they stay different', (t) => {
+test('names are shortened as far as they remain distinct', (t) => {
   t.strictSame(shortenLabels(['node-1', 'node-2']), ['node-1', 'node-2'])
   const long = (name: string): string => `production-eu-${name}.internal.example:7500`
   t.strictSame(shortenLabels(['node-1', 'node-22'].map(long)), ['node-1', 'node-22'])
@@ -74,7 +74,7 @@ test('shortens names as far as they stay different', (t) => {
   t.end()
 })
 
-test('how a node is, and how the cluster is', (t) => {
+test('the phase of each node and the state of the cluster are described in words', (t) => {
   const member = { state: 'alive', ready: true, in_view: true } as const
   t.equal(describePhase(member, undefined), 'ready')
   t.equal(describePhase(member, 'frozen'), 'changing')
@@ -118,7 +118,7 @@ test('how a node is, and how the cluster is', (t) => {
   t.end()
 })
 
-test('all nodes have a place in the picture, and room for their names', (t) => {
+test('the layout gives each node its own place, and leaves room for its name', (t) => {
   for (const [width, height] of [
     [300, 260],
     [900, 400],

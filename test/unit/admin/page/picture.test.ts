@@ -32,7 +32,7 @@ const modelFor = (changes: readonly object[], publishing = 'ab', sources: readon
 const linksOf = ({ links }: Model): string =>
   links.map(({ state, forth, back }) => `${back ? '<' : ''}${state}${forth ? '>' : ''}`).join()
 
-test('a link shows trouble at either of its ends, and messages flow only over a sound one', (t) => {
+test('a link shows a fault at either of its ends, and messages flow only over a healthy one', (t) => {
   t.equal(linksOf(modelFor([{}, {}], 'a')), 'up>')
   t.equal(linksOf(modelFor([{}, {}], 'b')), '<up')
   const cases = [
@@ -63,7 +63,7 @@ test('a dead node has no subscribers, and a node is hidden once it has failed to
   t.end()
 })
 
-test('nodes get smaller as they get more, and keep room for their names', (t) => {
+test('nodes are drawn smaller as their number grows, and keep room for their names', (t) => {
   t.strictSame(
     [8, 16, 17].map((count) => layout(count, 1000, 300).radius),
     [22, 13, 7],
@@ -78,7 +78,7 @@ test('nodes get smaller as they get more, and keep room for their names', (t) =>
   t.end()
 })
 
-test('the worst node sets the tone', (t) => {
+test('the node in the worst state determines the tone of the summary', (t) => {
   const nodes = [
     { name: 'a', phase: 'joining' },
     { name: 'b', phase: 'down' },

@@ -82,7 +82,7 @@ const statusOf = (self: string, names: readonly string[], down: readonly string[
   log: { kind: 'mesh' },
 })
 
-test('discovers the other nodes and uses one of them', async (t) => {
+test('the poller discovers the other nodes, and switches to one of them when its node fails', async (t) => {
   const world = new World()
   world.up(['a', 'b', 'c'])
   const watch = world.watch(urlOf('a'))
@@ -101,7 +101,7 @@ test('discovers the other nodes and uses one of them', async (t) => {
   t.not(watch.listening.url, urlOf('a'), 'and it stays where it is')
 })
 
-test('continues when one of the nodes is back', async (t) => {
+test('after all nodes were down, the poller continues with the first one that returns', async (t) => {
   const world = new World()
   world.up(['a', 'b'])
   const watch = world.watch(urlOf('a'))
@@ -116,7 +116,7 @@ test('continues when one of the nodes is back', async (t) => {
   t.equal(watch.listening.url, urlOf('b'))
 })
 
-test('asks removed nodes no more', async (t) => {
+test('the poller stops polling a node that was removed', async (t) => {
   const world = new World()
   world.up(['a', 'b'])
   const watch = world.watch(urlOf('a'))
@@ -132,7 +132,7 @@ test('asks removed nodes no more', async (t) => {
   t.notOk(world.asked.slice(before).includes(urlOf('b')))
 })
 
-test('polls rarely in the background, and at once when the page is visible again', async (t) => {
+test('the poller polls rarely in the background, and immediately when the page is visible again', async (t) => {
   const world = new World()
   world.up(['a'])
   world.isHidden = true
@@ -146,7 +146,7 @@ test('polls rarely in the background, and at once when the page is visible again
   t.equal(world.asked.length, 2)
 })
 
-test('refusals, tokens and limited access', async (t) => {
+test('the poller shows a refusal, retries with a token, and accepts a partial report', async (t) => {
   const world = new World()
   const error = { code: 'unauthorized', message: 'a token is needed' }
   world.answers.set(urlOf('a'), { status: 401, body: { error } })
@@ -194,7 +194,7 @@ test('behind a proxy, totals cover the nodes that its requests reach', async (t)
   t.equal(sumTotals(createModel(watch).nodes).published, 10)
 })
 
-test('the drawn state', async (t) => {
+test('the model shows the phase of each node, and only faulty links in a large cluster', async (t) => {
   const world = new World()
   world.up(['n1', 'n2', 'n10'])
   const broken = statusOf('n1', ['n1', 'n2', 'n10', 'n11'], ['n11'])

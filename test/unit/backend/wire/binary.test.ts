@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { BinaryReader, BinaryWriter } from '../../../../src/backend/wire/binary.js'
 
-test('strings are read as they were written, however many share a place in the cache', (t) => {
+test('strings are read as they were written, even if they collide in the cache', (t) => {
   const names = Array.from({ length: 50_000 }, (_, i) => `${i % 7 === 0 ? 'é' : 'e'}${'x'.repeat(i % 45)}${i}`)
   const writer = new BinaryWriter(16)
   for (const name of [...names, '', ...names]) writer.text(name)

@@ -46,7 +46,7 @@ test('names keep a byte order mark, however long they are', (t) => {
   t.end()
 })
 
-test('whatever the bytes are, the answer is a message or a refusal', (t) => {
+test('arbitrary bytes are decoded to a message or to an error', (t) => {
   const check = (bytes: Uint8Array): void => {
     const message = decode(bytes)
     if (message instanceof PeerError && message.code !== closeCodes.badFrame) throw message
@@ -118,7 +118,7 @@ test('structures that no message has are refused before they are built', (t) => 
   t.end()
 })
 
-test('fields are held to their types and ranges', (t) => {
+test('a field of the wrong type or outside its range is refused', (t) => {
   const [a, b] = [idOf(1), idOf(2)]
   const view = [1, a]
   const record = [5, null, Buffer.from('{}'), 'channel', 'main']
@@ -190,7 +190,7 @@ test('a batch costs at most 1.3 times its messages and 60 bytes', (t) => {
   t.end()
 })
 
-test('a batch is held to its layout and ranges, also inside a relay', (t) => {
+test('a batch with a wrong layout or range is refused, also inside a relay', (t) => {
   const good = batchOf(2, 2)
   const ackVector = encode(batchOf(0, 0))
   const withRecords = (change: object, first = good.first): Uint8Array =>
@@ -210,7 +210,7 @@ test('a batch is held to its layout and ranges, also inside a relay', (t) => {
     ['too many channels', withRecords({ channel: 'x'.repeat(257_001) }), 'expected an integer up to 257000'],
     ['an empty name', withRecords({ channel: '' }), 'a string that is empty or cut off'],
     ['no tenant', withRecords({ tenant: '' }), invalid],
-    ['times that stand still', withRecords({ time: 5 }), invalid],
+    ['times that do not increase', withRecords({ time: 5 }), invalid],
     ['times beyond exact', withRecords({ time: 2 ** 53 }), `expected an integer up to ${2 ** 53 - 1}`],
     ['sequence numbers beyond exact', withRecords({}, Number.MAX_SAFE_INTEGER), invalid],
   ]

@@ -9,7 +9,7 @@ const transfer = (lastValue: LastValue, channel = 'a'): LastValue | undefined =>
   return parseRecords(packRecords([record], 0), 0)[0]?.lastValue
 }
 
-test('a last value keeps its end and its place', (t) => {
+test('a last value keeps its expiry and its original position on the wire', (t) => {
   const untilMs = Date.UTC(2100, 0)
   const original = { seq: 7, time: 99, origin: { id: makeNodeId(1, () => 0.5) } }
   t.strictSame(transfer({ untilMs }), { untilMs })

@@ -56,7 +56,7 @@ export const retiredNodeReturns: Scenario = () => {
   cluster.forget('b', a)
   const between = cluster.tip('b')
   cluster.publish('a', message('user:1', 3))
-  cluster.net.mend(a, b)
+  cluster.net.heal(a, b)
   cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
   cluster.publish('a', message('user:1', 4))
   cluster.net.pass(10)
@@ -103,7 +103,7 @@ export const forgottenAfterPartition: Scenario = () => {
     net.pass(100)
     cluster.publish('b', message('other', 2))
     const cursor = cluster.tip('b')
-    net.mend(a, b)
+    net.heal(a, b)
     net.until(() => a.view === 'ab' && b.view === 'ab')
     net.kill(a)
     net.pass(25_000)
@@ -132,7 +132,7 @@ export const removedChannelWakesSubscriber: Scenario = () => {
   cluster.net.until(() => a.view === 'a' && b.view === 'b')
   const subscriber = b.poll({ cursor: cluster.tip('b') }, ['job:0'], { waitMs: 600_000 })
   for (let i = 0; i < 300; i++, cluster.net.pass(20)) cluster.publish('a', message(`job:${i}`, i))
-  cluster.net.mend(a, b)
+  cluster.net.heal(a, b)
   cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
   return b.deliveries.get(subscriber)?.gap ? undefined : 'the waiting subscriber has no gap'
 }

@@ -17,7 +17,7 @@ const moves = fc.array(
   { maxLength: 400 },
 )
 
-test('a ring is a sorted list, however it is filled and emptied', (t) => {
+test('a ring behaves like a sorted list, however it is filled and emptied', (t) => {
   const records = new RecordStore()
   const origins = [new OriginLog(nodeId(1), records), new OriginLog(nodeId(2), records)]
   fc.assert(
@@ -48,7 +48,7 @@ test('a ring is a sorted list, however it is filled and emptied', (t) => {
   t.end()
 })
 
-test('where a time begins', (t) => {
+test('a ring finds the first record at or after a time', (t) => {
   const records = new RecordStore()
   const ring = new Ring(records)
   const origin = new OriginLog(nodeId(1), records)
@@ -133,7 +133,7 @@ test('a value causes a gap for earlier cursors only once it is old', (t) => {
   t.end()
 })
 
-test('the eviction of a late message is no hole after the messages that are newer', (t) => {
+test('the eviction of a late message does not count as a loss after newer messages', (t) => {
   const store = new TestStore({ retentionCount: 1 })
   const [newer] = store.add(message('a', 0), { time: 10 })
   store.add(message('a', 0), { origin: store.other, time: 5 })

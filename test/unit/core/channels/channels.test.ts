@@ -106,7 +106,7 @@ t.test('an unused channel is kept until its publish times out, and an unused pat
   t.end()
 })
 
-t.test('the limits on upkeep apply to patterns and leases, but not to channels or trusted clients', (t) => {
+t.test('the maintenance limits apply to patterns and leases, but not to channels or trusted clients', (t) => {
   const store = new TestStore({ maxChannels: 0 })
   const presence = (kind: PresenceKind, count: number) => times(count, (i) => joinPresenceName(`${i}`, 'ann', '', kind))
   const patterns = (count: number) => times(count, (i) => patternName(`${i}:*`))
@@ -118,7 +118,7 @@ t.test('the limits on upkeep apply to patterns and leases, but not to channels o
   t.end()
 })
 
-t.test('only patterns and leases count as upkeep, and only patterns can be taken back', (t) => {
+t.test('only patterns and leases count as maintenance, and only patterns can be reclaimed', (t) => {
   const store = new TestStore()
   const { maintenance, holdings } = store.usage
   store.reserve(['a'], 'ann')
@@ -156,7 +156,7 @@ t.test('channels that are still in use do not delay the removal of idle ones', (
   t.end()
 })
 
-t.test('a pattern is taken back once its subscribers have left, but a reserved channel is not', (t) => {
+t.test('a pattern is reclaimed once its subscribers have left, but a reserved channel is not', (t) => {
   const store = new TestStore({ retentionCount: 1 })
   const { channels, usage } = store
   store.add(blockOn(['a', 'a']))

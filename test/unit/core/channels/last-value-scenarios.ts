@@ -33,7 +33,7 @@ export const pagesAcrossCopies: Scenario = () => {
     const cluster = new LastValueCluster('ab', { patternChannelsMax, stepWorkMax: 5 })
     const [first = '', second = ''] = cluster.node('a').id < cluster.node('b').id ? 'ab' : 'ba'
     const valuesOf = (name: string) => (name === first ? [1, 3, 5] : [2, 4, 6]).map((n) => message(`v:${n}`, n))
-    // The clock of b is one millisecond behind, and b must not hear of a's values before it accepts its own.
+    // The clock of b is one millisecond behind, and b must not receive a's values before it accepts its own.
     cluster.net.delay = () => 2
     cluster.node('a').publish(valuesOf('a'))
     cluster.net.pass(1)
@@ -58,7 +58,7 @@ export const copyMeetsNewerValue: Scenario = () => {
   cluster.net.pass(1000)
   cluster.publish('b', message('other', 0))
   cluster.forget('b', a)
-  cluster.net.mend(a, b)
+  cluster.net.heal(a, b)
   cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
   return expect(`${cluster.read('a')}, ${cluster.read('b')}`, 'kept new, kept new')
 }
@@ -101,12 +101,14 @@ export const deletionMeetsOlderValue: Scenario = () => {
   cluster.publish('a', message('v:1', 'old'))
   cluster.publish('b', deletion('v:1'))
   cluster.net.pass(10_000)
-  cluster.net.mend(a, b)
+  cluster.net.heal(a, b)
   cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
   return expect(cluster.read('a') + cluster.read('b'), '')
 }
 
-/** A cursor from one side of a split is later than a value of the other side, which is carried before it is read. */
+/**
+ * A cursor from one side of a partition is later than a value of the other side, which is carried before it is read.
+ */
 export const lateValueIsCarried: Scenario = () => {
   const cluster = new LastValueCluster('ab', { retentionMs: 300_000, cursorOriginsMax: 2 })
   const { net } = cluster
@@ -115,7 +117,7 @@ export const lateValueIsCarried: Scenario = () => {
   cluster.publish('a', message('v:1', 1))
   cluster.publish('b', message('v:2', 2))
   const { cursor } = cluster.page('b', 'now')
-  net.mend(a, b)
+  net.heal(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   net.kill(a)
   net.until(() => b.view === 'b')
@@ -145,7 +147,7 @@ const wander = (cluster: LastValueCluster, names: string): string => {
   return [...all, cluster.read(names.slice(-1), from)].join(' ')
 }
 
-/** A subscriber reads a page from a, then one from b, which has forgotten a during a split, and returns to a. */
+/** A subscriber reads a page from a, then one from b, which has forgotten a during a partition, and returns to a. */
 export const pagesAcrossForgottenOrigin: Scenario = () => {
   const cluster = new LastValueCluster('ab', { deadNodeTimeoutMs: 5000 })
   const [a, b] = [cluster.node('a'), cluster.node('b')]
@@ -159,8 +161,9 @@ export const pagesAcrossForgottenOrigin: Scenario = () => {
 }
 
 /**
- * During a split, a carries a value that c has never had. A subscriber reads a page from a, then a later message from
- * c, and returns to a with a time beyond the place of the carried value. In one round, c has no last values at all.
+ * During a partition, a carries a value that c has never had. A subscriber reads a page from a, then a later message
+ * from c, and returns to a with a time beyond the place of the carried value. In one round, c has no last values at
+ * all.
  */
 export const pagesAcrossUnknownCopy: Scenario = () => {
   for (const hasValues of [true, false]) {

@@ -1,4 +1,4 @@
-// What the memory gauge counts, that all of it comes back, and what is taken back from the largest holder.
+// What the memory gauge counts, that all of it comes back, and what is reclaimed from the heaviest user.
 import { test } from 'tap'
 import { maintenanceLimits } from '../../../../src/core/channels/channel-registry.js'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
@@ -122,7 +122,7 @@ test('a closed tenant leaves all its capacity to the next one', (t) => {
 })
 
 for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { maxMemory: 2 ** 17 }])
-  test(`the oldest poll of the largest holder gives way at ${Object.keys(limit)}`, (t) => {
+  test(`the oldest poll of the heaviest user is evicted at ${Object.keys(limit)}`, (t) => {
     const node = new SingleNode(limit)
     const open = (principal: string, i: number) => node.poll('now', [`${principal}${i}`], { subscriber: { principal } })
     const eve = range(40)
@@ -140,7 +140,7 @@ for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { maxMemo
     t.end()
   })
 
-test('idle patterns of the largest holder give way, and those with subscribers stay', (t) => {
+test('idle patterns of the heaviest user are evicted, and those with subscribers stay', (t) => {
   const node = new SingleNode({ maxMemory: 2 ** 17 })
   const open = (principal: string, i: number) =>
     node.poll('now', [patternName(`${principal}${i}:*`)], { subscriber: { principal }, waitMs: 0 })
@@ -173,7 +173,7 @@ test('ordinary channels do not count towards the limit on patterns, and a truste
   t.end()
 })
 
-test("a publisher's oldest messages give way first, whichever node has accepted them", (t) => {
+test("a publisher's oldest messages are evicted first, whichever node has accepted them", (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { retentionBytes: 5000 }) as [SimulatedNode, SimulatedNode]
   for (const n of range(80)) {

@@ -46,7 +46,7 @@ test('a pattern sees its own tenant only', (t) => {
   t.end()
 })
 
-test('a pattern goes a minute after its last subscriber', (t) => {
+test('a pattern is removed a minute after its last subscriber has left', (t) => {
   const node = new SingleNode({ retentionMs: 1000 })
   const stream = node.poll('now', [patternName('a*')], { isStream: true })
   node.publish(message('a1', 1))

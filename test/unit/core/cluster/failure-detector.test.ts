@@ -34,7 +34,7 @@ const start = (linked: readonly number[] = [], options: Partial<CoreOptions> = {
   return { detector, learn, peer, refuseTwice }
 }
 
-test('a node that refuses connections is dead once no linked neighbour hears it', (t) => {
+test('a node that refuses connections is dead once no linked neighbour can reach it', (t) => {
   const { detector, learn, refuseTwice } = start([1])
   learn(1, [0, 2])
   learn(2, [1])
@@ -67,7 +67,7 @@ test('a route needs each of its links in both directions', (t) => {
   t.end()
 })
 
-test('two peers are connected if they hear each other, directly or through one live node', (t) => {
+test('two peers are connected if they reach each other, directly or through one live node', (t) => {
   const isConnected = (hears: readonly number[][], ms = 0): boolean => {
     const { detector, learn, peer } = start([1, 2])
     for (const [i, each] of hears.entries()) learn(i + 1, each)
@@ -108,7 +108,7 @@ test('frames for a quiet link go through a neighbour that is not quiet, until th
   t.end()
 })
 
-test('a link is broken if any live node does not hear another', (t) => {
+test('a link is broken if any live node receives nothing from another', (t) => {
   const { detector, learn } = start([1, 2])
   learn(1, [0, 2])
   learn(2, [0])
@@ -194,7 +194,7 @@ test('a pause of this node restarts the timeouts only of the peers that were ali
 })
 
 for (const fault of ['exclude', 'rejected'] as const)
-  test(`a node stays out twice as long each time, up to a limit: ${fault}`, (t) => {
+  test(`a node is kept out twice as long each time, up to a limit: ${fault}`, (t) => {
     const { learn, peer } = start()
     learn(1)
     for (const ms of [1000, 2000, 3000]) {

@@ -58,7 +58,7 @@ test('members and observers know all observers of the cluster, until one of them
   t.end()
 })
 
-test('an observer shows members as suspect when it hears none', (t) => {
+test('an observer shows members as suspect when it can reach none', (t) => {
   const net = new SimulatedNetwork()
   const observer = net.observe('web', net.start(['a']))
   net.pass(1000)

@@ -113,7 +113,7 @@ test('a distant node copies everything before it measures again, and a view chan
   t.end()
 })
 
-test('a node says that it loses ground only after a whole interval without progress', (t) => {
+test('a node reports that it is falling behind only after a whole interval without progress', (t) => {
   const { receiver, wait, take } = start()
   const describeAfter = (ms: number, remaining: number): string => {
     wait(ms)

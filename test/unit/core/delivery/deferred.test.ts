@@ -13,7 +13,7 @@ for (const [retentionCount, gap] of [
   [1000, undefined],
   [50, 'evicted'],
 ] as const)
-  test(`a Tryton client gets one answer after a search over several steps, ${gap ? 'with its' : 'without a'} gap`, (t) => {
+  test(`a Tryton client gets one answer after a long search, ${gap ? 'with its' : 'without a'} gap`, (t) => {
     const node = new SingleNode({ stepWorkMax: 10, retentionCount })
     const cursor = tipOf(node)
     for (let n = 0; n < 60; n++) node.publish(message('a', n, { ttlMs: 10 }))

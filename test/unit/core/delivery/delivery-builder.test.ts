@@ -70,7 +70,7 @@ test('a gap that is held back for a Tryton client is counted once, when it is se
   t.end()
 })
 
-test('a subscriber can alternate between the two sides of a split without a gap', (t) => {
+test('a subscriber can alternate between the two sides of a partition without a gap', (t) => {
   const [left, right] = [new BareStore(), new BareStore()]
   right.log.remove(nodeId(1))
   left.commit([message('a', 'left')], 1)

@@ -150,7 +150,7 @@ test('an abandoned poll is dropped, and an expired one returns a new cursor', (t
   t.end()
 })
 
-test('reads from the oldest message, from now, and from a recent time', (t) => {
+test('a read can start at the oldest message, now, or at a recent time', (t) => {
   const node = new SingleNode()
   node.publish(message('a', 1))
   node.pass(6000)
@@ -162,7 +162,7 @@ test('reads from the oldest message, from now, and from a recent time', (t) => {
   t.end()
 })
 
-test('tenants never meet', (t) => {
+test('a message is not visible in another tenant', (t) => {
   const node = new SingleNode()
   node.publish({ ...message('a', 1), tenant: 'other' })
   t.strictSame(node.poll('earliest', ['a'], { waitMs: 0 }).texts, [])
@@ -171,10 +171,10 @@ test('tenants never meet', (t) => {
 })
 
 test('a cursor of another cluster gets one gap, and then continues', (t) => {
-  const stranger = new SingleNode({ name: 'stranger' })
+  const former = new SingleNode({ name: 'former' })
   const elsewhere = new SingleNode({ name: 'elsewhere' }, 60_000)
-  stranger.publish(message('a', 1))
-  const { cursor } = stranger.poll('earliest', ['a'], { waitMs: 0 })
+  former.publish(message('a', 1))
+  const { cursor } = former.poll('earliest', ['a'], { waitMs: 0 })
   elsewhere.publish(message('a', 2))
   const asked = elsewhere.poll({ cursor }, ['a'], { waitMs: 0 })
   t.equal(asked.delivery?.gap?.reason, 'unknown_cursor')
@@ -184,7 +184,7 @@ test('a cursor of another cluster gets one gap, and then continues', (t) => {
   t.equal(next.delivery?.gap, undefined)
   t.strictSame(next.texts, [3])
   t.strictSame(
-    stranger.poll({ cursor: next.cursor }, ['a'], { waitMs: 0 }).texts,
+    former.poll({ cursor: next.cursor }, ['a'], { waitMs: 0 }).texts,
     [],
     'and what it had is not given again',
   )

@@ -122,7 +122,7 @@ test('a stream counts as deleted only when NATS has said so twice', (t) => {
   const { site, node, stream, store, received } = begin()
   const hide = (): void => {
     site.log.drop('main', [node.line])
-    node.mend()
+    node.heal()
     node.listen()
   }
   hide()
@@ -207,7 +207,7 @@ test('a request that may be stored is repeated only while NATS would recognize t
 test('a node opens no tenant while NATS is unreachable', (t) => {
   const { node } = begin()
   node.cut()
-  const refusal = { code: 'not_ready', reason: 'NATS is unreachable: the line is cut' }
+  const refusal = { code: 'not_ready', reason: 'NATS is unreachable: the link is cut' }
   t.match(node.outcomes.get(node.publish(message('a', 1, { tenant: 'other' }))), refusal)
   t.match(node.refusals.get(node.poll('now', [room], { tenant: 'other', memberships: [membership('ann')] })), refusal)
   t.strictSame(node.tenants, ['main'])
@@ -278,7 +278,7 @@ test('a node that cannot reach NATS says so once, and does not blame the other n
   node.cut()
   site.pass(10_000)
   t.strictSame(node.reports, ['stream_lost'])
-  t.match(statusOf(node), { state: 'frozen', log: { state: 'away', reason: /the line is cut/ } })
+  t.match(statusOf(node), { state: 'frozen', log: { state: 'away', reason: /the link is cut/ } })
   t.end()
 })
 
@@ -303,7 +303,7 @@ test('the status says how far a node has read its stream', (t) => {
   node.listen()
   t.strictSame(progress(), ['1 read, 0 left'])
   store(2)
-  node.mend()
+  node.heal()
   node.listen(2)
   node.poll('now', ['a'], { tenant: 'other' })
   t.strictSame(progress(), ['1 read, 1 left', '0 read, 0 left'])
@@ -349,7 +349,7 @@ test('while a stream is lost, publishes are refused, and so are cursors that can
   const { site, node } = begin()
   const cursor = formatPosition({ time: 1, origins: [site.log.stream('newer').id], seqs: [1] })
   node.cut()
-  node.mend()
+  node.heal()
   t.match(node.outcomes.get(node.publish(message('a', 1))), { reason: /did not accept the message/ })
   t.match(node.refusals.get(node.poll({ cursor }, ['a'])), { reason: /cannot provide the stream/ })
   t.equal(node.refusals.get(node.poll({ cursor: 'nonsense' }, ['a']))?.code, 'bad_cursor')

@@ -52,7 +52,7 @@ test('unacknowledgedBytes limits publishes that wait for a stream, and they time
   t.end()
 })
 
-test('a heartbeat of a stream names a place in its own tenant', (t) => {
+test('the heartbeat of a stream has a cursor of its own tenant', (t) => {
   const site = new SimulatedCluster()
   const node = site.start('one')
   node.publish([message('a', 1, { tenant: 'other' })])
@@ -135,14 +135,14 @@ test('requests for a new stream go on waiting if its id changes before it is rea
   t.end()
 })
 
-test('a reading from a replica that lacks the last message skips nothing', (t) => {
+test('a read from a replica that lacks the last message skips nothing', (t) => {
   const site = new SimulatedCluster()
   site.log.stream('main')
   const [one, two] = [site.start('one'), site.start('two')]
   const subscriber = two.poll('now', ['a'], { waitMs: 60_000 })
   two.cut()
   one.publish(message('a', 1))
-  two.mend()
+  two.heal()
   while (two.line.events[0]?.type !== 'reading') two.listen(1)
   two.line.events[0] = { ...two.line.events[0], pending: 0 }
   two.listen()

@@ -20,7 +20,7 @@ const publish = (
 const isNew = { ok: true, duplicates: [false] }
 const isDuplicate = { ok: true, duplicates: [true] }
 
-test('on a log of its own servers a key is free after the retention time, though nothing else is published', (t) => {
+test('on JetStream, a key is free after the retention time, although nothing else is published', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.start('one', { retentionMs }), site.start('two', { retentionMs })]
   t.match(publish(site, one, keyed(1)), isNew)
@@ -36,7 +36,7 @@ test('on a log of its own servers a key is free after the retention time, though
   t.end()
 })
 
-test('on a log of its own servers nodes with other retention times agree on every message', (t) => {
+test('on JetStream, nodes that differ in their retention time agree on every message', (t) => {
   const site = new SimulatedCluster()
   const [one, two] = [site.start('one', { retentionMs }), site.start('two', { retentionMs: 4 * retentionMs })]
   const cursor = { cursor: two.ask('now', ['a'])?.cursor ?? '' }

@@ -115,7 +115,7 @@ export class SimulatedNode {
     return subscriber
   }
 
-  /** A poll that is answered at once, after the node has heard all events. */
+  /** A poll that is answered immediately, after the node has received all events. */
   ask(from: From, channels: readonly string[], more: Partial<Poll> = {}): Delivery | undefined {
     const subscriber = this.poll(from, channels, more)
     this.listen()
@@ -145,14 +145,14 @@ export class SimulatedNode {
     return delivery ? textsOf(delivery) : ['no answer']
   }
 
-  cut(reason = 'the line is cut'): void {
+  cut(reason = 'the link is cut'): void {
     this.line.connected = false
     this.line.events.length = 0
     this.line.readings.clear()
     this.hear({ type: 'log', event: { type: 'away', reason } })
   }
 
-  mend(): void {
+  heal(): void {
     this.line.connected = true
     this.hear({ type: 'log', event: { type: 'connected' } })
   }

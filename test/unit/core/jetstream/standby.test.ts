@@ -77,7 +77,7 @@ test('the sizes of all tenants of a node decide whether others stand by', (t) =>
   t.end()
 })
 
-test('standing by leaves capacity for the tenants of own clients', (t) => {
+test("tenants that are loaded for standby leave capacity for those of the node's own clients", (t) => {
   t.intercept(tenantLimits, 'standbyOpen', { value: 1 })
   const { site } = busySite(['first', 'second'])
   const two = site.simulatedNode('two')

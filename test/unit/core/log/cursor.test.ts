@@ -38,7 +38,7 @@ const cursors: fc.Arbitrary<Cursor> = fc
     }
   })
 
-test('a cursor is the same after a journey as text', (t) => {
+test('a cursor is unchanged after it is formatted and parsed', (t) => {
   fc.assert(
     fc.property(cursors, (cursor) => {
       t.strictSame(parseCursor(formatCursor(cursor), originsMax), cursor)
@@ -60,7 +60,7 @@ test('the text of a position does not depend on positions written before', (t) =
   t.end()
 })
 
-test('a cursor of the known origins has their list, any other one its own', (t) => {
+test('a parsed cursor shares the list of known origins only if it has exactly those origins', (t) => {
   const known = [nodeId(1), nodeId(2), nodeId(3)]
   fc.assert(
     fc.property(fc.subarray(known), fc.nat(3), marks, (origins, more, mark) => {
@@ -88,7 +88,7 @@ test('a cursor that lost or changed a character is refused, at whatever place', 
   t.end()
 })
 
-test('whatever is read as a cursor is written the same', (t) => {
+test('any text that parses as a cursor is formatted back to the same text', (t) => {
   const junk = fc.oneof(fc.string(), fc.string({ unit: 'binary' }), fc.stringMatching(/^1\.[-0-9A-Za-z_.~]*$/))
   fc.assert(
     fc.property(junk, (text) => {
@@ -120,7 +120,7 @@ test('cursors with too many origins, or too long, or out of order, are refused',
   t.end()
 })
 
-test('numbers sort as they are, and have one form each', (t) => {
+test('the numbers in a cursor have one canonical encoding', (t) => {
   const base64 = (time: number) => formatCursor({ time, origins: [], seqs: [], marks: [] }).split('.')[1] ?? ''
   t.equal(base64(2 ** 24), '0----')
   t.equal(base64(0), '-')

@@ -7,7 +7,7 @@ import { nodeId } from '../../../support/single-node.js'
 
 const everyByte = Buffer.from(Array.from({ length: 256 }, (_, i) => i))
 
-test('a slice of a read buffer is kept as the text that it was', (t) => {
+test('a message keeps its text when the read buffer is overwritten', (t) => {
   const origin = new OriginLog(nodeId(1), new OrderedLog().records)
   const bytes = Buffer.alloc(600_000)
   for (const [seq, [from, to]] of [

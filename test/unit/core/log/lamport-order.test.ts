@@ -43,7 +43,7 @@ test('a stamp that no clock of the cluster explains is not admitted', (t) => {
   t.end()
 })
 
-test('identities sort by age, and only their own form is read', (t) => {
+test('node ids sort by age, and a malformed id is refused', (t) => {
   const ids = [0, 1, 63, 64, 1e12, 1.8e12, 2 ** 47].map((ms) => makeNodeId(ms, () => 0.999999999999))
   t.strictSame([...ids].sort(), ids)
   for (const id of ids) t.equal(parseNodeId(id), id)

@@ -66,7 +66,7 @@ test('a log agrees with a map of its records', (t) => {
   t.end()
 })
 
-test('how far a log is at a time: the last record held that is not later', (t) => {
+test('a log finds its last retained record at or before a time', (t) => {
   fc.assert(
     fc.property(moves, fc.nat(600), (list, time) => {
       const { origin, twin } = play(list)
@@ -96,7 +96,7 @@ test('the time of an evicted record lies between its neighbours', (t) => {
   t.end()
 })
 
-test('the oldest kept is found over holes and after drops', (t) => {
+test('the oldest retained record is found across holes and after drops', (t) => {
   const origin = new OriginLog(nodeId(1), new RecordStore())
   for (let seq = 1; seq <= 5; seq++) {
     const each = entry(origin, seq, seq)

@@ -1,4 +1,4 @@
-// Runs where they are most likely to go wrong: at limits, after joins and splits, and when a bug throws in them.
+// Runs where they are most likely to go wrong: at limits, after joins and partitions, and when a bug throws in them.
 import { type Test, test } from 'tap'
 import { Channel, Ring } from '../../../../src/core/channels/channel.js'
 import { revocationLimits, toMessage } from '../../../../src/core/channels/revocations.js'
@@ -61,7 +61,7 @@ test('the limit on revocations counts every message of a block', (t) => {
   t.end()
 })
 
-test('a batch from a node that has not yet heard of a last value replaces it, and is kept whole', (t) => {
+test('a batch from a node that has not yet received a last value replaces it, and is kept whole', (t) => {
   const net = new SimulatedNetwork()
   const [old = missing()] = net.start(['old'], { channelRetention: ['a=newest:1d'] })
   const withoutRule = join(net, old)
@@ -132,7 +132,7 @@ test('the histogram of delivery times counts every message of a run', (t) => {
   t.end()
 })
 
-test('after a split, runs give the same messages and ids as single reads, and late ones are marked', (t) => {
+test('after a partition, runs give the same messages and ids as single reads, and late ones are marked', (t) => {
   const net = new SimulatedNetwork()
   const [a = missing(), b = missing()] = net.start(['a', 'b'])
   net.reject(a, b)
@@ -141,7 +141,7 @@ test('after a split, runs give the same messages and ids as single reads, and la
   net.pass(5)
   b.publish(batch(5, 10))
   const { cursor } = read(b)
-  net.mend(a, b)
+  net.heal(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   net.pass(50)
   const missed = read(b, { cursor }).messages

@@ -5,7 +5,7 @@ import { killInBatch, sendHalf, size } from './batch-scenarios.js'
 
 const all = Array.from({ length: size }, (_, i) => i)
 
-test('a batch whose node dies while it is on its way is kept by none', (t) => {
+test('no node keeps a batch whose node dies while sending it', (t) => {
   play(t, killInBatch)
   t.end()
 })
@@ -29,7 +29,7 @@ test('a node that was only cut off in the middle of a batch brings all of it', (
   t.strictSame(b.texts(), [])
   t.strictSame(c.texts(), all)
   a.publish(message('a', 'meanwhile'))
-  for (const node of [a, b]) net.mend(node, c)
+  for (const node of [a, b]) net.heal(node, c)
   net.until(() => nodes.every((node) => node.view === 'abc'))
   net.pass(100)
   for (const node of nodes) {

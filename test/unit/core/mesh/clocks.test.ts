@@ -44,7 +44,7 @@ const abandoned = (nodes: readonly SimulatedNode[]): number =>
   nodes.flatMap(({ reports }) => reports).filter(({ event }) => event === 'view_abandoned').length
 
 for (const aheadMs of [2 * hour, -2 * hour, 400 * 24 * hour, 10 * minute, -10 * minute])
-  test(`a node whose clock is off by ${aheadMs / hour} hours joins, and is heard by all`, (t) => {
+  test(`a node whose clock is off by ${aheadMs / hour} hours joins, and its messages reach all nodes`, (t) => {
     const net = new SimulatedNetwork()
     const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
     const c = join(net, 'c', [a, b], aheadMs)

@@ -59,7 +59,7 @@ test('a removal reaches a node that was cut off at the time, and never hides a r
   net.step(a, { type: 'info', info: { ...noInfo, removed: [b.id, c.id] } })
   net.pass(1000)
   t.strictSame([a, b].map(statesAt), ['alive', 'suspect,alive,suspect'])
-  net.mend(a, b)
+  net.heal(a, b)
   net.pass(3000)
   t.strictSame([a, b].map(statesAt), ['alive,alive', 'alive,alive'])
   t.end()

@@ -29,7 +29,7 @@ const batch = (node: SimulatedNode, records: readonly StampedBlock[], ackVector:
   return { type: 'batch', view: id, ackVector, first: records[0]?.seq ?? 1, records }
 }
 
-test('a frame that breaks the rules is taken not at all, and costs the link', (t) => {
+test('an invalid frame is rejected as a whole, and closes the link', (t) => {
   const { net, a, b, say } = pair()
   const good = record(net, 1)
   const cases: { readonly [what: string]: RecordBatch } = {
@@ -79,7 +79,7 @@ test('a block may repeat records that a member holds, but each new record needs 
   t.end()
 })
 
-test('holes, repeats and other views are the way of networks: nothing happens', (t) => {
+test('a batch that skips records, or belongs to another view, is ignored without closing the link', (t) => {
   const { net, a, say } = pair()
   say(batch(a, [record(net, 5)], [0, 0]))
   say({ ...batch(a, [record(net, 1)], [0, 0]), view: { ballot: 77, proposer: nodeId(3) } })
@@ -89,7 +89,7 @@ test('holes, repeats and other views are the way of networks: nothing happens', 
   t.end()
 })
 
-test('a stranger to the view is not listened to', (t) => {
+test('a batch from a node outside the view is ignored', (t) => {
   const { net, a } = pair()
   const message = batch(a, [record(net, 1)], [9, 9])
   net.step(a, { type: 'received', from: nodeId(77), message })
@@ -98,7 +98,7 @@ test('a stranger to the view is not listened to', (t) => {
   t.end()
 })
 
-test('unrequested pages are ignored, and impossible ones are a fault', (t) => {
+test('unrequested pages are ignored, and impossible ones close the link', (t) => {
   const { net, a, b, say } = pair()
   const copy = record(net, 1)
   const part = { origin: nodeId(5), since: 0, after: 0, to: 1, time: copy.time, lost: 0, floors: [], records: [copy] }
@@ -114,7 +114,7 @@ test('unrequested pages are ignored, and impossible ones are a fault', (t) => {
   t.end()
 })
 
-test('view changes that are not the sender’s to make', (t) => {
+test('frames of a view change that their sender may not make are ignored', (t) => {
   const { net, a, b, say } = pair()
   const id = { ballot: 50, proposer: nodeId(9) }
   const roster = { founder: b.id, nodes: [], hasLoss: false }
@@ -180,7 +180,7 @@ test('another node finishes the view change if its proposer dies', (t) => {
   t.end()
 })
 
-test('relays go one hop, and only for the neighbour that sends them', (t) => {
+test('a relay is forwarded one hop, and only on behalf of the neighbour that sent it', (t) => {
   const { net, a, b } = pair()
   const c = net.add('c', { founder: false })
   net.link(a, c)
@@ -194,7 +194,7 @@ test('relays go one hop, and only for the neighbour that sends them', (t) => {
   t.end()
 })
 
-test('records of a former member, or of a stranger, are ignored', (t) => {
+test('records of a former member, or of an unknown node, are ignored', (t) => {
   const { net, a, b } = pair()
   b.publish(message('a', 'theirs'))
   net.pass(10)

@@ -24,7 +24,7 @@ const start = (options: Partial<CoreOptions>) => {
     passUntil(() => b.view === 'bc' && b.state === 'ready')
   }
   const heal = (): void => {
-    for (const node of [b, c]) net.mend(a, node)
+    for (const node of [b, c]) net.heal(a, node)
     passUntil(() => nodes.every(({ view, state }) => view === 'abc' && state === 'ready'))
   }
   const send = (node: SimulatedNode, channel: string, text: unknown): object => {
@@ -66,7 +66,7 @@ test('a publish that the majority has committed without its node is answered wit
   t.end()
 })
 
-test('after a split in which both sides have evicted messages, all nodes have the same ids and cursor', (t) => {
+test('after a partition in which both sides have evicted messages, all nodes have the same ids and cursor', (t) => {
   const { net, nodes, a, b, split, heal, send } = start({ retentionCount: 2 })
   split()
   net.until(() => a.view === 'a')

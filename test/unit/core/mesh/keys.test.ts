@@ -44,7 +44,7 @@ test('a key that is used again is shown on a node with a longer retention time',
   t.end()
 })
 
-test('nodes with other retention times agree on every message', (t) => {
+test('nodes that differ in their retention time agree on every message', (t) => {
   const net = new SimulatedNetwork()
   const a = net.add('a', { retentionMs })
   const b = net.add('b', { retentionMs: 4 * retentionMs, founder: false })
@@ -60,7 +60,7 @@ test('nodes with other retention times agree on every message', (t) => {
   t.end()
 })
 
-test('after a split and a heal a key is free for all nodes or for none', (t) => {
+test('after a partition has healed, a key is free for all nodes or for none', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
@@ -68,7 +68,7 @@ test('after a split and a heal a key is free for all nodes or for none', (t) => 
   publish(net, a, keyed(1))
   net.pass(5000)
   publish(net, b, keyed('other', 'other'))
-  net.mend(a, b)
+  net.heal(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   net.pass(retentionMs - 4000)
   publish(net, b, keyed('third', 'third'))
@@ -78,7 +78,7 @@ test('after a split and a heal a key is free for all nodes or for none', (t) => 
   t.end()
 })
 
-test('if both sides of a split accepted a key, every node names the same message', (t) => {
+test('if both sides of a partition accepted a key, every node names the same message', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
@@ -86,7 +86,7 @@ test('if both sides of a split accepted a key, every node names the same message
   publish(net, a, keyed(1))
   net.pass(5000)
   const later = publish(net, b, keyed(1))
-  net.mend(a, b)
+  net.heal(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   for (const node of [a, b]) t.match(publish(net, node, keyed(1)), { ...isDuplicate, ids: later.ok && later.ids })
   net.pass(retentionMs - 5000)
@@ -97,7 +97,7 @@ test('if both sides of a split accepted a key, every node names the same message
   t.end()
 })
 
-test('two publishes at the same moment, by nodes whose clocks differ: one message', (t) => {
+test('concurrent publishes of one key store one message, even at nodes whose clocks differ', (t) => {
   for (const aheadMs of [0, 600_000]) {
     const net = new SimulatedNetwork()
     const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]

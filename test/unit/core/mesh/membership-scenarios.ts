@@ -130,7 +130,7 @@ export const incompatibleNodeYields: Scenario = () => {
   net.pass(10_000)
   if (younger.engine.ready) return 'the younger node serves alone'
   if (!older.engine.ready) return 'the younger node stops the older one'
-  net.mend(a, b)
+  net.heal(a, b)
   net.pass(5000)
   return younger.engine.ready ? undefined : 'the younger node does not serve although it is a member again'
 }

@@ -51,7 +51,7 @@ const leaveOrphans = (options: Options, lost: 'propose' | 'install', founder = f
 }
 
 const join = (node: SimulatedNode, others: readonly SimulatedNode[]): void => {
-  for (const other of others) node.net.mend(node, other)
+  for (const other of others) node.net.heal(node, other)
   node.net.until(() => [node, ...others].every((each) => each.engine.ready && each.view.length > others.length))
 }
 
@@ -165,7 +165,7 @@ export const staleMemberMeetsFounder: Scenario = () => {
   net.reject(restarted, c)
   net.lose = () => false
   net.pass(3000)
-  net.mend(restarted, b)
+  net.heal(restarted, b)
   net.pass(1000)
   join(c, [restarted, b])
   return hasReportedLoss(net) ? 'a loss is reported, although c has every message' : undefined
@@ -254,7 +254,7 @@ const fallBehind = (hearsEnds = true) => {
     sent.type === 'heartbeat' && sent.states[0]?.currentWith.length !== 0
   const isRest = (sent: PeerMessage): boolean => sent.type === 'page' && sent.parts.some(({ to }) => to > 30)
   net.lose = (from, to, sent) => (from === c ? isCurrent(sent) : to === c && isRest(sent))
-  for (const other of [a, b]) net.mend(c, other)
+  for (const other of [a, b]) net.heal(c, other)
   net.until(() => !c.engine.ready)
   net.pass(20)
   if (!hearsEnds) {
@@ -307,7 +307,7 @@ export const laggingMemberGoesOn: Scenario = () => {
   return undefined
 }
 
-/** The majority hears of a message of the other side, which then falls silent again. It may still return, until it dies. */
+/** The majority learns of a message of the other side, which falls silent again. It may return, until it dies. */
 export const otherSideDiesUncopied: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as Three
@@ -316,7 +316,7 @@ export const otherSideDiesUncopied: Scenario = () => {
   net.pass(5000)
   c.publish(message('a', 'only here'))
   net.lose = (from, to, { type }) => [from, to].includes(c) && type !== 'heartbeat'
-  net.mend(c, a)
+  net.heal(c, a)
   net.pass(300)
   net.lose = (from, to) => [from, to].includes(c)
   net.pass(20_000)

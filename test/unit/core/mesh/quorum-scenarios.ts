@@ -1,4 +1,4 @@
-// Two faults at once under `--quorum` (rule R11). Each scenario returns what went wrong, or undefined.
+// Two simultaneous faults under `--quorum` (rule R11). Each scenario returns what went wrong, or undefined.
 import { quorumSetting } from '../../../../src/core/cluster/quorum.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { noInfo } from '../../../../src/core/status.js'
@@ -46,7 +46,7 @@ export const restartedNodeWaits: Scenario = () => {
   for (const { status } of [empty, c])
     if (!status.unready?.endsWith('carillon remove a')) return `${status.name} does not wait for a: ${status.unready}`
   if (!empty.status.members.some(({ name }) => name === 'a')) return 'the restarted node cannot be asked to remove a'
-  for (const other of [empty, c]) net.mend(a, other)
+  for (const other of [empty, c]) net.heal(a, other)
   net.until(() => c.engine.ready)
   const { gap, texts } = read(c, cursor)
   return !gap && texts.length === 1 ? undefined : 'the message is lost, or has a gap'
@@ -83,7 +83,7 @@ export const separateFoundersMeet: Scenario = () => {
   const [newB, newC] = [restart(b, 2, a), restart(c, 2, a)]
   net.until(() => newB.engine.ready && newC.engine.ready)
   const waiting = newB.poll({ cursor: tipOf(newB) }, ['quiet'], { waitMs: 60_000 })
-  for (const other of [newB, newC]) net.mend(a, other)
+  for (const other of [newB, newC]) net.heal(a, other)
   net.until(() => newB.view === 'abc')
   return newB.deliveries.get(waiting)?.gap
     ? undefined
@@ -174,13 +174,13 @@ export const droppedRecordMeetsOldView: Scenario = () => {
   // As long as c takes a for alive, b would copy from their greater view, and would not propose one itself.
   net.pass(10_000)
   net.lose = (from, _, { type }) => (from === b ? type === 'install' || type === 'batch' : type === 'propose')
-  net.mend(b, c)
+  net.heal(b, c)
   net.until(() => b.view === 'bc')
   // Until all three form a view, c must not learn that b has installed one, nor a that c holds its message.
   net.lose = (_, to, each) =>
     each.type === 'propose' ? each.members.length < 3 : to.view !== 'abc' && /batch|relay/.test(each.type)
   net.delay = (from) => (from === b ? 20 : 0)
-  for (const other of [c, b]) net.mend(a, other)
+  for (const other of [c, b]) net.heal(a, other)
   net.until(() => net.nodes.every((node) => node.view === 'abc'))
   net.pass(1000)
   const ids = net.nodes.map((node) =>

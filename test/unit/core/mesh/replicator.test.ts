@@ -33,7 +33,7 @@ const start = (): Line => {
   return { outbox, add, at }
 }
 
-test('a record alone is sent at once', (t) => {
+test('a single record is sent immediately', (t) => {
   const { outbox, add, at } = start()
   t.equal(outbox.nextMs, Number.POSITIVE_INFINITY, 'there is nothing to send')
   add(1)
@@ -73,7 +73,7 @@ test('after a confirmation, records wait for the next ones of the same publisher
   t.end()
 })
 
-test('a row goes at once, or a little later if this node waits, too', (t) => {
+test('an acknowledgement is sent immediately, or a little later if this node awaits one, too', (t) => {
   const { outbox, add, at } = start()
   outbox.touch()
   t.strictSame(at(1), [0])

@@ -20,7 +20,7 @@ const viewsOfAll = (net: SimulatedNetwork): number => net.nodes.reduce((sum, nod
 
 type Cut = 'silent' | 'one way' | 'refused'
 
-/** One of three cables is cut, then mended, while all publish. */
+/** One of three links is cut, then healed, while all publish. */
 const cutOneCable =
   (cable: readonly [number, number], how: Cut): Scenario =>
   () => {
@@ -35,7 +35,7 @@ const cutOneCable =
     else net.cut(from, to)
     busy(net, 10_000)
     net.lose = () => false
-    net.mend(from, to)
+    net.heal(from, to)
     busy(net, 5000)
     const changes = viewsOfAll(net) - before
     if (changes > 0) return `${changes} changes of view after a cut at ${cutMs} ms, though all are in reach`
@@ -52,7 +52,7 @@ export const cutCable: Scenario = () => {
   for (const cable of cables)
     for (const how of ['silent', 'one way', 'refused'] as const) {
       const wrong = cutOneCable(cable, how)()
-      if (wrong) return `cable ${cable}, ${how}: ${wrong}`
+      if (wrong) return `link ${cable}, ${how}: ${wrong}`
     }
   return undefined
 }
@@ -81,7 +81,7 @@ export const tipOf = (node: SimulatedNode): string => node.deliveries.get(node.p
 
 const retentionMs = 1000
 
-/** Here a silent node counts as gone almost at once, so that the others forget it. */
+/** Here a silent node counts as gone almost immediately, so that the others forget it. */
 const forgetful = { retentionMs, deadNodeTimeoutMs: 1000 }
 
 /** Long enough for a dead origin to be forgotten: a view changes for that once in ten seconds. */
@@ -101,7 +101,7 @@ export const silentNodeReturns: Scenario = () => {
   if (tipOf(a).includes(c.id)) return 'the silent node is never forgotten'
   const cursors = [a, b].map(tipOf)
   const waiting = [a, b].map((node) => node.poll('now', ['quiet'], { waitMs: 20_000 }))
-  for (const node of [a, b]) net.mend(node, c)
+  for (const node of [a, b]) net.heal(node, c)
   net.until(() => net.nodes.every((node) => node.view === 'abc'))
   for (const [i, node] of [a, b].entries()) {
     if (node.deliveries.has(waiting[i] ?? {})) return 'a waiting subscriber is answered, and nothing came'
@@ -116,7 +116,7 @@ export const silentNodeReturns: Scenario = () => {
   return gap || texts.join() !== 'back' ? `reads ${texts}, gap ${gap}` : undefined
 }
 
-/** A subscriber has read everything. It changes sides after a split that was longer than messages are kept. */
+/** A subscriber has read everything. It changes sides after a partition that was longer than messages are kept. */
 export const splitOutlastsMessages: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [SimulatedNode, SimulatedNode, SimulatedNode]
@@ -130,8 +130,8 @@ export const splitOutlastsMessages: Scenario = () => {
 }
 
 /**
- * A node publishes for the first time on the other side of a long split, and dies there. `talks`: the rest of that side
- * publishes. `isGone`: each side then takes the other for gone.
+ * A node publishes for the first time on the other side of a long partition, and dies there. `talks`: the rest of that
+ * side publishes. `isGone`: each side then takes the other for gone.
  */
 const otherSide = (talks: boolean, isGone: boolean): string | undefined => {
   const net = new SimulatedNetwork()
@@ -149,17 +149,17 @@ const otherSide = (talks: boolean, isGone: boolean): string | undefined => {
   for (; net.ms < end; net.pass(500)) for (const node of talks ? [a, b] : [a]) node.publish(message('b', 'elsewhere'))
   if (talks && isGone && tipOf(b).includes(c.id)) return 'the dead node is never forgotten'
   const cursor = tipOf(a)
-  if (read(b, cursor).gap === undefined) return 'a subscriber that changes sides hears of no gap'
-  net.mend(a, b)
+  if (read(b, cursor).gap === undefined) return 'a subscriber that changes sides receives no gap'
+  net.heal(a, b)
   net.until(() => a.view === 'ab' && b.view === 'ab')
-  for (const node of [a, b]) if (read(node, cursor).gap === undefined) return `no gap at ${node.name} after the split`
+  for (const node of [a, b]) if (read(node, cursor).gap === undefined) return `no gap at ${node.name} after healing`
   return undefined
 }
 
 export const otherSideForgets: Scenario = () =>
   otherSide(false, false) ?? otherSide(false, true) ?? otherSide(true, true)
 
-/** A subscriber changes between the sides of a split, of which one has a new node. */
+/** A subscriber changes between the sides of a partition, of which one has a new node. */
 export const subscriberHops: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
@@ -200,7 +200,7 @@ const sleepsAfter = (beforeMs: number): string | undefined => {
   if (cursor.includes(c.id)) return 'the dead node is never forgotten'
   const waiting = b.poll('now', ['a'], { waitMs: 60_000 })
   net.wake(a)
-  for (const when of ['at once', 'later']) {
+  for (const when of ['immediately', 'later']) {
     for (const node of [a, b]) {
       const { texts, gap } = read(node, cursor)
       if (texts.length > 0 || gap) return `${when} ${node.name} gives ${texts}, gap ${gap}`
@@ -225,7 +225,7 @@ export const subscriberWaitsAhead: Scenario = () => {
   for (const end = net.ms + 6000; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
   const c = net.add('c', { retentionMs, bootstrapMs: 0 })
   const told = read(c, tipOf(a))
-  if (!told.gap) return 'a subscriber from another cluster hears of no gap'
+  if (!told.gap) return 'a subscriber from another cluster receives no gap'
   const waiting = c.poll({ cursor: told.cursor }, ['a'], { waitMs: 60_000 })
   net.link(a, c)
   net.until(() => a.view === 'ac' && c.view === 'ac')
@@ -347,7 +347,9 @@ export const lateLifeMeetsCursor: Scenario = () => {
   return undefined
 }
 
-/** The same on each side of a split. Afterwards subscribers of both sides go on, and are given all or told of a gap. */
+/**
+ * The same on each side of a partition. Afterwards subscribers of both sides go on, and are given all or told of a gap.
+ */
 export const dieOftenApart: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b, c, d] = net.start(['a', 'b', 'c', 'd'], { cursorOriginsMax }) as [
@@ -365,7 +367,7 @@ export const dieOftenApart: Scenario = () => {
     right = liveOn(net, right, c, [a, left])
   }
   const cursors = [before, tipOf(a), tipOf(c)]
-  for (const one of [a, left]) for (const other of [c, right]) net.mend(one, other)
+  for (const one of [a, left]) for (const other of [c, right]) net.heal(one, other)
   const nodes = [a, left, c, right]
   net.until(() => nodes.every((node) => node.view === 'abcd'))
   for (const settled of [false, true]) {
@@ -430,7 +432,7 @@ export const nodeIsRefused: Scenario = () => {
   return undefined
 }
 
-/** A new node looks the oldest, because its clock is behind. It hears of one member later than of the other. */
+/** A new node looks the oldest, because its clock is behind. It reaches one member later than the other. */
 export const oldestNodeJoins: Scenario = () => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
@@ -445,10 +447,10 @@ export const oldestNodeJoins: Scenario = () => {
   net.link(a, c)
   for (let ms = 0; ms < 1000; ms++) {
     net.pass(1)
-    if (!a.view.includes('b')) return `the new node splits the cluster into ${a.view} and b`
+    if (!a.view.includes('b')) return `the new node partitions the cluster into ${a.view} and b`
   }
   net.lose = () => false
-  net.mend(b, c)
+  net.heal(b, c)
   net.until(() => c.engine.ready && c.view === 'abc')
   return undefined
 }
@@ -475,7 +477,7 @@ export const firstNodeIsRefused: Scenario = () => {
   return c.engine.ready ? undefined : 'a new node with wrong options stops the last member'
 }
 
-/** The only member counts a new node as a copy, and dies before that node hears of their view. */
+/** The only member counts a new node as a copy, and dies before that node learns of their view. */
 export const memberDiesAtInstall: Scenario = () => {
   for (const aheadMs of [0, -60_000]) {
     const net = new SimulatedNetwork()

@@ -151,7 +151,7 @@ export const firstClockIsAhead: Scenario = () => {
 
 /**
  * A node returns after two days with a value that has expired, so a deletion of it would be forgotten. Its clock has
- * stood still, which two other nodes outvote, or has gone back.
+ * stopped, which the clocks of two other nodes overrule, or has gone back.
  */
 export const expiredValueStaysAway: Scenario = () => {
   for (const [others, aheadMs] of [
@@ -179,7 +179,7 @@ export const droppedCopiesAreRepeated: Scenario = () => {
   for (const other of others) net.cut(c, other)
   net.until(() => others.every(({ view }) => view === 'ab'))
   net.lose = () => false
-  for (const other of others) net.mend(c, other)
+  for (const other of others) net.heal(c, other)
   net.until(() => c.engine.ready)
   return expect(cluster.read('c'), '0 1 2')
 }

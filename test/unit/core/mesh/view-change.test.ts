@@ -9,7 +9,7 @@ import { message, nodeId } from '../../../support/single-node.js'
 
 type Step = Extract<Direct, { id: ViewId }>
 
-const stranger = nodeId(9)
+const unknownNode = nodeId(9)
 
 /**
  * Kills one of three members, and withholds the first frame of this type in the view change of the other two. What
@@ -57,10 +57,10 @@ for (const [type, next] of [
   ['sync', 'synced'],
   ['synced', 'install'],
 ] as const)
-  test(`a ${type} of another view change, or from a stranger, is ignored`, (t) => {
+  test(`a ${type} of another view change, or from an unknown node, is ignored`, (t) => {
     const { frame, say, later } = pauseAt(type)
     t.strictSame(say({ ...frame, id: later }), [])
-    t.strictSame(say(frame, stranger), [])
+    t.strictSame(say(frame, unknownNode), [])
     t.strictSame(say(frame), [next])
     t.end()
   })
@@ -70,15 +70,15 @@ for (const type of ['propose', 'sync'] as const)
     const { from, to, frame, say } = pauseAt(type)
     const { state } = to
     for (const { id } of [from, to]) t.strictSame(say({ ...frame, members: [id] }), [])
-    t.strictSame(say({ ...frame, members: [...frame.members, stranger] }, stranger), [])
+    t.strictSame(say({ ...frame, members: [...frame.members, unknownNode] }, unknownNode), [])
     t.equal(to.state, state)
     t.end()
   })
 
-test('an install of another view change, or from a stranger, is ignored', (t) => {
+test('an install of another view change, or from an unknown node, is ignored', (t) => {
   const { to, frame, say, later } = pauseAt('install')
   say({ ...frame, id: later })
-  say(frame, stranger)
+  say(frame, unknownNode)
   t.equal(to.state, 'frozen')
   say(frame)
   t.equal(to.state, 'ready')
@@ -115,7 +115,7 @@ test('a member that is leaving refuses a proposal', (t) => {
 test('only a member of a proposal can refuse it', (t) => {
   const { frame, say, later } = pauseAt('state')
   say({ type: 'nack', id: later, ballot: 50 })
-  say({ type: 'nack', id: frame.id, ballot: 50 }, stranger)
+  say({ type: 'nack', id: frame.id, ballot: 50 }, unknownNode)
   t.strictSame(say(frame), ['sync'])
   t.end()
 })

@@ -12,7 +12,7 @@ import {
   wrongClock,
 } from './scenarios.js'
 
-test('a new node whose clock is behind does not split the cluster', (t) => {
+test('a new node whose clock is behind does not partition the cluster', (t) => {
   play(t, oldestNodeJoins)
   t.end()
 })
@@ -37,12 +37,12 @@ test('a node that another one refuses founds no cluster of its own', (t) => {
   t.end()
 })
 
-test('a node that hears the others late founds no cluster of its own', (t) => {
+test('a node that reaches the others late founds no cluster of its own', (t) => {
   play(t, nodeIsHeardLate)
   t.end()
 })
 
-test('a subscriber that starts with the last messages after a split gets no older ones later', (t) => {
+test('a subscriber that starts with the last messages after a partition gets no older ones later', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   net.cut(a, b)
@@ -55,7 +55,7 @@ test('a subscriber that starts with the last messages after a split gets no olde
     node.publish(message('a', text))
     net.pass(1000)
   }
-  net.mend(a, b)
+  net.heal(a, b)
   net.until(() => a.view === b.view)
   net.pass(1000)
   const page = a.deliveries.get(a.poll({ last: 2 }, ['a'], { limit: 1 }))

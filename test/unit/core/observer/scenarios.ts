@@ -30,7 +30,7 @@ export const sourceIsCutOff: Scenario = () => {
     if (sourceOf(observer) === source.name) return 'it stays on the smaller side'
     const told = publishers.map((publisher) => observer.outcomes.get(publisher))
     if (!told.every((outcome) => outcome && (outcome.ok || outcome.unknown))) return `it says ${JSON.stringify(told)}`
-    for (const other of others) net.mend(source, other)
+    for (const other of others) net.heal(source, other)
     net.pass(5000)
     if (observer.texts().length !== 2) return `it has ${JSON.stringify(observer.texts())}`
   }
@@ -51,7 +51,7 @@ export const observersLoseMembers: Scenario = () => {
   net.pass(maxObserverLagMs + 300)
   for (let seconds = 0; seconds < 20; seconds++, net.pass(1000))
     for (const { engine, name } of chain) if (engine.ready) return `${name} is ready and deaf`
-  net.mend(member, first)
+  net.heal(member, first)
   net.pass(5000)
   return chain.every(({ engine }) => engine.ready) ? undefined : 'they do not recover'
 }
@@ -187,7 +187,7 @@ export const memberIsCutOff: Scenario = () => {
   if (!/--quorum/.test(JSON.stringify(c.reports)) || c.engine.ready) return 'it is ready alone'
   if (observer.texts().length !== 1) return 'its observer stays with it'
   const cursor = tipOf(a)
-  for (const other of [a, b]) net.mend(c, other)
+  for (const other of [a, b]) net.heal(c, other)
   net.until(() => c.engine.ready)
   net.pass(1000)
   if (alone.some((publisher) => c.outcomes.get(publisher)?.ok !== false)) return 'it has acknowledged alone'
@@ -208,7 +208,7 @@ export const memberReturnsDuringPublish: Scenario = () => {
   net.lose = (from, to, sent) => from === b && to === a && sent.type === 'batch'
   a.publish(message('a', 'majority'))
   net.until(() => b.texts().length === 1)
-  for (const other of [a, b]) net.mend(c, other)
+  for (const other of [a, b]) net.heal(c, other)
   net.until(() => members.every(({ view }) => view === 'abc'))
   net.pass(100)
   const ids = members.map((node) => node.deliveries.get(node.poll('earliest', ['a']))?.messages[0]?.id)
@@ -233,7 +233,7 @@ export const emptyNodeCompletesMajority: Scenario = () => {
   net.step(c, { type: 'info', info: { ...noInfo, removed: [a.id] } })
   net.until(() => c.engine.ready)
   c.publish(message('a', 'third'))
-  for (const other of [empty, c]) net.mend(a, other)
+  for (const other of [empty, c]) net.heal(a, other)
   net.until(() => a.engine.ready && a.view === 'abc')
   net.pass(100)
   return c.texts().length === 3 ? undefined : `an acknowledged message is lost: ${JSON.stringify(c.texts())}`

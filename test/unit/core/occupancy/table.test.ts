@@ -21,7 +21,7 @@ test('a new node trusts the first heartbeat of a settled node', (t) => {
   t.end()
 })
 
-test('a node that stops after it has missed heartbeats leaves no doubt about who is offline', (t) => {
+test('a node that stops after it has missed heartbeats does not make occupancy uncertain', (t) => {
   const table = new OccupancyTable('a', times)
   receive(table, 'b', 'settled', 0)
   receive(table, 'b', 'stopped', times.silenceMs)

@@ -140,7 +140,7 @@ test('a disconnect never makes a lease longer', (t) => {
   t.end()
 })
 
-test('a disconnect shortens a lease whose publish has an unknown outcome, and gives up when it would have ended', (t) => {
+test('a disconnect shortens a lease whose publish has an unknown outcome, and gives up when the lease ends', (t) => {
   const leases = new Leases(coreDefaults, () => undefined)
   /** Returns the lifetimes of the leases that are written at this time. None of them is confirmed. */
   const writtenAt = (nowMs: number) => {

@@ -88,7 +88,7 @@ export const roomIsQuiet: Scenario = () => {
 
 export const otherMessagesPass: Scenario = () => {
   const [node] = withAnn({ retentionBytes: 5000 })
-  // Each of these tenants holds less than the leases do, so that the leases would be the first to give way.
+  // Each of these tenants holds less than the leases do, so that the leases would be the first to be evicted.
   for (let i = 0; i < 50; i++) node.publish(message('a', 0, { tenant: `d${i}` }))
   return stays(node, 3000)
 }
@@ -105,7 +105,7 @@ export const announcerIsPaused: Scenario = () => {
   return left ?? stays(node, 20_000)
 }
 
-/** The node stands still for 1.7 s in every 9 s, at any phase. */
+/** The node is paused for 1.7 s in every 9 s, at any phase. */
 export const pausesInARow: Scenario = () => {
   for (let phaseMs = 0; phaseMs < 9000; phaseMs += 500) {
     const [node, subscriber] = withAnn()
@@ -271,7 +271,7 @@ export const reloadDuringFailure: Scenario = () => {
   return watch(20_000)
 }
 
-/** The list is published again, because subscribers may have had another one, from the other side of a split. */
+/** The list is published again, because subscribers may have had another one, from the other side of a partition. */
 export const viewChanges: Scenario = () => {
   const { net, a, b } = clusterWithAnn()
   const newest = () => a.deliveries.get(a.poll('now', [room]))?.messages[0]?.tail

@@ -20,7 +20,7 @@ const refused = (action: Route['handle'], body: string): string => {
 
 const names = (count: number): string => JSON.stringify(Array.from({ length: count }, (_, i) => `c${i}`))
 
-test('a native poll, in full and with its defaults', (t) => {
+test('a native poll is parsed with all its fields, and missing ones get their defaults', (t) => {
   t.hasStrict(read(poll, '{"channels":["a","b","a"],"cursor":"1.x","limit":7,"timeout":2.5,"other":0}'), {
     tenant: 'main',
     channels: ['a', 'b'],

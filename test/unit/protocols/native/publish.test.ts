@@ -37,7 +37,7 @@ const refused = (action: Route['handle'], body: string, headers?: IncomingHttpHe
 
 const one = (message: string, more = ''): string => `{"channel":"a","message":${message}${more}}`
 
-test('the bytes of a message stay, with the id in their midst', (t) => {
+test('a message keeps its bytes when its id is inserted', (t) => {
   const cases: readonly (readonly [message: string, shown: string])[] = [
     ['{}', '{"message_id":"ID"}'],
     ['{ }', '{"message_id":"ID" }'],
@@ -53,7 +53,7 @@ test('the bytes of a message stay, with the id in their midst', (t) => {
   t.end()
 })
 
-test('whatever the object, only its id is set', (t) => {
+test('only the id is added to a message, whatever object it is', (t) => {
   const objects = fc.dictionary(fc.string({ unit: 'binary' }), fc.jsonValue({ stringUnit: 'binary' }))
   const ids = fc.option(fc.string({ unit: 'grapheme-ascii', minLength: 1, maxLength: 40 }), { nil: undefined })
   fc.assert(
@@ -71,7 +71,7 @@ test('whatever the object, only its id is set', (t) => {
   t.end()
 })
 
-test('the key is the header, the field, or the id that the message brings', (t) => {
+test("the idempotency key comes from the header, the field key, or the message's own id", (t) => {
   t.equal(parsed(one('{}')).dedupKey?.key, undefined)
   t.equal(parsed(one('{}')).dedupKey?.digest, undefined)
   t.equal(parsed(one('{}'), 'h').dedupKey?.key, 'h')
@@ -88,7 +88,7 @@ test('the key is the header, the field, or the id that the message brings', (t) 
   t.end()
 })
 
-test('the digest differs for another body or channel only', (t) => {
+test('the digest depends only on the body and the channel', (t) => {
   const digest = parsed(one('{"a":1}'), 'k').dedupKey?.digest
   t.type(digest, 'number')
   t.equal(parsed(one('{"a":1}'), 'other').dedupKey?.digest, digest)
@@ -98,7 +98,7 @@ test('the digest differs for another body or channel only', (t) => {
   t.end()
 })
 
-test('terms of one publish and of many', (t) => {
+test('ack and min_replicas are parsed for a single message and for a batch', (t) => {
   const plain = read(one('{}'))
   t.match(plain, { ack: 'all', minReplicas: 1 })
   t.match(read(one('{}', ',"ack":"local","min_replicas":1,"unknown":[{}]')), { ack: 'local', minReplicas: 1 })
@@ -161,7 +161,7 @@ test('invalid publishes are refused', (t) => {
   t.end()
 })
 
-test('notify makes the message that Tryton shows', (t) => {
+test('notify builds a Tryton notification, and refuses invalid fields', (t) => {
   const toNewMessage = (body: string, key?: string): NewMessage => {
     const [first] = commandOf<PublishCommand>(notify, body, headersOf(key)).messages
     if (!first) throw new Error('no draft')

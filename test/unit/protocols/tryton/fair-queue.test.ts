@@ -18,7 +18,7 @@ class Tasks {
   }
 }
 
-test('a group takes at most half of the places', async (t) => {
+test('a group takes at most half of the slots', async (t) => {
   const queue = new FairQueue(4, 100)
   const tasks = new Tasks()
   const run = (name: string, ...groups: string[]): Promise<void> => queue.run(groups, never(), tasks.task(name))
@@ -39,7 +39,7 @@ test('a group takes at most half of the places', async (t) => {
   t.strictSame(tasks.started.slice(3), ['a3', 'a4', 'c1'])
 })
 
-test('a task that ends, fails or waits too long leaves its place', async (t) => {
+test('a task that ends, fails or waits too long frees its slot', async (t) => {
   const queue = new FairQueue(2, 4)
   const tasks = new Tasks()
   const failing = queue.run(['a'], never(), () => Promise.reject(new Error('no')))
@@ -55,7 +55,7 @@ test('a task that ends, fails or waits too long leaves its place', async (t) => 
   t.equal(await queue.run(['a'], never(), async () => 5), 5)
 })
 
-test('only half of the tasks may be of one group', async (t) => {
+test('a group may queue at most half of the tasks', async (t) => {
   const queue = new FairQueue(2, 8)
   const tasks = new Tasks()
   for (const name of ['a1', 'a2', 'a3', 'a4']) void queue.run(['a'], never(), tasks.task(name))

@@ -70,7 +70,7 @@ test('messages that others have published count as duplicates', (t) => {
   t.end()
 })
 
-test('a refusal of the moment is tried again, the same ones first', async (t) => {
+test('after a temporary refusal, the same messages are retried first', async (t) => {
   const all = scene()
   all.add('1', '2')
   for (const code of ['not_ready', 'overloaded', 'outcome_unknown'] as const) {
@@ -113,7 +113,7 @@ test('a value that exceeds its quota does not block the notifications behind it'
   t.end()
 })
 
-test('too many, and too old ones, are let go, the oldest first', (t) => {
+test('a full queue drops its oldest messages, and stale ones are dropped, too', (t) => {
   const all = scene({ waitingMax: 3 })
   all.add('1', '2', '3', '4', '5')
   t.match(all.pump, { size: 3, dropped: 2 })
