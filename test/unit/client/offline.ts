@@ -1,14 +1,17 @@
-// A `Client` without a network. The test plays the node behind its WebSocket, and confirms its publishes.
+// A `Client` without a network. The test plays the node behind its WebSocket, and confirms its publishes. The clock
+// is stopped, so none of the client's deadlines passes on a slow machine.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { Test } from 'tap'
 import { Client } from '../../../src/client/client.js'
 import type { CarillonError, ConnectOptions } from '../../../src/client/index.js'
 import type { Open } from '../../../src/client/io.js'
+import { stopClock } from '../../support/clock.js'
 import { unhurried } from '../../support/unhurried.js'
 
 type Json = ReturnType<typeof JSON.parse>
 
 export const openOffline = (t: Test, options: Partial<ConnectOptions> = {}) => {
+  stopClock(t)
   const errors: CarillonError[] = []
   /** The frames that the client has sent, and the messages that it has published. */
   const [sent, published]: [Json[], Json[]] = [[], []]

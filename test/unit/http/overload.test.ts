@@ -7,7 +7,6 @@ import { freeBodyBytes, type HttpRequest } from '../../../src/http/request.js'
 import { sheddingDefaults } from '../../../src/runtime/work-queue.js'
 import { empty } from '../../support/fake-bus.js'
 import { frame } from '../../support/raw-socket.js'
-import { until } from '../../support/until.js'
 import { get, type MemorySocket, openPort, poll, post, publish, rest } from './in-memory.js'
 
 const { delayMaxMs, targetMs } = sheddingDefaults
@@ -154,13 +153,21 @@ test('no work is done for a client that has disconnected', async (t) => {
 test('during overload, a publish is rejected without keeping its body, and the response is held back', async (t) => {
   const { ask, connect, deliver, delay, clock, bus } = openBusyPort(t, { inboundBytes: 40 })
   await ask(publish())
+  const timers: (() => void)[] = []
+  const captured = t.capture(globalThis, 'setTimeout', (ring) => {
+    timers.push(ring)
+    return { unref() {} }
+  })
   const [first, second] = await delay(0, () => {
     const waiting = deliver(connect(), publish())
     clock.ms += targetMs
     return [waiting, deliver(connect(), publish())]
   })
+  captured.restore()
   t.strictSame([first?.statuses, second?.statuses, bus.publishes.length], [[200], [], 1])
-  await until('the response arrives', () => second?.text.includes('queue_delay'))
+  for (const ring of timers) ring()
+  await rest()
+  t.match(second?.text, 'queue_delay')
 })
 
 test('only a small and complete body waits in the queue without being charged', async (t) => {
