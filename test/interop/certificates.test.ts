@@ -18,9 +18,9 @@ test('an expired certificate is named on both sides, with its date', async (t) =
   const peerCa = authority.file
   const [good, expired] = [authority.issue('good'), authority.issue('expired', ['127.0.0.1'], -1)]
   const one = await startNode(t, { name: 'one', ...optionsOf(good), peerCa })
-  const told: unknown[] = []
+  const reasons: unknown[] = []
   one.report = ({ event, detail }) => {
-    if (event === 'peer_rejected') told.push(detail?.['reason'])
+    if (event === 'peer_rejected') reasons.push(detail?.['reason'])
   }
   const two = await startNode(t, { name: 'two', ...optionsOf(expired), peerCa })
   const three = await startNode(t, { name: 'three', ...optionsOf(good), peerCa, join: [two.address] })
@@ -28,12 +28,12 @@ test('an expired certificate is named on both sides, with its date', async (t) =
   t.match(three.status().refusals, [{ reason: /^its certificate expired on \d{4}-\d\d-\d\d: renew it$/ }])
   t.match(two.status().warnings, [/--tls-cert expired on/, /--peer-ca expires on/])
   const four = await startNode(t, { name: 'four', ...optionsOf(expired), peerCa, join: [one.address] })
-  await until('the other one knows, too', () => told.length > 0)
-  t.match(told[0], /^its certificate has expired: renew it$/)
+  await until('the other one knows, too', () => reasons.length > 0)
+  t.match(reasons[0], /^its certificate has expired: renew it$/)
   t.notOk(four.ready)
 })
 
-test('silent connections before the TLS handshake keep no node out', async (t) => {
+test('silent connections before the TLS handshake do not keep a node from joining', async (t) => {
   const authority = new Authority(t.testdir(), 'ca')
   const tls = { ...optionsOf(authority.issue('node')), peerCa: authority.file }
   const one = await startNode(t, tls)
@@ -49,7 +49,7 @@ test('silent connections before the TLS handshake keep no node out', async (t) =
 })
 
 // The start, `config check` and a reload read them in the same way.
-test('empty and wrong files are refused', async (t) => {
+test('empty and invalid certificate files are refused', async (t) => {
   const folder = t.testdir({ empty: '', blank: '\n', text: 'no certificate' })
   const authority = new Authority(folder, 'ca')
   const [one, two] = [authority.issue('one'), authority.issue('two')]

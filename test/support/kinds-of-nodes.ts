@@ -1,3 +1,4 @@
+// Starts one node of each kind, and connects clients to them on each transport.
 import type { Test } from 'tap'
 import { type Client, connect, type TransportName } from '../../src/client/index.js'
 import { signToken, type TokenClaims } from '../../src/index.js'

@@ -6,6 +6,9 @@
  */
 export const waitLimitMs = (Number(process.env['TAP_TIMEOUT'] ?? 180) * 1000) / 4 || 2 ** 31 - 1
 
+/** How long a script with many steps may run. It is killed before the suite's timeout, so it ends with its test. */
+export const scriptLimitMs = Math.min(3 * waitLimitMs, 2 ** 31 - 1)
+
 /** Repeats `ask` until it returns something other than undefined or false. Throws after `waitLimitMs`. */
 export const until = async <T>(
   what: string,

@@ -1,16 +1,18 @@
-import { test } from 'tap'
+import tap, { test } from 'tap'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { launch } from './view.js'
+import { launch, openPage } from './view.js'
+
+const browser = await launch(tap)
 
 for (const transport of ['sse', 'poll'])
-  test(`a page that also publishes lets a TCP balancer choose again when it is moved: ${transport}`, async (t) => {
+  test(`a browser that also publishes lets a TCP balancer choose again when it is moved: ${transport}`, async (t) => {
     const [old, added] = await startNodes(t, 2, { balance: 'off' })
     if (!old || !added) return
     const balancer = await TcpProxy.open(t)
     balancer.lay(old.http.port)
-    const page = await (await launch(t)).newPage()
+    const page = await openPage(t, browser)
     await page.goto(`http://127.0.0.1:${balancer.port}/livez`)
     await page.evaluate(`import('/carillon.js').then(({ connect }) => {
       window.seen = []

@@ -3,7 +3,7 @@ import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import type { Page } from 'playwright-core'
-import { type Test, test } from 'tap'
+import tap, { type Test, test } from 'tap'
 import type { TransportName } from '../../../src/client/core/options.js'
 import { connect } from '../../../src/client/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
@@ -11,7 +11,9 @@ import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { fromRoot } from '../../support/paths.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { launch } from './view.js'
+import { launch, openPage } from './view.js'
+
+const browser = await launch(tap)
 
 /** Results that the page's script leaves for the test. */
 interface World {
@@ -68,13 +70,12 @@ const leave = async (nodes: readonly NodeRuntime[], url: string): Promise<void> 
   await nodes.find((node) => node.url === url)?.close()
 }
 
-test('in a browser, on every transport, through the end of a node', async (t) => {
+test('a browser fails over to the next node on every transport', async (t) => {
   const folder = fromRoot('dist/client')
-  const browser = await launch(t)
   for (const transport of ['poll', 'sse', 'ws'] as const) {
     const nodes = await startNodes(t, 2, { corsOrigin: ['*'] })
     const servers = nodes.map(({ url }) => url)
-    const tab = await browser.newPage()
+    const tab = await openPage(t, browser)
     await tab.goto(await serve(t, folder, () => page(servers, transport)))
     const shows = (n: string): Promise<World> =>
       until(`${transport} shows ${n}`, async () => {
@@ -97,11 +98,11 @@ test('in a browser, on every transport, through the end of a node', async (t) =>
   }
 })
 
-test('in a browser, a WebSocket at nodes that ask for tokens: again at the next node', async (t) => {
+test('a browser with a token fails over to the next node on a WebSocket', async (t) => {
   const nodes = await startNodes(t, 2, { corsOrigin: ['*'], auth: 'jwt', jwtSecret })
   const servers = nodes.map(({ url }) => url)
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
-  const tab = await (await launch(t)).newPage()
+  const tab = await openPage(t, browser)
   await tab.goto(await serve(t, fromRoot('dist/client'), () => page(servers, 'ws', token)))
   const shows = (n: string): Promise<World> =>
     until(`it shows ${n}`, async () => {

@@ -51,7 +51,6 @@ test('two pages with the chat of the recipes see each other, and no leave while 
   for (const view of [ann, bo]) await view.shows('#members', /^ann, bo, cy$/)
   await cy.close()
   for (const view of [ann, bo]) {
-    view.page.setDefaultTimeout(90_000)
     await view.shows('#members', /^ann, bo$/)
     t.strictSame(await view.page.evaluate('left'), ['cy'])
     t.strictSame(await view.page.locator('li').allTextContents(), ['cy: earlier', 'bo: hello'])

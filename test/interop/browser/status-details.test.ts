@@ -59,30 +59,30 @@ test('a channel keeps the focus and its button while the figures change', async 
   t.equal(await page.inputValue('#channel'), 'b')
 })
 
-test('the list of channels asks less often while answers are slow, but not after a single stall', async (t) => {
+test('the list of channels is requested less often while responses are slow, but not after a single stall', async (t) => {
   const { node, view, page } = await open(t)
-  const questions: Route[] = []
+  const requests: Route[] = []
   await page.goto('about:blank')
   await page.clock.install({ time: 0 })
   await page.clock.pauseAt(3_600_000)
-  await page.route('**/top?*', (route) => void questions.push(route))
+  await page.route('**/top?*', (route) => void requests.push(route))
   await page.goto(node.url)
-  const answerAfterTenSeconds = async (channel: string) => {
-    const question = await until(`the page asks before it shows ${channel}`, () => questions.shift())
+  const respondAfterTenSeconds = async (channel: string) => {
+    const request = await until(`the page sends a request before it shows ${channel}`, () => requests.shift())
     await publish(node, channel, {})
     await page.clock.fastForward(10_000)
-    await question.continue()
+    await request.continue()
     await view.shows('#channel-rows th', new RegExp(`^${channel}$`))
   }
-  await answerAfterTenSeconds('a')
+  await respondAfterTenSeconds('a')
   await page.clock.fastForward(2000)
-  await answerAfterTenSeconds('b')
+  await respondAfterTenSeconds('b')
   await page.clock.fastForward(19_000)
-  // A question that the page has already sent reaches the test before this request returns.
+  // A request that the page has already sent reaches the test before this request returns.
   await page.evaluate('fetch("cluster").then(() => {})')
-  t.equal(questions.length, 0)
+  t.equal(requests.length, 0)
   await page.clock.fastForward(1000)
-  await answerAfterTenSeconds('c')
+  await respondAfterTenSeconds('c')
 })
 
 test('the page shows warnings, workers, broken links and the loss of all nodes', async (t) => {

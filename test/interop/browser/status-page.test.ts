@@ -34,7 +34,7 @@ const three = async (t: Test): Promise<{ node: TestProcess; other: string }> => 
   return { node, other: others[0]?.url ?? '' }
 }
 
-test('it follows a channel, and goes on when the node that served it is killed', async (t) => {
+test('the status page follows a channel, and continues when the node that served it is killed', async (t) => {
   const { node, other } = await three(t)
   const bus = connect({ servers: [other] })
   t.teardown(() => bus.close())
@@ -88,7 +88,7 @@ test('pages of members and of observers show observers as ready', async (t) => {
   }
 })
 
-test('with tokens it says why something is refused, and takes a token', async (t) => {
+test('with access control, the status page explains refusals and accepts a token', async (t) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret: signing, name: 'node-1' })
   const view = await View.open(browser, node.url)
   await view.shows('#sentence', /Enter a token/)
@@ -149,7 +149,7 @@ const hostile = [
   '__proto__',
 ]
 
-test('what clients call their channels and write into messages stays text', async (t) => {
+test('channel names and messages are shown as text, never as HTML', async (t) => {
   const node = await startNode(t, { name: `<b onclick=alert(1)>${'n'.repeat(100)}` })
   const view = await View.open(browser, node.url, { viewport: { width: 360, height: 740 } })
   for (const name of hostile)
@@ -178,7 +178,7 @@ test('what clients call their channels and write into messages stays text', asyn
   await view.close()
 })
 
-test('it follows a pattern from the newest message of each channel', async (t) => {
+test('the status page follows a pattern from the newest message of each channel', async (t) => {
   const node = await startNode(t)
   for (const n of [1, 2]) await publish(node, 'user:a', { n })
   const view = await View.open(browser, node.url)
@@ -193,7 +193,7 @@ test('it follows a pattern from the newest message of each channel', async (t) =
   await view.close()
 })
 
-test('on a phone, in the dark, by the keyboard, and to a reader of screens', async (t) => {
+test('the status page works on a phone, in dark mode, with a keyboard and with a screen reader', async (t) => {
   for (const [colorScheme, width] of [
     ['light', 1280],
     ['dark', 360],
@@ -221,7 +221,7 @@ test('on a phone, in the dark, by the keyboard, and to a reader of screens', asy
   }
 })
 
-test('it ranks the channels of the cluster, and finds a user at another node', async (t) => {
+test('the status page ranks the channels of the cluster, and finds a user at another node', async (t) => {
   const jwtSecret = 'k'.repeat(32)
   const [first, second] = await startNodes(t, 2, { auth: 'jwt', jwtSecret })
   const token = await signToken({ sub: '<b>42', subscribe: 'user:*', publish: '*', admin: true }, jwtSecret)
@@ -250,7 +250,7 @@ test('it ranks the channels of the cluster, and finds a user at another node', a
   await view.close()
 })
 
-test('at --admin-listen it shows the state, and says where the bus is', async (t) => {
+test('at --admin-listen, the status page shows the state and names the client port', async (t) => {
   const admin = `${host}:${await freePort()}`
   const node = await startNode(t, { name: 'node-1', adminListen: admin })
   const view = await View.open(browser, `http://${admin}`)
@@ -266,7 +266,7 @@ test('at --admin-listen it shows the state, and says where the bus is', async (t
   await view.close()
 })
 
-test('a page that is open finds the nodes that come later', async (t) => {
+test('an open status page finds nodes that join later', async (t) => {
   const founder = await startNode(t, { name: 'node-1', secret })
   const port = new URL(founder.url).port
   const view = await View.open(browser, `http://localhost:${port}`)

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { EventSource } from 'eventsource'
 import type { Locator, Page } from 'playwright-core'
-import { type Test, test } from 'tap'
+import tap, { type Test, test } from 'tap'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { host } from '../../support/free-port.js'
 import { NodeClient } from '../../support/node-client.js'
@@ -9,7 +9,9 @@ import { TcpProxy } from '../../support/tcp-proxy.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
-import { launch } from './view.js'
+import { launch, openPage } from './view.js'
+
+const browser = await launch(tap)
 
 /** A node behind a connection that the test can cut. */
 const stageBehindProxy = async (t: Test): Promise<{ server: NodeClient; proxy: TcpProxy; url: string }> => {
@@ -39,7 +41,7 @@ test('eventsource from npm reconnects with the last id', async (t) => {
   t.strictSame(positions, ['earliest', ids[0]], 'it came back with the id')
 })
 
-test('curl -N shows each event at once', async (t) => {
+test('curl -N shows each event immediately', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const curl = spawn(requirePackage('curl'), ['-sN', `${server.node.url}/main/bus/events?channel=a`])
   t.teardown(() => curl.kill())
@@ -75,13 +77,11 @@ const pageScripts = {
     follow()`,
 }
 
-test('a browser', async (t) => {
-  const browser = await launch(t)
+test('a browser resumes without the client library', async (t) => {
   for (const [name, script] of Object.entries(pageScripts)) {
     await t.test(`its ${name} reconnects after a cut`, async (t) => {
       const { server, proxy, url } = await stageBehindProxy(t)
-      const page = await browser.newPage()
-      t.teardown(() => page.close())
+      const page = await openPage(t, browser)
       await page.goto(`${url}/`)
       await page.evaluate(`globalThis.seen = []; ${script}`)
       await sees(page, 1)
@@ -94,13 +94,12 @@ test('a browser', async (t) => {
   }
 })
 
-test('the example', async (t) => {
-  const browser = await launch(t)
+test('the example shows each message once and as text, also after a lost connection', async (t) => {
   const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
   const proxy = await TcpProxy.open(t)
   proxy.lay(Number(new URL(one.url).port))
-  const near = await browser.newPage()
-  const far = await browser.newPage()
+  const near = await openPage(t, browser)
+  const far = await openPage(t, browser)
   const errors: unknown[] = []
   for (const page of [near, far]) page.on('pageerror', (error) => errors.push(error))
   await near.goto(`http://${host}:${proxy.port}/example?channel=caf%C3%A9`)

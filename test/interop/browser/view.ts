@@ -26,6 +26,7 @@ export const openBrowser = (): Promise<Browser> =>
   chromium.launch({
     executablePath: requirePackage('chromium'),
     args: flags,
+    timeout: waitLimitMs,
     ignoreDefaultArgs: ['--disable-back-forward-cache'],
   })
 
@@ -34,6 +35,19 @@ export const launch = async (t: Pick<Test, 'teardown'>): Promise<Browser> => {
   const browser = await openBrowser()
   t.teardown(() => browser.close())
   return browser
+}
+
+const createPage = async (browser: Browser, options?: BrowserContextOptions): Promise<Page> => {
+  const context = await browser.newContext(options)
+  context.setDefaultTimeout(waitLimitMs)
+  return await context.newPage()
+}
+
+/** Opens an empty page that closes when the test ends. It shares no state with others, so tests can share a browser. */
+export const openPage = async (t: Test, browser: Browser, options?: BrowserContextOptions): Promise<Page> => {
+  const page = await createPage(browser, options)
+  t.teardown(() => page.context().close())
+  return page
 }
 
 /** Returns a function that stops a browser, and removes its profile folder as far as possible. */
@@ -59,7 +73,10 @@ export const launchPlain = async (t: Pick<Test, 'teardown'>): Promise<BrowserCon
     output += text
   })
   const address = await until('Chromium listens', () => /DevTools listening on (\S+)\n/.exec(output)?.[1])
-  return (await chromium.connectOverCDP(address, { noDefaults: true })).contexts()[0] as BrowserContext
+  const browser = await chromium.connectOverCDP(address, { noDefaults: true, timeout: waitLimitMs })
+  const context = browser.contexts()[0] as BrowserContext
+  context.setDefaultTimeout(waitLimitMs)
+  return context
 }
 
 /** Shows a page in Firefox until the test ends. Playwright cannot drive Debian's build, so the page must report by itself. */
@@ -74,9 +91,6 @@ export const showInFirefox = (t: Pick<Test, 'teardown'>, url: string): void => {
   t.teardown(createCleanup(child, 'SIGKILL', folder))
 }
 
-/** The timeout for a first page load, which also starts browser processes. */
-const loadMs = 60_000
-
 /** The status page in a browser window. */
 export class View {
   private constructor(
@@ -86,9 +100,7 @@ export class View {
   ) {}
 
   static async open(browser: Browser, url: string, options: BrowserContextOptions = {}): Promise<View> {
-    const context = await browser.newContext(options)
-    const page = await context.newPage()
-    page.setDefaultTimeout(waitLimitMs)
+    const page = await createPage(browser, options)
     const errors: string[] = []
     page.on('pageerror', (error) => errors.push(error.message))
     page.on('console', (message) => {
@@ -102,8 +114,8 @@ export class View {
       void dialog.dismiss()
     })
     // Two steps, so that a timeout shows whether the response or the rendering is missing.
-    await page.goto(url, { waitUntil: 'commit', timeout: loadMs })
-    await page.waitForLoadState('load', { timeout: loadMs })
+    await page.goto(url, { waitUntil: 'commit' })
+    await page.waitForLoadState('load')
     return new View(page, errors)
   }
 

@@ -1,14 +1,9 @@
 import { test } from 'tap'
-import type { NodeRuntime } from '../../../src/node/node.js'
 import { Sdk } from '../../support/centrifugo.js'
 import { publish, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { proxies, startProxy } from '../proxies/proxy.js'
 import { Site } from '../tryton/site.js'
-
-/** Retries, because a node on a busy machine may refuse a publish. The `message_id` is the idempotency key. */
-const store = (node: NodeRuntime, n: number): Promise<boolean> =>
-  until('it is stored', async () => (await publish(node, 'a', { n, message_id: `${n}` })).status === 200)
 
 for (const proxy of proxies)
   test(`behind ${proxy}, an SDK loses nothing when it is moved, and when its node stops`, async (t) => {
@@ -25,12 +20,12 @@ for (const proxy of proxies)
     for (const action of ['move', 'stop']) {
       const home = await findHome()
       const other = nodes.find((node) => node !== home) ?? home
-      await store(other, n++)
+      await publish(other, 'a', { n: n++ })
       await subscription.numbers(n)
       const { length } = subscription.confirmations.items
       if (action === 'move') home.http.server.move({ streams: 1 })
       else await home.close()
-      await store(other, n++)
+      await publish(other, 'a', { n: n++ })
       t.match(await subscription.confirmations.nth(length), { recovered: true }, action)
     }
     t.strictSame(await subscription.numbers(4), [0, 1, 2, 3])

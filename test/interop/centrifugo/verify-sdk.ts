@@ -15,6 +15,7 @@ import { faultKinds } from '../../../src/verify/faults.js'
 import { verify } from '../../../src/verify/run.js'
 import { type Encoding, encodings, Sdk, textOf } from '../../support/centrifugo.js'
 import { compare } from '../../support/compare.js'
+import { limitsEnv, production } from '../../support/limits.js'
 import { seed } from '../../support/seed.js'
 import { until } from '../../support/until.js'
 import { startProxy } from '../proxies/proxy.js'
@@ -130,7 +131,8 @@ export const verifySdk = async (t: Test, { seconds, retentionSeconds, tokenSecon
   const access = { auth: 'jwt', jwtSecret, jwtLeeway: 0, apiKey, trustProxy: ['127.0.0.1'] } as const
   const retention = { retentionSeconds, retentionCount: 100_000, heartbeatInterval: 2 }
   const options = { logLevel: 'warn', trackChannels: ['verify-*:*'], quorum, ...access, ...retention } as const
-  const plans = plansFor(placements, options, { proxyPortOf: (name) => network.portOf(name) })
+  const env = { ...process.env, ...limitsEnv({ ...production.pauseDetection, ...production.loadShedding }) }
+  const plans = plansFor(placements, options, { env, proxyPortOf: (name) => network.portOf(name) })
   const namingNodes = (text: string) =>
     text.replace(
       'backend carillon\n    #',

@@ -2,7 +2,7 @@ import { rmSync } from 'node:fs'
 import { type Test, test } from 'tap'
 import { TestProcesses } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
-import { ask, hangUp } from '../../support/request.js'
+import { ask, expectStatus, hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
 import { startApache } from './apache.js'
@@ -39,17 +39,19 @@ const startAll = (t: Test, url: string, route: string, folder: string): readonly
 
 /** The numbers of all messages of a channel. */
 const published = async (node: string, channel: string): Promise<readonly number[]> => {
-  const reply = await ask(node, 'POST', '/main/bus/poll', { channels: [channel], cursor: 'earliest', timeout: 0 })
+  const reply = await expectStatus(
+    ask(node, 'POST', '/main/bus/poll', { channels: [channel], cursor: 'earliest', timeout: 0 }),
+  )
   const { messages } = JSON.parse(reply.text) as { messages: readonly { message: { n: number } }[] }
   return messages.map(({ message }) => message.n)
 }
 
-test('the documents have the programs as they are tested', (t) => {
+test('the documentation lists the tested client libraries', (t) => {
   t.ok(readText('docs/guides/writing-a-client.md').includes(table()), table())
   t.end()
 })
 
-test("other people's clients get and publish each message once while a node restarts", async (t) => {
+test('third-party clients receive and publish each message once while a node restarts', async (t) => {
   wanted.forEach(requireProgram)
   const folder = build()
   t.teardown(() => rmSync(folder, { recursive: true, force: true }))

@@ -8,6 +8,7 @@ import { test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
+import { waitLimitMs } from '../../support/until.js'
 import { projectWith } from '../docs/project.js'
 
 const program = (baseUrl: string, token: string): string => `
@@ -49,7 +50,7 @@ test('a generated client compiles, authenticates, publishes and reads messages',
     'main.ts': program(url, token),
     'tsconfig.json': JSON.stringify({ compilerOptions, files: ['main.ts'] }),
   })
-  const run = (...args: string[]) => promisify(execFile)(process.execPath, args, { cwd, timeout: 90_000 })
+  const run = (...args: string[]) => promisify(execFile)(process.execPath, args, { cwd, timeout: waitLimitMs })
   // The generator needs the compiler API of TypeScript 5.
   unlinkSync(join(cwd, 'node_modules/typescript'))
   symlinkSync(fromRoot('node_modules/typescript'), join(cwd, 'node_modules/typescript'))

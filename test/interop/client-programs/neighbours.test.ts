@@ -9,13 +9,14 @@ import { type Test, test } from 'tap'
 import { Authority } from '../../support/certificates.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import { startNode } from '../../support/test-nodes.js'
+import { waitLimitMs } from '../../support/until.js'
 import { projectWith } from '../docs/project.js'
 
 /** Nothing listens there. */
 const nowhere = 'http://127.0.0.1:2'
 
 /** Runs `setUp` before the client is imported. Returns the transport on which the program received its own message. */
-const run = async (t: Test, server: string, setUp: string, attemptTimeoutMs = 30_000): Promise<string> => {
+const run = async (t: Test, server: string, setUp: string, attemptTimeoutMs = waitLimitMs): Promise<string> => {
   const cwd = projectWith(t, {
     'set-up.js': setUp,
     'main.js': `import './set-up.js'
@@ -23,14 +24,14 @@ const run = async (t: Test, server: string, setUp: string, attemptTimeoutMs = 30
       const bus = connect({ servers: ['${server}'], discover: false, attemptTimeoutMs: ${attemptTimeoutMs} })
       let transport
       const onStatus = (status) => { transport = status.transport ?? transport }
-      const subscription = bus.subscribe('a', { onStatus, connectTimeoutMs: 30_000 })
+      const subscription = bus.subscribe('a', { onStatus, connectTimeoutMs: ${waitLimitMs} })
       await subscription.ready
       await bus.publish('a', {})
       for await (const event of subscription) break
       process.stdout.write(transport)
       await bus.close()`,
   })
-  return (await promisify(execFile)(process.execPath, ['main.js'], { cwd, timeout: 90_000 })).stdout
+  return (await promisify(execFile)(process.execPath, ['main.js'], { cwd, timeout: waitLimitMs })).stdout
 }
 
 const dispatching = (dispatcher: string): string =>

@@ -1,11 +1,8 @@
 // Runs each row of `features.ts` at a member of the mesh, an observer, workers and a node on JetStream.
 import tap from 'tap'
 import type { TokenClaims } from '../../../src/index.js'
-import { freePort, host } from '../../support/free-port.js'
 import { clientAt, secrets, startWays, type Way } from '../../support/kinds-of-nodes.js'
-import { TestProcess } from '../../support/node-processes.js'
-import { askAnew } from '../../support/request.js'
-import { until } from '../../support/until.js'
+import { startProcess, type TestProcess } from '../../support/node-processes.js'
 import { startNats, urlsOf } from '../jetstream/nats.js'
 import { features, options } from './features.js'
 
@@ -15,12 +12,8 @@ const flags = Object.entries(options).flatMap(([name, given]) => {
 })
 const jetstream = ['--jetstream', urlsOf(await startNats(tap)), '--auth', 'jwt', ...flags]
 const startOnJetStream = async (name: string, more: readonly string[]): Promise<TestProcess> => {
-  const port = await freePort()
-  const args = ['--name', name, '--listen', `${host}:${port}`, ...jetstream, ...more]
-  const node = new TestProcess({ name, port, args, env: secrets })
-  tap.teardown(() => node.kill())
-  node.start()
-  await until(`${name} is ready`, async () => (await askAnew(port, '/readyz')).status === 200)
+  const node = await startProcess(tap, ['--name', name, ...jetstream, ...more], secrets)
+  await node.answers('/readyz', 200)
   return node
 }
 const [mesh, one, two] = await Promise.all([

@@ -1,12 +1,15 @@
 // The table of public features, each as an application uses it. `conformance.test.ts` runs every row on every kind of
 // node and transport, all at the same time. A row may depend on `isJetStream` only for a difference that
-// docs/integrations/jetstream.md lists.
+// docs/integrations/jetstream.md lists. A feature that needs nodes with other options goes into `backend-features.ts`.
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Test } from 'tap'
 import type { BusEvent, Client, History } from '../../../src/client/index.js'
+import { userBytes } from '../../../src/http/names.js'
 import { signToken, type TokenClaims } from '../../../src/index.js'
 import { Sdk } from '../../support/centrifugo.js'
 import { apiKey, jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
+import { expectStatus, type Reply } from '../../support/request.js'
+import { SocketReader } from '../../support/stream-clients.js'
 import { until } from '../../support/until.js'
 
 export interface Place {
@@ -22,11 +25,11 @@ export interface Place {
   client(claims: TokenClaims, way?: Way): Client
 }
 
-const kept = 300
+const retained = 300
 
 /** The options of all nodes. */
 export const options = {
-  retentionCount: kept,
+  retentionCount: retained,
   channelRetention: ['*:state=newest', '*:value:*=newest:30d', '*:brief=100:1s', '*:inbox=100:24h'],
   trackUsers: true,
   trackChannels: ['*:feed'],
@@ -36,18 +39,22 @@ export const options = {
 const numbers = (count: number, first = 0): number[] => Array.from({ length: count }, (_, n) => first + n)
 const numbersIn = ({ messages }: History): unknown[] => messages.map(({ message }) => message['n'])
 
-/** Sends a request without a client library, and repeats it while the node is too busy. */
-const post = ({ url }: Way, path: string, token: string, body?: object) =>
-  until(`a response from ${path}`, async () => {
-    const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
-    const response = await fetch(`${url}/main/${path}`, {
-      method: 'POST',
-      headers,
-      body: body ? JSON.stringify(body) : null,
-    })
-    const reply = { ...JSON.parse(await response.text()), status: response.status }
-    return reply.status === 503 ? undefined : reply
+/** Sends a request without a client library, and returns the response whatever its status. */
+const tryPost = async ({ url }: Way, path: string, token: string, body?: object): Promise<Reply> => {
+  const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
+  const response = await fetch(`${url}/main/${path}`, {
+    method: 'POST',
+    headers,
+    body: body ? JSON.stringify(body) : null,
   })
+  return { status: response.status, text: await response.text() }
+}
+
+/** Returns the parsed response. Throws unless it has this status. */
+const post = async (way: Way, path: string, token: string, body?: object, status = 200) =>
+  JSON.parse((await expectStatus(tryPost(way, path, token, body), status)).text)
+
+const traceparent = `00-${'1'.repeat(32)}-${'2'.repeat(16)}-01`
 
 export const features: Readonly<Record<string, (t: Test, place: Place) => Promise<void>>> = {
   'two nodes deliver one order, and a cursor resumes at either': async (t, { bus, at, client, elsewhere }) => {
@@ -59,8 +66,8 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     await until('all messages', () => got.every(({ length }) => length >= 40))
     const [order = [], same] = got.map((events) => events.map(({ message }) => message?.['n']))
     t.strictSame(same, order)
-    const rest = await bus.history([at('a'), at('b')], { from: got[1]?.[9]?.id })
-    t.strictSame(numbersIn(rest), order.slice(10))
+    for (const wanted of [[at('a'), at('b')], { patterns: at('*') }])
+      t.strictSame(numbersIn(await bus.history(wanted, { from: got[1]?.[9]?.id })), order.slice(10))
   },
 
   'an SDK of Centrifugo publishes, joins a room, and recovers at another node': async (t, place) => {
@@ -70,8 +77,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const options = { token: await signToken(claims, jwtSecret) }
     const first = new Sdk(t, elsewhere.url, way.transport === 'ws' ? 'json' : 'protobuf', options)
     const before = await first.subscribe(at('a'))
-    // The SDK does not repeat a publish that a busy node has refused.
-    await until('the publish', () => first.publish(at('a'), { n: 0, message_id: at('0') }).catch(() => undefined))
+    await first.publish(at('a'), { n: 0 })
     const { offset } = await before.publications.nth(0)
     first.client.disconnect()
     await Promise.all(numbers(100, 1).map((n) => bus.publish(at('a'), { n })))
@@ -93,17 +99,48 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const first = await client(claims, elsewhere).publish(at('a'), { n: 0 }, { key: 'k' })
     const again = client(claims)
     t.match(await again.publish(at('a'), { n: 0 }, { key: 'k' }), { id: first.id, duplicate: true })
-    await t.rejects(again.publish(at('a'), { n: 1 }, { key: 'k' }), { name: 'RefusedError' })
-    t.strictSame(numbersIn(await bus.history(at('a'))), [0])
+    const conflict = { name: 'RefusedError', code: 'key_conflict' }
+    await t.rejects(again.publish(at('a'), { n: 1 }, { key: 'k' }), conflict, 'another message')
+    await t.rejects(again.publish(at('b'), { n: 0 }, { key: 'k' }), conflict, 'another channel')
+    t.strictSame(numbersIn(await bus.history([at('a'), at('b')])), [0])
+
+    const publishTo = (...names: string[]) => again.publish(names.map(at), {}, { key: 'several' })
+    const { id } = await publishTo('c', 'a', 'b')
+    t.match(await publishTo('a', 'b', 'c', 'a'), { id, duplicate: true }, 'the order of the channels does not matter')
+    await t.rejects(publishTo('a', 'b'), conflict, 'fewer channels')
+  },
+
+  'a key belongs to its user and to one message of a batch': async (t, { bus, at, way, elsewhere }) => {
+    const tokenOf = (sub: string) => signToken({ sub, publish: at('*') }, jwtSecret)
+    const [ann, bo] = [await tokenOf(at('ann')), await tokenOf(at('bo'))]
+    const item = (n: number, key?: string) => ({ channel: at('a'), message: { n }, key })
+    await post(elsewhere, 'bus/publish', bo, item(0, 'k'))
+    const { message_id: first } = await post(elsewhere, 'bus/publish', ann, item(1, 'k'))
+    const messages = [item(2), item(1, 'k'), item(3, 'l'), item(3, 'l')]
+    const { message_ids: ids, duplicates } = await post(way, 'bus/publish', ann, { messages })
+    t.strictSame([duplicates, ids[1], ids[3]], [[1, 3], first, ids[2]])
+    t.strictSame(numbersIn(await bus.history(at('a'))), [0, 1, 2, 3])
+    const impostor = await tryPost(way, 'bus/publish', await tokenOf('api-key:shop'), item(4))
+    t.equal(impostor.status, 401, 'a token cannot use the keys of an API key')
+
+    if (way.transport !== 'ws') return
+    const publishOnSocket = async (token: string, n: number): Promise<string> => {
+      const headers = { Authorization: `Bearer ${token}` }
+      const socket = new SocketReader(Number(new URL(way.url).port), '/main/bus/socket', { headers })
+      t.teardown(() => socket.close())
+      await socket.send({ type: 'publish', id: 1, ...item(n, 'socket') })
+      return (await socket.frames.nth(0)).type
+    }
+    const types = [await publishOnSocket(bo, 4), await publishOnSocket(ann, 5), await publishOnSocket(ann, 6)]
+    t.strictSame(types, ['published', 'published', 'error'])
   },
 
   'a batch is atomic, and a local acknowledgement is delivered': async (t, { bus, at, way }) => {
     const token = await signToken({ sub: at('backend'), publish: at('*') }, jwtSecret)
-    const publish = (body: object) => post(way, 'bus/publish', token, body)
+    const publish = (body: object, status?: number) => post(way, 'bus/publish', token, body, status)
     const messages = [at('a'), at('b'), 'foreign'].map((channel, n) => ({ channel, message: { n }, key: `${n}` }))
-    t.match(await publish({ messages }), { status: 403, error: { errors: [{ index: 2 }] } })
-    t.match(await publish({ messages: messages.slice(0, 2) }), { status: 200, message_ids: { length: 2 } })
-    const traceparent = `00-${'1'.repeat(32)}-${'2'.repeat(16)}-01`
+    t.match(await publish({ messages }, 403), { error: { errors: [{ index: 2 }] } })
+    t.match(await publish({ messages: messages.slice(0, 2) }), { message_ids: { length: 2 } })
     await publish({ channel: at('a'), message: { n: 2 }, key: 'local', ack: 'local', traceparent })
     const got: BusEvent[] = []
     bus.subscribe([at('a'), at('b')], (event) => got.push(event), { from: 'earliest' })
@@ -111,23 +148,48 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.match(got, [{ message: { n: 0 } }, { message: { n: 1 } }, { message: { n: 2 }, traceparent }])
   },
 
-  'an API key publishes, and only a token that asks for it has a sender': async (t, { bus, at, client, way }) => {
-    await client({ sub: at('ann'), publish: at('*'), sender: true }).publish(at('a'), { n: 0 })
-    await client({ sub: at('bo'), publish: at('*') }).publish(at('a'), { n: 1 })
-    await post(way, 'bus/publish', apiKey, { channel: at('a'), message: { n: 2 }, key: at('key') })
-    const senders: unknown[] = []
-    bus.subscribe(at('a'), (event) => senders.push(event.type === 'message' && event.sender), { from: 'earliest' })
-    await until('all messages', () => senders.length >= 3)
-    t.strictSame(senders, [at('ann'), undefined, undefined])
+  'a valid trace context arrives with its own message only': async (t, { bus, at }) => {
+    const options = [{ traceparent }, {}, { traceparent: '"nonsense"' }]
+    await Promise.all(options.map((each, n) => bus.publish(at('a'), { n }, each)))
+    const { messages } = await bus.history(at('a'))
+    t.strictSame(
+      messages.map((each) => each.traceparent),
+      [traceparent, undefined, undefined],
+    )
   },
 
-  'a ticket from one node opens an event stream at another': async (t, { bus, at, way, elsewhere }) => {
+  'only a token with the claim sender names its user, and nobody can forge that': async (t, place) => {
+    const { bus, at, client, way, elsewhere } = place
+    const channel = at('a')
+    const tokenOf = (claims: TokenClaims) => signToken({ publish: at('*'), subscribe: at('*'), ...claims }, jwtSecret)
+    const { message_id: first } = await post(way, 'bus/publish', apiKey, { channel, message: {} })
+    const sub = 'Zoë "z" \\ 🙂'
+    const named = client({ sub, publish: at('*'), sender: true }, elsewhere)
+    await named.publish(channel, {})
+    await named.publish([channel, at('b')], {}, { traceparent })
+    const forged = { channel, sender: 'ann', message: { sender: 'ann' } }
+    for (const claims of [{ sub: 'eve' }, { sub: 'eve', sender: true }])
+      await post(way, 'bus/publish', await tokenOf(claims), forged)
+    t.strictSame(
+      (await bus.history(channel)).messages.map(({ sender }) => sender),
+      [undefined, sub, sub, undefined, 'eve'],
+    )
+    const forTryton = await post(way, 'bus', await tokenOf({}), { channels: [channel], last_message: first })
+    t.equal(forTryton.channel, channel)
+    t.notMatch(JSON.stringify(forTryton), /sender|Zo/, 'Tryton gets no sender')
+    for (const claims of [{}, { sub: 'x'.repeat(userBytes + 1) }]) {
+      const { error } = await post(way, 'bus/publish', await tokenOf({ ...claims, sender: true }), {}, 401)
+      t.match(error.message, /sender needs a claim sub|claim sub must have 1 to/)
+    }
+  },
+
+  'a ticket from one node opens an SSE stream at another': async (t, { bus, at, way, elsewhere }) => {
     const { ticket } = await post(elsewhere, 'bus/ticket', await signToken({ subscribe: at('*') }, jwtSecret))
     const { id } = await bus.publish(at('a'), { n: 0 })
     const query = new URLSearchParams({ channel: at('a'), from: 'earliest', ticket })
     const read = async (): Promise<boolean> => {
       let text = ''
-      for await (const chunk of (await fetch(`${way.url}/main/bus/events?${query}`)).body ?? []) {
+      for await (const chunk of (await expectStatus(fetch(`${way.url}/main/bus/events?${query}`))).body ?? []) {
         text += Buffer.from(chunk)
         if (text.includes(id)) return true
       }
@@ -145,20 +207,23 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.match(await next, { channel: channels[0], message: { type: 'notification', title: 'second' }, gap: undefined })
   },
 
-  'a pattern gives the past, one mark, and then future channels': async (t, { bus, at }) => {
-    await Promise.all(numbers(kept).map((n) => bus.publish(at(`orders.${n % 7}`), { n })))
+  'a pattern delivers the history, reports once that it has caught up, and includes new channels': async (
+    t,
+    { bus, at },
+  ) => {
+    await Promise.all(numbers(retained).map((n) => bus.publish(at(`orders.${n % 7}`), { n })))
     await bus.publish(at('other'), { n: -1 })
     const got: unknown[] = []
     const wanted = { channels: at('orders.1'), patterns: [at('orders.*'), at('*.2')] }
     const options = { from: 'earliest', backlog: 80, onCaughtUp: () => got.push('caught up') }
     bus.subscribe(wanted, (event) => got.push(event.message?.['n']), options)
-    await until('the mark', () => got.includes('caught up'))
-    await bus.publish(at('orders.new'), { n: kept })
-    await until('the new channel', () => got.includes(kept))
-    t.strictSame(got, [...numbers(kept), 'caught up', kept])
+    await until('the subscription has caught up', () => got.includes('caught up'))
+    await bus.publish(at('orders.new'), { n: retained })
+    await until('the new channel', () => got.includes(retained))
+    t.strictSame(got, [...numbers(retained), 'caught up', retained])
   },
 
-  'without a past, the mark comes at once': async (t, { bus, at }) => {
+  'a subscription without history is caught up immediately': async (t, { bus, at }) => {
     for (const from of ['now', 'earliest', 'last', (await bus.publish(at('other'), {})).id]) {
       const handler = (): void => void t.fail('there is no event')
       const mark = new Promise<void>((onCaughtUp) => bus.subscribe(at('a'), handler, { from, onCaughtUp }))
@@ -166,13 +231,13 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     }
   },
 
-  'history ends at the present, and tells what is gone': async (t, { bus, at, isJetStream }) => {
-    const ids = await Promise.all(numbers(kept + 50).map((n) => bus.publish(at('a'), { n })))
+  'history ends at the present, and reports evicted messages as a gap': async (t, { bus, at, isJetStream }) => {
+    const ids = await Promise.all(numbers(retained + 50).map((n) => bus.publish(at('a'), { n })))
     const all = await bus.history(at('a'))
-    t.strictSame(numbersIn(all), isJetStream ? numbers(kept + 50) : numbers(kept, 50), 'a stream has no count')
+    t.strictSame(numbersIn(all), isJetStream ? numbers(retained + 50) : numbers(retained, 50), 'a stream has no count')
     t.equal(all.gap?.reason, isJetStream ? undefined : 'evicted')
     const rest = await bus.history({ patterns: at('*') }, { from: ids.at(-3)?.id })
-    t.strictSame(numbersIn(rest), numbers(2, kept + 48))
+    t.strictSame(numbersIn(rest), numbers(2, retained + 48))
     t.equal(rest.gap, undefined)
     await bus.publish(at('a'), { n: -1 })
     t.strictSame(numbersIn(await bus.history(at('a'), { from: all.cursor })), [-1])
@@ -181,7 +246,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.strictSame(
       numbersIn(await bus.history(at('b'), { from: none.cursor })),
       [0, 1],
-      'the cursor of nothing is a position',
+      'an empty history has a usable cursor',
     )
   },
 
@@ -194,7 +259,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.equal(state.gap, undefined, 'a replaced state is no gap')
   },
 
-  'a message on several channels comes once': async (t, { bus, at }) => {
+  'a message on several channels is delivered once': async (t, { bus, at }) => {
     const events: BusEvent[] = []
     await bus.subscribe({ channels: at('b'), patterns: at('*c') }, (event) => events.push(event)).ready
     const { id } = await bus.publish([at('c'), at('a'), at('b')], { n: 0 })
@@ -206,7 +271,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     await t.rejects(bus.publish([at('a'), 'foreign'], {}), { code: 'forbidden' })
   },
 
-  'a signal is not replayed after its time': async (t, { bus, at }) => {
+  'a message is not delivered after its TTL, and that is not a gap': async (t, { bus, at }) => {
     const { cursor } = await bus.history(at('a'))
     await bus.publish(at('a'), { n: 0 }, { ttlMs: 100 })
     await bus.publish(at('a'), { n: 1 }, { ttlMs: 200_000 })
@@ -216,7 +281,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.equal(history.gap, undefined)
   },
 
-  'a pattern needs its claim, and a right that covers it': async (t, { bus, at, client }) => {
+  'a pattern needs its claim, and a permission that covers it': async (t, { bus, at, client }) => {
     const plain = client({ subscribe: at('*') })
     await t.rejects(plain.history({ patterns: at('*') }), {
       name: 'RefusedError',
@@ -228,7 +293,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.strictSame(numbersIn(await plain.history(at('*'))), [], 'a name is literal')
   },
 
-  'last values come in one order with other messages, and can be deleted': async (t, { bus, at }) => {
+  'last values are ordered with other messages, and can be deleted': async (t, { bus, at }) => {
     const names = ['value:0', 'value:1', 'a', 'value:0', 'value:2', 'value:gone']
     await Promise.all(names.map((name, n) => bus.publish(at(name), { n })))
     await bus.publish(at('value:gone'), {}, { ttlMs: 1 })
@@ -243,7 +308,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     await t.rejects(bus.publish([at('a'), at('value:0')], {}), { message: /has one channel/ })
   },
 
-  'each channel has the age of its rule': async (t, { bus, at }) => {
+  'each channel retains messages for the age in its rule': async (t, { bus, at }) => {
     const { cursor: from } = await bus.history(at('inbox'))
     await Promise.all(['inbox', 'brief'].map((name, n) => bus.publish(at(name), { n })))
     await sleep(1000)
@@ -300,7 +365,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const claims = { sub: at('eve'), subscribe: at('*') }
     const backend = client({ revoke: true }, elsewhere)
     const statusWith = async (token: string | Promise<string>): Promise<number> =>
-      (await post(way, 'bus/poll', await token, { channels: [at('a')], timeout: 0 })).status
+      (await tryPost(way, 'bus/poll', await token, { channels: [at('a')], timeout: 0 })).status
     const old = await signToken(claims, jwtSecret)
     t.equal(await statusWith(old), 200)
     await backend.revoke(claims.sub)

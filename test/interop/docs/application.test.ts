@@ -4,14 +4,14 @@ import { createServer } from 'node:net'
 import type { Page, Route } from 'playwright-core'
 import { type Test, test } from 'tap'
 import { freePort, host } from '../../support/free-port.js'
+import { limitsEnv, testDefaults } from '../../support/limits.js'
+import { expectStatus } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { launch, View } from '../browser/view.js'
 import { codeBlocks, read } from './markdown.js'
 import { exampleFiles, exampleProject } from './project.js'
 
 // The application of docs/examples, and the tutorial that builds it.
-
-const waitLimitMs = 60_000
 
 test('the tutorial shows each file of the application unchanged, or links to it', (t) => {
   const tutorial = read('docs/getting-started/tutorial.md')
@@ -51,6 +51,8 @@ const startApplication = async (t: Test) => {
     FIRST_NODE_PORT: `${port + 1}`,
     TOKEN_SECONDS: '3',
     CARILLON_PRESENCE_TIMEOUT: '20',
+    CARILLON_SUSPECT_TIMEOUT: `${testDefaults.suspectTimeout}`,
+    ...limitsEnv(),
   }
   // The log tells the ids of the processes.
   const env = { ...process.env, ...settings, CARILLON_JWT_LEEWAY: '0', CARILLON_LOG_LEVEL: 'info' }
@@ -77,9 +79,10 @@ const startApplication = async (t: Test) => {
 
 const textsOf = (page: Page, selector: string): Promise<string[]> => page.locator(selector).allTextContents()
 
-const say = async (page: Page, text: string): Promise<void> => {
+const say = async (page: Page, text: string, status = 204): Promise<void> => {
   await page.fill('input', text)
-  await Promise.all([page.waitForResponse('**/api/chat'), page.press('input', 'Enter')])
+  const [response] = await Promise.all([page.waitForResponse('**/api/chat'), page.press('input', 'Enter')])
+  await expectStatus({ status: response.status(), text: response.statusText() }, status)
 }
 
 test('two users get everything once, while tokens expire and a node is killed', async (t) => {
@@ -87,7 +90,6 @@ test('two users get everything once, while tokens expire and a node is killed', 
   const browser = await launch(t)
   const logIn = async (name: string): Promise<View> => {
     const view = await View.open(browser, url, { viewport: { width: 390, height: 800 } })
-    view.page.setDefaultTimeout(waitLimitMs)
     await view.page.fill('input', name)
     await view.page.click('button')
     await view.shows('.members', new RegExp(name))
@@ -123,7 +125,7 @@ test('two users get everything once, while tokens expire and a node is killed', 
   const loseResponse = (route: Route) => route.fetch().then(() => route.fulfill({ status: 502 }))
   await bo.page.route('**/api/chat', loseResponse, { times: 1 })
   said.push('only once')
-  await say(bo.page, 'only once')
+  await say(bo.page, 'only once', 502)
   await bo.shows('[role=alert]', /did not confirm/)
   await bo.page.press('input', 'Enter')
   await bo.page.waitForSelector('[role=alert]', { state: 'detached' })
@@ -154,7 +156,7 @@ test('two users get everything once, while tokens expire and a node is killed', 
   await bo.page.click('text=Log out')
   await bo.shows('button', /Log in/)
   // A user who leaves just after a failover is reported after the presence timeout.
-  await ann.page.waitForSelector('.posts:has-text("bo went offline")', { timeout: 90_000 })
+  await ann.page.waitForSelector('.posts:has-text("bo went offline")')
   await ann.page.waitForSelector('.members li:has-text("Bo")', { state: 'detached' })
   t.strictSame(bo.errors, [])
   const { request } = bo.page

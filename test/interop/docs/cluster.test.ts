@@ -2,7 +2,9 @@ import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
+import { limitsEnv } from '../../support/limits.js'
 import { carillon } from '../../support/paths.js'
+import { scriptLimitMs, waitLimitMs } from '../../support/until.js'
 import { blockWith, codeBlocks, read } from './markdown.js'
 
 /** In namespaces of its own, the guide may use the default ports, and none of its processes outlives it. */
@@ -17,9 +19,9 @@ test('the commands of docs/operations/cluster.md work as they are written', (t) 
   const script = ['ip link set lo up\n', ...blocks.map(({ code }) => code)].join('echo ==\n')
   const { status, stdout, stderr } = spawnSync('unshare', [...namespaces, 'bash', '-euo', 'pipefail', '-c', script], {
     cwd: folder,
-    env: { PATH: `${folder}:${process.env['PATH']}`, HOME: folder },
+    env: { PATH: `${folder}:${process.env['PATH']}`, HOME: folder, ...limitsEnv() },
     encoding: 'utf8',
-    timeout: 280_000,
+    timeout: scriptLimitMs,
   })
   t.equal(status, 0, 'all commands succeed', { stdout, stderr })
   const [, , started, received, added, left, removed, restarted, examined] = stdout.split('==\n')
@@ -39,7 +41,7 @@ test('the rolling restart ends at a node that does not become ready', (t) => {
   const [ready] = /^ready\(\) \{.*?^\}$/ms.exec(printed('ready()')) ?? []
   const stubs = 'carillon() { false; }; sleep() { :; }; start() { :; }; stop() { echo "stop $1"; }'
   const script = [stubs, ready, printed('stop a &&')].join('\n')
-  const { status, stdout, stderr } = spawnSync('bash', ['-c', script], { encoding: 'utf8', timeout: 60_000 })
+  const { status, stdout, stderr } = spawnSync('bash', ['-c', script], { encoding: 'utf8', timeout: waitLimitMs })
   t.strictSame({ status, stdout }, { status: 1, stdout: 'stop a\n' })
   t.match(stderr, 'port 7400 is not ready')
   t.end()

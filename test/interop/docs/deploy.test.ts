@@ -2,7 +2,9 @@ import { spawnSync } from 'node:child_process'
 import { copyFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
+import { limitsEnv } from '../../support/limits.js'
 import { fromRoot } from '../../support/paths.js'
+import { scriptLimitMs } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, read, root } from './markdown.js'
 
@@ -52,12 +54,12 @@ test('the guide for three machines works, up to TLS', (t) => {
   )
   writeFileSync(join(folder, 'guide.sh'), machine + blocks.map(commandOf).join(''))
   // Not the variables of the test: they would also load its modules.
-  const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder }
+  const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder, ...limitsEnv() }
   const { status, stdout, stderr } = spawnSync('unshare', [...namespaces, 'bash', '-euo', 'pipefail', 'guide.sh'], {
     cwd: folder,
     env,
     encoding: 'utf8',
-    timeout: 280_000,
+    timeout: scriptLimitMs,
   })
   t.equal(status, 0, 'all commands succeed', { stdout, stderr })
   t.match(stdout, '"order":17')

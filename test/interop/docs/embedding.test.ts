@@ -2,6 +2,8 @@ import { spawn } from 'node:child_process'
 import { test } from 'tap'
 import { connect, type SubscriptionStatus } from '../../../src/client/index.js'
 import { freePort } from '../../support/free-port.js'
+import { limitsEnv } from '../../support/limits.js'
+import { expectStatus } from '../../support/request.js'
 import { Inbox } from '../../support/stream-clients.js'
 import { until } from '../../support/until.js'
 import { blockWith } from './markdown.js'
@@ -12,7 +14,11 @@ for (const framework of ['express', 'fastify'])
     const port = await freePort()
     const code = blockWith('docs/integrations/embedding.md', `from '${framework}'`).replace('3000', String(port))
     const cwd = projectWith(t, { 'main.js': code })
-    const program = spawn(process.execPath, ['main.js'], { cwd, stdio: 'inherit' })
+    const program = spawn(process.execPath, ['main.js'], {
+      cwd,
+      env: { ...process.env, ...limitsEnv() },
+      stdio: 'inherit',
+    })
     t.teardown(() => program.kill())
     const url = `http://127.0.0.1:${port}`
     await until('the program listens', () => fetch(url).catch(() => undefined))
@@ -27,7 +33,7 @@ for (const framework of ['express', 'fastify'])
       await t.rejects(bus.publish('news', {}), { code: 'forbidden' })
     }
     const headers = { 'content-type': 'application/json' }
-    const response = await fetch(`${url}/news`, { method: 'POST', headers, body: '{"text":"hello"}' })
+    const response = await expectStatus(fetch(`${url}/news`, { method: 'POST', headers, body: '{"text":"hello"}' }))
     t.match(await response.json(), { replicas: 1 })
     t.strictSame(await got.first(3), ['hello', 'hello', 'hello'])
   })

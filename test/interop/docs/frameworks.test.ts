@@ -23,7 +23,7 @@ const start = (t: Test, cwd: string, ...args: string[]) => {
   return { child, lines }
 }
 
-test('the server of Socket.IO in the document works, and ends by itself', async (t) => {
+test('the documented Socket.IO server works, and exits on SIGTERM', async (t) => {
   const port = await freePort()
   const cwd = projectWith(t, {
     'main.js': blockWith('docs/integrations/socket-io.md', 'new Server').replace('3000', String(port)),
@@ -53,7 +53,7 @@ const trpcClient = `
   // The timer of a reconnect does not keep the process alive.
   setInterval(() => {}, 1000)`
 
-test('a client of tRPC goes on at another server, with or without an event so far', async (t) => {
+test('a tRPC client resumes at another server, whether or not it has received an event', async (t) => {
   const node = await embed(t, { peerListen: '127.0.0.1:0', retentionCount: 100 })
   const cwd = projectWith(t, { 'router.js': recipe('initTRPC'), 'server.js': trpcServer, 'client.js': trpcClient })
   const servers = [1, 2, 3].map(() => start(t, cwd, 'server.js', node.address))

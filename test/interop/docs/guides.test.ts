@@ -7,7 +7,7 @@ import { signToken } from '../../../src/index.js'
 import { Cli } from '../../support/cli.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { startNode } from '../../support/test-nodes.js'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
 
@@ -19,12 +19,12 @@ const startScript = (t: Test, path: string, ...args: string[]): Cli => {
   return script
 }
 
-/** Prints the type of each frame, or the number in a message. Its tokens are valid for 3 s. */
+/** Prints the type of each frame, or the number in a message. It refreshes each token over 2 s before it expires. */
 const subscriber = `${blockWith('docs/guides/writing-a-client.md', 'runConnection')}
   import { signToken } from 'carillon'
   const [channel, ...servers] = process.argv.slice(2)
-  const sign = () => signToken({ sub: 'ann', subscribe: 'orders' }, '${secret}', { expiresIn: 4 })
-  const getToken = async () => ({ token: await sign(), expiresIn: 3 })
+  const sign = () => signToken({ sub: 'ann', subscribe: 'orders' }, '${secret}', { expiresIn: 5 })
+  const getToken = async () => ({ token: await sign(), expiresIn: 2 })
   const onFrame = ({ type, message }) => type === 'heartbeat' || console.log(message?.n ?? type)
   await subscribe({ servers, channels: [channel], getToken, onFrame })`
 
@@ -73,7 +73,7 @@ test('the example subscriber', async (t) => {
     await receivesAll('the first message was published while the subscriber was disconnected')
 
     const before = connections()
-    await publishFor(9000)
+    await publishFor(7000)
     await receivesAll('two tokens have expired')
     t.equal(connections(), before, 'and were refreshed without a reconnect')
 
@@ -96,7 +96,7 @@ test('the backend of the LLM recipe publishes in order, and survives a failed pu
   })
   const failed = await startScript(t, join(folder, 'main.js'), 'http://127.0.0.1:2', '200').ended
   t.match(failed, { code: 0, stderr: /Streaming failed/ })
-  t.match(await startScript(t, join(folder, 'main.js'), url, '30000').ended, { code: 0, stderr: /^$/ })
+  t.match(await startScript(t, join(folder, 'main.js'), url, `${waitLimitMs}`).ended, { code: 0, stderr: /^$/ })
   const bus = connect({ servers: [url] })
   t.teardown(() => bus.close())
   const { messages } = await bus.history('response:9')

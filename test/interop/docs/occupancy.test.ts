@@ -5,6 +5,7 @@ import { createInterface } from 'node:readline'
 import { test } from 'tap'
 import { signToken } from '../../../src/index.js'
 import { Cli } from '../../support/cli.js'
+import { suspectFlags } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { backendClaims, clientOf, connectUser, jwtSecret, untilUserIs } from '../../support/occupancy.js'
 import { fromRoot } from '../../support/paths.js'
@@ -33,7 +34,8 @@ asyncio.run(main())`,
 test('the examples of occupancy work, and notice who has left during an outage', async (t) => {
   const folder = t.testdir(files)
   const flags = ['--auth', 'jwt', '--config', join(folder, 'carillon.toml'), '--presence-timeout', '6']
-  const cluster = await TestProcesses.launch(1, flags, [], { CARILLON_JWT_SECRET: jwtSecret })
+  // The restarted node reports a gap for an old cursor only after its suspect timeout.
+  const cluster = await TestProcesses.launch(1, [...flags, ...suspectFlags], [], { CARILLON_JWT_SECRET: jwtSecret })
   t.teardown(() => cluster.stop())
   const { notify, runFeeds } = await import(join(folder, 'recipes.mjs'))
   const backend = clientOf(t, cluster.urls, backendClaims)

@@ -48,7 +48,7 @@ const prepare = async (t: Test, options: TestOptions = {}, script = printed('imp
   return { node, db, received, startRelay, arrival }
 }
 
-test('two relays are exact through a rollback, a late commit and bad rows', async (t) => {
+test('two relays publish each row once, despite a rollback, a late commit and bad rows', async (t) => {
   const quota = { channelRetention: ['sensor:*=newest:1d'], limits: { core: { retentionBytes: 200_000 } } }
   const { db, received, startRelay, arrival } = await prepare(t, quota)
   const late = await openSession(t)
@@ -89,7 +89,7 @@ for (const [when, retentionSeconds, expected] of [
   ['in time', 300, [1, 2, 3]],
   ['after the keys have expired', 1, [1, 2, 1, 2, 3]],
 ] as const)
-  test(`a relay dies before its commit, and another starts ${when}`, async (t) => {
+  test(`no row is lost if a relay crashes before its commit, and another starts ${when}`, async (t) => {
     const { node, db, received, startRelay, arrival } = await prepare(t, { retentionSeconds })
     await db.query([1, 2, 3].map(insert).join(''))
     // The lock stops the relay just after it has published the second row.

@@ -3,12 +3,13 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { build } from 'esbuild'
 import type { Page } from 'playwright-core'
-import { type Test, test } from 'tap'
+import tap, { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
+import { suspectFlags } from '../../support/limits.js'
 import { TestCluster, TestProcesses } from '../../support/node-processes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { launch } from '../browser/view.js'
+import { launch, openPage } from '../browser/view.js'
 import { blockWith } from './markdown.js'
 import { exampleProject } from './project.js'
 
@@ -20,12 +21,9 @@ const blocksOf =
 
 const incomplete = 'This response is incomplete.'
 
-const newPage = async (t: Test): Promise<Page> => {
-  const browser = await launch(t)
-  return browser.newPage()
-}
+const browser = await launch(tap)
 
-test('the parts of pages in the documents receive messages', async (t) => {
+test('the browser snippets of the recipes receive messages', async (t) => {
   const { urls } = await TestCluster.start(t, 1)
   const recipe = blocksOf('docs/guides/recipes.md', urls)
   const parts =
@@ -37,7 +35,7 @@ test('the parts of pages in the documents receive messages', async (t) => {
     '<progress max="100"></progress><pre></pre><output></output>',
     recipe('<script').replace('</script>', `${parts}</script>`),
   ].join('\n')
-  const page = await newPage(t)
+  const page = await openPage(t, browser)
   const server = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html))
   await once(server.listen(0, '127.0.0.1'), 'listening')
   t.teardown(() => server.close())
@@ -77,7 +75,7 @@ test('the LLM recipe shows no response that lacks a chunk, even without a gap', 
   const bus = connect({ servers: [url] })
   t.teardown(() => bus.close())
   await bus.publish('response:9', { index: 0, text: 'Do not ' })
-  const page = await newPage(t)
+  const page = await openPage(t, browser)
   const isForgotten = () => bus.history('response:9').then(({ messages, gap }) => messages.length === 0 && !gap)
   await until('the node has forgotten the beginning', isForgotten)
   for (const [channel, indexes] of Object.entries({ 'response:9': [1, 1], 'response:10': [0, 2, 3] })) {
@@ -111,10 +109,12 @@ test('the LLM recipe gives up on a response whose backend has stopped publishing
   const bus = connect({ servers: [url] })
   t.teardown(() => bus.close())
   await bus.publish('response:9', { index: 0, text: 'Do not ' })
-  const page = await newPage(t)
+  const page = await openPage(t, browser)
   const recipe = blockWith('docs/guides/recipes.md', "subscribe('response:9'")
-  await runInPage(page, url, recipe.replaceAll('60_000', '2000'))
+  await page.clock.install()
+  await runInPage(page, url, recipe)
   await until('the first chunk', async () => (await page.textContent('output')) === 'Do not ')
+  await page.clock.fastForward(60_000)
   await t.resolves(until('the notice', async () => (await page.textContent('output')) === incomplete))
 })
 
@@ -123,7 +123,7 @@ test('the progress bar does not stay stuck if the last update is lost', async (t
   const bus = connect({ servers: [url] })
   t.teardown(() => bus.close())
   await bus.publish('job:42', { percent: 75 })
-  const page = await newPage(t)
+  const page = await openPage(t, browser)
   await page.clock.install()
   await runInPage(page, url, blockWith('docs/guides/recipes.md', "subscribe('job:42'"))
   await page.waitForSelector('progress[value="75"]')
@@ -132,7 +132,8 @@ test('the progress bar does not stay stuck if the last update is lost', async (t
 })
 
 test('after all nodes restart, the examples drop stale values and keep a complete response', async (t) => {
-  const cluster = await TestProcesses.launch(1, [])
+  // The restarted node reports a gap for an old cursor only after its suspect timeout.
+  const cluster = await TestProcesses.launch(1, suspectFlags)
   t.teardown(() => cluster.stop())
   const [url = ''] = cluster.urls
   const bus = connect({ servers: [url] })
@@ -144,7 +145,7 @@ test('after all nodes restart, the examples drop stale values and keep a complet
     createRoot(document.querySelector('main')).render(<Values />)`
   const stdin = { contents, loader: 'jsx', resolveDir: exampleProject(t) } as const
   const { outputFiles } = await build({ stdin, bundle: true, write: false, jsx: 'automatic' })
-  const page = await newPage(t)
+  const page = await openPage(t, browser)
   const shows = (selector: string, text: string) =>
     until(`${selector} shows ${text}`, async () => (await page.textContent(selector)) === text)
 

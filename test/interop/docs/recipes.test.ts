@@ -10,7 +10,7 @@ import { TestProcesses } from '../../support/node-processes.js'
 import { readText } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { launch } from '../browser/view.js'
+import { launch, openPage } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
 import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
@@ -103,7 +103,7 @@ test('pages with 50 subscriptions and tokens of 3 s get every message once, whil
   const browser = await launch(t)
   const problems: string[] = []
   const open = async (transport: string) => {
-    const page = await browser.newPage()
+    const page = await openPage(t, browser)
     page.on('pageerror', (error) => problems.push(error.message))
     page.on('request', (request) => request.url().startsWith(url) || problems.push(request.url()))
     page.on('response', async (response) => {

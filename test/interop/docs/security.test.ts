@@ -2,7 +2,9 @@ import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
+import { limitsEnv } from '../../support/limits.js'
 import { carillon as built } from '../../support/paths.js'
+import { scriptLimitMs } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, read } from './markdown.js'
 
@@ -28,12 +30,12 @@ test('the commands for tokens, other origins and TLS work as they stand', (t) =>
   const blocks = codeBlocks(read('docs/operations/security.md')).filter(({ language }) => language === 'sh')
   writeFileSync(join(folder, 'guide.sh'), `ip link set lo up\n${blocks.map(commandOf).join('')}`)
   // Not the variables of the test: they would also load its modules.
-  const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder }
+  const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder, ...limitsEnv() }
   const { status, stdout, stderr } = spawnSync('unshare', [...namespaces, 'bash', '-euo', 'pipefail', 'guide.sh'], {
     cwd: folder,
     env,
     encoding: 'utf8',
-    timeout: 220_000,
+    timeout: scriptLimitMs,
   })
   t.equal(status, 0, 'all commands succeed', { stdout, stderr })
   t.equal(blocks.length, 8)

@@ -4,7 +4,7 @@ import { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
 import { freePort, host } from '../../support/free-port.js'
 import { startProcess } from '../../support/node-processes.js'
-import { ask } from '../../support/request.js'
+import { ask, expectStatus } from '../../support/request.js'
 import { secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
@@ -63,22 +63,25 @@ test('Prometheus accepts its configuration', (t) => {
   t.end()
 })
 
-test('the alerts about room fire on the metrics of a full node, and not on those of an empty one', async (t) => {
+test('the capacity alerts fire on the metrics of a full node, and not on those of an empty one', async (t) => {
   const values = { channelRetention: ['v*=newest:1d'], maxChannels: 100 }
   const nodes = await startNodes(t, 2, { maxStreamingConnections: 5, balance: 'off', ...values })
   const scrape = async (instance: string): Promise<readonly object[]> => {
-    const { text } = await ask(nodes[0]?.url ?? '', 'GET', '/metrics', undefined)
+    const { text } = await expectStatus(ask(nodes[0]?.url ?? '', 'GET', '/metrics'))
     return Array.from(text.matchAll(/^(carillon_\w+)(?:\{(.*)\})? ([\d.]+)$/gm), ([, name, labels = '', value]) => ({
       series: `${name}{job="push",instance="${instance}",${labels}}`,
       values: `${value}+0x10`,
     }))
   }
   const empty = await scrape('empty')
-  const open = (url: string) => Array.from({ length: 5 }, () => fetch(`${url}/main/bus/events?channel=a`))
+  const open = (url: string) => Array.from({ length: 5 }, () => expectStatus(fetch(`${url}/main/bus/events?channel=a`)))
   const streams = await Promise.all(nodes.flatMap(({ url }) => open(url)))
   await until('no node may fail', () => nodes.every(({ monitor }) => monitor.shortfall === 5))
-  for (let i = 0; i < 20; i++)
-    await ask(nodes[0]?.url ?? '', 'POST', '/main/bus/publish', { channel: `v${i}`, message: {} })
+  for (let i = 0; i < 20; i++) {
+    const reply = await ask(nodes[0]?.url ?? '', 'POST', '/main/bus/publish', { channel: `v${i}`, message: {} })
+    // These values fill the quota.
+    if (!reply.text.includes('quota_exceeded')) await expectStatus(reply)
+  }
   const input_series = [...empty, ...(await scrape('full'))]
   for (const { body } of streams) await body?.cancel()
   const expr = 'count by (instance) (ALERTS{alertstate="firing", alertname=~".*(NearLimit|Full|NoFailoverCapacity)"})'

@@ -10,12 +10,10 @@ import { run as runCommand } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { TestCluster } from '../../support/node-processes.js'
 import { carillon as built, fromRoot } from '../../support/paths.js'
-import { until } from '../../support/until.js'
-import { launch } from '../browser/view.js'
+import { until, waitLimitMs } from '../../support/until.js'
+import { launch, openPage } from '../browser/view.js'
 import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, documents, read, root } from './markdown.js'
-
-const commandMs = 60_000
 
 /** Nothing listens there. */
 const nowhere = 'http://127.0.0.1:2'
@@ -107,7 +105,7 @@ const run = (t: Test, document: string, block: CodeBlock, urls: readonly string[
       // All of its processes have ended.
     }
   }
-  const timer = setTimeout(end, commandMs)
+  const timer = setTimeout(end, waitLimitMs)
   return new Promise((resolve) =>
     child.once('close', (code) => {
       clearTimeout(timer)
@@ -194,7 +192,7 @@ test('the pages in the documents update', async (t) => {
     const [block] = codeBlocks(read(document)).filter(({ language }) => language === 'html')
     const channel = /subscribe\('(\w+)'/.exec(block?.code ?? '')?.[1] ?? ''
     html = withPorts(block?.code ?? '', [node])
-    const page = await browser.newPage()
+    const page = await openPage(t, browser)
     await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
     const text = `news for ${document}`
     await until(`${document} shows a message`, async () => {

@@ -7,6 +7,7 @@ import tap, { test } from 'tap'
 import ts from 'typescript'
 import { compare } from '../../support/compare.js'
 import { startNode } from '../../support/test-nodes.js'
+import { waitLimitMs } from '../../support/until.js'
 import { blockWith, codeBlocks, documents, read, root } from './markdown.js'
 import { exampleProject, projectWith } from './project.js'
 
@@ -24,7 +25,7 @@ const snippets = documents
   .flatMap((document) =>
     codeBlocks(read(document)).flatMap(({ language, code, line }) => {
       const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
-      // The declarations of Next.js do not compile under these settings. soak/next.test.ts runs that snippet.
+      // The declarations of Next.js do not compile under these settings. soak/packaging/next.test.ts runs that snippet.
       if (code.includes("from 'next'")) return []
       const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && script !== undefined
       return isScript
@@ -38,7 +39,7 @@ const snippets = documents
     }),
   )
 
-const mistakes = `${connecting}
+const typeErrors = `${connecting}
 interface Order { id: number }
 const bus = connect<{ orders: Order; notes: { text: string } }>({ servers: [] })
 // @ts-expect-error
@@ -72,8 +73,8 @@ test('the application of the tutorial compiles', (t) => {
   t.end()
 })
 
-test('every snippet compiles under strict, and mistakes do not', (t) => {
-  const files = { ...Object.fromEntries(snippets), 'mistakes.ts': mistakes, 'session.d.ts': session }
+test('every snippet compiles under strict, and code with type errors does not', (t) => {
+  const files = { ...Object.fromEntries(snippets), 'type-errors.ts': typeErrors, 'session.d.ts': session }
   const folder = projectWith(t, { ...files, 'bus.ts': blockWith('docs/guides/recipes.md', "['/push']") })
   const settings = {
     strict: true,
@@ -120,7 +121,7 @@ test('esbuild bundles a program as ESM and as CommonJS, which ends by itself', a
     t.strictSame((await build(options)).warnings, [])
     // The bundle must not depend on the folder of the project.
     const args = [`--input-type=${format === 'esm' ? 'module' : 'commonjs'}`]
-    const running = promisify(execFile)(process.execPath, args, { cwd: '/', timeout: 30_000 })
+    const running = promisify(execFile)(process.execPath, args, { cwd: '/', timeout: waitLimitMs })
     running.child.stdin?.end(readFileSync(outfile))
     t.strictSame(await running, { stdout: output, stderr: '' }, `${entry} as ${format} for ${platform}`)
   }

@@ -2,16 +2,16 @@ import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { run } from '../../support/cli.js'
 import { TestCluster } from '../../support/node-processes.js'
-import { ask } from '../../support/request.js'
+import { ask, expectStatus } from '../../support/request.js'
 import { startNats } from './nats.js'
 
-test('a cluster on JetStream, from the command line', async (t) => {
+test('the command line runs and uses a cluster on JetStream', async (t) => {
   const [server] = await startNats(t)
   const cluster = await TestCluster.start(t, 3, undefined, ['--jetstream', server?.url ?? ''])
   const servers = cluster.urls.join(',')
-  t.match(cluster.cli.stdout, /^ready: node-1, node-2, node-3$/m, 'its nodes know of each other')
+  t.match(cluster.cli.stdout, /^ready: node-1, node-2, node-3$/m, 'its nodes have found each other')
 
-  await t.test('publish and subscribe, at different nodes', async (t) => {
+  await t.test('a message published at one node is received at another', async (t) => {
     const published = await run(['publish', 'a', '{"n":1}', '--server', cluster.urls[0] ?? ''])
     t.match(published, { code: 0, stdout: /\S/ })
     const read = await run(['subscribe', 'a', '--from', 'earliest', '--count', '1', '--server', cluster.urls[2] ?? ''])
@@ -38,11 +38,11 @@ test('a cluster on JetStream, from the command line', async (t) => {
     const status = await run(['status', '--server', cluster.urls[0] ?? ''])
     t.match(status.stdout, /^node-1 at \S+ is ready/)
     t.match(status.stdout, /^main +carillon_main +following/m)
-    const { log } = JSON.parse((await ask(cluster.urls[0] ?? '', 'GET', '/cluster')).text)
+    const { log } = JSON.parse((await expectStatus(ask(cluster.urls[0] ?? '', 'GET', '/cluster'))).text)
     t.match(log, { kind: 'jetstream', state: 'connected', streams: [{ tenant: 'main', lag: 0, replicas: 1 }] })
   })
 
-  await t.test('verify has no links to cut there', async (t) => {
+  await t.test('verify refuses network faults on JetStream', async (t) => {
     const refused = await run(['verify', '--jetstream', server?.url ?? '', '--faults', 'all'])
     t.match(refused, { code: 2, stderr: /--jetstream cannot be used with/ })
   })

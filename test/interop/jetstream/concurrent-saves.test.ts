@@ -10,7 +10,7 @@ import { saveValues } from '../../../src/backend/jetstream/values.js'
 import { valueTenantOf } from '../../../src/core/channels/names.js'
 import type { SavedValue } from '../../../src/core/jetstream-messages.js'
 import { makeStreamId } from '../../../src/core/log/node-id.js'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { leaderOf, startNatsCluster } from './elections.js'
 import { type NatsServer, startNats } from './nats.js'
 
@@ -57,7 +57,7 @@ const open = async (t: Test, servers: readonly NatsServer[]) => {
     }
   }
   const overwrite = async (value: SavedValue): Promise<undefined> => {
-    await send(subjectOf(value.message.channel), encodeValue(value), { timeout: 10_000 })
+    await send(subjectOf(value.message.channel), encodeValue(value), { timeout: waitLimitMs })
   }
   const pretendVersion = (version: string) =>
     Object.defineProperty(connection, 'info', { value: { version }, configurable: true })
@@ -65,8 +65,8 @@ const open = async (t: Test, servers: readonly NatsServer[]) => {
   return { save, readOffset, intercept, overwrite, pretendVersion }
 }
 
-test('three replicas', async (t) => {
-  const { servers } = await startNatsCluster(t)
+test('saves are ordered on three replicas', async (t) => {
+  const { servers, manager } = await startNatsCluster(t)
   const { save, readOffset, intercept, overwrite, pretendVersion } = await open(t, servers)
 
   await t.test('the latest of several concurrent values is saved', async (t) => {
@@ -105,32 +105,31 @@ test('three replicas', async (t) => {
     pretendVersion('2.10.0')
     await t.resolves(save(valueAt('d', 3)))
   })
-})
 
-test('replicas agree after concurrent first values and a crash', async (t) => {
-  const { servers, manager } = await startNatsCluster(t)
-  const { save, readOffset } = await open(t, servers)
-  for (const channel of 'abcde') {
-    await Promise.all([3, 2, 1].map((offset) => save(valueAt(channel, offset))))
-    t.equal(await readOffset(channel), 3)
-  }
-  for (let offset = 4; offset < 20; offset++) await save(valueAt('a', offset))
-  const leader = await leaderOf(manager, servers, stream)
-  const follower = servers.find((server) => server !== leader) as NatsServer
-  await follower.end('SIGKILL').then(() => follower.start())
-  await until('a value is saved', () => save(valueAt('last', 1)).catch(() => undefined))
+  await t.test('replicas agree after concurrent first values and a crash', async (t) => {
+    const { save, readOffset } = await open(t, servers)
+    for (const channel of 'vwxyz') {
+      await Promise.all([3, 2, 1].map((offset) => save(valueAt(channel, offset))))
+      t.equal(await readOffset(channel), 3)
+    }
+    for (let offset = 4; offset < 20; offset++) await save(valueAt('v', offset))
+    const leader = await leaderOf(manager, servers, stream)
+    const follower = servers.find((server) => server !== leader) as NatsServer
+    await follower.end('SIGKILL').then(() => follower.start())
+    await until('a value is saved', () => save(valueAt('last', 1)).catch(() => undefined))
 
-  // NATS places each consumer on a random replica.
-  const seqs = new Map<string | undefined, number>()
-  const askReplica = async (): Promise<boolean> => {
-    const config = { ...createConsumerConfig(1), filter_subject: subjectOf('last') }
-    const { name, cluster } = await manager.consumers.add(stream, config)
-    const message = await (await manager.jetstream().consumers.get(stream, name)).next({ expires: 1000 })
-    if (message) seqs.set(cluster?.leader, message.seq)
-    return seqs.size === servers.length
-  }
-  await until('each replica has the value', () => askReplica().catch(() => false))
-  t.equal(new Set(seqs.values()).size, 1, 'under the same sequence number')
+    // NATS places each consumer on a random replica.
+    const seqs = new Map<string | undefined, number>()
+    const askReplica = async (): Promise<boolean> => {
+      const config = { ...createConsumerConfig(1), filter_subject: subjectOf('last') }
+      const { name, cluster } = await manager.consumers.add(stream, config)
+      const message = await (await manager.jetstream().consumers.get(stream, name)).next({ expires: 1000 })
+      if (message) seqs.set(cluster?.leader, message.seq)
+      return seqs.size === servers.length
+    }
+    await until('each replica has the value', () => askReplica().catch(() => false))
+    t.equal(new Set(seqs.values()).size, 1, 'under the same sequence number')
+  })
 })
 
 test('a slow save does not replace a later first value', async (t) => {

@@ -8,6 +8,9 @@ import { reload, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { type NatsServer, startNats } from './nats.js'
 
+/** A node reports that it is not ready once NATS has been unreachable for this many seconds. */
+const suspectTimeout = 0.5
+
 const one = async (...given: Parameters<typeof startNats>): Promise<NatsServer> =>
   (await startNats(...given))[0] as NatsServer
 
@@ -24,7 +27,7 @@ test('a stop ends with status 0 while NATS is silent', async (t) => {
   t.equal((await node.tryPublish()).status, 200)
   await server.pause()
   const publishing = node.tryPublish()
-  await until('it is under way', async () => (await node.status())?.gauges['publishing'] === 1)
+  await until('the publish is in flight', async () => (await node.status())?.gauges['publishing'] === 1)
   node.cli.process.kill('SIGTERM')
   t.match(await node.cli.ended, { code: 0, stderr: /"stopped"/ })
   t.notMatch(node.cli.stderr, 'jetstream_disconnected', 'it has not waited for the connection to time out')
@@ -34,7 +37,14 @@ test('a stop ends with status 0 while NATS is silent', async (t) => {
 test('SIGHUP reads a new token, and refuses an empty one', async (t) => {
   const server = await one(t, 1, 'authorization { token: first }')
   const file = join(t.testdir({ token: 'first\n' }), 'token')
-  const node = await startProcess(t, ['--jetstream', server.url, '--jetstream-token-file', file])
+  const node = await startProcess(t, [
+    '--jetstream',
+    server.url,
+    '--jetstream-token-file',
+    file,
+    '--suspect-timeout',
+    `${suspectTimeout}`,
+  ])
   await node.answers('/readyz', 200)
   await restart(server, 'first', 'second')
   await node.answers('/readyz', 503)
@@ -45,18 +55,21 @@ test('SIGHUP reads a new token, and refuses an empty one', async (t) => {
   await node.answers('/readyz', 200)
 })
 
-test('a reload takes a new password', async (t) => {
+test('a reload applies a new password', async (t) => {
   const server = await one(t, 1, 'authorization { user: bus, password: first }')
-  const optionsWith = (password: string) => ({ jetstream: server.url.replace('//', `//bus:${password}@`) })
+  const optionsWith = (password: string) => ({
+    jetstream: server.url.replace('//', `//bus:${password}@`),
+    suspectTimeout,
+  })
   const node = await startNode(t, optionsWith('first'))
   await until('it is ready', () => node.ready)
   await restart(server, 'first', 'second')
-  await until('it is out', () => !node.ready)
+  await until('it is not ready', () => !node.ready)
   await reload(node, optionsWith('second'))
   await until('it is ready again', () => node.ready)
 })
 
-test('a reload takes a new file of credentials, and refuses half of one', async (t) => {
+test('a reload applies a new credentials file, and refuses an incomplete one', async (t) => {
   const [old, young] = [nkeys.createUser(), nkeys.createUser()]
   const block = (name: string, text: string): string => `-----BEGIN ${name}-----\n${text}\n------END ${name}------\n\n`
   const jwt = block('NATS USER JWT', 'a.b.c')
@@ -80,7 +93,7 @@ test('NATS gets the certificate of --tls-cert, and the new one after a reload', 
   const [own, first, second] = [old.issue('nats', ['localhost']), old.issue('first'), young.issue('second')]
   const tls = `tls { cert_file: "${own.cert}", key_file: "${own.key}", ca_file: "${old.file}", verify: true }`
   const server = await one(t, 1, tls)
-  const plain = { jetstream: `tls://localhost:${server.port}`, jetstreamTlsCa: old.file }
+  const plain = { jetstream: `tls://localhost:${server.port}`, jetstreamTlsCa: old.file, suspectTimeout }
   const options = { ...plain, tlsCert: first.cert, tlsKey: first.key }
   const [node, without] = [await startNode(t, options), await startNode(t, plain)]
   await until('it is ready', () => node.ready)
@@ -89,7 +102,7 @@ test('NATS gets the certificate of --tls-cert, and the new one after a reload', 
   copyFileSync(second.key, first.key)
   await reload(node, options)
   await server.end()
-  await until('it is out', () => !node.ready)
+  await until('it is not ready', () => !node.ready)
   await restart(server, `ca_file: "${old.file}"`, `ca_file: "${young.file}"`)
   await until('it is ready again', () => node.ready)
 })

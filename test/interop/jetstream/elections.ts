@@ -5,8 +5,7 @@ import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import { Cli } from '../../support/cli.js'
 import { seed } from '../../support/seed.js'
 import { until } from '../../support/until.js'
-import { manage } from './conformance.js'
-import { type NatsServer, startNats, urlsOf } from './nats.js'
+import { manage, type NatsServer, startNats, urlsOf } from './nats.js'
 
 /**
  * The pause after every third kill. `verify` does not know about these kills, and fails if the cluster stays unavailable

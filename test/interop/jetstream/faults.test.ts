@@ -10,22 +10,29 @@ import { connect as connectClient } from '../../../src/client/index.js'
 import type { StreamStart } from '../../../src/core/jetstream-messages.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { checkKeyConflicts, conflictSecret } from '../../support/key-conflicts.js'
+import { production } from '../../support/limits.js'
 import { ask, askAnew } from '../../support/request.js'
-import { publish, startNode } from '../../support/test-nodes.js'
-import { until } from '../../support/until.js'
-import { pollAt, publishTo } from '../../unit/backend/conformance/live.js'
-import type { Page } from '../../unit/backend/conformance/world.js'
-import { manage } from './conformance.js'
+import { publish, startNode, type TestOptions } from '../../support/test-nodes.js'
+import { until, waitLimitMs } from '../../support/until.js'
+import { pollAt, publishTo } from '../../unit/backend/log-contract/live.js'
+import type { Page } from '../../unit/backend/log-contract/world.js'
 import { startNatsCluster } from './elections.js'
-import { type NatsServer, startNats, urlsOf } from './nats.js'
+import { manage, type NatsServer, startNats, urlsOf } from './nats.js'
 
 const channels = ['a']
 const stream = formatStreamName('carillon', 'main')
 
 const ready = (node: NodeRuntime): Promise<boolean> => until('it is ready', () => node.ready)
 
-const send = async (node: NodeRuntime, text: unknown, key?: string) =>
+const trySend = (node: NodeRuntime, text: unknown, key?: string) =>
   publishTo(node, 'main', [key ? { channel: 'a', text, key } : { channel: 'a', text }])
+
+/** Throws if the node refuses the message. */
+const send = async (...given: Parameters<typeof trySend>) => {
+  const published = await trySend(...given)
+  if ('code' in published) throw new Error(`refused: ${published.code}`)
+  return published
+}
 
 const read = async (node: NodeRuntime, from: string): Promise<Page> => {
   const page = await pollAt(node, 'main', channels, from)
@@ -35,11 +42,11 @@ const read = async (node: NodeRuntime, from: string): Promise<Page> => {
 
 const begin = async (
   t: Test,
-  options: object = {},
+  options: TestOptions = {},
 ): Promise<{ server: NatsServer; node: NodeRuntime; servers: readonly NatsServer[] }> => {
   const servers = await startNats(t)
   const [server] = servers as [NatsServer]
-  const node = await startNode(t, { jetstream: server.url, name: 'node', publishTimeout: 2, ...options })
+  const node = await startNode(t, { jetstream: server.url, name: 'node', ...options })
   await ready(node)
   return { server, servers, node }
 }
@@ -52,10 +59,10 @@ test('without the NATS packages, the error says what to install', async (t) => {
   })
 })
 
-test('reads delivery details of older and newer servers', (t) => {
-  const told = { seq: 12, delivery: 3, storedMs: 1700000000000, pending: 4 }
-  t.strictSame(parseReplySubject('$JS.ACK.s.c.1.12.3.1700000000000000000.4'), told)
-  t.strictSame(parseReplySubject('$JS.ACK._.acc.s.c.1.12.3.1700000000000000000.4.x9'), told)
+test('the reply subjects of older and newer servers are parsed', (t) => {
+  const expected = { seq: 12, delivery: 3, storedMs: 1700000000000, pending: 4 }
+  t.strictSame(parseReplySubject('$JS.ACK.s.c.1.12.3.1700000000000000000.4'), expected)
+  t.strictSame(parseReplySubject('$JS.ACK._.acc.s.c.1.12.3.1700000000000000000.4.x9'), expected)
   for (const bad of [undefined, '', '$JS.ACK.s.c', 'other.ACK.s.c.1.12.3.1700000000000000000.4'])
     t.equal(parseReplySubject(bad), undefined)
   t.end()
@@ -69,7 +76,7 @@ test('a page skips only messages that the leader lacks too, or that have expired
   const access = { nats: await loadNats(), connection, manager }
   const hourMs = 3_600_000
   await manager.streams.add({ name: stream, subjects: ['a'], max_age: hourMs * nanosPerMs })
-  for (let i = 0; i < 9; i++, await sleep(5)) await connection.request('a', '', { timeout: 10_000 })
+  for (let i = 0; i < 9; i++, await sleep(5)) await connection.request('a', '', { timeout: waitLimitMs })
   await manager.streams.purge(stream, { seq: 5 })
   const timeOf = async (seq: number) => ({ sinceMs: Number((await manager.streams.getMessage(stream, { seq }))?.time) })
   const add = manager.consumers.add.bind(manager.consumers)
@@ -120,8 +127,8 @@ test('a page skips only messages that the leader lacks too, or that have expired
   await t.rejects(scan({ sinceMs: 0 }, 5), /unavailable/, 'and does not mean that the stream is empty')
 })
 
-test('continues after the servers were away', async (t) => {
-  const { server, node } = await begin(t)
+test('a node refuses publishes while NATS is down, and continues afterwards', async (t) => {
+  const { server, node } = await begin(t, { suspectTimeout: production.suspectTimeout })
   await send(node, 1)
   const { cursor } = await read(node, 'earliest')
   await send(node, 2)
@@ -129,73 +136,73 @@ test('continues after the servers were away', async (t) => {
   await until('it is not ready', () => !node.ready)
   const readiness = await ask(node.url, 'GET', '/readyz')
   t.match([readiness.status, readiness.text], [503, /NATS is unreachable/], 'it says why')
-  t.notMatch((await publish(node, 'a', {})).text, /127\.0\.0\.1|localhost/, 'clients learn no address')
-  t.match(await send(node, 'refused'), { code: 'not_ready', unknown: false })
-  t.strictSame((await read(node, cursor)).texts, [2], 'what is kept is still given')
+  t.notMatch((await publish(node, 'a', {}, 503)).text, /127\.0\.0\.1|localhost/, 'clients learn no address')
+  t.match(await trySend(node, 'refused'), { code: 'not_ready', unknown: false })
+  t.strictSame((await read(node, cursor)).texts, [2], 'cached messages are still served')
   await server.start()
   await ready(node)
-  t.match(await send(node, 3), { replicas: 1 })
-  t.strictSame((await read(node, cursor)).texts, [2, 3], 'and all goes on')
+  t.match(await trySend(node, 3), { replicas: 1 })
+  t.strictSame((await read(node, cursor)).texts, [2, 3], 'delivery continues')
 })
 
-test('a server that does not answer', async (t) => {
-  const { server, node } = await begin(t)
+test('a publish to a paused server has an unknown outcome, and its retry is stored once', async (t) => {
+  const { server, node } = await begin(t, { suspectTimeout: production.suspectTimeout, publishTimeout: 5 })
   await send(node, 1)
   const { cursor } = await read(node, 'earliest')
   await server.pause()
-  t.match(await send(node, 2, 'k'), { code: 'outcome_unknown', unknown: true }, 'what was under way may be stored')
+  t.match(await trySend(node, 2, 'k'), { code: 'outcome_unknown', unknown: true }, 'a publish in flight may be stored')
   await until('it is not ready', () => !node.ready)
-  t.match(await send(node, 3), { code: 'not_ready', unknown: false })
+  t.match(await trySend(node, 3), { code: 'not_ready', unknown: false })
   server.signal('SIGCONT')
   await ready(node)
-  t.match(await send(node, 2, 'k'), { replicas: 1 }, 'again, with its key')
+  t.match(await trySend(node, 2, 'k'), { replicas: 1 }, 'again, with its key')
   t.strictSame((await read(node, cursor)).texts, [2], 'it is there once')
 })
 
-test('continues after a stream was deleted and created again', async (t) => {
+test('a node continues after its stream was deleted and created again', async (t) => {
   const { servers, node } = await begin(t)
   await send(node, 1)
   const { cursor } = await read(node, 'earliest')
   const manager = await manage(t, servers)
   await manager.streams.delete(stream)
-  await until('it takes messages again', async () => 'ids' in (await send(node, 'new')))
+  await until('it accepts messages again', async () => 'ids' in (await trySend(node, 'new')))
   const page = await read(node, cursor)
   t.match(page, { gap: 'unknown_cursor', texts: ['new'] })
-  t.match(await read(node, page.cursor), { texts: { length: 0 }, gap: undefined }, 'it is told once')
+  t.match(await read(node, page.cursor), { texts: { length: 0 }, gap: undefined }, 'the gap is reported once')
 })
 
-test('keys past the time in which the servers know them, and messages of others', async (t) => {
+test('keys outlast the duplicate window of NATS, and foreign messages are skipped', async (t) => {
   const { servers, node } = await begin(t, { limits: { jetStream: { duplicateWindowMs: 100 } } })
   const first = await send(node, 1, 'k')
   const connection = await connect({ servers: `127.0.0.1:${servers[0]?.port}` })
   t.teardown(() => connection.close())
   await connection.request('carillon.db.main._', 'somebody else')
-  const start = performance.now()
-  await until('they have forgotten it', () => performance.now() - start > 300)
+  // After this, NATS has forgotten the key.
+  await sleep(300)
   const other = await startNode(t, { jetstream: servers[0]?.url ?? '', name: 'other' })
   await ready(other)
-  t.match(await send(other, 1, 'k'), { ids: 'ids' in first ? first.ids : [], duplicates: [true] })
-  t.match(await send(other, 2, 'k'), { code: 'key_conflict' })
+  t.match(await trySend(other, 1, 'k'), { ids: first.ids, duplicates: [true] })
+  t.match(await trySend(other, 2, 'k'), { code: 'key_conflict' })
   await send(other, 3)
-  t.strictSame((await read(other, 'earliest')).texts, [1, 3], 'what is none of ours is passed over')
+  t.strictSame((await read(other, 'earliest')).texts, [1, 3], 'the foreign message is skipped')
 })
 
-test('conflicting keys in a batch', async (t) => {
-  const withTokens = { auth: 'jwt', jwtSecret: conflictSecret, publishTimeout: 10 }
+test('a batch with conflicting keys reports what was stored', async (t) => {
+  const withTokens = { auth: 'jwt', jwtSecret: conflictSecret }
   const { server, node } = await begin(t, withTokens)
   const other = await startNode(t, { ...withTokens, jetstream: server.url, name: 'other' })
   await ready(other)
   await checkKeyConflicts(t, [node.url, other.url])
 })
 
-test('more than the servers take at a time', async (t) => {
+test('a batch above the max_payload of NATS is refused as a whole', async (t) => {
   const { node } = await begin(t)
   const large = Array.from({ length: 3 }, (_, n) => ({ channel: 'a', text: `${n}`.repeat(500_000) }))
   t.match(await publishTo(node, 'main', large), { code: 'too_large', unknown: false })
   t.strictSame((await read(node, 'earliest')).texts, [], 'none of it is stored')
 })
 
-test('three nodes begin a tenant at once on three servers', async (t) => {
+test('three nodes can create the same tenant concurrently on a NATS cluster', async (t) => {
   const options = { jetstream: urlsOf((await startNatsCluster(t)).servers), jetstreamReplicas: 3 }
   const nodes = await Promise.all(['a', 'b', 'c'].map((name) => startNode(t, { ...options, name })))
   await Promise.all(nodes.map(ready))
@@ -243,7 +250,7 @@ test('subscribers get a gap when a server has lost its newest messages, as in a 
   await server.end('SIGTERM')
   const restore = server.backUp()
   await server.start()
-  await until('it takes messages again', async () => 'ids' in (await send(node, 2, 'k')))
+  await until('it accepts messages again', async () => 'ids' in (await trySend(node, 2, 'k')))
   for (const text of [3, 4, 5]) await send(node, text)
   const { cursor } = await read(node, 'earliest')
   const client = connectClient({ servers: [node.url], discover: false })
@@ -253,7 +260,7 @@ test('subscribers get a gap when a server has lost its newest messages, as in a 
   await server.end()
   restore()
   await server.start()
-  await until('the subscriber hears of the loss', () => events.length > 0)
+  await until('the subscriber receives a gap', () => events.length > 0)
   await client.publish('a', { n: 6 })
   await until('the subscriber has the new message', () => events.includes(6))
   t.equal(events[0], 'gap')
@@ -261,7 +268,7 @@ test('subscribers get a gap when a server has lost its newest messages, as in a 
   await ready(later)
   const page = await read(later, cursor)
   t.match(page, { gap: 'unknown_cursor', texts: { length: 2 } }, 'a node that never had the lost messages')
-  t.match(await read(later, page.cursor), { texts: { length: 0 }, gap: undefined }, 'it is told once')
+  t.match(await read(later, page.cursor), { texts: { length: 0 }, gap: undefined }, 'the gap is reported once')
 })
 
 test('a publish that the stream refuses fails with the reason from NATS', async (t) => {

@@ -2,12 +2,12 @@ import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
 import type { ClientList, HistoryPage, Top } from '../../../src/shared/inspection.js'
-import { askAnew } from '../../support/request.js'
+import { askAnew, expectStatus } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats, urlsOf } from './nats.js'
 
-test('on JetStream, a node answers for the clients and tenants of the others', async (t) => {
+test('on JetStream, a node reports the clients and tenants of the other nodes', async (t) => {
   const jwtSecret = 'k'.repeat(32)
   const options = { jetstream: urlsOf(await startNats(t)), auth: 'jwt', jwtSecret, retentionCount: 1 }
   const [busy, idle] = [
@@ -17,7 +17,7 @@ test('on JetStream, a node answers for the clients and tenants of the others', a
   await until('both are ready', () => busy.ready && idle.ready && idle.status().members.length === 2)
   const token = await signToken({ sub: 'ann', admin: true, subscribe: '*', publish: '*' }, jwtSecret)
   const get = async <T>(path: string): Promise<T> =>
-    JSON.parse((await askAnew(idle.http.port, path, undefined, token)).text)
+    JSON.parse((await expectStatus(askAnew(idle.http.port, path, undefined, token))).text)
   const bus = connect({ servers: [busy.url], discover: false, token })
   t.teardown(() => bus.close())
   for (const n of [1, 2, 3]) await bus.publish('a', { n })

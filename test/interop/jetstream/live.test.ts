@@ -1,11 +1,11 @@
 import { test } from 'tap'
 import { NodeClient } from '../../support/node-client.js'
-import { ask } from '../../support/request.js'
+import { ask, expectStatus } from '../../support/request.js'
 import { poll, publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { startNats } from './nats.js'
 
-test('two nodes on one server', async (t) => {
+test('two nodes on one server share one order, and report their stream', async (t) => {
   const [server] = await startNats(t)
   const log = server?.url ?? ''
   const [one, two] = [
@@ -32,7 +32,7 @@ test('two nodes on one server', async (t) => {
     state: 'connected',
     streams: [{ tenant: 'main', state: 'following' }],
   })
-  // The nodes hear of each other by occasional messages, which may come after all of the above.
+  // The nodes discover each other by periodic announcements, which may come after all of the above.
   await until('one knows of both', () => one.status().view.members.join() === 'one,two')
   t.equal((await ask(one.url, 'GET', '/readyz')).status, 200)
 })
@@ -48,7 +48,8 @@ test('nodes whose clocks are an hour ahead of the servers keep messages and keys
   for (const name of ['follows', 'reads at its start']) {
     const node = await startNode(t, { jetstream: log, name })
     await until('it is ready', () => node.ready)
-    const send = () => ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n: 1 }, key: 'k' })
+    const send = () =>
+      expectStatus(ask(node.url, 'POST', '/main/bus/publish', { channel: 'a', message: { n: 1 }, key: 'k' }))
     await send()
     t.match(JSON.parse((await send()).text), { duplicate: true }, name)
     t.equal((await poll(node, { channels: ['a'], cursor: 'earliest' })).messages.length, 1, name)
@@ -56,7 +57,7 @@ test('nodes whose clocks are an hour ahead of the servers keep messages and keys
   }
 })
 
-test('a socket takes further requests while its node still reads the stream', async (t) => {
+test('a WebSocket accepts further requests while its node still reads the stream', async (t) => {
   const [server] = await startNats(t)
   const testServer = new NodeClient(t, await startNode(t, { jetstream: server?.url ?? '' }))
   await until('it is ready', () => testServer.node.ready)

@@ -2,6 +2,7 @@ import { test } from 'tap'
 import { Arena } from '../../../src/core/log/arena.js'
 import { run } from '../../support/cli.js'
 import { Crowd, crowdKinds } from '../../support/crowd.js'
+import { production, suspectFlags } from '../../support/limits.js'
 import { startProcess } from '../../support/node-processes.js'
 import { poll, publish, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
@@ -9,7 +10,8 @@ import { startNats, urlsOf } from './nats.js'
 
 test('on JetStream, nodes even out their load, compare their settings, leave and are removed', async (t) => {
   const jetstream = urlsOf(await startNats(t))
-  const [a, b] = [await startNode(t, { jetstream, name: 'a' }), await startNode(t, { jetstream, name: 'b' })]
+  const start = (name: string) => startNode(t, { jetstream, name, suspectTimeout: production.suspectTimeout })
+  const [a, b] = [await start('a'), await start('b')]
   const members = () => a.status().members
   await until('both are ready', () => members().filter(({ ready }) => ready).length === 2)
   const crowd = new Crowd(t, [a.url])
@@ -19,17 +21,17 @@ test('on JetStream, nodes even out their load, compare their settings, leave and
   await until('everybody has the message once', () => crowd.wronged.length === 0)
   t.strictSame(crowd.left, [])
 
-  const c = await startProcess(t, ['--jetstream', jetstream, '--name', 'c', '--retention-count', '5'])
+  const c = await startProcess(t, ['--jetstream', jetstream, '--name', 'c', '--retention-count', '5', ...suspectFlags])
   await until('a warns', () => String(a.status().warnings).includes('those of c in --retention-count'))
   await c.cli.kill()
-  await until('c is silent', () => members()[2]?.state === 'suspect')
+  await until('c is suspected', () => [a, b].every((node) => node.status().members[2]?.state === 'suspect'))
   t.equal((await run(['remove', 'c', '--server', b.url])).code, 0)
   await until('a forgets c', () => members().length === 2)
   await b.close()
   await until('b has left', () => members()[1]?.state === 'left')
 })
 
-test('on JetStream, a message that throws when it is read back gives a gap, also after a restart', async (t) => {
+test('on JetStream, a message that throws when it is read back causes a gap, also after a restart', async (t) => {
   const jetstream = urlsOf(await startNats(t))
   const node = await startNode(t, { jetstream, name: 'a' })
   await until('it is ready', () => node.ready)
@@ -39,7 +41,7 @@ test('on JetStream, a message that throws when it is read back gives a gap, also
     hold.apply(this, args)
   })
   const { message_id: cursor } = JSON.parse((await publish(node, 'a', { n: 1 })).text)
-  t.equal((await publish(node, 'a', { poison: 1 })).status, 500)
+  await publish(node, 'a', { poison: 1 }, 500)
   await publish(node, 'a', { n: 2 })
   const later = await startNode(t, { jetstream, name: 'b' })
   await until('the later node is ready', () => later.ready)

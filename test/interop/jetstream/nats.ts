@@ -1,8 +1,11 @@
+// Starts real NATS servers, and connects to them as an administrator.
 import { type ChildProcess, spawn } from 'node:child_process'
 import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { connect } from 'node:net'
+import { connect as connectTcp } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { jetstreamManager } from '@nats-io/jetstream'
+import { connect } from '@nats-io/transport-node'
 import { freePort, host } from '../../support/free-port.js'
 import { KillOnExit } from '../../support/kill-on-exit.js'
 import { fromRoot } from '../../support/paths.js'
@@ -16,7 +19,7 @@ const natsProgram = (): string =>
 
 const listens = (port: number): Promise<boolean> =>
   new Promise((resolve) => {
-    const socket = connect(port, host)
+    const socket = connectTcp(port, host)
     socket.once('connect', () => {
       socket.destroy()
       resolve(true)
@@ -97,7 +100,7 @@ export class NatsServer {
     }
   }
 
-  /** Resolves when all threads have stopped. Until then the server may still answer. */
+  /** Resolves when all threads have stopped. Until then the server may still respond. */
   async pause(): Promise<void> {
     this.signal('SIGSTOP')
     const threads = `/proc/${this.#process?.pid}/task`
@@ -140,3 +143,14 @@ export const startNats = async (t: Teardown, count = 1, more = ''): Promise<read
 }
 
 export const urlsOf = (servers: readonly NatsServer[]): string => servers.map(({ url }) => url).join(',')
+
+/** Opens the test's own connection, for the actions of an administrator. */
+export const manage = async (t: Teardown, servers: readonly NatsServer[]) => {
+  const connection = await connect({
+    servers: servers.map(({ url }) => url),
+    maxReconnectAttempts: -1,
+    reconnectTimeWait: 100,
+  })
+  t.teardown(() => connection.close())
+  return jetstreamManager(connection, { checkAPI: false })
+}

@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { production } from '../../support/limits.js'
 import { backendClaims, clientOf, connectUser, jwtSecret, untilUserIs, watchAll } from '../../support/occupancy.js'
 import { startNode } from '../../support/test-nodes.js'
 import { startNats, urlsOf } from './nats.js'
@@ -6,8 +7,10 @@ import { startNats, urlsOf } from './nats.js'
 test('occupancy outlasts a restart of NATS and of a node', async (t) => {
   const servers = await startNats(t)
   const tracking = { trackUsers: true, trackChannels: ['feed:*'], presenceTimeout: 10, presenceGrace: 3 }
+  // Node b stops while NATS is down, so node a notices only its silence.
+  const { suspectTimeout } = production
   const start = (name: string) =>
-    startNode(t, { ...tracking, name, auth: 'jwt', jwtSecret, jetstream: urlsOf(servers) })
+    startNode(t, { ...tracking, name, auth: 'jwt', jwtSecret, jetstream: urlsOf(servers), suspectTimeout })
   const [a, b] = [await start('a'), await start('b')]
   await connectUser(t, [a.url], 'ann')
   await connectUser(t, [b.url], 'bo')

@@ -6,8 +6,7 @@ import type { NodeRuntime } from '../../../src/node/node.js'
 import { startServer, Visitor } from '../../integration/socket-io/servers.js'
 import { poll, startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { manage } from './conformance.js'
-import { type NatsServer, startNats, urlsOf } from './nats.js'
+import { manage, type NatsServer, startNats, urlsOf } from './nats.js'
 import { routeByTenant } from './routing.js'
 
 const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i)

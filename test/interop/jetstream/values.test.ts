@@ -5,14 +5,14 @@ import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/
 import { valueTenantOf } from '../../../src/core/channels/names.js'
 import { revocationTenant } from '../../../src/core/channels/revocations.js'
 import { signToken } from '../../../src/index.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { startProcess } from '../../support/node-processes.js'
 import { askAnew } from '../../support/request.js'
 import { startNode, type TestOptions } from '../../support/test-nodes.js'
-import { until } from '../../support/until.js'
-import { manage } from './conformance.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { startNatsCluster } from './elections.js'
-import { type NatsServer, startNats, urlsOf } from './nats.js'
+import { manage, type NatsServer, startNats, urlsOf } from './nats.js'
 
 tap.jobs = 2
 
@@ -20,6 +20,7 @@ const claims = { publish: '*', subscribe: '*', patterns: true, revoke: true }
 const sensors = { patterns: 'sensor:*' }
 const dayNanos = 86_400e9
 const ignore = (): void => {}
+const warnsOfVersion = (node: NodeRuntime): boolean => /upgrade NATS/.test(`${node.status().warnings}`)
 
 const start = async (t: Test, servers: readonly NatsServer[], name: string, more: TestOptions = {}) => {
   const jetstream = { jetstream: urlsOf(servers), jetstreamReplicas: servers.length }
@@ -28,7 +29,7 @@ const start = async (t: Test, servers: readonly NatsServer[], name: string, more
   await until(`${name} is ready`, () => node.ready)
   const bus = clientAt(t, { name, url: node.url, transport: 'ws' }, claims)
   const readValues = async (): Promise<unknown[]> => {
-    const { messages, gap } = await bus.history(sensors, { from: 'last', connectTimeoutMs: 120_000 })
+    const { messages, gap } = await bus.history(sensors, { from: 'last', connectTimeoutMs: waitLimitMs })
     return [...(gap ? [gap] : []), ...messages.map(({ id, message }) => [message['n'], id.split('..')[0]])]
   }
   return { node, bus, readValues }
@@ -38,6 +39,7 @@ test('bans and last values survive a stop of all nodes and servers, after their 
   const { servers, manager } = await startNatsCluster(t)
   const nodes = await Promise.all(['a', 'b'].map((name) => start(t, servers, name)))
   const [a, b] = nodes as [(typeof nodes)[0], (typeof nodes)[0]]
+  const hasWarned = warnsOfVersion(a.node)
   await Promise.all(Array.from({ length: 1200 }, (_, n) => a.bus.publish(`sensor:${n}`, { n })))
   // Both nodes write the same channels at the same time, so their saves conflict.
   for (let n = 0; n < 10; n++)
@@ -55,16 +57,13 @@ test('bans and last values survive a stop of all nodes and servers, after their 
   const reply = await askAnew(later.node.http.port, '/main/bus/publish', { channel: 'a', message: {} }, token)
   t.match(reply, { status: 401, text: /banned/ })
   t.strictSame(await later.readValues(), values)
-})
 
-test('nodes report replicated streams on NATS 2.9, whether they would create them or find them', async (t) => {
-  const { servers } = await startNatsCluster(t)
   const connection = await connect({ servers: servers.map(({ url }) => url) })
   t.teardown(() => connection.close())
-  for (const jetstreamReplicas of [3, 1]) {
-    const { node } = await start(t, servers, `with-${jetstreamReplicas}`, { jetstreamReplicas })
-    t.equal(/upgrade NATS/.test(`${node.status().warnings}`), connection.info?.version.startsWith('2.9.'))
-  }
+  const isOld = connection.info?.version.startsWith('2.9.')
+  const single = await start(t, servers, 'single', { jetstreamReplicas: 1 })
+  t.equal(hasWarned, isOld, 'a node that would create replicated streams warns only on NATS 2.9')
+  t.equal(warnsOfVersion(single.node), isOld, 'and so does a node that finds them')
 })
 
 test('a stream keeps its identity if NATS changes its creation time, but not if it is created again', async (t) => {
@@ -72,7 +71,7 @@ test('a stream keeps its identity if NATS changes its creation time, but not if 
   const manager = await manage(t, [server])
   const names = ['main', revocationTenant].map((tenant) => formatStreamName('carillon', tenant))
   const first = await start(t, [server], 'first')
-  t.notMatch(`${first.node.status().warnings}`, 'upgrade NATS', 'a single server of any version is fine')
+  t.notOk(warnsOfVersion(first.node), 'a single server of any version is fine')
   const { id } = await first.bus.publish('sensor:1', { n: 1 })
   await first.bus.revoke('eve', { ban: 'forever' })
   await first.bus.close().then(() => first.node.close())

@@ -4,8 +4,9 @@ import { connect } from '../../../src/client/index.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
+import { suspectFlags } from '../../support/limits.js'
 import { type TestProcess, TestProcesses } from '../../support/node-processes.js'
-import { askAnew } from '../../support/request.js'
+import { askAnew, expectStatus } from '../../support/request.js'
 import { openService } from '../../support/service.js'
 import { until } from '../../support/until.js'
 import { launch, View } from '../browser/view.js'
@@ -21,7 +22,7 @@ test('the tools see the whole cluster through one address', async (t) => {
   ]
   const cluster = await TestProcesses.launch(
     3,
-    ['--auth', 'jwt', '--quorum', '2'],
+    ['--auth', 'jwt', '--quorum', '2', ...suspectFlags],
     [],
     { CARILLON_JWT_SECRET: jwtSecret },
     flagsOf,
@@ -42,7 +43,7 @@ test('the tools see the whole cluster through one address', async (t) => {
   t.match(healthy, { code: 0, stdout: /is running on node-1, node-2, node-3\./ })
   t.match(healthy.stdout, /^warning +The URL of node-2 was not checked/m)
   t.match(await runUntil('status', /^.* is ready: 3 nodes/), { code: 0 })
-  const { text } = await askAnew(port, '/cluster/nodes', undefined, token)
+  const { text } = await expectStatus(askAnew(port, '/cluster/nodes', undefined, token))
   t.equal(JSON.parse(text).nodes.length, 3, 'a worker is not a node')
   t.notMatch(text, '"settings"', 'the digests of secrets stay among the nodes')
   t.equal((await askAnew(port, '/cluster/nodes', undefined, await mint({ subscribe: ['*'] }))).status, 403)
@@ -59,7 +60,6 @@ test('the tools see the whole cluster through one address', async (t) => {
     return bus.close()
   })
   const view = await View.open(await launch(t), url, { extraHTTPHeaders: { authorization: `Bearer ${token}` } })
-  view.page.setDefaultTimeout(60_000)
   await view.shows('[data-key=node-2] [data-title="Published/s"]', /^[1-9]/)
   await view.shows('[data-key=node-3] [data-title=Memory]', /MiB/)
   await view.shows('figcaption', /^Published per second[1-9]/)

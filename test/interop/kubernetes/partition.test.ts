@@ -2,6 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { host } from '../../support/free-port.js'
+import { suspectFlags } from '../../support/limits.js'
 import { askAnew } from '../../support/request.js'
 import { openService, startPartitionable } from '../../support/service.js'
 import { until } from '../../support/until.js'
@@ -11,7 +12,7 @@ import { clients, startScript } from '../python/python.js'
 const probeDelayMs = 6000
 
 test('behind a Service, all clients leave a partitioned node and lose no message', async (t) => {
-  const { nodes, isolate } = await startPartitionable(t)
+  const { nodes, isolate } = await startPartitionable(t, suspectFlags)
   // The worst case: every connection leads to the node that will be partitioned.
   let endpoints = nodes.slice(0, 1)
   const url = `http://${host}:${await openService(t, () => endpoints.map(({ port }) => ({ host, port })))}`

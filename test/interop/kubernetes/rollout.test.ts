@@ -12,7 +12,7 @@ import { ask } from '../../support/request.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import { openService } from '../../support/service.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { expandVariables, findCommands, type Manifest, render, runShell } from './chart.js'
 
 const home = scratchFolder()
@@ -117,7 +117,7 @@ test('the nodes of the chart roll from 3 to 5 and back under load, with stale DN
     const bus = connect({
       servers: [`http://${host}:${ingress.port}`],
       token,
-      publishTimeoutMs: 120_000,
+      publishTimeoutMs: waitLimitMs,
       backoff: { firstMs: 100, maxMs: 1000 },
     })
     t.teardown(() => bus.close())

@@ -6,7 +6,6 @@ import { test } from 'tap'
 import { parse } from 'yaml'
 import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { defaults, type Options } from '../../../src/config/options.js'
-import { startNode } from '../../../src/node/create-node.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { heapOption } from '../../../src/runtime/supervised-process.js'
 import { mint } from '../../support/auth-server.js'
@@ -14,8 +13,10 @@ import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { freePort, host } from '../../support/free-port.js'
+import { testDefaults } from '../../support/limits.js'
 import { carillon } from '../../support/paths.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { type Instruction, stagesOf } from './dockerfile.js'
@@ -73,11 +74,10 @@ test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) 
   t.end()
 })
 
-test('HEALTHCHECK: 0 while the node is ready; 1 when it is not, or is no more', async (t) => {
+test('HEALTHCHECK: 0 while the node is ready; 1 when it is not ready or unreachable', async (t) => {
   const [program, ...args] = one('HEALTHCHECK')
   t.equal(program, 'carillon')
-  const node = await startNode({ listen: `${host}:0`, peerListen: `${host}:0`, logLevel: 'silent' })
-  t.teardown(() => node.close())
+  const node = await startNode(t)
   await until('ready', () => node.ready)
   const unready = createServer((_request, response) => response.writeHead(503).end())
   await new Promise<void>((resolve) => unready.listen(0, host, resolve))
@@ -212,10 +212,10 @@ test('compose.yaml: its nodes as they stand, on loopback, become one cluster tha
       const listen = `${host}:${i === 0 ? port : 0}`
       const options = withSecrets(folder, optionsOf(command, environment))
       const [advertise, join] = [here(options.advertise), options.join.map(here)]
-      return startNode({ ...options, listen, peerListen: advertise, advertise, join, logLevel: 'silent' })
+      const own = { listen, peerListen: advertise, advertise, join, suspectTimeout: testDefaults.suspectTimeout }
+      return startNode(t, { ...options, ...own, logLevel: 'silent' })
     }),
   )
-  t.teardown(() => Promise.all(nodes.map((node) => node.close())))
   await until('one view', () =>
     nodes.every((node) => node.ready && node.status().members.filter((each) => each.in_view).length === 3),
   )

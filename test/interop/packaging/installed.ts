@@ -53,13 +53,13 @@ export const pack = (t: Test): Packed => {
     cwd: folder,
   })
   const args = ['pack', '--json', '--foreground-scripts=false', '--pack-destination', folder]
-  const [told] = JSON.parse(
+  const [packed] = JSON.parse(
     execFileSync('npm', args, { cwd: folder, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] }),
   )
   return {
     checkout: folder,
-    tarball: join(folder, told.filename),
-    files: told.files.map((file: { readonly path: string }) => file.path).sort(),
+    tarball: join(folder, packed.filename),
+    files: packed.files.map((file: { readonly path: string }) => file.path).sort(),
   }
 }
 

@@ -9,7 +9,9 @@ import { optionNames } from '../../../src/config/options.js'
 import { Cli, run } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { TestCluster } from '../../support/node-processes.js'
+import { expectStatus } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
+import { waitLimitMs } from '../../support/until.js'
 import { linksOf } from '../docs/markdown.js'
 import { emptyFolder, install, pack } from './installed.js'
 import { manifest, root } from './repository.js'
@@ -201,8 +203,8 @@ test('the package, as it would be published', async (t) => {
     t.match(await run(['publish', 'hello', '{"n":1}', '--server', one], '', {}, carillon), { code: 0, stderr: '' })
     t.match(await subscriber.ended, { code: 0, stdout: /^\{.*"n":1\}.*\n$/ })
     t.match(await run(['health', '--server', last], '', {}, carillon), { code: 0 })
-    t.match(await (await fetch(one)).text(), /<script>.+<\/script>/s, 'the status page is there')
-    t.match(await (await fetch(`${one}/openapi.yaml`)).text(), /^openapi: 3/m)
+    t.match(await (await expectStatus(fetch(one))).text(), /<script>.+<\/script>/s, 'the status page is there')
+    t.match(await (await expectStatus(fetch(`${one}/openapi.yaml`))).text(), /^openapi: 3/m)
     const brief = ['--rate', '10', '--subscribers', '2', '--duration', '1', '--warmup', '1']
     t.match(await run(['bench', '--server', one, ...brief], '', {}, carillon), { code: 0 })
     cluster.cli.interrupt()
@@ -243,7 +245,7 @@ test('the package, as it would be published', async (t) => {
       import { connect } from 'carillon/client'
       import { createAdapter } from 'carillon/socket.io'
       new Server({ adapter: createAdapter(connect({ servers: ['http://127.0.0.1:2'] })) })`
-    const { stderr } = spawnSync(process.execPath, ['--input-type=module'], { cwd, input, timeout: 60_000 })
+    const { stderr } = spawnSync(process.execPath, ['--input-type=module'], { cwd, input, timeout: waitLimitMs })
     t.match(String(stderr), /TypeError: the adapter requires Socket\.IO 4\.8/)
     t.end()
   })

@@ -30,7 +30,7 @@ test('the systemd unit runs a valid command with the documented configuration', 
   t.end()
 })
 
-test('it reloads by SIGHUP, has time to drain, and files for all connections', (t) => {
+test('the unit reloads by SIGHUP, and allows enough time to drain and enough open files', (t) => {
   t.equal(setting('ExecReload'), 'kill -HUP $MAINPID')
   t.equal(setting('Type'), 'exec')
   t.equal(setting('Environment'), `NODE_OPTIONS=${heapOption}`)
@@ -42,7 +42,7 @@ test('it reloads by SIGHUP, has time to drain, and files for all connections', (
   t.end()
 })
 
-test('systemd understands it, and finds little that it could do harm to', (t) => {
+test('systemd accepts the unit, and rates its exposure as low', (t) => {
   const file = join(t.testdir(), 'carillon.service')
   // The program exists only where the package is installed.
   writeFileSync(file, unit.replace(/^ExecStart=carillon/m, `ExecStart=${process.execPath}`))

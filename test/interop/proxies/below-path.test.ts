@@ -1,4 +1,4 @@
-import { type Test, test } from 'tap'
+import tap, { type Test, test } from 'tap'
 import { readText } from '../../support/paths.js'
 import { startNode } from '../../support/test-nodes.js'
 import { launch, View } from '../browser/view.js'
@@ -28,10 +28,11 @@ const openBelowPath = async (t: Test, proxy: 'nginx' | 'haproxy'): Promise<strin
 /** The pages also try the nodes' own addresses, which the browser may refuse. */
 const withoutCors = ({ errors }: View): readonly string[] => errors.filter((error) => !error.includes('CORS policy'))
 
+const browser = await launch(tap)
+
 for (const proxy of ['nginx', 'haproxy'] as const) {
   test(`the pages work below a path of ${proxy}`, async (t) => {
     const base = await openBelowPath(t, proxy)
-    const browser = await launch(t)
 
     const example = await View.open(browser, `${base}/example`)
     await example.shows('.person h3 + p', /^Connected to /)
@@ -39,11 +40,13 @@ for (const proxy of ['nginx', 'haproxy'] as const) {
     await example.page.getByLabel('Message from Ann').press('Enter')
     await example.shows('.messages li', /hello/)
     t.strictSame(withoutCors(example), [], 'the example')
+    await example.close()
 
     const status = await View.open(browser, `${base}/`)
     await status.shows('#sentence', /./)
     await status.follow('chat')
     await status.shows('#tail li', /hello/)
     t.strictSame(withoutCors(status), [], 'the status page')
+    await status.close()
   })
 }

@@ -1,6 +1,7 @@
-import { test } from 'tap'
+import tap, { test } from 'tap'
 import { mint, secret } from '../../support/auth-server.js'
 import { startNode } from '../../support/test-nodes.js'
+import { launch } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
 import { http2Proxies, httpsFor, openHttp2Page, startProxy } from './proxy.js'
 
@@ -20,12 +21,14 @@ const script = `Promise.all(Array.from({ length: ${streams} }, () => new Promise
   source.onerror = () => end(hasBegun ? 'no end event' : 'never open')
 })))`
 
+const browser = await launch(tap)
+
 for (const proxy of http2Proxies) {
   test(`behind ${proxy} with HTTP/2, every page gets \`end\` when its token expires`, async (t) => {
     const node = await startNode(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0 })
     const site = Site.bare(t)
     const url = (await startProxy(site, proxy, [node.url, node.url, node.url], httpsFor(site))).replace('http', 'https')
-    const page = await openHttp2Page(t, url)
+    const page = await openHttp2Page(t, browser, url)
     // The browser has started, so the streams have the whole life of the token to open.
     await page
       .context()

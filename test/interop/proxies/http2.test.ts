@@ -1,9 +1,11 @@
 import tap, { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { mint, secret } from '../../support/auth-server.js'
+import { suspectFlags } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
+import { launch } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
 import { http2Proxies, httpsFor, openHttp2Page, startProxy } from './proxy.js'
 
@@ -47,10 +49,18 @@ const script = (token: string): string => `(async () => {
   }
 })()`
 
+const browser = await launch(tap)
+
 for (const proxy of http2Proxies) {
-  test(`a page behind ${proxy} with HTTP/2 goes on after all nodes were away`, async (t) => {
+  test(`a browser behind ${proxy} with HTTP/2 resumes after all nodes were down`, async (t) => {
     const site = Site.bare(t)
-    const cluster = await TestProcesses.launch(1, ['--auth', 'jwt', '--jwt-secret-file', site.write('secret', secret)])
+    const cluster = await TestProcesses.launch(1, [
+      '--auth',
+      'jwt',
+      '--jwt-secret-file',
+      site.write('secret', secret),
+      ...suspectFlags,
+    ])
     const token = await mint({ subscribe: ['a'], publish: ['a'] })
     const bus = connect({ servers: cluster.urls, token })
     t.teardown(async () => {
@@ -60,7 +70,7 @@ for (const proxy of http2Proxies) {
     })
     const [node] = cluster.nodes
     const url = await startProxy(site, proxy, [...cluster.urls, ...cluster.urls, ...cluster.urls], httpsFor(site))
-    const page = await openHttp2Page(t, url.replace('http:', 'https:'))
+    const page = await openHttp2Page(t, browser, url.replace('http:', 'https:'))
     const subscribers = (): Promise<readonly Subscriber[]> => page.evaluate('subscribers')
     const all = (what: string, holds: (subscriber: Subscriber) => boolean): Promise<boolean> =>
       until(what, async () => (await subscribers()).every(holds))

@@ -21,7 +21,7 @@ const publishAndHalfClose = async (url: string): Promise<string> => {
 }
 
 for (const { proxy, isForTryton } of configurations) {
-  test(`${proxy}${isForTryton ? ' for Tryton' : ''}: the node is told when a client leaves`, async (t) => {
+  test(`${proxy}${isForTryton ? ' for Tryton' : ''}: the connection to the node closes when a client leaves`, async (t) => {
     const waiting = new Set<string>()
     const node = createServer(({ url = '' }, response) => {
       if (url?.startsWith('/readyz')) {
@@ -56,6 +56,7 @@ for (const { proxy, isForTryton } of configurations) {
       await until(`${path} has left the node`, () => !waiting.has(path))
       t.pass(path)
     }
-    if (proxy === 'haproxy') t.match(await publishAndHalfClose(url), 'published', 'half closed, it gets the answer')
+    if (proxy === 'haproxy')
+      t.match(await publishAndHalfClose(url), 'published', 'a half-closed client receives the response')
   })
 }

@@ -8,7 +8,7 @@ import { type TestProcess, TestProcesses } from '../../support/node-processes.js
 import { readText } from '../../support/paths.js'
 import { hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { launch, showInFirefox } from '../browser/view.js'
+import { launch, openPage, showInFirefox } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
 import { proxies, startProxy } from './proxy.js'
 
@@ -45,7 +45,7 @@ const createPage = (urls: ReadonlyMap<string, string>, node: string): string => 
   report()
 </script>`
 
-test('an EventSource of another origin outlasts a time without any node', async (t) => {
+test('an EventSource of another origin resumes after no node was reachable', async (t) => {
   const port = await freePort()
   const origin = `http://${host}:${port}`
   // The pages can reach only the first node. The second one keeps the messages meanwhile.
@@ -70,7 +70,7 @@ test('an EventSource of another origin outlasts a time without any node', async 
   await once(server.listen(port, host), 'listening')
   t.teardown(() => void server.close())
   showInFirefox(t, `${origin}/Firefox`)
-  await (await (await launch(t)).newPage()).goto(`${origin}/Chromium`)
+  await (await openPage(t, await launch(t))).goto(`${origin}/Chromium`)
   await until('both browsers report', () => streams.size === 2 * (proxies.length + 1))
   const untilEach = (what: string, holds: (stream: Stream) => boolean) =>
     until(`each stream ${what}`, () => [...streams.values()].every((each) => each.isClosed || holds(each)))

@@ -5,12 +5,12 @@ import { EventSource } from 'eventsource'
 export interface PlainClient {
   /** The `n` of each message, in order. */
   readonly seen: string[]
-  /** What the client got instead of an answer. */
+  /** What the client got instead of a response. */
   readonly errors: string[]
   close(): void
 }
 
-/** An EventSource reconnects after a lost connection, but never after an answer that is no event stream. */
+/** An EventSource reconnects after a lost connection, but never after a response that is not SSE. */
 export const eventSource = (url: string, channel: string, from = 'now'): PlainClient => {
   const seen: string[] = []
   const errors: string[] = []
@@ -34,7 +34,7 @@ interface PollStyle {
   readonly keepAlive: boolean
   /** The pause after this many errors in a row. The default is 500 ms. */
   readonly retryMs?: ((failures: number) => number) | undefined
-  /** The next request, after the last answer. */
+  /** The next request, after the last response. */
   body(answer: unknown): unknown
   messages(answer: unknown): readonly Message[]
 }
@@ -44,8 +44,8 @@ const post = (url: string, agent: Agent, body: string): Promise<unknown> =>
     const headers = { 'Content-Type': 'application/json', 'Content-Length': Buffer.byteLength(body) }
     const asked = request(url, { method: 'POST', agent, headers }, (response) => {
       let text = ''
-      response.setEncoding('utf8').on('data', (piece: string) => {
-        text += piece
+      response.setEncoding('utf8').on('data', (chunk: string) => {
+        text += chunk
       })
       response.on('error', reject)
       response.on('end', () => {
@@ -57,7 +57,7 @@ const post = (url: string, agent: Agent, body: string): Promise<unknown> =>
     asked.end(body)
   })
 
-/** Polls again after each answer. Everything but a 200 is an error. */
+/** Polls again after each response. Everything but a 200 is an error. */
 const poller = (url: string, { path, keepAlive, retryMs, body, messages }: PollStyle): PlainClient => {
   const agent = new Agent({ keepAlive, maxSockets: 1 })
   const seen: string[] = []

@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs'
-import type { Page } from 'playwright-core'
+import type { Browser, Page } from 'playwright-core'
 import type { Test } from 'tap'
 import { Authority } from '../../support/certificates.js'
 import { readText } from '../../support/paths.js'
-import { launch } from '../browser/view.js'
+import { openPage } from '../browser/view.js'
 import type { Site } from '../tryton/site.js'
 
 export const proxies = ['nginx', 'haproxy', 'caddy', 'traefik'] as const
@@ -61,10 +61,8 @@ export const httpsFor = (site: Site): Edit => {
 }
 
 /** Opens an empty page of the proxy's origin in Chromium. Checks that it has HTTP/2. */
-export const openHttp2Page = async (t: Test, url: string): Promise<Page> => {
-  const browser = await launch(t)
-  const context = await browser.newContext({ ignoreHTTPSErrors: true })
-  const page = await context.newPage()
+export const openHttp2Page = async (t: Test, browser: Browser, url: string): Promise<Page> => {
+  const page = await openPage(t, browser, { ignoreHTTPSErrors: true })
   await page.goto(`${url}/livez`)
   t.equal(await page.evaluate("performance.getEntriesByType('navigation')[0].nextHopProtocol"), 'h2', 'HTTP/2')
   return page

@@ -2,8 +2,9 @@ import { chmodSync } from 'node:fs'
 import { EventSource } from 'eventsource'
 import tap, { test } from 'tap'
 import { type Answered, type Asked, FakeServer } from '../../support/fake-server.js'
+import { suspectFlags } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'
-import { hangUp } from '../../support/request.js'
+import { expectStatus, hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { Site } from '../tryton/site.js'
 import { hasTrytonFile, proxies, startProxy, startTrytonProxy } from './proxy.js'
@@ -14,7 +15,7 @@ tap.jobs = 4
 /** Nodes that take a request and then fail. Real nodes also send the length of an error. */
 const failures: { readonly [name: string]: Answered | 'cut' } = {
   'closes the connection': 'cut',
-  'answers 503': { status: 503, headers: { 'Content-Length': '2' }, body: '{}' },
+  'responds with 503': { status: 503, headers: { 'Content-Length': '2' }, body: '{}' },
 }
 
 for (const proxy of proxies) {
@@ -108,8 +109,8 @@ for (const proxy of proxies) {
     t.equal(node.asked.filter((asked) => asked.body === body).length, 2)
   })
 
-  test(`${proxy}: an EventSource reconnects after all nodes were away`, async (t) => {
-    const cluster = await TestProcesses.launch(1)
+  test(`${proxy}: an EventSource reconnects after all nodes were down`, async (t) => {
+    const cluster = await TestProcesses.launch(1, suspectFlags)
     t.teardown(async () => {
       hangUp()
       await cluster.stop()
@@ -130,11 +131,13 @@ for (const proxy of proxies) {
     node?.start()
     await until('the stream begins again', () => positions === 2)
     const body = JSON.stringify({ channel: 'a', message: { n: 1 } })
-    await fetch(`${node?.url}/main/bus/publish`, {
-      method: 'POST',
-      headers: { 'Content-Type': 'application/json' },
-      body,
-    })
+    await expectStatus(
+      fetch(`${node?.url}/main/bus/publish`, {
+        method: 'POST',
+        headers: { 'Content-Type': 'application/json' },
+        body,
+      }),
+    )
     t.equal(JSON.parse(await message).message.n, 1)
   })
 }

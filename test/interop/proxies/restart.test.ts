@@ -82,15 +82,15 @@ const faults: { readonly [name: string]: (cluster: TestProcesses) => Promise<voi
     for (const node of cluster.nodes.slice(0, 2)) await restart(node)
     await cluster.joined()
   },
-  'a node that dies and stays away': async ({ nodes }) => {
+  'a node crashes and stays down': async ({ nodes }) => {
     await nodes[0]?.kill()
-    await until('the others go on without it', () => nodes[1]?.joined(2))
+    await until('the others continue without it', () => nodes[1]?.joined(2))
     await new Promise((resolve) => setTimeout(resolve, 5000))
   },
 }
 
 for (const proxy of proxies) {
-  test(`plain clients behind ${proxy}`, async (t) => {
+  test(`plain clients behind ${proxy} receive each message once, and no error`, async (t) => {
     const cluster = await TestProcesses.launch(3, ['--retention-count', '100000'])
     t.teardown(async () => {
       hangUp()

@@ -18,9 +18,9 @@ const checkHeaders = async (
 }
 
 for (const proxy of proxies) {
-  test(`Carillon behind ${proxy} with TLS`, (t) =>
+  test(`${proxy} with TLS forwards the client's protocol, address and host`, (t) =>
     checkHeaders(t, (site, nodes) => startProxy(site, proxy, nodes, httpsFor(site))))
   if (!hasTrytonFile(proxy)) continue
-  test(`Tryton behind ${proxy} with TLS`, (t) =>
+  test(`${proxy} for Tryton with TLS forwards the client's protocol, address and host`, (t) =>
     checkHeaders(t, (site, nodes) => startTrytonProxy(site, proxy, nodes, httpsFor(site))))
 }

@@ -6,5 +6,5 @@ tap.jobs = 3
 
 for (const proxy of ['haproxy', 'nginx', undefined] as const)
   for (const [name, fault] of Object.entries(faults))
-    test(`a third node that ${name} costs nobody a message behind ${proxy ?? 'no proxy'}`, (t) =>
+    test(`no message is lost if a third node ${name}, behind ${proxy ?? 'no proxy'}`, (t) =>
       serveBesideUnfitNode(t, { proxy, fault, users: 20, rounds: 16 }))

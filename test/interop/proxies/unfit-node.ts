@@ -6,13 +6,13 @@ import { connect } from '../../../src/client/index.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { freePort, host } from '../../support/free-port.js'
 import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { clients, startScript } from '../python/python.js'
 import { Site } from '../tryton/site.js'
 import { type ProxyName, startProxy } from './proxy.js'
 
 const apiKey = 'the-key-of-the-backend'
-const shared = { auth: 'jwt', jwtSecret, apiKey, suspectTimeout: 30 } as const
+const shared = { auth: 'jwt', jwtSecret, apiKey } as const
 
 export const faults = {
   'is full': { maxStreamingConnections: 2 },
@@ -32,9 +32,10 @@ export const serveBesideUnfitNode = async (t: Test, { proxy, fault, users, round
   const nodes = await startNodes(t, 2, shared)
   const listen = `${host}:${await freePort()}`
   const urls = [...nodes.map(({ url }) => url), `http://${listen}`]
-  // The nodes share this process with their clients, so on a busy machine they answer health checks late.
-  const bePatient = (text: string): string => text.replace('    mode http\n', '$&    timeout check 30s\n')
-  const servers = proxy ? [await startProxy(Site.bare(t), proxy, urls, bePatient)] : urls
+  // No node fails here, so a health check must not time out while this process serves the clients.
+  const waitForChecks = (text: string): string =>
+    text.replace('    mode http\n', `$&    timeout check ${waitLimitMs}ms\n`)
+  const servers = proxy ? [await startProxy(Site.bare(t), proxy, urls, waitForChecks)] : urls
   const tokenOf = (sub: string): Promise<string> => mint({ sub, subscribe: ['news'], publish: ['news'] })
   const failures: unknown[] = []
   const open = (options: Partial<Parameters<typeof connect>[0]>) => {

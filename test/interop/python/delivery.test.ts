@@ -1,5 +1,6 @@
 import tap, { type Test, test } from 'tap'
 import { compare } from '../../support/compare.js'
+import { suspectFlags } from '../../support/limits.js'
 import { until } from '../../support/until.js'
 import type { PythonScript } from '../tryton/python-script.js'
 import { clients, startScript, startSite } from './python.js'
@@ -11,7 +12,7 @@ const failuresAt = ({ stderr }: PythonScript, url: string): number =>
   stderr.split('\n').filter((line) => line.includes(`${url} failed: no response in time`)).length
 
 const checkDelivery = async (t: Test, CLIENT: string): Promise<void> => {
-  const { cluster, env } = await startSite(t)
+  const { cluster, env } = await startSite(t, suspectFlags)
   const [first, second, third] = cluster.nodes
   if (!first || !second || !third) throw new Error('three nodes are needed')
   const start = (args: readonly string[], urls = cluster.urls): PythonScript =>

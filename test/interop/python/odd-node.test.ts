@@ -4,7 +4,7 @@ import { startProxy } from '../proxies/proxy.js'
 import { Site } from '../tryton/site.js'
 import { clients, pythons, runCases } from './python.js'
 
-test('one node has another secret for tokens: without a proxy, behind nginx and behind HAProxy', async (t) => {
+test('clients avoid a node with another JWT secret, both directly and behind nginx and HAProxy', async (t) => {
   const SECRET = 'the secret that signs the tokens of this test'
   const cluster = await TestProcesses.launch(3, ['--auth', 'jwt'], [], { CARILLON_JWT_SECRET: SECRET })
   t.teardown(() => cluster.stop())

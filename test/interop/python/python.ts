@@ -6,6 +6,7 @@ import { promisify } from 'node:util'
 import type { Test } from 'tap'
 import { TestProcesses } from '../../support/node-processes.js'
 import { fromRoot } from '../../support/paths.js'
+import { scriptLimitMs } from '../../support/until.js'
 import { requireConda, requirePackage } from '../debian.js'
 import { PythonScript } from '../tryton/python-script.js'
 
@@ -51,7 +52,10 @@ export const clients = ['blocking', 'asyncio'] as const
 /** Runs a file of `unittest` cases, and reports each case. */
 export const runCases = async (t: Test, python: string, name: string, env: NodeJS.ProcessEnv): Promise<void> => {
   const args = ['-B', '-Wignore', fromRoot('test/interop/python', name), '--verbose']
-  const { stderr } = await run(python, args, { env: { ...process.env, ...env, PYTHONPATH: source }, timeout: 150_000 })
+  const { stderr } = await run(python, args, {
+    env: { ...process.env, ...env, PYTHONPATH: source },
+    timeout: scriptLimitMs,
+  })
   for (const [, title = '', result] of stderr.matchAll(/^test_(\w+) .* \.\.\. (.*)$/gm))
     t.equal(result, 'ok', title.replaceAll('_', ' '))
   t.match(stderr, /^Ran [1-9]\d* tests/m)

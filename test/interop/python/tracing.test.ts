@@ -4,9 +4,8 @@ import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from '@
 import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import '../../../src/client/opentelemetry.js'
-import { createNode } from '../../../src/index.js'
 import { fromRoot } from '../../support/paths.js'
-import { startNodes } from '../../support/test-nodes.js'
+import { embed, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requireConda } from '../debian.js'
 import { clients, run, source } from './python.js'
@@ -62,8 +61,7 @@ test('a handler runs in a consumer span that is linked to the producer span', as
 })
 
 test('an embedded node propagates only sampled spans', async (t) => {
-  const node = await createNode({ logLevel: 'silent' })
-  t.teardown(() => node.close())
+  const node = await embed(t)
   await inRequest(() => node.subscribe('orders', () => node.publish('replies', {})).ready)
   await node.publish('orders', {})
   await inRequest(() => node.publish('orders', {}, { traceparent: unsampled }))

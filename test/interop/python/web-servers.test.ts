@@ -9,6 +9,7 @@ import { createServer } from 'node:tls'
 import { type Test, test } from 'tap'
 import { Authority } from '../../support/certificates.js'
 import { fromRoot } from '../../support/paths.js'
+import { expectStatus } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { source, startSite } from './python.js'
@@ -75,9 +76,9 @@ for (const [name, args] of Object.entries(commands))
     const publishMany = async (publisher: number): Promise<string[]> => {
       const ids: string[] = []
       for (let i = 0; i < 60; i++) {
-        // Two of the three nodes die, so most subscriptions have to move.
+        // Two of the three nodes crash, so most subscriptions have to move.
         if (publisher === 0 && i > 0 && i % 20 === 0) await cluster.nodes[i / 20]?.kill()
-        ids.push(await (await fetch(`${findUrl()}/${publisher}-${i}`)).text())
+        ids.push(await (await expectStatus(fetch(`${findUrl()}/${publisher}-${i}`))).text())
       }
       return ids
     }

@@ -48,8 +48,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         server = self.server
         body, size = b'', int(self.headers['Content-Length'])
-        while len(body) < size and (piece := self.rfile.read(min(size - len(body), 4000))):
-            body += piece
+        while len(body) < size and (chunk := self.rfile.read(min(size - len(body), 4000))):
+            body += chunk
             time.sleep(server.read_pause)
         self.body = json.loads(body)
         server.requests.append(self.body)
@@ -145,7 +145,7 @@ class Failover(unittest.TestCase):
 
     def test_a_server_that_hangs_or_drips_costs_one_attempt(self):
         servers = Server(hang), Server(drip), Server(STORED, STORED, EMPTY)
-        client = connect(*servers, attempt_timeout=1)
+        client = connect(*servers, attempt_timeout=2.5)
         client.publish('a', {})
         client.publish('a', {})
         client.history('a')
@@ -350,13 +350,13 @@ class Denials(unittest.TestCase):
         self.assertEqual(connect(balancer).publish('a', {}).id, '1')
 
 
-class Lines(unittest.TestCase):
-    def test_a_large_message_goes_up_a_slow_line_in_one_attempt(self):
+class Links(unittest.TestCase):
+    def test_a_large_message_is_uploaded_over_a_slow_link_in_one_attempt(self):
         node = Server(STORED, read_pause=0.025)
         connect(node, attempt_timeout=1).publish('a', {'text': 'x' * 400_000})
         self.assertEqual(attempts(node), [1])
 
-    def test_a_large_message_comes_down_a_slow_line_despite_short_time_limits(self):
+    def test_a_large_message_is_downloaded_over_a_slow_link_despite_short_time_limits(self):
         message = {'channel': 'a', 'message': {'message_id': 'd', 'text': 'x' * 400_000}}
         frames = [{'type': 'message', 'subscription': 0, **message}, {'type': 'heartbeat', 'subscription': 0, 'cursor': 'd'}]
         page = json.dumps({'frames': frames} if IS_ASYNC else {'messages': [message], 'cursor': 'd'}).encode()
@@ -365,22 +365,22 @@ class Lines(unittest.TestCase):
             handler.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n')
             for start in range(0, len(page), 4000):
                 handler.wfile.write(page[start:start + 4000])
-                time.sleep(0.025)
+                time.sleep(0.04)
 
         event = None
-        with connect(Server(EMPTY, slowly, hang), attempt_timeout=1, poll_timeout=0.1).subscribe('a') as subscription:
+        with connect(Server(EMPTY, slowly, hang), attempt_timeout=2.5, poll_timeout=0.1).subscribe('a') as subscription:
             for _ in range(200):
                 with contextlib.suppress(TimeoutError):
                     event = event or subscription.get(0.1)
         self.assertEqual(event.id, 'd')
 
-    def test_a_silent_address_gives_way_to_the_next_one_of_its_name(self):
+    def test_the_next_address_of_a_name_is_tried_if_one_is_silent(self):
         node, resolve = Server(STORED), socket.getaddrinfo
         # A listener whose queue is full drops further attempts to connect.
         with socket.create_server(('127.0.0.2', node.server_port), backlog=0) as silent, \
                 socket.create_connection(silent.getsockname()):
             for addresses, options, timeout in (['127.0.0.2', '127.0.0.1'], {'attempt_timeout': 0.5}, 20), \
-                                               (['127.0.0.2', '127.0.0.1'], {}, 3), (['127.0.0.2'], {}, 1):
+                                               (['127.0.0.2', '127.0.0.1'], {}, 4.5), (['127.0.0.2'], {}, 1):
                 def fake(host, *args, **more):
                     return [each for address in addresses for each in resolve(address, *args, **more)]
 

@@ -430,10 +430,10 @@ class Tokens(unittest.TestCase):
 class Asyncio(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self):
         asyncio.get_running_loop().set_debug(False)
-        self.rights = ['*']
+        self.permissions = ['*']
 
         async def token():
-            return sign(self.rights, expires_in=3)
+            return sign(self.permissions, expires_in=3)
 
         self.bus = AsyncClient(SERVERS, token=token)
         self.addAsyncCleanup(self.bus.close)
@@ -466,9 +466,9 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
         history = await self.bus.history([f'kept.{n}' for n in range(20)])
         self.assertEqual([each.message['n'] for each in history.messages], [*range(20)])
 
-    async def test_a_subscription_that_loses_its_right_ends_alone(self):
+    async def test_a_subscription_that_loses_its_permission_ends_alone(self):
         kept, revoked = await self.bus.subscribe('kept'), await self.bus.subscribe('revoked')
-        self.rights = ['kept']
+        self.permissions = ['kept']
         with self.assertRaisesRegex(carillon.RefusedError, 'revoked'):
             await revoked.get()
         await self.bus.publish('kept', {'n': 1})
@@ -545,10 +545,10 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             await self.bus.close()
 
     async def test_a_subscription_that_failed_to_open_can_be_opened_again(self):
-        subscription, self.rights = self.bus.subscribe('second try'), []
+        subscription, self.permissions = self.bus.subscribe('second try'), []
         with self.assertRaises(carillon.RefusedError):
             await subscription
-        self.rights = ['*']
+        self.permissions = ['*']
         await subscription
         await self.bus.publish('second try', {'n': 1})
         self.assertEqual((await subscription.get(30)).message['n'], 1)

@@ -6,7 +6,7 @@ import { type Test, test } from 'tap'
 import { compare } from '../../support/compare.js'
 import { type Answered, type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 import { fromRoot } from '../../support/paths.js'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { classPath } from './site.js'
 
@@ -23,7 +23,7 @@ interface Settings {
 class Python {
   readonly process: ChildProcess
   stderr = ''
-  readonly #answers: AsyncIterator<string>
+  readonly #responses: AsyncIterator<string>
 
   constructor(settings: Settings) {
     const env = {
@@ -37,12 +37,12 @@ class Python {
       this.stderr += text
     })
     if (!this.process.stdout) throw new Error('no pipe')
-    this.#answers = createInterface({ input: this.process.stdout })[Symbol.asyncIterator]()
+    this.#responses = createInterface({ input: this.process.stdout })[Symbol.asyncIterator]()
   }
 
   async do(what: string, order: object = {}): Promise<unknown> {
     this.process.stdin?.write(`${JSON.stringify({ do: what, ...order })}\n`)
-    const { value, done } = await this.#answers.next()
+    const { value, done } = await this.#responses.next()
     if (done) throw new Error(this.stderr)
     return JSON.parse(value)
   }
@@ -52,6 +52,11 @@ class Python {
     more: object = {},
   ): Promise<string[]> {
     return (await this.do('publish', { messages, ...more })) as string[]
+  }
+
+  /** Waits until no message is pending. Returns false if that takes too long. */
+  flush(): Promise<unknown> {
+    return this.do('flush', { seconds: waitLimitMs / 1000 })
   }
 
   /** Ends the process normally: it delivers its pending messages first, within a limit. */
@@ -96,7 +101,7 @@ test('committed notifications are published in order with their keys', async (t)
   const python = launch(t, [`${server.url}/`])
   const ids: string[] = []
   for (let i = 0; i < 5; i++) ids.push(...(await python.publish(notices(i * 10, i * 10 + 10))))
-  t.equal(await python.do('flush', { seconds: 10 }), true)
+  t.equal(await python.flush(), true)
   const items = server.asked.flatMap(itemsOf)
   t.strictSame(
     items.map(({ message }) => message.message_id),
@@ -112,20 +117,20 @@ test('notifications of a rollback are not published', async (t) => {
   await python.publish(notices(0, 2), { rollback: true, again: true })
   const [id] = await python.publish(notices(2, 3))
   await python.publish([], { again: true })
-  await python.do('flush', { seconds: 10 })
+  await python.flush()
   t.strictSame(
     server.asked.flatMap(itemsOf).map(({ message }) => message.message_id),
     [id],
   )
 })
 
-test('databases are kept apart, and large messages are fine', async (t) => {
+test('each database is a tenant, and large messages are published', async (t) => {
   const server = await serve(t)
   const python = launch(t, [server.url])
   const title = 'x'.repeat(20_000)
   await python.publish([['a', { title }]], { database: 'one' })
   await python.publish([['a', { title }]], { database: 'two/é' })
-  await python.do('flush', { seconds: 10 })
+  await python.flush()
   t.strictSame(
     server.asked.map(({ path }) => path),
     ['/one/bus/publish', '/two%2F%C3%A9/bus/publish'],
@@ -133,26 +138,26 @@ test('databases are kept apart, and large messages are fine', async (t) => {
   t.equal(itemsOf(server.asked[0] as Asked)[0]?.message['title'], title)
 })
 
-test('a server that does not take it is left for the next, with the same keys', async (t) => {
-  const deaf = await serve(t, (_, count) => (count % 2 ? 'cut' : { status: 503 }))
+test('a failed publish is retried at the next server, with the same keys', async (t) => {
+  const failing = await serve(t, (_, count) => (count % 2 ? 'cut' : { status: 503 }))
   const gone = await serve(t)
   const { url } = gone
   await gone.close()
   const server = await serve(t, (asked, count) => (count === 1 ? { status: 503 } : stored(asked)))
-  const python = launch(t, [url, deaf.url, server.url])
+  const python = launch(t, [url, failing.url, server.url])
   const ids = await python.publish(notices(0, 3))
-  t.equal(await python.do('flush', { seconds: 10 }), true)
-  const tries = [...deaf.asked, ...server.asked].map(itemsOf)
+  t.equal(await python.flush(), true)
+  const tries = [...failing.asked, ...server.asked].map(itemsOf)
   compare(t, tries.length, '>=', 3, 'both servers were tried, and one of them again')
   for (const each of tries)
     t.strictSame(
       each.map(({ message }) => message.message_id),
       ids,
     )
-  const { length } = deaf.asked
+  const { length } = failing.asked
   await python.publish(notices(3, 4))
-  await python.do('flush', { seconds: 10 })
-  t.equal(deaf.asked.length, length, 'the one that took it is asked first')
+  await python.flush()
+  t.equal(failing.asked.length, length, 'the one that took it is asked first')
 })
 
 test('a transaction never waits for the bus', async (t) => {
@@ -172,7 +177,7 @@ test('a message that all servers refuse delays no other', async (t) => {
     ['a', { n: 3 }],
   ])
   await python.publish([['a', { n: 4 }]])
-  t.equal(await python.do('flush', { seconds: 10 }), true)
+  t.equal(await python.flush(), true)
   const taken = server.asked.filter(({ body }) => !body.includes('"bad"')).flatMap(itemsOf)
   t.strictSame(
     taken.map(({ message }) => message['n']),
@@ -188,7 +193,7 @@ test('a message that can’t be delivered is dropped after a time limit', async 
   await python.publish(notices(0, 1), { database: 'lost' })
   await python.publish([['a', { title: 'x'.repeat(20_000) }]])
   await python.publish([['a', { n: 1 }]])
-  t.equal(await python.do('flush', { seconds: 10 }), true)
+  t.equal(await python.flush(), true)
   t.match(server.asked.at(-1)?.body, /"n":1/)
   await python.end()
   t.match(python.stderr, /1 messages are lost.*401/)
@@ -203,7 +208,7 @@ test('a refused token is read again until the nodes accept it', async (t) => {
   await python.publish(notices(0, 2))
   await until('it has tried again', () => server.asked.length > 2)
   writeFileSync(file, 'new\n')
-  t.equal(await python.do('flush', { seconds: 10 }), true)
+  t.equal(await python.flush(), true)
   t.equal(server.asked.at(-1)?.headers.authorization, 'Bearer new')
   await python.end()
   t.notMatch(python.stderr, /are lost/)
@@ -221,7 +226,7 @@ test('a fork publishes for itself', async (t) => {
   const server = await serve(t)
   const python = launch(t, [server.url])
   t.equal(await python.do('fork', { messages: notices(0, 1), child: { messages: notices(1, 3) } }), 0)
-  t.equal(await python.do('flush', { seconds: 10 }), true)
+  t.equal(await python.flush(), true)
   const titles = server.asked.flatMap(itemsOf).map(({ message }) => message['title'])
   t.strictSame(titles.sort(), ['é 0', 'é 1', 'é 2'], 'each once')
 })

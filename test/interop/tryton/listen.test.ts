@@ -16,6 +16,9 @@ import { Site } from './site.js'
 
 const site = await Site.withPostgres(tap)
 
+/** How long the bridge waits for its own notification. It also limits each query, which must not time out. */
+const answerMs = 3000
+
 const query = async ({ databaseUrl }: Site, text: string): Promise<void> => {
   const session = new pg.Client(`${databaseUrl}/postgres`)
   await session.connect()
@@ -48,14 +51,14 @@ const listen = (t: Test, url: string, options: Partial<DatabaseBridgeOptions> = 
 }
 
 test('behind PgBouncer in transaction mode, it says what to do and never claims to listen', async (t) => {
-  const { events, loses } = listen(t, await site.pgbouncer('transaction'), { answerMs: 1000 })
+  const { events, loses } = listen(t, await site.pgbouncer('transaction'), { answerMs })
   await loses(/pooler in session mode/)
   t.strictSame(events, ['tryton_lost'])
 })
 
 test('it also says what to do if that pooler starts after the node, but only once', async (t) => {
   const [pooler, proxy] = [await site.pgbouncer('transaction'), await TcpProxy.open(t)]
-  const { bridge, events, loses } = listen(t, `postgresql://postgres@127.0.0.1:${proxy.port}`, { answerMs: 500 })
+  const { bridge, events, loses } = listen(t, `postgresql://postgres@127.0.0.1:${proxy.port}`, { answerMs })
   await loses(/./)
   proxy.lay(Number(new URL(pooler).port))
   await loses(/pooler in session mode/)

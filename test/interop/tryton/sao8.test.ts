@@ -20,7 +20,7 @@ const publisher = (t: Test, cluster: TestProcesses, channel: string): ((message:
 
 const notification = (title: string): object => ({ type: 'notification', title, body: 'to version 8', priority: 1 })
 
-test('the web client of Tryton 8, with its cookie', async (t) => {
+test('the web client of Tryton 8 authenticates with its cookie, and receives each notification once', async (t) => {
   const trytond = await FakeTrytond.start(t, 8, pages8)
   const site = Site.bare(t)
   const cluster = await TestProcesses.launch(3, [

@@ -6,7 +6,7 @@ import { until } from '../../support/until.js'
 import { login } from './login.js'
 import { database, Site } from './site.js'
 
-test('a real trytond proves sessions, while it can', async (t) => {
+test('a real trytond validates sessions, and gives no verdict without its database', async (t) => {
   const site = await Site.found(t)
   const { url, service } = await site.trytond('trytond', {})
   const trytond = new Trytond(url)

@@ -1,6 +1,6 @@
 import { type Test, test } from 'tap'
 import { TestProcesses } from '../../support/node-processes.js'
-import { hangUp } from '../../support/request.js'
+import { expectStatus, hangUp } from '../../support/request.js'
 import { until } from '../../support/until.js'
 import { authorization, login, logout } from './login.js'
 import { PythonScript } from './python-script.js'
@@ -57,66 +57,72 @@ const shownOf = async (client: PythonScript, titles: readonly string[]): Promise
   return shown()
 }
 
-test('a site with Carillon beside its trytond', async (t) => {
+test('Carillon delivers the notifications of a real trytond', async (t) => {
   const { site, cluster, trytond } = await server(t)
   const nginx = await site.nginx(cluster.urls, trytond.url)
 
-  await t.test('all that is committed comes, once, in order, to both clients, while a node is killed', async (t) => {
-    const gtk = await desktop(t, site, nginx)
-    const web = await WebClient.open(nginx)
-    t.teardown(() => web.close())
-    await web.login()
-    await until('both wait', async () => (await subscribers(cluster)) === 2)
-    const notifier = new PythonScript('notifier.py', [trytond.file, database])
-    t.teardown(() => notifier.kill())
-    const total = 100
-    const expected = [...series('notification', total), 'the last', 'of one transaction']
-    for (const [n, title] of expected.slice(0, total).entries()) {
-      notifier.tell({ titles: [title], body: 'from trytond', user: admin })
-      if (n % 5 === 0) notifier.tell({ titles: [`rolled back ${n}`], user: admin, rollback: true })
-      if (n !== total / 2) continue
-      await gtk.says(n / 2)
-      await cluster.nodes[0]?.kill()
-    }
-    await gtk.says(total)
-    await web.shows(`notification ${total - 1}`)
-    notifier.tell({ titles: ['the last', 'of one transaction'], body: 'and that is all', user: admin })
-    await gtk.says(total + 2)
-    await web.shows('of one transaction')
-    t.strictSame(titlesOf(gtk.lines), expected, 'the desktop client')
-    t.strictSame(titlesOf(await web.shown()), expected, 'the web client')
-    t.equal(await notifier.end(), 0)
-    t.comment(`a picture of the web client: ${await web.photograph('tryton-web-client')}`)
-    t.notMatch(gtk.stderr, /Traceback/)
-    cluster.nodes[0]?.start()
-    await cluster.joined()
-  })
+  await t.test(
+    'both clients receive each committed notification once and in order, while a node is killed',
+    async (t) => {
+      const gtk = await desktop(t, site, nginx)
+      const web = await WebClient.open(nginx)
+      t.teardown(() => web.close())
+      await web.login()
+      await until('both wait', async () => (await subscribers(cluster)) === 2)
+      const notifier = new PythonScript('notifier.py', [trytond.file, database])
+      t.teardown(() => notifier.kill())
+      const total = 100
+      const expected = [...series('notification', total), 'the last', 'of one transaction']
+      for (const [n, title] of expected.slice(0, total).entries()) {
+        notifier.tell({ titles: [title], body: 'from trytond', user: admin })
+        if (n % 5 === 0) notifier.tell({ titles: [`rolled back ${n}`], user: admin, rollback: true })
+        if (n !== total / 2) continue
+        await gtk.says(n / 2)
+        await cluster.nodes[0]?.kill()
+      }
+      await gtk.says(total)
+      await web.shows(`notification ${total - 1}`)
+      notifier.tell({ titles: ['the last', 'of one transaction'], body: 'and that is all', user: admin })
+      await gtk.says(total + 2)
+      await web.shows('of one transaction')
+      t.strictSame(titlesOf(gtk.lines), expected, 'the desktop client')
+      t.strictSame(titlesOf(await web.shown()), expected, 'the web client')
+      t.equal(await notifier.end(), 0)
+      t.comment(`a picture of the web client: ${await web.photograph('tryton-web-client')}`)
+      t.notMatch(gtk.stderr, /Traceback/)
+      cluster.nodes[0]?.start()
+      await cluster.joined()
+    },
+  )
 
-  await t.test('the bus class of trytond: after the commit, whatever the size, never after a rollback', async (t) => {
-    const bus = {
-      class: 'carillon_bus.CarillonBus',
-      carillon_servers: cluster.urls.join(','),
-      carillon_token_file: site.write('class-token', token),
-      allow_subscribe: true,
-    }
-    const other = await site.trytond('trytond-class', bus)
-    const gtk = await desktop(t, site, nginx)
-    const unrouted = await desktop(t, site, other.url)
-    await until('both wait', async () => (await subscribers(cluster)) >= 2)
-    const notifier = new PythonScript('notifier.py', [other.file, database], { PYTHONPATH: classPath })
-    t.teardown(() => notifier.kill())
-    const body = 'x'.repeat(20_000)
-    const titles = series('large', 20)
-    notifier.tell({ titles: titles.slice(0, 3), body, user: admin })
-    notifier.tell({ titles: ['rolled back'], body, user: admin, rollback: true })
-    notifier.tell({ titles: titles.slice(3), body, user: admin })
-    t.equal(await notifier.end(), 0)
-    t.strictSame(await shownOf(gtk, titles), titles, 'routed to the nodes')
-    t.strictSame(await shownOf(unrouted, titles), titles, 'by way of trytond')
-    t.notOk(titlesOf([...gtk.lines, ...unrouted.lines]).includes('rolled back'))
-  })
+  await t.test(
+    'the bus class publishes notifications of any size after a commit, and none after a rollback',
+    async (t) => {
+      const bus = {
+        class: 'carillon_bus.CarillonBus',
+        carillon_servers: cluster.urls.join(','),
+        carillon_token_file: site.write('class-token', token),
+        allow_subscribe: true,
+      }
+      const other = await site.trytond('trytond-class', bus)
+      const gtk = await desktop(t, site, nginx)
+      const unrouted = await desktop(t, site, other.url)
+      await until('both wait', async () => (await subscribers(cluster)) >= 2)
+      const notifier = new PythonScript('notifier.py', [other.file, database], { PYTHONPATH: classPath })
+      t.teardown(() => notifier.kill())
+      const body = 'x'.repeat(20_000)
+      const titles = series('large', 20)
+      notifier.tell({ titles: titles.slice(0, 3), body, user: admin })
+      notifier.tell({ titles: ['rolled back'], body, user: admin, rollback: true })
+      notifier.tell({ titles: titles.slice(3), body, user: admin })
+      t.equal(await notifier.end(), 0)
+      t.strictSame(await shownOf(gtk, titles), titles, 'routed to the nodes')
+      t.strictSame(await shownOf(unrouted, titles), titles, 'by way of trytond')
+      t.notOk(titlesOf([...gtk.lines, ...unrouted.lines]).includes('rolled back'))
+    },
+  )
 
-  await t.test('HAProxy does what nginx does', async (t) => {
+  await t.test('HAProxy routes and fails over like nginx', async (t) => {
     const url = await site.haproxy(cluster.urls, trytond.url)
     const gtk = await desktop(t, site, url)
     await until('it waits', async () => (await subscribers(cluster)) >= 1)
@@ -128,7 +134,7 @@ test('a site with Carillon beside its trytond', async (t) => {
     await cluster.nodes[1]?.kill()
     for (const title of titles.slice(10)) notifier.tell({ titles: [title], user: admin })
     t.strictSame(await shownOf(gtk, titles), titles)
-    t.match(await (await fetch(`${url}/`)).text(), /<title>Tryton/, 'the rest is trytond’s')
+    t.match(await (await expectStatus(fetch(`${url}/`))).text(), /<title>Tryton/, 'the rest is trytond’s')
     cluster.nodes[1]?.start()
     await cluster.joined()
   })
@@ -144,7 +150,7 @@ test('a site with Carillon beside its trytond', async (t) => {
     t.strictSame(await shownOf(gtk, titles), titles)
   })
 
-  await t.test('strangers are turned away at any of the nodes, and so is who has logged out', async (t) => {
+  await t.test('every node refuses an invalid session, and one that has logged out', async (t) => {
     const session = await login(nginx)
     const ask = (header: string): Promise<Response> => {
       const headers = { 'Content-Type': 'application/json', Authorization: header }

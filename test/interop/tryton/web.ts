@@ -1,7 +1,7 @@
 import { mkdirSync } from 'node:fs'
 import type { Browser, Page } from 'playwright-core'
 import { fromRoot } from '../../support/paths.js'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { openBrowser } from '../browser/view.js'
 import { database, password } from './site.js'
 
@@ -51,6 +51,7 @@ export class WebClient {
   static async open(url: string): Promise<WebClient> {
     const browser = await openBrowser()
     const page = await browser.newPage({ viewport: { width: 1200, height: 700 } })
+    page.setDefaultTimeout(waitLimitMs)
     await page.addInitScript(showNotifications)
     await page.goto(`${url}/#${database}`)
     return new WebClient(browser, page)

@@ -1,3 +1,4 @@
+// A minimal subscriber for each transport, without the client library.
 import type { NodeRuntime } from '../../../../src/node/node.js'
 import { portOf } from '../../../support/node-client.js'
 import { EventReader, Inbox, SocketReader } from '../../../support/stream-clients.js'
@@ -62,8 +63,8 @@ const itemOf = ({ channel, message, late = false }: DeliveredMessage): Item => (
 const ask = async (node: NodeRuntime, action: string, body: object, signal: AbortSignal): Promise<unknown> => {
   const headers = { 'Content-Type': 'application/json' }
   const url = `${node.url}/main/bus${action}`
-  const answer = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body), signal })
-  return answer.json()
+  const response = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body), signal })
+  return response.json()
 }
 
 const poll: Transport = {
@@ -80,8 +81,7 @@ const poll: Transport = {
           return items.put(
             page.error.code === 'draining' ? { type: 'end' } : { type: 'refused', code: page.error.code },
           )
-        if (first && !page.error)
-          items.put({ type: 'at', cursor: page.messages.length > 0 || page.gap ? from : page.cursor })
+        if (first) items.put({ type: 'at', cursor: page.messages.length > 0 || page.gap ? from : page.cursor })
         if (page.gap) items.put({ type: 'gap', reason: page.reason, oldest: page.oldest })
         for (const shown of page.messages) items.put(itemOf(shown))
         cursor = page.cursor
@@ -93,16 +93,16 @@ const poll: Transport = {
 }
 
 const events: Transport = {
-  name: 'server-sent events',
+  name: 'SSE',
   read: ({ node, channels, from }) => {
     const items = new Inbox<Item>()
     const query = [...channels.map((channel) => `channel=${encodeURIComponent(channel)}`), `from=${from}`].join('&')
     const reader = new EventReader(portOf(node), `/main/bus/events?${query}`)
     reader.events.each(({ type, data }) => {
-      const told = JSON.parse(data)
-      if (type === 'position') items.put({ type: 'at', cursor: told.cursor })
-      else if (type === 'message') items.put(itemOf(told))
-      else if (type === 'gap') items.put({ type: 'gap', reason: told.reason, oldest: told.oldest })
+      const fields = JSON.parse(data)
+      if (type === 'position') items.put({ type: 'at', cursor: fields.cursor })
+      else if (type === 'message') items.put(itemOf(fields))
+      else if (type === 'gap') items.put({ type: 'gap', reason: fields.reason, oldest: fields.oldest })
     })
     reader.head.then((head) => {
       if (!head.startsWith('HTTP/1.1 200'))
@@ -118,12 +118,12 @@ const socket: Transport = {
   read: ({ node, channels, from }) => {
     const items = new Inbox<Item>()
     const reader = new SocketReader(portOf(node), '/main/bus/socket')
-    reader.frames.each(({ type, ...told }) => {
-      if (type === 'subscribed') items.put({ type: 'at', cursor: String(told['cursor']) })
-      else if (type === 'message') items.put(itemOf(told as unknown as DeliveredMessage))
-      else if (type === 'gap') items.put({ type: 'gap', reason: told['reason'], oldest: told['oldest'] })
-      else if (type === 'error' && told['subscription'] === 1)
-        items.put({ type: 'refused', code: (told['error'] as { code: string }).code })
+    reader.frames.each(({ type, ...fields }) => {
+      if (type === 'subscribed') items.put({ type: 'at', cursor: String(fields['cursor']) })
+      else if (type === 'message') items.put(itemOf(fields as unknown as DeliveredMessage))
+      else if (type === 'gap') items.put({ type: 'gap', reason: fields['reason'], oldest: fields['oldest'] })
+      else if (type === 'error' && fields['subscription'] === 1)
+        items.put({ type: 'refused', code: (fields['error'] as { code: string }).code })
     })
     reader.send({ type: 'subscribe', subscription: 1, channels, from }).catch(() => {})
     reader.closed.then(() => items.put({ type: 'end' }))

@@ -1,11 +1,12 @@
+// Translates between `World` and the inputs and effects of simulated nodes.
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
 import { message, textsOf } from '../../../support/single-node.js'
 import type { Page, Published, PublishRequest, Refused } from './world.js'
 
 /** A request in the form that the core takes. */
-export const toNewMessages = (tenant: string, wishes: readonly PublishRequest[]): NewMessage[] =>
-  wishes.map(({ channel, text, key }) => {
+export const toNewMessages = (tenant: string, requests: readonly PublishRequest[]): NewMessage[] =>
+  requests.map(({ channel, text, key }) => {
     const keyed = key === undefined ? {} : { key, digest: JSON.stringify([channel, text]) }
     return message(channel, text, { tenant, ...keyed })
   })
@@ -30,4 +31,4 @@ export const publishedOf = ({ outcomes }: Outcomes, publisher: object): Publishe
   return outcome
 }
 
-export const refused = (code: string | undefined): Refused => ({ code: code ?? 'no answer' })
+export const refused = (code: string | undefined): Refused => ({ code: code ?? 'no response' })

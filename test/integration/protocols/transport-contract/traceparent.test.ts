@@ -1,8 +1,10 @@
+// How each transport accepts and delivers a W3C trace context.
 import { test } from 'tap'
-import { connect, type Message } from '../../../../src/client/index.js'
 import type { NodeRuntime } from '../../../../src/node/node.js'
+import { expectStatus } from '../../../support/request.js'
 import { EventReader, SocketReader } from '../../../support/stream-clients.js'
 import { agreed, poll, secret, startNode, startNodes } from '../../../support/test-nodes.js'
+import { wideWindow } from './contract.js'
 
 const trace = (n: number): string => `00-4bf92f3577b34da6a3ce929d0e0e473${n}-00f067aa0ba902b7-01`
 
@@ -12,12 +14,12 @@ const post = async (node: NodeRuntime, path: string, body: object, headers: { [n
     headers: { 'Content-Type': 'application/json', ...headers },
     body: JSON.stringify(body),
   }
-  const response = await fetch(`${node.url}/main/bus${path}`, given)
-  return { status: response.status, text: await response.text() }
+  const response = await expectStatus(fetch(`${node.url}/main/bus${path}`, given))
+  return await response.text()
 }
 
 test('a trace context arrives with its message on every node and transport', async (t) => {
-  const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
+  const [one, two] = (await startNodes(t, 2, { limits: { http: wideWindow } })) as [NodeRuntime, NodeRuntime]
   const port = Number(new URL(two.url).port)
   const events = new EventReader(port, '/main/bus/events?channel=a')
   const socket = new SocketReader(port, '/main/bus/socket?channel=a')
@@ -28,15 +30,12 @@ test('a trace context arrives with its message on every node and transport', asy
   await Promise.all([events.events.first(1), socket.frames.first(1)])
   const message = (n: number) => ({ channel: 'a', message: { n } })
   const header = { traceparent: trace(1) }
-  const sent = [
-    await post(one, '/publish', message(1), header),
-    await post(one, '/publish', { messages: [message(2), { ...message(3), traceparent: trace(3) }] }, header),
-    await post(one, '/publish', { ...message(4), traceparent: trace(4) }, header),
-    await post(one, '/publish', { ...message(5), traceparent: 'nonsense' }),
-    await post(one, '/publish', { ...message(6), traceparent: 6 }, { traceparent: trace(6).toUpperCase() }),
-    await post(one, '/publish', { ...message(7), traceparent: 'nonsense' }, header),
-  ]
-  for (const { status } of sent) t.equal(status, 200)
+  await post(one, '/publish', message(1), header)
+  await post(one, '/publish', { messages: [message(2), { ...message(3), traceparent: trace(3) }] }, header)
+  await post(one, '/publish', { ...message(4), traceparent: trace(4) }, header)
+  await post(one, '/publish', { ...message(5), traceparent: 'nonsense' })
+  await post(one, '/publish', { ...message(6), traceparent: 6 }, { traceparent: trace(6).toUpperCase() })
+  await post(one, '/publish', { ...message(7), traceparent: 'nonsense' }, header)
   await publishing.send({ type: 'publish', id: 1, ...message(8), traceparent: trace(8) })
   await publishing.frames.first(1)
   await post(one, '/notify', { title: 'x', user: 'a' }, header)
@@ -69,39 +68,10 @@ test('a trace context arrives with its message on every node and transport', asy
   const [notified] = (await poll(two, { channels: ['user:a'], cursor: 'earliest' })).messages
   t.match(notified, { traceparent: trace(1), message: { title: 'x' } })
   const tryton = await post(two, '', { channels: ['a'], last_message: null })
-  t.match(tryton.text, /^\{"channel":"a","message":\{"message_id":"[^"]+","n":1\}\}$/, "Tryton's route is as it was")
+  t.match(tryton, /^\{"channel":"a","message":\{"message_id":"[^"]+","n":1\}\}$/, 'Tryton gets no trace context')
 
   const three = await startNode(t, { name: 'node-3', secret, join: [one.address] })
   await agreed([one, two, three])
   const copied = (await poll(three, { channels: ['a'], cursor: 'earliest' })).messages
-  t.strictSame(copied, messages, 'a node that joins is given them, too')
-})
-
-test('the client library sends and returns trace contexts', async (t) => {
-  const [node] = (await startNodes(t, 1)) as [NodeRuntime]
-  const publisher = connect({ servers: [node.url] })
-  t.teardown(() => publisher.close())
-  await Promise.all([
-    publisher.publish('a', { n: 1 }, { traceparent: trace(1) }),
-    publisher.publish('a', { n: 2 }),
-    publisher.publish('a', { n: 3 }, { traceparent: '"nonsense"' }),
-  ])
-  for (const transport of ['poll', 'sse', 'ws'] as const) {
-    const bus = connect({ servers: [node.url], transport })
-    const seen: Message[] = []
-    for await (const event of bus.subscribe('a', { from: 'earliest' })) {
-      if (event.type === 'message') seen.push(event)
-      if (seen.length === 3) break
-    }
-    await bus.close()
-    t.strictSame(
-      seen.map((event) => [event.message.n, event.traceparent]),
-      [
-        [1, trace(1)],
-        [2, undefined],
-        [3, undefined],
-      ],
-      transport,
-    )
-  }
+  t.strictSame(copied, messages, 'a node that joins receives the trace contexts too')
 })

@@ -1,14 +1,15 @@
+// Runs the contract of the log on a mesh of three nodes.
 import { test } from 'tap'
-import type { NodeRuntime } from '../../../../src/node/node.js'
-import { agreed, secret, startNode, startNodes } from '../../../support/test-nodes.js'
-import { ofAStream, pollAt, publishTo } from '../../../unit/backend/conformance/live.js'
-import { conforms } from '../../../unit/backend/conformance/suite.js'
-import { retentionCount } from '../../../unit/backend/conformance/world.js'
+import type { NodeRuntime } from '../../../src/node/node.js'
+import { agreed, secret, startNode, startNodes } from '../../support/test-nodes.js'
+import { checkLog } from '../../unit/backend/log-contract/contract.js'
+import { ofAStream, pollAt, publishTo } from '../../unit/backend/log-contract/live.js'
+import { retentionCount } from '../../unit/backend/log-contract/world.js'
 
 const count = 3
 
-test('a mesh, live', async (t) => {
-  const options = { retentionCount, suspectTimeout: 1, limits: { core: { heartbeatMs: 100 } } }
+test('the mesh meets the contract of the log', async (t) => {
+  const options = { retentionCount, limits: { core: { heartbeatMs: 100 } } }
   const nodes = [...(await startNodes(t, count, options))]
   const nodeOf = (place: number) => nodes[place] as NodeRuntime
   const restart = async (place: number): Promise<void> => {
@@ -18,7 +19,7 @@ test('a mesh, live', async (t) => {
     nodes[place] = await startNode(t, { ...options, name, secret, join })
     await agreed(nodes)
   }
-  await conforms(t, {
+  await checkLog(t, {
     nodes: count,
     keepsHistory: false,
     publish: (place, ...wanted) => publishTo(nodeOf(place), ...wanted),

@@ -1,39 +1,27 @@
-import { jetstreamManager } from '@nats-io/jetstream'
-import { connect } from '@nats-io/transport-node'
+// Three nodes on JetStream, for the contract of the log.
 import type { Test } from 'tap'
 import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { ofAnotherMesh, pollAt, publishTo } from '../../unit/backend/conformance/live.js'
-import { retentionCount, type World } from '../../unit/backend/conformance/world.js'
-import { type NatsServer, urlsOf } from './nats.js'
+import { ofAnotherMesh, pollAt, publishTo } from '../../unit/backend/log-contract/live.js'
+import { retentionCount, type World } from '../../unit/backend/log-contract/world.js'
+import { manage, type NatsServer, urlsOf } from './nats.js'
 
 const count = 3
-
-/** The test's own connection, for the actions of an administrator. */
-export const manage = async (t: Test, servers: readonly NatsServer[]) => {
-  const connection = await connect({
-    servers: servers.map(({ port }) => `127.0.0.1:${port}`),
-    maxReconnectAttempts: -1,
-    reconnectTimeWait: 100,
-  })
-  t.teardown(() => connection.close())
-  return jetstreamManager(connection, { checkAPI: false, timeout: 2000 })
-}
 
 /** Nodes on these servers. `lose` breaks the servers and repairs them. */
 export const onJetStream = async (
   t: Test,
   servers: readonly NatsServer[],
   given: TestOptions,
-  lose: () => Promise<void>,
+  lose: World['lose'],
 ): Promise<World> => {
   const options = { jetstream: urlsOf(servers), retentionCount, limits: { core: { heartbeatMs: 100 } }, ...given }
   const start = async (place: number) => {
     const node = await startNode(t, { ...options, name: `node-${place + 1}` })
-    await until('it serves', () => node.ready)
+    await until('the node is ready', () => node.ready)
     return node
   }
   const nodes = [await start(0), await start(1), await start(2)]
@@ -51,7 +39,7 @@ export const onJetStream = async (
     lose,
     forget: async (tenant) => {
       await manager.streams.purge(formatStreamName('carillon', tenant))
-      // Fills the rings of the nodes, too.
+      // A restart empties the caches of the nodes too.
       for (const place of nodes.keys()) {
         await nodeOf(place).close()
         nodes[place] = await start(place)

@@ -1,3 +1,4 @@
+// Publishes and polls for `World`, on nodes that have ports.
 import type { NodeRuntime } from '../../../../src/node/node.js'
 import { ask, type Reply } from '../../../support/request.js'
 import { message, SingleNode } from '../../../support/single-node.js'
@@ -28,7 +29,7 @@ interface PublishBody {
   readonly outcome?: string
 }
 
-/** A client that waits longer than the node's own limit. A node that is restarted refuses connections for a moment. */
+/** A restarting node refuses connections for a moment, which counts as not ready. */
 const post = async (url: string, path: string, body: object): Promise<Reply> => {
   try {
     return await ask(url, 'POST', path, body)
@@ -41,17 +42,17 @@ const post = async (url: string, path: string, body: object): Promise<Reply> => 
 export const publishTo = async (
   { url }: NodeRuntime,
   tenant: string,
-  wishes: readonly PublishRequest[],
+  requests: readonly PublishRequest[],
   minReplicas = 1,
 ): Promise<Published> => {
-  const messages = wishes.map(({ channel, text, key }) => ({ channel, message: { text }, ...(key && { key }) }))
+  const messages = requests.map(({ channel, text, key }) => ({ channel, message: { text }, ...(key && { key }) }))
   const reply = await post(url, `/${tenant}/bus/publish`, { messages, min_replicas: minReplicas })
   const { message_ids: ids, replicas, duplicates = [], error, outcome }: PublishBody = JSON.parse(reply.text)
   if (!ids || replicas === undefined) return { code: error?.code ?? reply.text, unknown: outcome === 'unknown' }
   return { ids, replicas, duplicates: ids.map((_, i) => duplicates.includes(i)) }
 }
 
-interface ToldPage {
+interface PollBody {
   readonly messages?: readonly { readonly message: { readonly message_id: string; readonly text: unknown } }[]
   readonly cursor: string
   readonly reason?: string
@@ -68,9 +69,9 @@ export const pollAt = async (
 ): Promise<Page | Refused> => {
   const wanted = { channels, cursor, limit, timeout: 0 }
   const reply = await post(url, `/${tenant}/bus/poll`, wanted)
-  const told: ToldPage = JSON.parse(reply.text)
-  if (!told.messages) return { code: told.error?.code ?? reply.text }
-  const texts = told.messages.map(({ message }) => message.text)
-  const ids = told.messages.map(({ message }) => message.message_id)
-  return { texts, ids, cursor: told.cursor, gap: told.reason, oldest: told.oldest }
+  const body: PollBody = JSON.parse(reply.text)
+  if (!body.messages) return { code: body.error?.code ?? reply.text }
+  const texts = body.messages.map(({ message }) => message.text)
+  const ids = body.messages.map(({ message }) => message.message_id)
+  return { texts, ids, cursor: body.cursor, gap: body.reason, oldest: body.oldest }
 }

@@ -1,9 +1,10 @@
+// Runs the contract of the log on both backends, in virtual time.
 import { test } from 'tap'
 import { SimulatedNetwork } from '../../../support/simulated-network.js'
 import { SimulatedCluster } from '../../core/jetstream/simulated-cluster.js'
+import { checkLog } from './contract.js'
 import { ofAnotherMesh, ofAStream } from './live.js'
 import { fromOf, pageOf, publishedOf, refused, toNewMessages } from './simulated.js'
-import { conforms } from './suite.js'
 import { retentionCount, type World } from './world.js'
 
 const names = ['a', 'b', 'c']
@@ -28,10 +29,10 @@ const mesh = (): World => {
   return {
     nodes: names.length,
     keepsHistory: false,
-    publish: async (node, tenant, wishes, minReplicas = 1) => {
+    publish: async (node, tenant, requests, minReplicas = 1) => {
       await turn()
       const simulated = findNode(node)
-      const publisher = simulated.publish(toNewMessages(tenant, wishes), { minReplicas })
+      const publisher = simulated.publish(toNewMessages(tenant, requests), { minReplicas })
       net.until(() => simulated.outcomes.has(publisher))
       return publishedOf(simulated, publisher)
     },
@@ -57,10 +58,10 @@ const streams = (): World => {
   return {
     nodes: names.length,
     keepsHistory: true,
-    publish: async (node, tenant, wishes, minReplicas = 1) => {
+    publish: async (node, tenant, requests, minReplicas = 1) => {
       await turn()
       const simulatedNode = simulatedNodeOf(node)
-      const publisher = simulatedNode.publish(toNewMessages(tenant, wishes), { minReplicas })
+      const publisher = simulatedNode.publish(toNewMessages(tenant, requests), { minReplicas })
       for (let i = 0; i < 200 && !simulatedNode.outcomes.has(publisher); i++) site.pass(100)
       return publishedOf(simulatedNode, publisher)
     },
@@ -87,7 +88,7 @@ const streams = (): World => {
       await turn()
       for (const simulatedNode of simulatedNodes) simulatedNode.cut()
       site.pass(1000)
-      for (const simulatedNode of simulatedNodes) simulatedNode.mend()
+      for (const simulatedNode of simulatedNodes) simulatedNode.heal()
       site.pass(1000)
     },
     forget: async (tenant) => {
@@ -98,6 +99,6 @@ const streams = (): World => {
   }
 }
 
-test('a mesh, simulated', (t) => conforms(t, mesh()))
+test('a simulated mesh meets the contract of the log', (t) => checkLog(t, mesh()))
 
-test('nodes on a log, simulated', (t) => conforms(t, streams()))
+test('a simulated JetStream meets the contract of the log', (t) => checkLog(t, streams()))
