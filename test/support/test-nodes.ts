@@ -21,6 +21,9 @@ export const secret = 'a secret that only the tests know'
 const quiet = { logLevel: 'silent', drainTimeout: 0.2, suspectTimeout: testDefaults.suspectTimeout } as const
 const freePorts = { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0' }
 
+/** Options for a test of a graceful shutdown, which the short default timeout could cut off. */
+export const graceful = { drainTimeout: 60 } as const
+
 /** Starts a node in this process on free ports. It closes when the test ends. */
 export const startNode = async (t: Teardown, { limits, ...options }: TestOptions = {}): Promise<NodeRuntime> => {
   const node = await start({ ...quiet, ...freePorts, ...options }, { overrides: withDefaults(limits) })

@@ -4,6 +4,7 @@ import { ClientPort } from '../../src/node/client-port.js'
 import { FakeBus } from './fake-bus.js'
 import { testDefaults } from './limits.js'
 import { RawConnection, type Reply } from './raw-connection.js'
+import { expectStatus } from './request.js'
 
 interface Teardown {
   teardown(end: () => Promise<void>): void
@@ -49,6 +50,12 @@ export class TestServer {
 
   post(target: string, body: string | Uint8Array, headers?: readonly string[]): Promise<Reply> {
     return this.ask('POST', target, body, headers)
+  }
+
+  /** Resolves after one request, by which time the server has read what other connections sent before. */
+  async roundTrip(): Promise<void> {
+    const { status, body } = await this.ask('GET', '/livez')
+    await expectStatus({ status, text: body })
   }
 
   async strike(): Promise<void> {
