@@ -15,12 +15,12 @@ import type { PeerMessage } from '../../../src/core/peer-messages.js'
 import type { Poll } from '../../../src/core/step.js'
 import { httpDefaults } from '../../../src/http/limits.js'
 import { signToken } from '../../../src/index.js'
-import { Prng } from '../../../src/verify/prng.js'
+import type { Prng } from '../../../src/verify/prng.js'
 import { copy } from '../../simulation/copy.js'
 import { fuzz, must } from '../../support/fuzz.js'
 import type { SimulatedNode } from '../../support/simulated-network.js'
-import { nodeId } from '../../support/single-node.js'
 import { startNode } from '../../support/test-nodes.js'
+import { nameOf, traceparent } from '../../unit/backend/long-fields.js'
 import { LastValueCluster } from '../../unit/core/channels/last-value-cluster.js'
 import { awaitReady, fileOf, startFrom } from '../../unit/core/mesh/state-file-scenarios.js'
 
@@ -40,17 +40,7 @@ interface Carried extends Accepted {
   readonly frames: readonly PeerMessage[]
 }
 
-/** Returns a name that is short, or within a few bytes of `bytes`. Its characters may need several bytes or an escape. */
-const nameOf = (prng: Prng, bytes: number, prefix = ''): string => {
-  const wanted = prng.pick([prefix.length + 4, bytes - 6, bytes, bytes, bytes, bytes, bytes, bytes, bytes, bytes + 1])
-  const letter = prng.pick(['x', '"', 'é', '\ufeff', '\ufffd', '😀'])
-  const name = prefix + letter.repeat(Math.floor((wanted - prefix.length) / Buffer.byteLength(letter)))
-  return name + 'x'.repeat(wanted - Buffer.byteLength(name))
-}
-
 const channelOf = (prng: Prng): string => nameOf(prng, httpDefaults.channelBytes, prng.pick(['', 'v:', 'one:']))
-
-const traceparent = `00-${'1'.repeat(32)}-${'2'.repeat(16)}-01`
 
 const itemOf = (prng: Prng): object => {
   const shared = (count: number) => Array.from({ length: count }, (_, i) => `one:${i}`.padEnd(256, 'x'))
@@ -203,29 +193,4 @@ test('every path carries what a node accepts', async (t) => {
       must(sent.includes(sign), 'the requests have not produced this kind of record', sign)
     for (const [name, check] of Object.entries(paths)) t.doesNotThrow(() => check(carried), name)
   })
-})
-
-test('a frame holds the largest message after many short messages with the longest names', (t) => {
-  const maxMessageBytes = 16 * 2 ** 20
-  const prng = new Prng('names')
-  const attributes = `,"traceparent":"${traceparent}","sender":${JSON.stringify('"'.repeat(256))}`
-  const records = Array.from({ length: 2600 }, (_, i) => {
-    const [tenant, publisher] = [nameOf(prng, 255, `${i}`), nameOf(prng, 255, `${i}`)]
-    const tail = i === 2599 ? 'x'.repeat(maxMessageBytes) : '}'
-    return { tenant, publisher, channel: 'a', head: '', tail, attributes, seq: i + 1, time: i + 1 }
-  })
-  const origin = nodeId(1)
-  const part = { origin, since: 0, after: 0, to: 2600, time: 2600, lost: 0, floors: [], records }
-  const page = {
-    type: 'page',
-    stream: 1,
-    number: 1,
-    previous: 0,
-    remaining: 0,
-    isComplete: true,
-    parts: [part],
-  } as const
-  const { peer } = limitsFor(resolveOptions({ maxMessageBytes, maxBatchBytes: maxMessageBytes }))
-  t.ok(encode(page).length <= peer.frameBytes)
-  t.end()
 })

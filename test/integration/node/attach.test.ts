@@ -1,8 +1,10 @@
-// A node that is attached to the HTTP server of a program: the kinds of servers, and the sessions of `authenticate`.
+// A node that is attached to the HTTP server of an application: the kinds of servers, and the sessions of
+// `authenticate`.
+
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type RequestOptions, request } from 'node:http'
-import { createServer as createHttp2Server } from 'node:http2'
-import { createConnection } from 'node:net'
+import { createConnection, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { text as textOf } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -13,9 +15,11 @@ import { type ConnectOptions, connect } from '../../../src/client/index.js'
 import { overNetwork } from '../../../src/client/io.js'
 import { describeNetworkError } from '../../../src/client/node-errors.js'
 import type { Authenticate, NodeOptions, TokenClaims } from '../../../src/index.js'
+import { advanceClocks } from '../../support/clock.js'
 import { serve } from '../../support/serve.js'
 import { Inbox } from '../../support/stream-clients.js'
-import { embed } from '../../support/test-nodes.js'
+import { embed, graceful } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 const json = { 'content-type': 'application/json' }
@@ -28,12 +32,12 @@ const send = async (options: RequestOptions, ...parts: string[]): Promise<Incomi
 }
 
 const open = (t: Test, options: ConnectOptions): Client => {
-  const bus = connect({ onError: () => {}, backoff: { firstMs: 10, maxMs: 50 }, ...options })
+  const bus = connect({ ...unhurried, onError: () => {}, backoff: { firstMs: 10, maxMs: 50 }, ...options })
   t.teardown(() => bus.close())
   return bus
 }
 
-/** Starts a program whose own routes all answer 401. */
+/** Starts a program whose own routes all respond with 401. */
 const startProgram = async (t: Test, options: NodeOptions = { insecure: true }) => {
   const { server, host } = await serve(t, (_, response) => response.writeHead(401).end())
   const node = await embed(t, options)
@@ -43,7 +47,7 @@ const startProgram = async (t: Test, options: NodeOptions = { insecure: true }) 
 }
 
 for (const transport of ['ws', 'sse', 'poll'] as const)
-  test(`a closed node answers 503 until another takes its path: ${transport}`, async (t) => {
+  test(`a closed node responds with 503 until another node takes its path: ${transport}`, async (t) => {
     const { server, node, url } = await startProgram(t)
     const [statuses, events] = [new Inbox<string>(), new Inbox<string>()]
     const onStatus = ({ type }: { type: string }) => statuses.put(type)
@@ -77,14 +81,13 @@ test('a server on a Unix socket serves requests and WebSockets', async (t) => {
   t.strictSame([...addresses], ['127.0.0.1', '192.0.2.7'])
 })
 
-test('a server of node:http2 is refused by name', async (t) => {
-  const node = await embed(t, { insecure: true })
-  t.throws(() => node.attach(createHttp2Server() as never), /node:http2/)
-})
-
-test("the program's time limit and its listener for Expect do not apply to the node's path", async (t) => {
+test("the program's idle timeout and its listener for Expect do not apply to the node's path", async (t) => {
   const { server, port, url } = await startProgram(t)
-  server.setTimeout(50).on('checkContinue', (_, response) => response.writeHead(417).end())
+  server.on('checkContinue', (_, response) => response.writeHead(417).end())
+  // Unlike `server.setTimeout`, this cannot close a connection before its request has arrived.
+  const setIdleTimeout = (event: unknown) => (event as { socket: Socket }).socket.setTimeout(50)
+  subscribe('http.server.request.start', setIdleTimeout)
+  t.teardown(() => unsubscribe('http.server.request.start', setIdleTimeout))
   const body = '{"channels":["a"],"timeout":0.3}'
   t.equal((await fetch(`${url}/main/bus/poll`, { method: 'POST', headers: json, body })).status, 200)
   const headers = { ...json, expect: '100-continue' }
@@ -134,15 +137,15 @@ test('pipelined requests are answered in order, and a large response arrives who
   t.ok(received.includes(text))
 })
 
-test('an event stream has no chunks for a client that wants its connection closed', async (t) => {
-  const { node, port } = await startProgram(t)
+test('SSE is not chunked for a client that sends Connection: close', async (t) => {
+  const { node, port } = await startProgram(t, { ...graceful, insecure: true })
   const path = '/push/main/bus/events?channel=a'
-  const [closing, lastValue] = await Promise.all(
+  const [closing, keptAlive] = await Promise.all(
     ['close', 'keep-alive'].map((connection) => send({ port, path, headers: { connection } })),
   )
   t.equal(closing?.headers['transfer-encoding'], undefined)
-  t.equal(lastValue?.headers['transfer-encoding'], 'chunked')
-  lastValue?.destroy()
+  t.equal(keptAlive?.headers['transfer-encoding'], 'chunked')
+  keptAlive?.destroy()
   t.match((await Promise.all([textOf(closing as IncomingMessage), node.close()]))[0], /event: end/)
 })
 
@@ -210,7 +213,7 @@ test('publishes on a WebSocket follow the session, keep their order, and share i
   t.match(await frames.find(({ id }) => id === 'logged out'), { error: { code: 'unauthorized' } })
 })
 
-test('a page that logs in without a reload gets the channels of its user', async (t) => {
+test('a web app that logs in without a reload gets the channels of its user', async (t) => {
   const sessions: { [cookie: string]: TokenClaims } = {
     guest: { subscribe: 'news' },
     ann: { sub: 'ann', subscribe: '*' },
@@ -219,7 +222,7 @@ test('a page that logs in without a reload gets the channels of its user', async
   let cookie = 'guest'
   const openSocket = (to: string, protocols: string[]) => new WebSocket(to, protocols, { headers: { cookie } }) as never
   const bus = new Client(
-    { servers: [url], onError: () => {} },
+    { ...unhurried, servers: [url], onError: () => {} },
     overNetwork({ openSocket, failureOf: describeNetworkError }),
   )
   t.teardown(() => bus.close())
@@ -269,7 +272,7 @@ test('authenticate gets all headers with a new token on a WebSocket', async (t) 
   t.strictSame(await seen.nth(1), ['Bearer second', 'shop'])
 })
 
-test('the result of authenticate is read like the claims of a token, and a mistake in it is logged', async (t) => {
+test('the result of authenticate is read like the claims of a token, and an invalid one is logged', async (t) => {
   let result: unknown
   const reasons: string[] = []
   const warn = (fields: { reason?: string }, event: string) =>
@@ -283,14 +286,14 @@ test('the result of authenticate is read like the claims of a token, and a mista
   const [publish, now] = ['a', Date.now() / 1000]
   t.equal(await statusOf({ publish, sub: { toJSON: () => 'an ObjectId' } }), 200)
   for (const times of [{ exp: now - 1 }, { nbf: now + 60 }]) t.equal(await statusOf({ publish, ...times }), 401)
-  const mistakes = [
+  const invalid = [
     [{ publish, sub: 5n }, /claim sub is a BigInt/],
     [{ publish: null }, /claim publish must be/],
     [{ publish, sub: 'api-key' }, /reserved/],
     [{ publish, exp: new Date() }, /claim exp/],
     [true, /must return an object/],
   ] as const
-  for (const [given, reason] of mistakes) {
+  for (const [given, reason] of invalid) {
     t.equal(await statusOf(given), 503)
     t.match(reasons.at(-1), reason)
   }
@@ -299,7 +302,10 @@ test('the result of authenticate is read like the claims of a token, and a mista
 })
 
 test('a stream ends with the claim exp of its session', async (t) => {
-  const exp = Date.now() / 1000 + 1
+  const exp = Date.now() / 1000 + 10
   const { port } = await startProgram(t, { authenticate: () => ({ subscribe: 'a', exp }) })
-  t.match(await textOf(await send({ port, path: '/push/main/bus/events?channel=a' })), /unauthorized/)
+  const response = await send({ port, path: '/push/main/bus/events?channel=a' })
+  t.equal(response.statusCode, 200)
+  advanceClocks(10_000)
+  t.match(await textOf(response), /unauthorized/)
 })

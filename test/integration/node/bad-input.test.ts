@@ -1,3 +1,4 @@
+// Bad input on every port of a cluster, while a well-behaved publisher and subscriber use it.
 import { connect } from 'node:net'
 import { pack } from 'msgpackr'
 import { type Test, test } from 'tap'
@@ -6,27 +7,28 @@ import { closeCodes } from '../../../src/backend/wire/peer-error.js'
 import { formatPosition } from '../../../src/core/log/cursor.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
-import { compare } from '../../support/compare.js'
 import { ask } from '../../support/request.js'
-import { poll, publish, startNodes, statusOf } from '../../support/test-nodes.js'
+import { agreed, poll, publish, secret, startNode, startNodes, statusOf } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { idOf } from '../../unit/backend/mesh/support.js'
 import { handshakeOf } from '../backend/mesh/raw.js'
-import { betrayals, frames, greetings, http, peerHttp } from './bad-input.js'
+import { authenticatedFrames, frames, greetings, http, peerHttp } from './bad-input.js'
 import * as assault from './raw-requests.js'
 
-const attackPorts = async (t: Test, node: NodeRuntime): Promise<void> => {
+const attackPorts = async (t: Test, node: NodeRuntime, impatient: NodeRuntime): Promise<void> => {
   const { client, peer } = assault.portsOf(node)
   const check = async (what: string, got: Promise<number | string>, expected: number): Promise<void> => {
     t.equal(await got, expected, `${node.name}: ${what}`)
   }
   await Promise.all([
-    ...http.map(([name, bytes, status]) => check(name, assault.statusOf(client, bytes), status)),
+    ...http.map(([name, bytes, status]) =>
+      check(name, assault.statusOf(status === 408 ? assault.portsOf(impatient).client : client, bytes), status),
+    ),
     ...peerHttp.map(([name, bytes, status]) => check(`peer port: ${name}`, assault.statusOf(peer, bytes), status)),
   ])
   await Promise.all([
     ...frames.map(([name, hex, code]) => check(`frames: ${name}`, assault.closeCodeOf(peer, hex), code)),
-    ...greetings.map(([name, frame, code]) => check(`stranger: ${name}`, assault.refusalOf(node, frame), code)),
+    ...greetings.map(([name, frame, code]) => check(`unauthenticated: ${name}`, assault.refusalOf(node, frame), code)),
   ])
 }
 
@@ -44,13 +46,17 @@ const forge = async (t: Test, node: NodeRuntime, first: number): Promise<void> =
     ['empty', () => pack([Buffer.alloc(0)]), wrongSecret],
     ['reflected', (theirs) => theirs, badFrame],
     ['of another secret', (theirs) => proofOf(other, theirs), wrongSecret],
-    ['of another greeting', (theirs) => proofOf(before, theirs), wrongSecret],
+    ['of another handshake', (theirs) => proofOf(before, theirs), wrongSecret],
   ]
   for (const [name, make, code] of forgeries) {
-    t.equal(await assault.forgery(node, idOf(first), make), code, `${node.name}: proof ${name}`)
+    t.equal(await assault.closeCodeForProof(node, idOf(first), make), code, `${node.name}: proof ${name}`)
   }
-  for (const [i, [name, frame, code]] of betrayals.entries()) {
-    t.equal(await assault.betrayal(node, idOf(first + i), frame), code, `${node.name}: traitor: ${name}`)
+  for (const [i, [name, frame, code]] of authenticatedFrames.entries()) {
+    t.equal(
+      await assault.closeCodeAfterHandshake(node, idOf(first + i), frame),
+      code,
+      `${node.name}: authenticated: ${name}`,
+    )
   }
 }
 
@@ -73,8 +79,7 @@ class Pair {
 
   async publish(): Promise<void> {
     for (; !this.#stopped; this.published++) {
-      const reply = await publish(this.#node(this.published), 'good', { n: this.published })
-      if (reply.status !== 200) throw new Error(`${reply.status} ${reply.text}`)
+      await publish(this.#node(this.published), 'good', { n: this.published })
     }
     this.#hasPublishedAll = true
   }
@@ -96,8 +101,8 @@ class Pair {
 const held = ['subscribers', 'channels', 'keys', 'publishing', 'unacknowledged_bytes', 'queued_bytes', 'staged_bytes']
 
 /** What a node reports to hold for clients, without the share of the good clients. */
-const heldBy = async (node: NodeRuntime): Promise<object> => {
-  const { gauges, members, view } = await statusOf(node)
+const heldBy = (node: NodeRuntime): object => {
+  const { gauges, members, view } = node.status()
   const names = members.map(({ name, state }) => `${name} ${state}`)
   return { ...Object.fromEntries(held.map((name) => [name, gauges[name]])), members: names, view: view.id }
 }
@@ -128,35 +133,36 @@ const abandonPolls = async (node: NodeRuntime): Promise<void> => {
 }
 
 test('bad input on any port does not disturb good clients', async (t) => {
-  const options = {
-    cluster: 'test',
-    limits: { http: { headerTimeoutMs: 500, bodyTimeoutMs: 1000 } },
-    retentionCount: 100_000,
-  }
+  const options = { cluster: 'test', retentionCount: 100_000 }
   const nodes = await startNodes(t, 3, options)
+  // Only the requests that must time out go to this member, because its timeouts could also cut off any other.
+  const limits = { http: { headerTimeoutMs: 100, bodyTimeoutMs: 100, checkMs: 50 } }
+  const impatient = await startNode(t, { ...options, secret, limits, join: nodes.map(({ address }) => address) })
+  const members = [...nodes, impatient]
+  await agreed(members)
   const run = async (cursor: string, meanwhile: (pair: Pair) => Promise<unknown>): Promise<Pair> => {
     const pair = new Pair(nodes, cursor)
     await Promise.all([pair.publish(), pair.subscribe(), meanwhile(pair).finally(() => pair.stop())])
     return pair
   }
   const { cursor } = await run('earliest', (pair) => until('it has begun', () => pair.read.length > 10))
-  const before = await Promise.all(nodes.map(heldBy))
+  const before = members.map(heldBy)
 
-  const pair = await run(cursor, async () => {
-    await Promise.all(nodes.map((node) => attackPorts(t, node)))
+  const pair = await run(cursor, async (running) => {
+    await Promise.all(nodes.map((node) => attackPorts(t, node, impatient)))
     await Promise.all(nodes.map((node, i) => forge(t, node, 100 * (i + 1))))
     await Promise.all(nodes.map((node) => attackCursors(t, node)))
     await Promise.all(nodes.map(abandonPolls))
+    await until('enough messages are published', () => running.published > 50)
   })
   t.strictSame(
     pair.read,
     Array.from({ length: pair.published }, (_, n) => n),
     `all ${pair.published}, in their order`,
   )
-  compare(t, pair.published, '>', 50, 'there was something to notice')
   t.equal(pair.gaps, 0)
-  const isAsBefore = async (): Promise<boolean> =>
-    JSON.stringify(await Promise.all(nodes.map(heldBy))) === JSON.stringify(before)
-  await until('all is given back', isAsBefore).catch(() => {})
-  t.strictSame(await Promise.all(nodes.map(heldBy)), before, 'nothing of it is kept, and the view has not changed')
+  const isAsBefore = (): boolean => JSON.stringify(members.map(heldBy)) === JSON.stringify(before)
+  // The assertion below shows the difference.
+  await until('all is released', isAsBefore).catch(() => {})
+  t.strictSame(members.map(heldBy), before, 'nothing is retained, and the view has not changed')
 })

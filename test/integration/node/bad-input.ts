@@ -1,3 +1,4 @@
+// Invalid input for the client port and the peer port, with the status or close code that each must get.
 import { pack } from 'msgpackr'
 import { peerDefaults } from '../../../src/backend/mesh/limits.js'
 import { encode } from '../../../src/backend/wire/codec.js'
@@ -6,7 +7,7 @@ import { protocols } from '../../../src/backend/wire/versions.js'
 import { heartbeat, idOf } from '../../unit/backend/mesh/support.js'
 import { get, post, upgrade } from './raw-requests.js'
 
-/** Bytes for the client port, and the status of the answer before the connection closes. */
+/** Bytes for the client port, and the status of the response before the connection closes. */
 type Row = readonly [name: string, bytes: string | Buffer, status: number]
 
 const wanted = '{"channels":["a"],"timeout":0}'
@@ -17,7 +18,7 @@ const nest = (depth: number): string => `${'['.repeat(depth)}${']'.repeat(depth)
 export const http: readonly Row[] = [
   ['garbage', 'garbage\r\n\r\n', 400],
   ['TLS', Buffer.from('16030100a5010000a10303', 'hex'), 400],
-  ['a method that is none', 'PUSH / HTTP/1.1\r\nHost: h\r\n\r\n', 400],
+  ['an unknown method', 'PUSH / HTTP/1.1\r\nHost: h\r\n\r\n', 400],
   ['HTTP/9.9', 'GET /livez HTTP/9.9\r\nHost: h\r\n\r\n', 400],
   ['no Host', 'GET /livez HTTP/1.1\r\nConnection: close\r\n\r\n', 400],
   ['two lengths', post('/main/bus', wanted, 'Content-Length: 30', 'Content-Length: 31'), 400],
@@ -33,7 +34,7 @@ export const http: readonly Row[] = [
   ['2,500 headers', get('/livez', 'Connection: close', ...Array.from({ length: 2500 }, () => 'a:')), 431],
   ['headers that never end', 'GET /livez HTTP/1.1\r\nHost: h\r\nX: ', 408],
   ['a body that never ends', post('/main/bus', '{', 'Content-Length: 10'), 408],
-  ['a body too large, as it says', post('/main/bus/poll', '', 'Content-Length: 2000000'), 413],
+  ['a Content-Length that is too large', post('/main/bus/poll', '', 'Content-Length: 2000000'), 413],
   [
     'a body too large, in chunks',
     post('/main/bus/poll', `200000\r\n${'x'.repeat(2 ** 21)}\r\n0\r\n\r\n`, chunked),
@@ -42,14 +43,14 @@ export const http: readonly Row[] = [
   ['a message too large', post('/main/bus/publish', message(`{"d":"${'x'.repeat(2 ** 20)}"}`)), 413],
   ['gzip', post('/main/bus', Buffer.from('1f8b0800', 'hex'), 'Content-Encoding: gzip'), 415],
   ['Expect', post('/main/bus', wanted, 'Expect: 200-ok'), 417],
-  ['an upgrade where there is none', upgrade(undefined, 'GET /main/bus HTTP/1.1'), 405],
+  ['an upgrade at a path without WebSockets', upgrade(undefined, 'GET /main/bus HTTP/1.1'), 405],
   ['an unknown path', get('/nowhere', 'Connection: close'), 404],
-  ['a method not for this path', get('/main/bus/poll', 'Connection: close'), 405],
+  ['a method that the path does not allow', get('/main/bus/poll', 'Connection: close'), 405],
   ['a form', post('/main/bus', wanted, 'Content-Type: application/x-www-form-urlencoded'), 415],
   ['no body', post('/main/bus', ''), 400],
   ['no JSON', post('/main/bus', '{'), 400],
   ['a BOM', post('/main/bus', `\ufeff${wanted}`), 400],
-  ['bytes behind', post('/main/bus', `${wanted} x`), 400],
+  ['trailing bytes', post('/main/bus', `${wanted} x`), 400],
   ['a list', post('/main/bus/poll', '[]'), 400],
   ['deep JSON', post('/main/bus/publish', message(`{"d":${nest(10_000)}}`)), 400],
   ['JSON one level too deep', post('/main/bus/publish', message(`{"d":${nest(63)}}`)), 400],
@@ -73,9 +74,9 @@ export const http: readonly Row[] = [
     400,
   ],
   ['a long key', post('/main/bus/publish', message('{}'), `Idempotency-Key: ${'k'.repeat(300)}`), 400],
-  ['a cursor of another making', post('/main/bus/poll', '{"channels":["a"],"cursor":"0000-1"}'), 400],
+  ['a cursor in another format', post('/main/bus/poll', '{"channels":["a"],"cursor":"0000-1"}'), 400],
   ['a cursor too long', post('/main/bus/poll', `{"channels":["a"],"cursor":"1.${'0'.repeat(2000)}"}`), 400],
-  ['a notification for nobody', post('/main/bus/notify', '{"title":"t"}'), 400],
+  ['a notification without a recipient', post('/main/bus/notify', '{"title":"t"}'), 400],
   ['__proto__ as a channel', post('/main/bus/poll', '{"channels":["__proto__","constructor"],"timeout":0}'), 200],
   ['__proto__ as a tenant', post('/__proto__/bus/poll', wanted), 200],
   ['__proto__ as a field', post('/main/bus/poll', '{"channels":["a"],"timeout":0,"__proto__":{"limit":-1}}'), 200],
@@ -109,26 +110,26 @@ export const frames: readonly (readonly [name: string, hex: string, code: number
 
 const fields = [idOf(2), 'n', 'x:1', Buffer.alloc(32), false]
 
-/** First frames of strangers. */
+/** Invalid first frames of an unauthenticated peer. */
 export const greetings: readonly (readonly [name: string, frame: Uint8Array | string, code: number])[] = [
   ['text', 'hello', closeCodes.badFrame],
   ['0xc1', Buffer.from('c1c1c1', 'hex'), closeCodes.badFrame],
   ['a bomb', Buffer.from('dd7fffffff'.repeat(100), 'hex'), closeCodes.badFrame],
-  ['a message before its time', encode(heartbeat), closeCodes.badFrame],
-  ['too much', Buffer.alloc(5000), closeCodes.badFrame],
+  ['a message before the handshake', encode(heartbeat), closeCodes.badFrame],
+  ['a frame that is too large', Buffer.alloc(5000), closeCodes.badFrame],
   ['another cluster', pack(['carillon', protocols.max, 'other', ...fields]), closeCodes.wrongCluster],
   ['another version', pack(['carillon', protocols.max + 1, 'test', ...fields]), closeCodes.wrongVersion],
 ]
 
-/** Frames of a peer that has proven the secret. */
-export const betrayals: readonly (readonly [name: string, frame: Uint8Array | string, code: number])[] = [
+/** Invalid frames of an authenticated peer. */
+export const authenticatedFrames: readonly (readonly [name: string, frame: Uint8Array | string, code: number])[] = [
   ['text', 'hello', closeCodes.badFrame],
   ['an unknown message', pack([99]), closeCodes.badFrame],
   ['nesting without end', Buffer.from('91'.repeat(5000), 'hex'), closeCodes.badFrame],
   ['nested arrays of billions', Buffer.from('dd7fffffff'.repeat(1000), 'hex'), closeCodes.badFrame],
   ['an extension type', Buffer.from('91d60000000000', 'hex'), closeCodes.badFrame],
   ['overlong UTF-8', Buffer.from('91a2c0af', 'hex'), closeCodes.badFrame],
-  ['bytes behind', Buffer.concat([encode(heartbeat), Buffer.from('00', 'hex')]), closeCodes.badFrame],
+  ['trailing bytes', Buffer.concat([encode(heartbeat), Buffer.from('00', 'hex')]), closeCodes.badFrame],
   ['half of a message', encode(heartbeat).subarray(0, -1), closeCodes.badFrame],
   ['a frame too large', Buffer.alloc(peerDefaults.frameBytes + 1), 1009],
 ]

@@ -1,47 +1,20 @@
 // Exceptions are planted in the core. One in ordering or membership stops its node; one from a message stops none.
-import tap, { type Test, test } from 'tap'
-import type { CarillonError } from '../../../src/client/index.js'
+import { type Test, test } from 'tap'
 import { Channel, Ring } from '../../../src/core/channels/channel.js'
 import { Channels } from '../../../src/core/channels/channels.js'
 import { DeliveryBuilder } from '../../../src/core/delivery/delivery-builder.js'
 import { DirectPush } from '../../../src/core/delivery/direct-push.js'
 import { Arena } from '../../../src/core/log/arena.js'
-import { OrderedLog } from '../../../src/core/log/ordered-log.js'
 import { Entry } from '../../../src/core/log/record-store.js'
 import { Gossip } from '../../../src/core/mesh/gossip.js'
 import { ask } from '../../support/request.js'
-import { agreed, embed, poll, publish, secret, startNode, startNodes } from '../../support/test-nodes.js'
+import { agreed, poll, publish, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-
-// The tests change prototypes, so they need a process of their own.
-tap.jobs = 1
-
-/** Makes a method throw, before or after its own work, whenever `isHit` holds for the arguments or the result. */
-const plant = <Target extends object>(
-  t: Test,
-  target: Target,
-  name: keyof Target,
-  isHit: (self: Target, args: readonly unknown[]) => boolean,
-  when: 'before' | 'after' = 'before',
-): void => {
-  const original = target[name] as (...args: unknown[]) => unknown
-  const planted = function (this: Target, ...args: unknown[]): unknown {
-    const result = when === 'after' ? original.apply(this, args) : undefined
-    if (isHit(this, args)) throw new Error('planted')
-    return when === 'after' ? result : original.apply(this, args)
-  }
-  Object.assign(target, { [name]: planted })
-  t.teardown(() => Object.assign(target, { [name]: original }))
-}
-
-const once = (): (() => boolean) => {
-  let calls = 0
-  return () => calls++ === 0
-}
+import { once, plant } from '../../unit/node/plant.js'
 
 const isPoison = (value: unknown): boolean => (value instanceof Entry ? value.tail : String(value)).includes('poison')
 
-test('an exception in membership stops that node, and the others go on', async (t) => {
+test('an exception in membership stops that node, and the others continue', async (t) => {
   const nodes = await startNodes(t, 3, { drainTimeout: 60 })
   plant(t, Gossip.prototype, 'receive', once())
   const [why, failed] = await Promise.race(nodes.map(async (node) => [await node.failed, node] as const))
@@ -53,25 +26,10 @@ test('an exception in membership stops that node, and the others go on', async (
   t.match(JSON.parse((await publish(others[0] ?? failed, 'a', {})).text), { replicas: 2 })
 })
 
-for (const bug of ['an exception in ordering', 'a broken invariant'])
-  test(`after ${bug}, an embedded node delivers nothing, reports node_failed and closes`, async (t) => {
-    const errors: CarillonError[] = []
-    const node = await embed(t, { onError: (error) => errors.push(error) })
-    const seen: unknown[] = []
-    await node.subscribe('a', (event) => seen.push(event)).ready
-    if (bug === 'a broken invariant') t.capture(OrderedLog.prototype, 'inOrder', () => false)
-    else plant(t, OrderedLog.prototype, 'advance', once())
-    await t.rejects(node.publish('a', {}))
-    t.match(errors, [{ code: 'node_failed' }])
-    await node.close()
-    t.equal(node.ready, false)
-    t.strictSame(seen, [])
-  })
-
 const poisons: { readonly [where: string]: (t: Test) => void } = {
   'when it is stored': (t) => plant(t, Arena.prototype, 'hold', (_, [, tail]) => isPoison(tail)),
   'when it is sent to the peers': (t) => plant(t, Entry.prototype, 'borrow', isPoison),
-  'before it is kept': (t) => plant(t, Channels.prototype, 'keep', (_, [run]) => (run as Entry[]).some(isPoison)),
+  'before it is retained': (t) => plant(t, Channels.prototype, 'keep', (_, [run]) => (run as Entry[]).some(isPoison)),
   'half-way into its ring': (t) => plant(t, Ring.prototype, 'insert', (_, [entry]) => isPoison(entry), 'after'),
 }
 
@@ -92,7 +50,7 @@ for (const [where, plantPoison] of Object.entries(poisons))
       })
       t.match([status, JSON.parse(text)], [500, { error: { code: 'internal' } }], 'its key is not taken either')
     }
-    t.equal((await publish(first, 'a', { n: 1 })).status, 200)
+    await publish(first, 'a', { n: 1 })
     for (const node of [...members, observer]) {
       const read = () => poll(node, { channels: ['a'], cursor, timeout: 0 })
       const answer = await until('the next message', async () => (await read()).messages.length > 0 && read())
@@ -109,13 +67,13 @@ test('a message that throws when it is delivered fails the polls that meet it, a
   // The channel is served directly, and the pattern in the general way.
   const waiting = Promise.all(
     [{ channels: ['a'] }, { channels: ['unused'], patterns: ['a*'] }].map((each) =>
-      t.rejects(poll(node, { ...each, timeout: 10 }), /^500 /),
+      t.rejects(poll(node, { ...each, timeout: 300 }), /but got 500/),
     ),
   )
   await until('both wait', () => node.status().gauges['subscribers'] === 2)
-  t.equal((await publish(node, 'a', { poison: 1 })).status, 200)
+  await publish(node, 'a', { poison: 1 })
   await waiting
-  await t.rejects(poll(node, { channels: ['a'], cursor: 'earliest' }), /^500 /)
+  await t.rejects(poll(node, { channels: ['a'], cursor: 'earliest' }), /but got 500/)
   await publish(node, 'b', { n: 1 })
   t.equal((await poll(node, { channels: ['b'], cursor: 'earliest' })).messages.length, 1)
   t.equal(node.status().gauges['subscribers'], 0)
@@ -136,8 +94,8 @@ test('a message that throws when it is copied gives a gap at the joining node, a
 test('a message that throws when it expires is dropped with a gap', async (t) => {
   const node = await startNode(t, { retentionSeconds: 1 })
   const { cursor } = await poll(node, { channels: ['a'], timeout: 0 })
-  await publish(node, 'a', { poison: 1 })
   plant(t, Channel.prototype, 'raise', () => true)
+  await publish(node, 'a', { poison: 1 })
   await until('it is gone', () => node.status().gauges['retained_bytes'] === 0)
   t.equal((await poll(node, { channels: ['a'], cursor, timeout: 0 })).gap, true)
   t.equal(node.ready, true)
@@ -146,6 +104,6 @@ test('a message that throws when it expires is dropped with a gap', async (t) =>
 test('an exception while a publish is admitted fails only that publish', async (t) => {
   const node = await startNode(t)
   plant(t, Channels.prototype, 'reserve', once())
-  t.equal((await publish(node, 'a', {})).status, 500)
-  t.equal((await publish(node, 'a', {})).status, 200)
+  await publish(node, 'a', {}, 500)
+  await t.resolves(publish(node, 'a', {}))
 })

@@ -1,3 +1,4 @@
+// A node inside an application: its options, events, sessions, and the HTTP server that it shares.
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { Agent, createServer, type IncomingMessage, request } from 'node:http'
@@ -10,15 +11,17 @@ import { type Client, type ConnectOptions, connect } from '../../../src/client/i
 import { type Authenticate, createNode, type NodeOptions, type TokenClaims } from '../../../src/index.js'
 import { Authority } from '../../support/certificates.js'
 import { freePort } from '../../support/free-port.js'
+import { expectStatus } from '../../support/request.js'
 import { serve } from '../../support/serve.js'
 import { Inbox } from '../../support/stream-clients.js'
-import { embed, embedCluster } from '../../support/test-nodes.js'
+import { embed, embedCluster, graceful } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 // test/integration/client/client.test.ts runs the delivery tests of the client against an embedded and an attached node.
 
 const open = (t: Test, options: ConnectOptions): Client => {
-  const bus = connect({ onError: () => {}, ...options })
+  const bus = connect({ ...unhurried, onError: () => {}, ...options })
   t.teardown(() => bus.close())
   return bus
 }
@@ -56,14 +59,14 @@ test('the program has no limits for its rate and its subscriptions, and needs no
 
 test('a loop of publishes lets timers run', async (t) => {
   const node = await embed(t)
-  let hasRung = false
+  let hasFired = false
   setTimeout(() => {
-    hasRung = true
+    hasFired = true
   })
-  while (!hasRung) await node.publish('a', {})
+  while (!hasFired) await node.publish('a', {})
 })
 
-test('events tell of readiness and members, and calls wait until the node is ready', async (t) => {
+test('events report readiness and members, and calls wait until the node is ready', async (t) => {
   const peerListen = `127.0.0.1:${await freePort()}`
   const first = await embed(t, { name: 'first', peerListen: '127.0.0.1:0', join: [peerListen], quorum: 2 })
   const events = new Inbox<string>()
@@ -129,7 +132,7 @@ test('invalid options are explained', async (t) => {
 
 test('an attached node shares connections and upgrades with the program', async (t) => {
   const { server, host } = await serve(t)
-  const node = await embed(t, { insecure: true })
+  const node = await embed(t, { ...graceful, insecure: true })
   node.attach(server, { path: '/live/' })
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   t.teardown(() => agent.destroy())
@@ -152,11 +155,11 @@ test('an attached node shares connections and upgrades with the program', async 
   t.equal((await once(new WebSocket(`ws://${host}/own`), 'close'))[0], 4000)
   const socket = new WebSocket(`ws://${host}/live/main/bus/socket?channel=a`)
   t.match(String(await once(socket, 'message')), /"subscribed"/)
-  const events = await fetch(`http://${host}/live/main/bus/events?channel=a`)
+  const events = await expectStatus(fetch(`http://${host}/live/main/bus/events?channel=a`))
   let streamed = ''
   const broken = t.rejects(async () => {
     for await (const chunk of events.body ?? []) streamed += Buffer.from(chunk)
-  }, 'an event stream breaks off, so that its client reconnects')
+  }, 'an SSE response is cut off, so that its client reconnects')
   const [[code]] = await Promise.all([once(socket, 'close'), node.close(), broken])
   t.equal(code, 1001)
   t.match(streamed, /event: end/)
@@ -168,10 +171,11 @@ test('a client that leaves an attached node ends its subscription', async (t) =>
   const node = await embed(t, { insecure: true, listen: '127.0.0.1:0' })
   node.attach(server)
   const connections = async (): Promise<number> =>
-    ((await (await fetch(`${node.url}/cluster`)).json()) as { gauges: { subscribers: number } }).gauges.subscribers
+    ((await (await expectStatus(fetch(`${node.url}/cluster`))).json()) as { gauges: { subscribers: number } }).gauges
+      .subscribers
   const leaving = new AbortController()
   const { signal } = leaving
-  await fetch(`http://${host}/push/main/bus/events?channel=a`, { signal })
+  await expectStatus(fetch(`http://${host}/push/main/bus/events?channel=a`, { signal }))
   const headers = { 'content-type': 'application/json' }
   fetch(`http://${host}/push/main/bus/poll`, { method: 'POST', headers, body: '{"channels":["a"]}', signal }).catch(
     () => {},
@@ -249,7 +253,7 @@ test('a POST that offers an upgrade keeps its body, on the routes of the program
   const body = '{"channel":"a","message":{}}'
   const post = async (path: string, upgrade: string): Promise<string> => {
     const headers = { connection: 'Upgrade', upgrade, 'content-type': 'application/json' }
-    const options = { method: 'POST', headers, agent: false, signal: AbortSignal.timeout(15_000) }
+    const options = { method: 'POST', headers, agent: false }
     const [reply] = await once(request(`http://${host}${path}`, options).end(body), 'response')
     return textOf(reply)
   }
@@ -259,9 +263,9 @@ test('a POST that offers an upgrade keeps its body, on the routes of the program
   }
 })
 
-test('no request of a client ends or blocks the program', async (t) => {
+test('no client request crashes or blocks the program', async (t) => {
   const { server, host } = await serve(t)
-  const node = await embed(t, { authenticate: () => new Promise(() => {}) })
+  const node = await embed(t, { authenticate: () => new Promise(() => {}), limits: { auth: { authTimeout: 0.05 } } })
   for (const path of ['/push', '/other']) node.attach(server, { path })
   const headOf = async (path: string, ...lines: string[]): Promise<string> => {
     const socket = createConnection(Number(host.split(':')[1]), '127.0.0.1')
@@ -285,5 +289,5 @@ test('authenticate sees the token on every transport, and subscribers do not kee
     t.match(await new Promise((onStatus) => bus.subscribe('news', { onStatus })), { type: 'connected', transport })
   }
   await once(server.close(), 'close')
-  t.match(await node.publish('news', {}), { replicas: 1 }, 'the node goes on')
+  t.match(await node.publish('news', {}), { replicas: 1 }, 'the node keeps running')
 })

@@ -1,7 +1,8 @@
-// One user's messages and channels cost nobody else their history. All requests go over HTTP with real tokens.
+// One user's messages and channels never evict the history of others. All requests go over HTTP with real tokens.
 import { test } from 'tap'
 import { signToken, type TokenClaims } from '../../../src/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
+import { expectStatus } from '../../support/request.js'
 import { agreed, type Batch, secret, startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
@@ -11,8 +12,7 @@ const bob = { sub: 'bob', subscribe: '*', publish: '*', tenants: '*', patterns: 
 
 const post = async ({ url }: NodeRuntime, path: string, claims: TokenClaims, body: object): Promise<Batch> => {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${await signToken(claims, jwtSecret)}` }
-  const response = await fetch(url + path, { method: 'POST', headers, body: JSON.stringify(body) })
-  if (!response.ok) throw new Error(`${response.status} ${await response.text()}`)
+  const response = await expectStatus(fetch(url + path, { method: 'POST', headers, body: JSON.stringify(body) }))
   return (await response.json()) as Batch
 }
 
@@ -21,7 +21,7 @@ const read = (node: NodeRuntime, tenant: string, channels: readonly string[], cu
 
 const gauge = (node: NodeRuntime, name: string): number => node.status().gauges[name] ?? Number.NaN
 
-test('large messages of one user evict only her own, also at a node that joins and at an observer', async (t) => {
+test('large messages of one user evict only its own history, also at a new member and an observer', async (t) => {
   const options: TestOptions = { ...access, retentionBytes: 2 ** 23, channelRetention: ['metric:*=newest'] }
   const first = await startNode(t, { ...options, name: 'first' })
   const { cursor } = await read(first, 'main', ['chat'])
@@ -65,7 +65,7 @@ test('an eviction between two pages of `last` is a gap, at another node too', as
   for (const node of [first, second]) t.equal((await read(node, 'main', channels, cursor)).gap, true)
 })
 
-test('messages to 1,000 channels that expire together all go, without a gap', async (t) => {
+test('messages to 1,000 channels that expire together are all removed, without a gap', async (t) => {
   const node = await startNode(t, access)
   const eve = { sub: 'eve', publish: 'user:eve:*', subscribe: 'user:eve:*', patterns: true }
   const channels = Array.from({ length: 1000 }, (_, i) => `user:eve:${i}`)

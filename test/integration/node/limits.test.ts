@@ -1,25 +1,26 @@
+// Each limit of a node refuses the request that exceeds it, and appears in the status and the metrics.
 import { type Test, test } from 'tap'
 import type { Status } from '../../../src/core/status.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import type { Limit } from '../../../src/shared/errors.js'
 import { freePort, host } from '../../support/free-port.js'
+import { portOf } from '../../support/node-client.js'
 import { codeOf, RawConnection } from '../../support/raw-connection.js'
-import { ask } from '../../support/request.js'
+import { ask, expectStatus } from '../../support/request.js'
 import { EventReader } from '../../support/stream-clients.js'
 import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 const mib = 2 ** 20
-const portOf = ({ url }: NodeRuntime): number => Number(new URL(url).port)
 
-const wireTo = async (t: Test, node: NodeRuntime): Promise<RawConnection> => {
+const connectTo = async (t: Test, node: NodeRuntime): Promise<RawConnection> => {
   const connection = await RawConnection.open(portOf(node))
   t.teardown(() => connection.close())
   return connection
 }
 
-/** Sends the request that is over the limit. Its refusal must be the last answer. */
+/** Checks that the next response is a refusal with this status. */
 const refusedOn = async (t: Test, connection: RawConnection, status: 429 | 503): Promise<void> => {
   const reply = await connection.reply()
   t.equal(reply.status, status)
@@ -31,7 +32,7 @@ const publish = (channel: string, text = ''): string => JSON.stringify({ channel
 const forEver = '{"channels":["a"],"timeout":300}'
 
 const post = async (t: Test, node: NodeRuntime, action: string, body: string): Promise<RawConnection> =>
-  (await wireTo(t, node)).send('POST', `/main/bus/${action}`, body)
+  (await connectTo(t, node)).send('POST', `/main/bus/${action}`, body)
 
 /** One number of `/cluster`. */
 type Count = (name: string) => Promise<number>
@@ -48,7 +49,7 @@ const cases: readonly Case[] = [
     limit: 'connections',
     options: { maxConnections: 1 },
     reach: async (t, node) => {
-      t.equal((await (await wireTo(t, node)).send('GET', '/livez').reply()).status, 200)
+      t.equal((await (await connectTo(t, node)).send('GET', '/livez').reply()).status, 200)
       await refusedOn(t, await post(t, node, 'poll', '{}'), 503)
     },
   },
@@ -56,7 +57,7 @@ const cases: readonly Case[] = [
     limit: 'connections_per_address',
     options: { maxConnectionsPerAddress: 1 },
     reach: async (t, node) => {
-      const connection = await wireTo(t, node)
+      const connection = await connectTo(t, node)
       t.equal((await connection.send('GET', '/livez').reply()).status, 200)
       await refusedOn(t, await post(t, node, 'poll', '{}'), 503)
     },
@@ -89,8 +90,8 @@ const cases: readonly Case[] = [
     limit: 'channels',
     options: { maxChannels: 1 },
     reach: async (t, node) => {
-      t.equal((await (await post(t, node, 'publish', publish('a'))).reply()).status, 200)
-      await refusedOn(t, await post(t, node, 'publish', publish('b')), 503)
+      // One request needs both channels. Between two requests, the node could evict the first channel.
+      await refusedOn(t, await post(t, node, 'publish', '{"channels":["a","b"],"message":{}}'), 503)
     },
   },
   {
@@ -114,7 +115,7 @@ const cases: readonly Case[] = [
     limit: 'inbound_bytes',
     options: { limits: { http: { inboundBytes: mib } }, maxBatchBytes: mib, maxMessageBytes: mib },
     reach: async (t, node) => {
-      const halves = [await wireTo(t, node), await wireTo(t, node)]
+      const halves = [await connectTo(t, node), await connectTo(t, node)]
       const head = `POST /main/bus/publish HTTP/1.1\r\nHost: h\r\nContent-Type: application/json\r\nContent-Length: ${mib}`
       for (const half of halves) half.write(`${head}\r\n\r\n{"channel":"${'x'.repeat(0.6 * mib)}`)
       const reply = await Promise.race(halves.map((half) => half.reply()))
@@ -125,12 +126,12 @@ const cases: readonly Case[] = [
 ]
 
 for (const { limit, options, reach } of cases) {
-  test(`${limit}: refused, counted and reported`, async (t) => {
+  test(`a request beyond the limit ${limit} is refused, counted and reported`, async (t) => {
     const port = await freePort()
     const node = await startNode(t, { ...options, adminListen: `${host}:${port}` })
     const admin = `http://${host}:${port}`
     const count: Count = async (name) => {
-      const { counters, gauges }: Status = JSON.parse((await ask(admin, 'GET', '/cluster')).text)
+      const { counters, gauges }: Status = JSON.parse((await expectStatus(ask(admin, 'GET', '/cluster'))).text)
       return counters[name] ?? gauges[name] ?? 0
     }
     await until('it is ready', () => node.ready)

@@ -1,6 +1,7 @@
 // Real nodes that start, restart and stop in an awkward order.
 import { type Test, test } from 'tap'
 import type { NodeRuntime } from '../../../src/node/node.js'
+import { advanceClocks } from '../../support/clock.js'
 import { freePort } from '../../support/free-port.js'
 import { EventReader } from '../../support/stream-clients.js'
 import { agreed, poll, publish, secret, startNode } from '../../support/test-nodes.js'
@@ -11,7 +12,7 @@ const portOf = (address: string): number => Number(address.split(':').at(-1))
 const readAll = (node: NodeRuntime) => poll(node, { channels: ['a'], cursor: 'earliest', timeout: 0 })
 
 test('a restart of the first node, which has no --join, gives no gap', async (t) => {
-  // The node waits for its cluster however busy the machine is.
+  // The restarted node must not found a cluster of its own before the other node has dialled it.
   const limits = { core: { bootstrapMs: 60_000 } }
   const options = { name: 'a', secret, peerListen: `127.0.0.1:${await freePort()}`, limits }
   const old = await startNode(t, options)
@@ -21,8 +22,8 @@ test('a restart of the first node, which has no --join, gives no gap', async (t)
   const { cursor } = await readAll(old)
   await old.close()
   await publish(b, 'a', { n: 2 })
-  // A node gives the ids of nodes that have started in the last five seconds the benefit of the doubt anyway.
-  await until('b has run for a while', () => (b.status().members.find(({ self }) => self)?.uptime_seconds ?? 0) > 5)
+  // A node delays the gap for any unknown node that started in the last five seconds, which would hide a bug.
+  advanceClocks(6000)
   const a = await startNode(t, options)
   const events = new EventReader(portOf(a.url), `/main/bus/events?channel=a&cursor=${cursor}`)
   t.teardown(() => events.close())
@@ -55,7 +56,7 @@ const startSuccessor = async (t: Test, drainTimeout: number) => {
 test('the only member stops after its successor has copied the messages', async (t) => {
   const { old, next, copying, reports } = await startSuccessor(t, 60)
   const closed = old.close()
-  t.equal((await publish(old, 'a', { n: 2 })).status, 200, 'it serves meanwhile')
+  await t.resolves(publish(old, 'a', { n: 2 }), 'it serves meanwhile')
   copying.isStalled = false
   await closed
   await agreed([next])

@@ -1,9 +1,19 @@
+// What a node reports about its cluster: settings that differ, uneven load, and members that have left.
 import { test } from 'tap'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { reservePort } from '../../../src/runtime/listening.js'
 import { NodeClient } from '../../support/node-client.js'
-import { ask } from '../../support/request.js'
-import { agreed, reload, secret, startNode, startNodes, statusOf, type TestOptions } from '../../support/test-nodes.js'
+import { ask, expectStatus } from '../../support/request.js'
+import {
+  agreed,
+  graceful,
+  reload,
+  secret,
+  startNode,
+  startNodes,
+  statusOf,
+  type TestOptions,
+} from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
 const limits = { monitor: { checkMs: 20, skewMs: 100 } }
@@ -41,7 +51,7 @@ test('nodes warn of each setting that differs, and show no digest', async (t) =>
     await until('the warning ends', () => warningsOf(first) === '')
   }
   const headers = { authorization: `Bearer ${shared.apiKey}` }
-  t.notMatch(await (await fetch(`${first.url}/cluster`, { headers })).text(), /"settings"/)
+  t.notMatch(await (await expectStatus(fetch(`${first.url}/cluster`, { headers }))).text(), /"settings"/)
 })
 
 test('a reload that makes the settings equal ends the warning', async (t) => {
@@ -58,7 +68,7 @@ test('a reload that makes the settings equal ends the warning', async (t) => {
   await until('the warning ends', () => warningsOf(first) === '')
 })
 
-test('with --balance off nobody is moved, and a skew that lasts is shown', async (t) => {
+test('with --balance off, no subscriber is moved, and a lasting skew is reported', async (t) => {
   const crowded = new NodeClient(t, await startNode(t, { name: 'a', secret, limits, balance: 'off' }))
   const empty = await startNode(t, { name: 'b', secret, limits, join: [crowded.node.address] })
   await agreed([crowded.node, empty])
@@ -70,7 +80,7 @@ test('with --balance off nobody is moved, and a skew that lasts is shown', async
 })
 
 test('nodes that have left do not count towards the majority', async (t) => {
-  const [first, ...others] = await startNodes(t, 3)
+  const [first, ...others] = await startNodes(t, 3, graceful)
   if (!first) return
   for (const node of others) await node.close()
   await agreed([first])
@@ -85,7 +95,7 @@ test('only an admin may remove a node, and never a running one', async (t) => {
   t.equal(await remove('a'), 409)
   t.equal(await remove('b'), 404)
   t.equal(await remove('b', { 'x-forwarded-for': '192.0.2.1' }), 403)
-  t.equal(await remove('b', { origin: 'http://localhost:3000' }), 403, 'a page on this machine is no admin')
+  t.equal(await remove('b', { origin: 'http://localhost:3000' }), 403, 'a local web page is not an admin')
 })
 
 test('an observer that knows no member yet does not call itself the only node', async (t) => {

@@ -1,14 +1,16 @@
+// The life cycle of real nodes: joining, secrets, options and shutdown.
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
-import { createNode } from '../../../src/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { compare } from '../../support/compare.js'
 import { RawConnection } from '../../support/raw-connection.js'
 import { ask, type Reply } from '../../support/request.js'
 import {
   agreed,
+  embed,
+  graceful,
   namesInView,
   poll,
   publish,
@@ -37,7 +39,7 @@ test('three nodes find each other, and each returns the messages of the others',
     t.match(node.address, /^127\.0\.0\.1:[1-9]\d*$/)
   }
   const { cursor } = await poll(two, { channels: ['a'], timeout: 0 })
-  const waiting = poll(two, { channels: ['a'], cursor, timeout: 15 })
+  const waiting = poll(two, { channels: ['a'], cursor, timeout: 300 })
   await until('it waits', async () => (await statusOf(two)).gauges.subscribers === 1)
   const reply = await publish(one, 'a', { text: 'hi' })
   t.match(JSON.parse(reply.text), { replicas: 3, message_id: /./ })
@@ -46,19 +48,21 @@ test('three nodes find each other, and each returns the messages of the others',
   t.strictSame(
     (await poll(three, { channels: ['a'], cursor })).messages,
     batch.messages,
-    'the cursor of one is good at another',
+    'a cursor from one node is valid at another',
   )
   t.strictSame((await poll(one, { channels: ['a'], cursor: batch.cursor, timeout: 0 })).messages, [])
 })
 
 test('close() answers waiting polls, finishes publishes and tells the other nodes', async (t) => {
-  const nodes = await startNodes(t, 3, { drainTimeout: 5 })
+  const nodes = await startNodes(t, 3, graceful)
   const [one, ...others] = nodes as [NodeRuntime, NodeRuntime, NodeRuntime]
-  const waiting = Array.from({ length: 20 }, () => poll(one, { channels: ['quiet'], timeout: 15 }))
+  const waiting = Array.from({ length: 20 }, () => poll(one, { channels: ['quiet'], timeout: 300 }))
   await until('all wait', async () => (await statusOf(one)).gauges.subscribers === 20)
   let answered = 0
   const publishes = Array.from({ length: 200 }, async (_, n): Promise<Reply | undefined> => {
-    const reply = await publish(one, 'busy', { n }).catch(() => undefined)
+    const reply = await ask(one.url, 'POST', '/main/bus/publish', { channel: 'busy', message: { n } }).catch(
+      () => undefined,
+    )
     answered++
     return reply
   })
@@ -68,35 +72,36 @@ test('close() answers waiting polls, finishes publishes and tells the other node
   for (const batch of await Promise.all(waiting)) t.match(batch, { messages: { length: 0 }, cursor: /./ })
   const replies = await Promise.all(publishes)
   await closed
-  const taken = replies.flatMap((reply, n) => (reply?.status === 200 ? [n] : []))
-  const unsaid = replies.filter((reply) => reply && reply.status !== 200)
-  compare(t, taken.length, '>', 0)
+  const accepted = replies.flatMap((reply, n) => (reply?.status === 200 ? [n] : []))
+  const refused = replies.filter((reply) => reply && reply.status !== 200)
+  compare(t, accepted.length, '>', 0)
   t.ok(
-    unsaid.every((reply) => reply?.status === 503 && !reply.text.includes('unknown')),
-    'the rest is refused, and told so',
+    refused.every((reply) => reply?.status === 503 && !reply.text.includes('unknown')),
+    'the other publishes are refused, with a known outcome',
   )
   await agreed(others)
   const { messages } = await poll(others[0] as NodeRuntime, { channels: ['busy'], cursor: 'earliest', limit: 1000 })
-  t.strictSame(messages.map(({ message }) => message.n).sort(), [...taken].sort(), 'as many as were acknowledged')
+  t.strictSame(messages.map(({ message }) => message.n).sort(), [...accepted].sort(), 'as many as were acknowledged')
   await t.rejects(ask(one.url, 'GET', '/livez'), 'nobody listens any more')
 })
 
 test('long messages are returned unchanged after the read buffer was reused', async (t) => {
   const node = await startNode(t)
-  const wires = await Promise.all([1, 2, 3].map(() => RawConnection.open(Number(new URL(node.url).port))))
+  const connections = await Promise.all([1, 2, 3].map(() => RawConnection.open(Number(new URL(node.url).port))))
   t.teardown(() => {
-    for (const connection of wires) connection.close()
+    for (const connection of connections) connection.close()
   })
   const sizes = [10, 500, 600, 2000, 4100, 16_384, 70_000, 262_144, 300_000]
   const sent: object[] = []
   for (const [round, size] of [...sizes, ...sizes].entries())
-    for (const [i, connection] of wires.entries()) {
+    for (const [i, connection] of connections.entries()) {
       const message = { i, round, text: `${'é\\"'.repeat(i)}${String.fromCharCode(97 + round + i).repeat(size)}` }
       sent.push(message)
       connection.send('POST', '/main/bus/publish', JSON.stringify({ channel: `c${i}`, message }))
       if (round % 2 === 0) t.equal((await connection.reply()).status, 200)
     }
-  for (const connection of wires) for (let n = 0; n < sizes.length; n++) t.equal((await connection.reply()).status, 200)
+  for (const connection of connections)
+    for (let n = 0; n < sizes.length; n++) t.equal((await connection.reply()).status, 200)
   const got: object[] = []
   for (const channel of ['c0', 'c1', 'c2']) {
     let cursor = 'earliest'
@@ -111,8 +116,8 @@ test('long messages are returned unchanged after the read buffer was reused', as
   t.equal(ordered(got).join(), ordered(sent).join())
 })
 
-test('a publish that was taken before close() is finished by it', async (t) => {
-  const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
+test('close() finishes a publish that the node has accepted', async (t) => {
+  const [one, two] = (await startNodes(t, 2, graceful)) as [NodeRuntime, NodeRuntime]
   const outcomes: unknown[] = []
   const publisher = { settle: (effect: unknown) => outcomes.push(effect) }
   const message = { tenant: 'main', channel: 'a', head: '', tail: '"n":1}' }
@@ -123,7 +128,7 @@ test('a publish that was taken before close() is finished by it', async (t) => {
   t.match((await poll(two, { channels: ['a'], cursor: 'earliest' })).messages, [{ message: { n: 1 } }])
 })
 
-test('close() may be asked for again, and leaves nothing behind', async (t) => {
+test('close() may be called again, and releases both ports', async (t) => {
   const node = await startNode(t)
   const { address, url } = node
   await Promise.all([node.close(), node.close()])
@@ -134,27 +139,27 @@ test('close() may be asked for again, and leaves nothing behind', async (t) => {
   t.equal(next.url, url, 'both ports are free again')
 })
 
-test('a port in use is an error that names it, and the other port is given back', async (t) => {
+test('a port in use is an error that names it, and the other port is released', async (t) => {
   const node = await startNode(t)
-  const taken = new URL(node.url).host
+  const inUse = new URL(node.url).host
   const port = Number(new URL(node.url).port)
-  await t.rejects(createNode({ listen: taken, peerListen: '127.0.0.1:0', logLevel: 'silent' }), {
+  await t.rejects(embed(t, { listen: inUse, peerListen: '127.0.0.1:0' }), {
     code: 'EADDRINUSE',
     port,
-    message: new RegExp(taken),
+    message: new RegExp(inUse),
   })
   const other = await startNode(t)
   const free = new URL(other.url).host
   await other.close()
   const peerListen = node.address
-  await t.rejects(createNode({ listen: free, peerListen, logLevel: 'silent' }), { code: 'EADDRINUSE' })
+  await t.rejects(embed(t, { listen: free, peerListen }), { code: 'EADDRINUSE' })
   t.equal((await startNode(t, { listen: free })).ready, true)
 })
 
-test('another secret, or the name of another cluster, never gets in', async (t) => {
+test('a node with another secret or cluster name cannot join', async (t) => {
   const [one, two] = (await startNodes(t, 2)) as [NodeRuntime, NodeRuntime]
   const join = [one.address, two.address]
-  const strangers = await Promise.all([
+  const outsiders = await Promise.all([
     startNode(t, {
       name: 'wrong secret',
       secret: 'this is not the secret of the cluster',
@@ -165,10 +170,10 @@ test('another secret, or the name of another cluster, never gets in', async (t) 
     startNode(t, { name: 'no secret', join, limits: { core: { bootstrapMs: 500 } } }),
   ])
   await publish(one, 'a', { n: 1 })
-  for (const stranger of strangers) {
-    await until('it knows why', () => stranger.status().refusals?.length === join.length)
-    t.notOk(stranger.ready, `${stranger.name}: it founds no cluster beside the first`)
-    t.strictSame(namesInView(stranger), [stranger.name], 'alone')
+  for (const outsider of outsiders) {
+    await until('it knows why', () => outsider.status().refusals?.length === join.length)
+    t.notOk(outsider.ready, `${outsider.name}: it founds no cluster beside the first`)
+    t.strictSame(namesInView(outsider), [outsider.name], 'alone')
   }
   for (const node of [one, two]) {
     t.strictSame(namesInView(node), ['node-1', 'node-2'])
@@ -176,18 +181,18 @@ test('another secret, or the name of another cluster, never gets in', async (t) 
   }
 })
 
-test('secrets are changed one by one', async (t) => {
-  const [old, young] = ['the secret that counted last year', 'the secret that counts this year']
-  const both = await secretFile(t, `${young}\n\n  ${old}\n`)
-  const one = await startNode(t, { name: 'node-1', secretFile: await secretFile(t, `${old}\n${young}`) })
+test("nodes join if they accept each other's secrets", async (t) => {
+  const [old, current] = ['the secret that counted last year', 'the secret that counts this year']
+  const both = await secretFile(t, `${current}\n\n  ${old}\n`)
+  const one = await startNode(t, { name: 'node-1', secretFile: await secretFile(t, `${old}\n${current}`) })
   const two = await startNode(t, { name: 'node-2', secretFile: both, join: [one.address] })
   t.ok(await agreed([one, two]))
   const three = await startNode(t, { name: 'node-3', secret: old, join: [two.address] })
   t.ok(await agreed([one, two, three]))
 })
 
-test('two secrets are good at once while nodes change from one to the other, and the view stays', async (t) => {
-  const [old, young] = ['the secret that counted last year', 'the secret that counts this year']
+test('the view does not change while nodes rotate their secret', async (t) => {
+  const [old, current] = ['the secret that counted last year', 'the secret that counts this year']
   const file = await secretFile(t, old)
   const one = await startNode(t, { name: 'node-1', secretFile: file })
   const two = await startNode(t, { name: 'node-2', secretFile: file, join: [one.address] })
@@ -196,7 +201,7 @@ test('two secrets are good at once while nodes change from one to the other, and
     await writeFile(file, secrets)
     await reload(node, { name: node.name, secretFile: file })
   }
-  const steps = [`${old}\n${young}`, `${young}\n${old}`, young]
+  const steps = [`${old}\n${current}`, `${current}\n${old}`, current]
   for (const secrets of steps) {
     const { view } = one.status()
     for (const node of [one, two]) {
@@ -222,18 +227,7 @@ test('two secrets are good at once while nodes change from one to the other, and
   t.equal((await poll(one, { channels: ['a'], cursor: 'earliest' })).messages.length, 2 * steps.length)
 })
 
-test('a secret file that holds none is an error before anything listens', async (t) => {
-  await t.rejects(createNode({ secretFile: '/nowhere/secret' }), { code: 'ENOENT', path: '/nowhere/secret' })
-  const empty = await secretFile(t, ' \n\n')
-  await t.rejects(createNode({ secretFile: empty }), { code: 'bad_option', message: /^the secret in \S+ is missing: / })
-  const short = await secretFile(t, 'short\n')
-  await t.rejects(createNode({ secretFile: short }), {
-    code: 'bad_option',
-    message: `the secret in ${short} must be text, from 32 to 4096 characters long: make one with "openssl rand -base64 32 > ${short}"`,
-  })
-})
-
-test('options of the node take effect', async (t) => {
+test('the limits in the options of a node apply to requests', async (t) => {
   const limits = {
     http: { messagesPerRequest: 2, channelsPerRequest: 2, pollLimitMax: 3 },
     core: { subscribersMax: 1 },
@@ -269,7 +263,7 @@ test('a poll without a limit gets no more than the largest limit', async (t) => 
   t.equal((await poll(node, { channels: ['a'], cursor: 'earliest' })).messages.length, 2)
 })
 
-test('a message as large as it is allowed to be gets to the others', async (t) => {
+test('a message of the maximum size is replicated', async (t) => {
   const size = 7 * 2 ** 20
   const [one, two] = (await startNodes(t, 2, { maxMessageBytes: 8 * 2 ** 20 })) as [NodeRuntime, NodeRuntime]
   const text = 'x'.repeat(size)
@@ -277,11 +271,4 @@ test('a message as large as it is allowed to be gets to the others', async (t) =
   t.match(JSON.parse(reply.text), { replicas: 2 })
   const { messages } = await poll(two, { channels: ['a'], cursor: 'earliest' })
   t.equal(messages[0]?.message.text, text)
-})
-
-test('a node refuses to start on Bun', async (t) => {
-  process.versions['bun'] = '1.5.0'
-  const starting = startNode(t)
-  delete process.versions['bun']
-  await t.rejects(starting, { code: 'bad_option', message: /cannot run on Bun: start it with Node\.js/ })
 })

@@ -1,12 +1,15 @@
 // What the operator and the other nodes learn of an overloaded node.
+
+import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { shedding } from '../../../src/http/errors.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
+import { advanceClocks } from '../../support/clock.js'
 import { ask } from '../../support/request.js'
 import { agreed, secret, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
-const limits = { monitor: { checkMs: 10, episodeMs: 300 } }
+const limits = { monitor: { checkMs: 10, episodeMs: 30_000 } }
 
 test('an episode of overload is logged once, shown as a warning, and stops the balancers of all nodes', async (t) => {
   const node = await startNode(t, { name: 'a', secret, limits })
@@ -20,7 +23,7 @@ test('an episode of overload is logged once, shown as a warning, and stops the b
   const shed = setInterval(() => node.http.server.context.counters.refuse(shedding, { address: '', tenant: '' }), 5)
   t.teardown(() => clearInterval(shed))
   await until('nobody is moved', () => mayMove(false))
-  t.equal(weightAt(other), 0, 'the libraries prefer other nodes')
+  t.equal(weightAt(other), 0, 'clients prefer other nodes')
   t.match(String(node.status().warnings), 'it is overloaded')
   t.equal((await ask(node.url, 'GET', '/readyz?balance')).status, 200)
   const { text } = await ask(node.url, 'GET', '/metrics')
@@ -28,6 +31,9 @@ test('an episode of overload is logged once, shown as a warning, and stops the b
   t.match(text, /^carillon_queue_delay_seconds \d/m)
   clearInterval(shed)
   t.equal(episodes(), 1)
+  // The monitor must have counted the last refusal before the time passes.
+  await sleep(2 * limits.monitor.checkMs)
+  advanceClocks(limits.monitor.episodeMs)
   await until('the episode ends', () => mayMove(true) && node.status().warnings === undefined)
   node.http.server.context.counters.refuse(shedding, { address: '', tenant: '' })
   await until('the next is logged', () => episodes() === 2)

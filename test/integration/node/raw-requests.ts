@@ -1,3 +1,4 @@
+// Sends arbitrary bytes to the ports of a node.
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { WebSocket } from 'ws'
@@ -12,20 +13,20 @@ export const portsOf = (node: NodeRuntime): { readonly client: number; readonly 
   peer: Number(node.address.split(':')[1]),
 })
 
-/** All bytes that a port answers until it closes the connection. */
+/** Returns all bytes that a port sends until it closes the connection. */
 export const talk = async (port: number, bytes: string | Uint8Array): Promise<string> => {
   const socket = connect(port, '127.0.0.1')
-  let answer = ''
+  let response = ''
   socket.setEncoding('latin1').on('data', (text: string) => {
-    answer += text
+    response += text
   })
   socket.on('error', () => {})
   socket.write(bytes)
   await once(socket, 'close')
-  return answer
+  return response
 }
 
-/** The status of the answer. The port must close the connection. */
+/** Returns the status of the response. The port must close the connection. */
 export const statusOf = async (port: number, bytes: string | Uint8Array): Promise<number> =>
   Number((await talk(port, bytes)).split(' ')[1])
 
@@ -52,44 +53,52 @@ export const upgrade = (
 /** The close code for these bytes after a valid upgrade. */
 export const closeCodeOf = async (port: number, hex: string): Promise<number | string> => {
   const bytes = Buffer.from(hex.replaceAll(' ', ''), 'hex')
-  const answer = await talk(port, Buffer.concat([Buffer.from(upgrade(), 'latin1'), bytes]))
-  const frame = Buffer.from(answer.slice(answer.indexOf('\r\n\r\n') + 4), 'latin1')
+  const response = await talk(port, Buffer.concat([Buffer.from(upgrade(), 'latin1'), bytes]))
+  const frame = Buffer.from(response.slice(response.indexOf('\r\n\r\n') + 4), 'latin1')
   return frame[0] === 0x88 ? frame.readUInt16BE(2) : frame.toString('hex')
 }
 
 type Reachable = Pick<NodeRuntime, 'address'>
 
-const knock = async (node: Reachable): Promise<WebSocket> => {
+const openPeerSocket = async (node: Reachable): Promise<WebSocket> => {
   const socket = new WebSocket(`ws://${node.address}/`, { headers: peerHeaders })
   socket.on('error', () => {})
   await once(socket, 'open')
   return socket
 }
 
-/** The close code for the first frame of a stranger. */
+/** The close code for the first frame of an unauthenticated peer. */
 export const refusalOf = async (node: Reachable, frame: Uint8Array | string): Promise<number> => {
-  const socket = await knock(node)
+  const socket = await openPeerSocket(node)
   socket.send(frame)
   return closeOf(socket)
 }
 
 const secrets = [Buffer.from(secret)]
 
-/** The close code for a proof that `prove` makes from the other side's greeting. */
-export const forgery = async (node: NodeRuntime, id: NodeId, make: (theirs: Buffer) => Uint8Array): Promise<number> => {
-  const socket = await knock(node)
+/** The close code for a proof that `make` derives from the node's hello. */
+export const closeCodeForProof = async (
+  node: NodeRuntime,
+  id: NodeId,
+  make: (theirs: Buffer) => Uint8Array,
+): Promise<number> => {
+  const socket = await openPeerSocket(node)
   const handshake = handshakeOf(id, secrets)
-  const answer = nextFrame(socket)
+  const response = nextFrame(socket)
   socket.send(handshake.hello)
-  const theirs = await answer
+  const theirs = await response
   handshake.readHello(theirs)
   socket.send(make(theirs))
   return closeOf(socket)
 }
 
 /** The close code for a frame from a peer that knows the secret. */
-export const betrayal = async (node: NodeRuntime, id: NodeId, frame: Uint8Array | string): Promise<number> => {
-  const socket = await knock(node)
+export const closeCodeAfterHandshake = async (
+  node: NodeRuntime,
+  id: NodeId,
+  frame: Uint8Array | string,
+): Promise<number> => {
+  const socket = await openPeerSocket(node)
   await greet(socket, handshakeOf(id, secrets))
   socket.send(frame)
   return closeOf(socket)

@@ -1,3 +1,4 @@
+// What a node retains of a request must not keep the whole request in memory.
 import { randomUUID } from 'node:crypto'
 import { test } from 'tap'
 import { limitsFor } from '../../../src/config/limits.js'
@@ -23,7 +24,7 @@ const count = 200
 const space = ' '.repeat(100_000)
 const long = 'x'.repeat(2100)
 
-/** What is kept of each of these is small; what it came in is not. */
+/** In each of these requests, the retained part is small and the body is large. */
 const bodies: { readonly [part: string]: (n: number) => string } = {
   tail: (n) => `{"channel":"c","message":{"n":${n},"x":"${long}"}${space}}`,
   'short tail': (n) => `{"channel":"c","message":{"n":${n},"x":"${long.slice(0, 300)}"}${space}}`,
@@ -36,7 +37,7 @@ const bodies: { readonly [part: string]: (n: number) => string } = {
     `{"channel":"c","message":{},"traceparent":"00-${n.toString().padStart(32, 'a')}-00f067aa0ba902b7-01"${space}}`,
 }
 
-/** In what a message is kept: in the log, and, before it is there, where it waits for a view or for the other log. */
+/** Where a message is retained: in the log, or in a queue while it waits for a view or for JetStream. */
 const keepers: { readonly [place: string]: () => (message: NewMessage, n: number) => object } = {
   'the log': () => {
     const { records } = new OrderedLog()
@@ -79,7 +80,7 @@ const keepers: { readonly [place: string]: () => (message: NewMessage, n: number
 
 for (const [part, bodyOf] of Object.entries(bodies))
   for (const [place, begin] of Object.entries(keepers))
-    test(`a kept part of a message keeps nothing else in memory: ${part} in ${place}`, (t) => {
+    test(`a retained part of a message keeps nothing else in memory: ${part} in ${place}`, (t) => {
       const keep = begin()
       const kept: object[] = []
       const before = heapUsed()
@@ -89,7 +90,7 @@ for (const [part, bodyOf] of Object.entries(bodies))
       t.end()
     })
 
-test('a channel keeps nothing of the request that made it alive', (t) => {
+test('a channel keeps nothing of the request that created it', (t) => {
   const channels = new Channels(new OrderedLog(), coreDefaults)
   const before = heapUsed()
   for (let n = 0; n < count; n++) {
@@ -101,7 +102,7 @@ test('a channel keeps nothing of the request that made it alive', (t) => {
   t.end()
 })
 
-test('an unsent answer keeps nothing else in memory', (t) => {
+test('an unsent response keeps nothing else in memory', (t) => {
   const node = new SingleNode()
   const before = heapUsed()
   for (let n = 0; n < count; n++) {

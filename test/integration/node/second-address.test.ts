@@ -1,3 +1,4 @@
+// A client port that listens at several addresses treats them all alike.
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { test } from 'tap'

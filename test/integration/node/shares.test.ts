@@ -1,4 +1,5 @@
-// Whoever holds most gives way: real nodes, real tokens, and one user who takes all that she can get.
+// At a limit, the heaviest user is evicted first. The tests use real nodes and tokens, and one user who takes all it
+// can.
 
 import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
@@ -8,6 +9,7 @@ import { NodeClient } from '../../support/node-client.js'
 import { RawConnection } from '../../support/raw-connection.js'
 import type { TestOptions } from '../../support/test-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 const apiKey = 'an-api-key-without-a-name'
@@ -48,41 +50,41 @@ const names = (prefix: string, count: number) => (i: number) => ({
 const inboxes = (batch: number) => ({
   messages: range(50).map((i) => ({ channel: `user:${batch}:${i}`, message: {} })),
 })
-const gaveWay = { error: { code: 'too_many_requests', limit: 'user_quota', message: /heaviest user/ } }
+const evicted = { error: { code: 'too_many_requests', limit: 'user_quota', message: /heaviest user/ } }
 
 for (const sub of ['app:backend', undefined])
-  test(`a reader who has filled the memory gives way to a publisher with the sub ${sub}`, async (t) => {
+  test(`a subscriber that has filled the memory is evicted for a publisher with the sub ${sub}`, async (t) => {
     const { post, hoard } = await start(t, smallMemory)
     const eve = await hoard(await tokenOf('eve', { subscribe: 'metric:*' }), names('metric', 100))
     const backend = await tokenOf(sub)
     for (const batch of range(10)) t.equal((await post(backend, 'publish', inboxes(batch))).status, 200)
-    t.match(await eve.lost(), gaveWay)
+    t.match(await eve.lost(), evicted)
   })
 
-test('visitors without sub at one address are not refused for what another user holds', async (t) => {
+test('anonymous clients at one address are not refused for what another user holds', async (t) => {
   const { hoard, gauge } = await start(t, smallMemory)
   const eve = await hoard(await tokenOf('eve'), names('metric', 100))
   t.equal((await hoard(await tokenOf(), names('page', 10), 50)).taken, 50)
-  t.equal(gauge('subscribers'), 50 + eve.taken - 7, 'she loses only the 7 subscriptions that weigh as much as theirs')
+  t.equal(gauge('subscribers'), 50 + eve.taken - 7, 'the heaviest user loses only the 7 subscriptions that are needed')
 })
 
 for (const isFollowed of [true, false])
-  test(`patterns that grow with the channels of others give way, ${isFollowed ? 'in use' : 'idle'}`, async (t) => {
+  test(`patterns that grow with the channels of others are evicted, ${isFollowed ? 'in use' : 'idle'}`, async (t) => {
     const { post, hoard, gauge } = await start(t, smallMemory)
     const eve = await tokenOf('eve')
     const wanted = (i: number) => ({ patterns: range(8).map((n) => `${'user:'.slice(0, i)}*${'*'.repeat(n)}`) })
     if (isFollowed) await hoard(eve, wanted, 6)
-    else for (const i of range(6)) await post(eve, 'poll', { ...wanted(i), timeout: 0 })
+    else for (const i of range(6)) t.equal((await post(eve, 'poll', { ...wanted(i), timeout: 0 })).status, 200)
     for (const batch of range(25)) t.equal((await post(apiKey, 'publish', inboxes(batch))).status, 200)
     compare(t, gauge('memory_bytes'), '<', 0.85 * 2 ** 22)
   })
 
 for (const limit of ['subscribersMax', 'subscriptionsMax'])
-  test(`${limit}: the largest holder gives way, and cannot take the room back`, async (t) => {
+  test(`${limit}: the heaviest user is evicted first, and cannot reclaim the capacity`, async (t) => {
     const { hoard, gauge } = await start(t, { limits: { core: { [limit]: 20 } } })
     const eve = await hoard(await tokenOf('eve'), names('a', 1))
     for (const i of range(8)) t.equal((await hoard(await tokenOf(`user${i}`), names('a', 1), 1)).taken, 1)
-    t.match(await eve.lost(), gaveWay)
+    t.match(await eve.lost(), evicted)
     t.equal((await hoard(await tokenOf('eve'), names('a', 1))).taken, 0)
     t.equal(gauge('subscribers'), 18)
   })
@@ -95,18 +97,18 @@ test('equal users of a full node do not evict each other', async (t) => {
 })
 
 for (const sub of ['eve', undefined])
-  test(`the streams of a token with the sub ${sub} give way`, async (t) => {
+  test(`the streams of a token with the sub ${sub} are evicted for another user`, async (t) => {
     const { socket } = await start(t, { maxStreamingConnections: 5 })
     const eve = await tokenOf(sub)
     const oldest = socket(eve)
     await oldest.opened
     for (const _ of range(4)) await socket(eve).opened
     t.equal((await socket(await tokenOf('bo'), '?channel=a').frames.nth(0)).type, 'subscribed')
-    t.match(await oldest.frames.nth(0), gaveWay)
+    t.match(await oldest.frames.nth(0), evicted)
     t.equal(await socket(eve).refused, 503)
   })
 
-test('unfinished bodies give way to the body of another user', async (t) => {
+test('unfinished bodies are evicted for the body of another user', async (t) => {
   const { open, post } = await start(t, { limits: { http: { inboundBytes: 1_000_000, maxBatchBytes: 300_000 } } })
   const head = ['Content-Type: application/json', 'Content-Length: 20000', bearer(await tokenOf('eve'))]
   const statuses: number[] = []
@@ -120,13 +122,19 @@ test('unfinished bodies give way to the body of another user', async (t) => {
   await until('the last bodies are refused', () => statuses.length >= 5)
   const large = { channel: 'a', message: { text: 'x'.repeat(280_000) } }
   t.equal((await post(await tokenOf('bo'), 'publish', large)).status, 200)
-  await until('an older body has given way', () => statuses.includes(429))
+  await until('an older body is evicted', () => statuses.includes(429))
 })
 
-test('the library continues a subscription that had to give way, and misses nothing', async (t) => {
+test('the library continues a subscription that was evicted, and misses nothing', async (t) => {
   const run = async (transport: 'ws' | 'sse' | 'poll'): Promise<void> => {
     const { node, post, socket, gauge } = await start(t, { limits: { core: { subscriptionsMax: 5 } } })
-    const bus = connect({ servers: [node.url], transport, token: await tokenOf('eve'), onError: () => {} })
+    const bus = connect({
+      ...unhurried,
+      servers: [node.url],
+      transport,
+      token: await tokenOf('eve'),
+      onError: () => {},
+    })
     t.teardown(() => bus.close())
     const received: unknown[] = []
     await bus.subscribe([...'abcde'], ({ message }) => void received.push(message?.['n'])).ready
@@ -134,7 +142,7 @@ test('the library continues a subscription that had to give way, and misses noth
     const other = socket(await tokenOf('bo'), '?channel=z')
     await other.frames.nth(0)
     t.equal(gauge('subscriptions'), 1)
-    for (const n of range(3)) await post(apiKey, 'publish', { channel: 'a', message: { n } })
+    for (const n of range(3)) t.equal((await post(apiKey, 'publish', { channel: 'a', message: { n } })).status, 200)
     other.close()
     await until('all messages have arrived', () => received.length >= 3)
     t.strictSame(received, [0, 1, 2], transport)
@@ -152,10 +160,10 @@ test('a token without sub shares no keys with an API key, nor with a token for o
   for (const sub of ['api-key', 'no-sub:0']) t.equal((await publish(await tokenOf(sub), 'a')).status, 401)
 })
 
-test('a producer without sub is recognized after its token was renewed with other rights', async (t) => {
+test('a producer without sub is recognized after its token was renewed with other permissions', async (t) => {
   const { post } = await start(t)
   const body = { channel: 'a', message: {}, producer: 'p'.repeat(16), sequence: 0 }
-  await post(await mint({ publish: 'a' }), 'publish', body)
+  t.equal((await post(await mint({ publish: 'a' }), 'publish', body)).status, 200)
   t.equal((await post(await mint({ publish: ['a', 'b'] }), 'publish', body)).duplicate, true)
 })
 

@@ -3,13 +3,11 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, wr
 import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
-import { resolveOptions } from '../../../src/config/validate.js'
-import { createNode } from '../../../src/index.js'
 import { lockFile } from '../../../src/runtime/file-lock.js'
 import { ask } from '../../support/request.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import { agreed, embed, publish, reload, startNode, startNodes, type TestOptions } from '../../support/test-nodes.js'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 
 const channelRetention = ['v:*=newest:30d']
 const limits = { core: { bootstrapMs: 50 } }
@@ -20,7 +18,7 @@ const start = async (t: Test, stateFile: string, more: TestOptions = {}) => {
   return node
 }
 
-test('an embedded node keeps its values through a stop, in a private file', async (t) => {
+test('an embedded node retains its last values across a restart, in a private file', async (t) => {
   const stateFile = join(scratchFolder(), 'state')
   writeFileSync(`${stateFile}.tmp`, 'the rest of a crash', { mode: 0o666 })
   const first = await embed(t, { stateFile, channelRetention })
@@ -39,7 +37,7 @@ test('a file that cannot be used stops the start, and stays as it is', async (t)
   const stateFile = join(folder, 'state')
   const node = await start(t, stateFile, { secret: 'a'.repeat(32) })
   await publish(node, 'v:1', {})
-  t.ok(await node.stateFile?.flush(60_000))
+  t.ok(await node.stateFile?.flush(waitLimitMs))
   symlinkSync(stateFile, join(folder, 'link'))
   for (const name of ['state', 'link'])
     await t.rejects(start(t, join(folder, name)), { code: 'bad_option', message: /state is in use by another node/ })
@@ -48,7 +46,7 @@ test('a file that cannot be used stops the start, and stays as it is', async (t)
   await t.rejects(start(t, stateFile, { cluster: 'other' }), /belongs to the cluster "carillon", not "other"/)
   t.strictSame(readFileSync(stateFile), content)
   writeFileSync(stateFile, content.subarray(0, -1))
-  await t.rejects(createNode({ stateFile }), { code: 'bad_option', message: /state file .*state is damaged/ })
+  await t.rejects(embed(t, { stateFile }), { code: 'bad_option', message: /state file .*state is damaged/ })
   t.strictSame(readFileSync(stateFile), content.subarray(0, -1))
   symlinkSync(join('no', 'state'), join(folder, 'dangling'))
   await t.rejects(start(t, join(folder, 'dangling')), /no.state cannot be opened/)
@@ -57,7 +55,7 @@ test('a file that cannot be used stops the start, and stays as it is', async (t)
   await t.resolves(start(t, stateFile, { secret: 'b'.repeat(32) }), 'another secret does not make another cluster')
 })
 
-test('of those who ask together, at most one gets the lock, also at a long path', async (t) => {
+test('at most one of several concurrent callers gets the lock, also at a long path', async (t) => {
   const file = join(scratchFolder(), 'x'.repeat(200))
   const unlocks = (await Promise.all([1, 2, 3].map(() => lockFile(file)))).filter((each) => each !== undefined)
   t.ok(unlocks.length <= 1)
@@ -74,11 +72,14 @@ test('a failing disk is reported once, the node keeps serving, and saves again l
   const reports = t.capture(node, 'report')
   const failing = async () =>
     /^carillon_state_file_failing (\d)/m.exec((await ask(node.url, 'GET', '/metrics')).text)?.[1]
-  t.ok(await node.stateFile?.flush(60_000))
+  t.ok(await node.stateFile?.flush(waitLimitMs))
   rmSync(stateFile)
   mkdirSync(stateFile)
-  t.equal((await publish(node, 'v:1', { text: 'unsaved' })).status, 200)
-  t.strictSame([await node.stateFile?.flush(), await node.stateFile?.flush(), await failing()], [false, false, '1'])
+  await publish(node, 'v:1', { text: 'unsaved' })
+  t.strictSame(
+    [await node.stateFile?.flush(waitLimitMs), await node.stateFile?.flush(waitLimitMs), await failing()],
+    [false, false, '1'],
+  )
   t.match(node.status(), { ready: true, warnings: [/cannot save .*EISDIR.*free some disk space/] })
   t.throws(() => statSync(`${stateFile}.tmp`), 'the incomplete file takes no space')
   rmSync(stateFile, { recursive: true })
@@ -94,7 +95,7 @@ test('a failing disk is reported once, the node keeps serving, and saves again l
 test('a flush waits for fsync, but not for a disk that hangs', async (t) => {
   const stateFile = join(scratchFolder(), 'state')
   const node = await start(t, stateFile)
-  await node.stateFile?.flush(60_000)
+  t.ok(await node.stateFile?.flush(waitLimitMs))
   const handle = await open(stateFile)
   await handle.close()
   let resume = (): void => {}
@@ -102,13 +103,13 @@ test('a flush waits for fsync, but not for a disk that hangs', async (t) => {
     resume = resolve
   })
   t.capture(Object.getPrototypeOf(handle), 'sync', () => hang)
-  t.equal((await publish(node, 'v:1', {})).status, 200)
+  await publish(node, 'v:1', {})
   t.equal(await node.stateFile?.flush(100), false)
   resume()
-  t.equal(await node.stateFile?.flush(60_000), true)
+  t.equal(await node.stateFile?.flush(waitLimitMs), true)
 })
 
-test('a reload keeps the file', async (t) => {
+test('a reload does not change the path of the state file', async (t) => {
   const folder = scratchFolder()
   const node = await start(t, join(folder, 'a'))
   await reload(node, { channelRetention, stateFile: join(folder, 'b') })
@@ -127,10 +128,4 @@ test('without a file, the last member to stop logs what it discards', async (t) 
     each().flatMap(({ args: [one] }) => (one.event === 'state_discarded' ? [one.detail] : [])),
   )
   t.match(discarded, [{ length: 0 }, [{ last_values: 2, revocations: 0, remedy: /--state-file/ }]])
-})
-
-test('only a member takes the option', (t) => {
-  for (const given of [{ observe: ['127.0.0.1:1'] }, { jetstream: 'nats://127.0.0.1:1' }])
-    t.throws(() => resolveOptions({ ...given, stateFile: 'state' }), /--state-file\) must be removed/)
-  t.end()
 })

@@ -1,16 +1,18 @@
+// Dialling an address at which no working peer listens.
 import { once } from 'node:events'
 import { createServer as createHttp } from 'node:http'
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
 import { pack } from 'msgpackr'
 import { type Test, test } from 'tap'
 import { type WebSocket, WebSocketServer } from 'ws'
-import { RefusalLog } from '../../../../src/backend/mesh/links.js'
 import { closeCodes } from '../../../../src/backend/wire/peer-error.js'
 import { protocols } from '../../../../src/backend/wire/versions.js'
-import { idOf, open, type Side, secret } from '../../../unit/backend/mesh/support.js'
+import { holdTimeouts } from '../../../support/clock.js'
+import { idOf, secret } from '../../../unit/backend/mesh/support.js'
 import { announcing, closeOf, handshakeOf, nextFrame } from './raw.js'
+import { startPeer, type TestPeer } from './test-peer.js'
 
-/** Servers that may listen at an address and are no peers. */
+/** Starts a server, and returns its address. */
 const serve = async (server: Server): Promise<string> => {
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')
@@ -27,7 +29,7 @@ const silent = (t: Test): Promise<string> => {
   return serve(server)
 }
 
-/** A node without TLS that is too busy for the first connection, or closes it. It answers the next one. */
+/** A node without TLS that is too busy for the first connection, or closes it. It responds to the next one. */
 const busy = (t: Test, first: (socket: Socket) => void): Promise<string> => {
   let connections = 0
   const server = createServer((socket) => {
@@ -58,19 +60,18 @@ const speaking = (t: Test, speak: (socket: WebSocket) => void): Promise<string> 
   return serve(server)
 }
 
-const codeFor = async (side: Side, address: string): Promise<unknown> => {
+const codeFor = async (node: TestPeer, address: string): Promise<unknown> => {
   const found = (): unknown =>
-    side.reports('peer_rejected').find(({ detail }) => detail?.['address'] === address)?.detail?.['code']
-  side.links.seeds([address])
-  await side.until(() => found() !== undefined)
+    node.reports('peer_rejected').find(({ detail }) => detail?.['address'] === address)?.detail?.['code']
+  node.links.seeds([address])
+  await node.until(() => found() !== undefined)
   return found()
 }
 
-test('dialling something else than a peer costs limited time and bytes', async (t) => {
-  const side = await open(t, {
-    id: idOf(1),
-    options: { preauthMs: 600, closeMs: 10, dialMinMs: 1000, dialMaxMs: 1000 },
-  })
+test('dialling a server that is not a peer takes limited time and bytes', async (t) => {
+  const preauthMs = 77_000
+  const expireHandshake = holdTimeouts(t, (ms) => ms === preauthMs)
+  const node = await startPeer(t, { id: idOf(1), options: { closeMs: 10, dialMinMs: 1000, dialMaxMs: 1000 } })
   const fields = [idOf(2), 'name', '127.0.0.1:1', Buffer.alloc(32), false]
   const hello = (version: number, cluster: string) => (socket: WebSocket) =>
     socket.send(pack(['carillon', version, cluster, ...fields]))
@@ -83,54 +84,45 @@ test('dialling something else than a peer costs limited time and bytes', async (
     ['TCP and silence', await silent(t), 'ETIMEDOUT'],
     ['a busy node', await busy(t, () => {}), 'ETIMEDOUT'],
     ['a node that closes the first connection', await busy(t, (socket) => socket.destroy()), 'ECONNRESET'],
-    ['WebSocket and silence', await speaking(t, () => {}), closeCodes.tooSlow],
+    [
+      'WebSocket and silence',
+      await speaking(t, (socket) => socket.once('message', expireHandshake)),
+      closeCodes.tooSlow,
+    ],
     ['a web server', await web(t), 'Unexpected server response: 200'],
     ['text', await speaking(t, (socket) => socket.send('hello')), closeCodes.badFrame],
     ['a flood', await speaking(t, (socket) => socket.send(Buffer.alloc(3_000_000))), closeCodes.badFrame],
     ['another version', await speaking(t, hello(protocols.max + 1, 'test')), closeCodes.wrongVersion],
     ['another cluster', await speaking(t, hello(protocols.max, 'other')), closeCodes.wrongCluster],
     ['a forged proof', await speaking(t, forged), closeCodes.wrongSecret],
-    ['a slammed door', await speaking(t, (socket) => socket.terminate()), 1006],
+    ['an immediate disconnect', await speaking(t, (socket) => socket.terminate()), 1006],
   ]
-  for (const [what, address, code] of cases) t.equal(await codeFor(side, address), code, what)
-  t.equal(side.all('linked').length, 0)
+  for (const [what, address, code] of cases) {
+    node.options.preauthMs = code === 'ETIMEDOUT' ? 300 : preauthMs
+    t.equal(await codeFor(node, address), code, what)
+  }
+  t.equal(node.eventsOf('linked').length, 0)
 })
 
 test('closing does not wait for an attempt to connect', async (t) => {
-  const side = await open(t, { id: idOf(1) })
-  side.links.seeds([await silent(t), await speaking(t, () => {})])
-  await side.links.close()
-  t.strictSame(side.links.status().addresses, [])
-})
-
-test('a refusal is reported once in a while for its address and reason', (t) => {
-  const told: unknown[] = []
-  const often = new RefusalLog(60_000, (report) => told.push(report.detail?.['address']))
-  for (const address of ['a', 'b', 'a']) often.add(address, 'reason', 1)
-  often.add('a', 'another reason', 1)
-  t.strictSame(told, ['a', 'b', 'a'])
-  t.equal(often.count, 4)
-  const always = new RefusalLog(0, (report) => told.push(report.event))
-  for (let i = 0; i < 2; i++) always.add('c', 'reason', 1)
-  t.equal(told.length, 5)
-  for (let i = 0; i < 2000; i++) often.add(`address ${i}`, 'reason', 1)
-  often.add('a', 'reason', 1)
-  t.equal(told.at(-1), 'a', 'the memory of it is bounded')
-  t.end()
+  const node = await startPeer(t, { id: idOf(1) })
+  node.links.seeds([await silent(t), await speaking(t, () => {})])
+  await node.links.close()
+  t.strictSame(node.links.status().addresses, [])
 })
 
 test('an attempt to connect that began before a secret was removed gives no lasting link', async (t) => {
   const secrets = [secret, Buffer.from('another secret')]
-  const side = await open(t, { secrets, options: { preauthMs: 60_000, proveAgainMs: 0 } })
+  const node = await startPeer(t, { secrets, options: { preauthMs: 60_000, proveAgainMs: 0 } })
   const socket = await new Promise<WebSocket>((resolve) => {
-    void speaking(t, resolve).then((address) => side.links.seeds([address]))
+    void speaking(t, resolve).then((address) => node.links.seeds([address]))
   })
   const handshake = handshakeOf(idOf(2), [secret], 'accept')
   handshake.readHello(await nextFrame(socket))
   socket.send(handshake.hello)
   await nextFrame(socket)
   secrets.pop()
-  side.links.applyConfig(undefined)
+  node.links.applyConfig(undefined)
   socket.send(handshake.proof())
-  t.equal(await Promise.race([closeOf(socket), side.had('linked')]), closeCodes.tryLater)
+  t.equal(await Promise.race([closeOf(socket), node.waitFor('linked')]), closeCodes.tryLater)
 })

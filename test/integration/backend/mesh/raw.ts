@@ -1,12 +1,14 @@
+// Peers whose every frame the test controls.
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { type AddressInfo, connect, type Socket } from 'node:net'
+import type { AddressInfo } from 'node:net'
 import type { Test } from 'tap'
 import { type ClientOptions, WebSocket, WebSocketServer } from 'ws'
 import { type Hello, nonceBytes, PeerHandshake, type Role } from '../../../../src/backend/mesh/handshake.js'
 import { announce, protocolHeader, protocols } from '../../../../src/backend/wire/versions.js'
 import type { NodeId } from '../../../../src/core/log/node-id.js'
-import { type Side, secret } from '../../../unit/backend/mesh/support.js'
+import { secret } from '../../../unit/backend/mesh/support.js'
+import type { TestPeer } from './test-peer.js'
 
 /** The header with which a peer announces its protocols. */
 export const peerHeaders = { [protocolHeader]: announce(protocols) }
@@ -17,9 +19,9 @@ export const peerHeaderLine = `${protocolHeader}: ${announce(protocols)}`
 export const announcing = (server: WebSocketServer): WebSocketServer =>
   server.on('headers', (headers) => headers.push(peerHeaderLine))
 
-/** A peer that sends what the test says. */
-export const knock = async (t: Test, side: Side, options: ClientOptions = {}): Promise<WebSocket> => {
-  const socket = new WebSocket(`ws://${side.address}/`, { headers: peerHeaders, ...options })
+/** Opens a WebSocket to the peer port, without starting the handshake. */
+export const connectAsPeer = async (t: Test, node: TestPeer, options: ClientOptions = {}): Promise<WebSocket> => {
+  const socket = new WebSocket(`ws://${node.address}/`, { headers: peerHeaders, ...options })
   t.teardown(() => socket.terminate())
   await once(socket, 'open')
   return socket
@@ -53,8 +55,8 @@ export const nextFrame = (socket: WebSocket): Promise<Buffer> =>
     socket.once('close', (code) => reject(new Error(`closed with ${code}`)))
   })
 
-/** A peer that accepts, and then answers nothing, not even a ping. */
-export const acceptByHand = async (t: Test, id: NodeId): Promise<{ address: string }> => {
+/** Starts a peer that completes the handshake, and then responds to nothing, not even a ping. */
+export const startSilentPeer = async (t: Test, id: NodeId): Promise<{ address: string }> => {
   const server = announcing(new WebSocketServer({ host: '127.0.0.1', port: 0, autoPong: false }))
   t.teardown(() => server.close())
   server.on('connection', (socket) => {
@@ -79,18 +81,4 @@ export const greet = async (socket: WebSocket, handshake: PeerHandshake): Promis
   socket.send(handshake.proof())
   const refusal = handshake.verify(await proof)
   if (refusal) throw refusal
-}
-
-/** Sends bytes over TCP and returns the answer until the connection closes. */
-export const talk = async (t: Test, side: Side, bytes: string | Uint8Array): Promise<string> => {
-  const socket: Socket = connect(side.port, '127.0.0.1')
-  t.teardown(() => socket.destroy())
-  let answer = ''
-  socket.setEncoding('latin1').on('data', (text: string) => {
-    answer += text
-  })
-  socket.on('error', () => {})
-  socket.write(bytes)
-  await once(socket, 'close')
-  return answer
 }

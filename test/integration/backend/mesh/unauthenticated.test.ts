@@ -1,3 +1,4 @@
+// The peer port refuses invalid and unauthenticated connections, without disturbing its links.
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { pack } from 'msgpackr'
@@ -5,28 +6,17 @@ import { test } from 'tap'
 import { encode } from '../../../../src/backend/wire/codec.js'
 import { closeCodes } from '../../../../src/backend/wire/peer-error.js'
 import { protocols } from '../../../../src/backend/wire/versions.js'
+import { holdTimeouts } from '../../../support/clock.js'
 import { until } from '../../../support/until.js'
-import { heartbeat, idOf, open } from '../../../unit/backend/mesh/support.js'
-import { closeOf, greet, handshakeOf, knock, nextFrame, peerHeaderLine, talk } from './raw.js'
-
-/** Forbidden requests at the peer port (ordering, section 8). Other peers must not be disturbed. */
-const upgrade = (more: readonly string[] = [], line = 'GET / HTTP/1.1', key = 'dGhlIHNhbXBsZSBub25jZQ=='): string =>
-  [
-    line,
-    'Host: x',
-    'Connection: Upgrade',
-    'Upgrade: websocket',
-    peerHeaderLine,
-    `Sec-WebSocket-Key: ${key}`,
-    ...more,
-    '',
-    '',
-  ].join('\r\n')
+import { heartbeat, idOf } from '../../../unit/backend/mesh/support.js'
+import { closeCodeOf, talk, upgrade } from '../../node/raw-requests.js'
+import { closeOf, connectAsPeer, greet, handshakeOf, nextFrame } from './raw.js'
+import { startPeer } from './test-peer.js'
 
 const version = ['Sec-WebSocket-Version: 13']
 
-test('a request that is no peer’s WebSocket gets an HTTP error', async (t) => {
-  const side = await open(t)
+test('a request that is not the WebSocket upgrade of a peer gets an HTTP error', async (t) => {
+  const node = await startPeer(t)
   const cases: readonly (readonly [what: string, bytes: string, status: number])[] = [
     ['garbage', '\x16\x03\x01\x02\x00\x01', 400],
     ['a request', 'GET / HTTP/1.1\r\nHost: x\r\n\r\n', 426],
@@ -35,19 +25,19 @@ test('a request that is no peer’s WebSocket gets an HTTP error', async (t) => 
     ['version 99', upgrade(['Sec-WebSocket-Version: 99']), 400],
     ['a bad key', upgrade(version, 'GET / HTTP/1.1', 'short'), 400],
     ['a web page', upgrade([...version, 'Origin: http://localhost']), 403],
-    ['a web page of nowhere', upgrade([...version, 'Origin: null']), 403],
+    ['a web page with an opaque origin', upgrade([...version, 'Origin: null']), 403],
     ['large headers', upgrade([...version, `X-Large: ${'x'.repeat(5000)}`]), 431],
     ['no HTTP version', 'GET / HTTP/9.9\r\n\r\n', 400],
   ]
   for (const [what, bytes, status] of cases) {
-    const answer = await talk(t, side, bytes)
-    t.equal(Number(answer.split(' ')[1]), status, `${what}: ${answer.split('\r\n')[0]}`)
+    const response = await talk(node.port, bytes)
+    t.equal(Number(response.split(' ')[1]), status, `${what}: ${response.split('\r\n')[0]}`)
   }
-  t.equal(side.links.status().links.length, 0)
+  t.equal(node.links.status().links.length, 0)
 })
 
-test('bytes that break WebSocket itself close with its codes', async (t) => {
-  const side = await open(t, { options: { frameBytes: 64 * 1024, fragmentsMax: 4, closeMs: 10 } })
+test('a violation of the WebSocket protocol gets the standard close code', async (t) => {
+  const node = await startPeer(t, { options: { frameBytes: 64 * 1024, fragmentsMax: 4, closeMs: 10 } })
   const cases: readonly (readonly [what: string, hex: string, code: number])[] = [
     ['unmasked', '82 01 00', 1002],
     ['a reserved bit', 'c2 80 00000000', 1002],
@@ -64,15 +54,12 @@ test('bytes that break WebSocket itself close with its codes', async (t) => {
     ['fragments without end', `02 81 00000000 00 ${'00 81 00000000 00 '.repeat(8)}`, 1008],
   ]
   for (const [what, hex, code] of cases) {
-    const request = Buffer.from(upgrade(version), 'latin1')
-    const answer = await talk(t, side, Buffer.concat([request, Buffer.from(hex.replaceAll(' ', ''), 'hex')]))
-    const frame = Buffer.from(answer.slice(answer.indexOf('\r\n\r\n') + 4), 'latin1')
-    t.equal(frame[0] === 0x88 ? frame.readUInt16BE(2) : frame.toString('hex'), code, what)
+    t.equal(await closeCodeOf(node.port, hex), code, what)
   }
 })
 
-test('a stranger that is not one of the cluster is closed with a code and no more', async (t) => {
-  const side = await open(t, { id: idOf(1), options: { closeMs: 50 } })
+test('an invalid hello closes the connection with a code that names the reason', async (t) => {
+  const node = await startPeer(t, { id: idOf(1), options: { closeMs: 50 } })
   const fields = ['test', idOf(2), 'n', 'x:1', Buffer.alloc(32), false]
   const cases: readonly (readonly [what: string, frame: Uint8Array | string, code: number])[] = [
     ['text', 'hello', closeCodes.badFrame],
@@ -86,18 +73,18 @@ test('a stranger that is not one of the cluster is closed with a code and no mor
     ['our own id', pack(['carillon', protocols.max, 'test', idOf(1), ...fields.slice(2)]), closeCodes.itself],
   ]
   for (const [what, frame, code] of cases) {
-    const socket = await knock(t, side)
+    const socket = await connectAsPeer(t, node)
     socket.on('error', () => {})
     socket.send(frame)
     t.equal(await closeOf(socket), code, what)
   }
-  t.equal(side.all('linked').length, 0)
+  t.equal(node.eventsOf('linked').length, 0)
 })
 
 test('a proof is valid for its own handshake only', async (t) => {
-  const side = await open(t, { id: idOf(1) })
+  const node = await startPeer(t, { id: idOf(1) })
   const forge = async (make: (theirs: Buffer) => Uint8Array): Promise<number> => {
-    const socket = await knock(t, side)
+    const socket = await connectAsPeer(t, node)
     const handshake = handshakeOf(idOf(2))
     const hello = nextFrame(socket)
     socket.send(handshake.hello)
@@ -113,13 +100,13 @@ test('a proof is valid for its own handshake only', async (t) => {
   t.equal(await forge((theirs) => theirs), closeCodes.badFrame, 'reflected')
   t.equal(await forge(() => before.proof()), closeCodes.wrongSecret, 'replayed')
   t.equal(await forge(() => other.proof()), closeCodes.wrongSecret, 'of another secret')
-  t.equal(side.all('linked').length, 0)
+  t.equal(node.eventsOf('linked').length, 0)
 })
 
-test('where the secrets differ, both sides say so, once', async (t) => {
+test('if the secrets differ, both nodes report it once', async (t) => {
   const options = { dialMinMs: 1, dialMaxMs: 5 }
-  const a = await open(t, { id: idOf(1), options })
-  const b = await open(t, { id: idOf(2), options, secrets: [Buffer.from('another secret altogether')] })
+  const a = await startPeer(t, { id: idOf(1), options })
+  const b = await startPeer(t, { id: idOf(2), options, secrets: [Buffer.from('another secret altogether')] })
   b.links.seeds([a.address])
   await until('it was tried more than once', () => a.links.status().refused > 2 && b.links.status().refused > 2)
   const words = { detail: { reason: 'the secrets differ: all nodes need the same one (--secret-file)', code: 4401 } }
@@ -130,36 +117,39 @@ test('where the secrets differ, both sides say so, once', async (t) => {
   t.match(b.reports('peer_rejected'), [{ detail: { address: a.address } }])
 })
 
-test('a stranger has so much time from the first byte on', async (t) => {
-  const side = await open(t, { options: { preauthMs: 20, closeMs: 10 } })
-  const silent = connect(side.port, '127.0.0.1').resume()
-  const dawdling = connect(side.port, '127.0.0.1').resume()
-  dawdling.write('GET / HTTP/1.1\r\nHost:')
-  await Promise.all([once(silent, 'close'), once(dawdling, 'close')])
-  const greeting = await knock(t, side)
-  t.equal(await closeOf(greeting), closeCodes.tooSlow, 'connected, but says nothing')
-  await until('they are forgotten', () => side.links.status().unauthenticated === 0)
+test('an unauthenticated connection is closed after preauthMs, at any stage of the handshake', async (t) => {
+  const node = await startPeer(t, { options: { preauthMs: 20, closeMs: 10 } })
+  const silent = connect(node.port, '127.0.0.1').resume()
+  const incomplete = connect(node.port, '127.0.0.1').resume()
+  incomplete.write('GET / HTTP/1.1\r\nHost:')
+  await Promise.all([once(silent, 'close'), once(incomplete, 'close')])
+  node.options.preauthMs = 77_000
+  const expireHandshake = holdTimeouts(t, (ms) => ms === node.options.preauthMs)
+  const upgraded = await connectAsPeer(t, node)
+  expireHandshake()
+  t.equal(await closeOf(upgraded), closeCodes.tooSlow, 'a WebSocket that sends no hello')
+  await until('they are forgotten', () => node.links.status().unauthenticated === 0)
 })
 
-test('there are so many strangers at a time, and a peer is none', async (t) => {
-  const side = await open(t, { id: idOf(1), options: { unauthenticatedMax: 2 } })
-  const friend = await knock(t, side)
-  await greet(friend, handshakeOf(idOf(2)))
-  const waiting = [await knock(t, side), await knock(t, side)]
-  await greet(await knock(t, side), handshakeOf(idOf(3)))
-  await side.had('linked', idOf(3))
+test('limits unauthenticated connections, and does not count authenticated peers', async (t) => {
+  const node = await startPeer(t, { id: idOf(1), options: { unauthenticatedMax: 2 } })
+  const peer = await connectAsPeer(t, node)
+  await greet(peer, handshakeOf(idOf(2)))
+  const waiting = [await connectAsPeer(t, node), await connectAsPeer(t, node)]
+  await greet(await connectAsPeer(t, node), handshakeOf(idOf(3)))
+  await node.waitFor('linked', idOf(3))
   t.match(
-    side.reports('peer_rejected'),
+    node.reports('peer_rejected'),
     [{ detail: { reason: 'too many unauthenticated peers' } }],
-    'the oldest made space',
+    'the oldest connection is closed first',
   )
   for (const each of waiting) each.terminate()
-  await until('they are forgotten', () => side.links.status().unauthenticated === 0)
+  await until('they are forgotten', () => node.links.status().unauthenticated === 0)
 })
 
-test('connections that say nothing keep no node out', async (t) => {
-  const side = await open(t, { id: idOf(1), options: { unauthenticatedMax: 8 } })
-  const silent = Array.from({ length: 20 }, () => connect(side.port, '127.0.0.1'))
+test('silent connections do not keep a node from linking', async (t) => {
+  const node = await startPeer(t, { id: idOf(1), options: { unauthenticatedMax: 8 } })
+  const silent = Array.from({ length: 20 }, () => connect(node.port, '127.0.0.1'))
   t.teardown(() => {
     for (const each of silent) each.destroy()
   })
@@ -171,21 +161,21 @@ test('connections that say nothing keep no node out', async (t) => {
       ),
     ),
   )
-  const newcomer = await open(t, { id: idOf(2) })
-  newcomer.links.seeds([side.address])
-  await newcomer.linkedTo(side)
-  t.strictSame(newcomer.all('refusal'), [])
+  const newcomer = await startPeer(t, { id: idOf(2) })
+  newcomer.links.seeds([node.address])
+  await newcomer.linkedTo(node)
+  t.strictSame(newcomer.eventsOf('refusal'), [])
 })
 
 test('refusals are counted, and reported once for an address and a reason', async (t) => {
-  const side = await open(t)
+  const node = await startPeer(t)
   for (let i = 0; i < 3; i++) {
-    const socket = await knock(t, side)
+    const socket = await connectAsPeer(t, node)
     socket.send('text')
     await closeOf(socket)
   }
-  t.equal(side.links.status().refused, 3)
-  t.strictSame(side.reports('peer_rejected'), [
+  t.equal(node.links.status().refused, 3)
+  t.strictSame(node.reports('peer_rejected'), [
     { event: 'peer_rejected', detail: { address: '127.0.0.1', reason: 'a frame of text', code: closeCodes.badFrame } },
   ])
 })
@@ -198,26 +188,27 @@ test('an authenticated peer must still send valid messages', async (t) => {
     ['a bomb', Buffer.from('91'.repeat(1000), 'hex'), closeCodes.badFrame],
     ['a frame too large', Buffer.alloc(70_000), 1009],
   ]
-  const side = await open(t, { id: idOf(1), options: { frameBytes: 65_536, linksMax: 1 } })
+  const node = await startPeer(t, { id: idOf(1), options: { frameBytes: 65_536, linksMax: 1 } })
   for (const [i, [what, frame, code]] of frames.entries()) {
-    const socket = await knock(t, side)
+    const socket = await connectAsPeer(t, node)
     socket.on('error', () => {})
     await greet(socket, handshakeOf(idOf(10 + i)))
     socket.send(encode(heartbeat))
-    await side.had('message', idOf(10 + i))
+    await node.waitFor('message', idOf(10 + i))
     socket.send(frame)
     t.equal(await closeOf(socket), code, what)
-    await side.had('unlinked', idOf(10 + i))
+    await node.waitFor('unlinked', idOf(10 + i))
   }
 })
 
-test('a good peer does not notice strangers', async (t) => {
-  const side = await open(t, { id: idOf(1), options: { preauthMs: 250 } })
-  const friend = await open(t, { id: idOf(2) })
-  friend.links.dial(side.id, side.address)
-  await Promise.all([side.linkedTo(friend), friend.linkedTo(side)])
-  for (let i = 0; i < 20; i++) await talk(t, side, Buffer.alloc(100, i))
-  friend.links.send([side.id], heartbeat)
-  await side.had('message', friend.id)
-  t.equal(side.all('unlinked').length, 0)
+test('invalid connections do not disturb a link', async (t) => {
+  const node = await startPeer(t, { id: idOf(1) })
+  const peer = await startPeer(t, { id: idOf(2) })
+  peer.links.dial(node.id, node.address)
+  await Promise.all([node.linkedTo(peer), peer.linkedTo(node)])
+  node.options.preauthMs = 250
+  for (let i = 0; i < 20; i++) await talk(node.port, Buffer.alloc(100, i))
+  peer.links.send([node.id], heartbeat)
+  await node.waitFor('message', peer.id)
+  t.equal(node.eventsOf('unlinked').length, 0)
 })
