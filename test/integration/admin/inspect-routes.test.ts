@@ -6,8 +6,9 @@ import { signToken, type TokenClaims } from '../../../src/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import type { ClientList, HistoryPage, Top } from '../../../src/shared/inspection.js'
 import { freePort, host } from '../../support/free-port.js'
-import { askAnew } from '../../support/request.js'
+import { askAnew, expectStatus } from '../../support/request.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 tap.jobs = 4
@@ -18,9 +19,15 @@ const all = { subscribe: '*', publish: '*', tenants: '*', patterns: true }
 const ask = async ({ http }: NodeRuntime, path: string, claims: TokenClaims, body?: object) =>
   askAnew(http.port, path, body, await signToken(claims, jwtSecret))
 const get = async <T>(node: NodeRuntime, path: string): Promise<T> =>
-  JSON.parse((await ask(node, path, { ...all, admin: true })).text)
+  JSON.parse((await expectStatus(ask(node, path, { ...all, admin: true }))).text)
 const clientOf = (t: { teardown(end: () => unknown): void }, { url }: NodeRuntime, sub: string, tenant = 'main') => {
-  const bus = connect({ servers: [url], tenant, discover: false, token: () => signToken({ ...all, sub }, jwtSecret) })
+  const bus = connect({
+    ...unhurried,
+    servers: [url],
+    tenant,
+    discover: false,
+    token: () => signToken({ ...all, sub }, jwtSecret),
+  })
   t.teardown(() => bus.close())
   return bus
 }
@@ -28,9 +35,11 @@ const clientOf = (t: { teardown(end: () => unknown): void }, { url }: NodeRuntim
 test('the heavy channel is found among many, with its subscribers at other nodes', async (t) => {
   const [first, second] = (await startNodes(t, 2, access)) as [NodeRuntime, NodeRuntime]
   const channels = Array.from({ length: 300 }, (_, i) => `user:${i}`)
-  await ask(first, '/main/bus/publish', { ...all, sub: 'shop' }, { channels, message: {} })
-  await ask(first, '/main/bus/publish', { ...all, sub: 'Zoë' }, { channel: 'heavy', message: { x: 'x'.repeat(9999) } })
-  await ask(first, '/other/bus/publish', { ...all, sub: 'shop' }, { channel: 'heavy', message: {} })
+  await expectStatus(ask(first, '/main/bus/publish', { ...all, sub: 'shop' }, { channels, message: {} }))
+  await expectStatus(
+    ask(first, '/main/bus/publish', { ...all, sub: 'Zoë' }, { channel: 'heavy', message: { x: 'x'.repeat(9999) } }),
+  )
+  await expectStatus(ask(first, '/other/bus/publish', { ...all, sub: 'shop' }, { channel: 'heavy', message: {} }))
   await clientOf(t, second, 'ann').subscribe(channels, () => {}).ready
   await clientOf(t, second, 'bob').subscribe({ channels: ['user:7'], patterns: ['hea*'] }, () => {}).ready
   await clientOf(t, first, 'bob', 'other').subscribe('user:7', () => {}).ready
@@ -57,7 +66,7 @@ test('the heavy channel is found among many, with its subscribers at other nodes
   t.equal((await list('user=ann')).clients[0]?.channel_count, 300)
 })
 
-test('the rate counts messages that no ring keeps', async (t) => {
+test('the rate also counts messages that are not retained', async (t) => {
   const node = await startNode(t, { ...access, channelRetention: ['fast=newest'] })
   const bus = clientOf(t, node, 'sensor')
   await bus.publish('large', { text: 'x'.repeat(1000) })
@@ -70,12 +79,12 @@ test('the rate counts messages that no ring keeps', async (t) => {
   t.equal(top.users[0]?.rate, top.channels[0]?.rate)
 })
 
-test('gaps and disconnects are on record', async (t) => {
+test('the gaps and disconnects of a user are recorded', async (t) => {
   const node = await startNode(t, { ...access, retentionCount: 1 })
   const bus = clientOf(t, node, 'ann')
   for (const n of [1, 2]) await bus.publish('a', { n })
   await new Promise((resolve) => bus.subscribe('a', resolve, { from: 'earliest' }))
-  await ask(node, '/main/bus/poll', { ...all, sub: 'ann' }, { channels: ['a'], cursor: 'earliest' })
+  await expectStatus(ask(node, '/main/bus/poll', { ...all, sub: 'ann' }, { channels: ['a'], cursor: 'earliest' }))
   await bus.close()
   const list = () => get<ClientList>(node, '/clients?user=ann')
   await until('the client has gone', async () => (await list()).total === 0)
@@ -86,7 +95,7 @@ test('gaps and disconnects are on record', async (t) => {
   t.equal(messages[0]?.sender, 'ann')
 })
 
-test('only an operator may ask, and only valid questions', async (t) => {
+test('only an admin may use these routes, and invalid queries are refused', async (t) => {
   const adminPort = await freePort()
   const node = await startNode(t, { ...access, adminListen: `${host}:${adminPort}` })
   for (const path of ['/clients', '/top', '/history?channel=a']) {

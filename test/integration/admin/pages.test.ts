@@ -1,3 +1,4 @@
+// The status page and the example page: their security headers, caching and access.
 import { createHash } from 'node:crypto'
 import { Script } from 'node:vm'
 import { gunzipSync } from 'node:zlib'
@@ -32,7 +33,7 @@ for (const path of ['/', '/example']) {
   })
 }
 
-test('it is small, compressed, and not sent again', async (t) => {
+test('the status page is small, compressed and cacheable', async (t) => {
   const server = await TestServer.set(t)
   const plain = await server.ask('GET', '/')
   t.equal(plain.headers.get('content-encoding'), undefined)
@@ -55,9 +56,9 @@ test('it is small, compressed, and not sent again', async (t) => {
   for (const tag of [etag, `"x", ${etag}`, etag.slice(2)]) {
     const same = await server.open()
     same.write(`GET / HTTP/1.1\r\nHost: h\r\nIf-None-Match: ${tag}\r\n\r\nGET /livez HTTP/1.1\r\nHost: h\r\n\r\n`)
-    await until('both answers', () => same.rest.includes('"status":"ok"'))
+    await until('both responses', () => same.rest.includes('"status":"ok"'))
     t.match(same.rest, /^HTTP\/1\.1 304 /)
-    t.match(same.rest, /\r\n\r\nHTTP\/1\.1 200 /, 'no body, and the connection goes on')
+    t.match(same.rest, /\r\n\r\nHTTP\/1\.1 200 /, 'no body, and the connection stays open')
     t.match(same.rest, /etag: /i)
   }
   t.equal((await server.ask('GET', '/', undefined, ['If-None-Match: "x"'])).status, 200)
@@ -87,7 +88,7 @@ test('a browser that is refused is shown where to put a token', async (t) => {
   t.equal(
     jsonOf(await server.ask('GET', '/', undefined, [proxied])).error?.code,
     'unauthorized',
-    'others are told in JSON',
+    'other clients get JSON',
   )
   const admin = bearer(await mint({ admin: true }))
   t.equal((await server.ask('GET', '/', undefined, [proxied, browser, admin])).status, 200)
@@ -98,7 +99,7 @@ const member = (url: string, state: 'alive' | 'down' = 'alive'): TestServer['bus
   ...{ lag: 0, subscribers: 0, heard_ms: 0, unheard: [] },
 })
 
-test('the pages of the nodes may use the other nodes', async (t) => {
+test('the status page of one node may send requests to the other nodes', async (t) => {
   const server = await TestServer.set(t)
   server.bus.members = [
     member('http://127.0.0.1:7401', 'down'),
@@ -133,12 +134,12 @@ test('the pages of the nodes may use the other nodes', async (t) => {
   t.equal(server.server.counters()['http_fast_path'], 1)
 })
 
-test('a node that is starting knows no pages', async (t) => {
+test('a starting node allows no origin of another node', async (t) => {
   const server = await TestServer.set(t)
   server.bus.status = () => {
     throw new BusError('not_ready', 'the node is starting')
   }
-  const asked = await server.ask('GET', '/livez', undefined, ['Origin: http://127.0.0.1:7401'])
-  t.equal(asked.status, 200)
-  t.equal(asked.headers.get('access-control-allow-origin'), undefined)
+  const reply = await server.ask('GET', '/livez', undefined, ['Origin: http://127.0.0.1:7401'])
+  t.equal(reply.status, 200)
+  t.equal(reply.headers.get('access-control-allow-origin'), undefined)
 })

@@ -7,7 +7,9 @@ import { revocationLimits } from '../../../src/core/channels/revocations.js'
 import { signToken } from '../../../src/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { mint } from '../../support/auth-server.js'
+import { expectStatus } from '../../support/request.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 
 // Most of the time goes to waiting for the end of a second.
 tap.jobs = 8
@@ -26,7 +28,7 @@ const post = async ({ url }: NodeRuntime, path: string, token: string, body: obj
 const publish = (node: NodeRuntime, token: string) =>
   post(node, '/main/bus/publish', token, { channel: 'a', message: { text: 'later' } })
 const clientOf = (t: Test, { url }: NodeRuntime, token: string) => {
-  const bus = connect({ servers: [url], token, discover: false })
+  const bus = connect({ ...unhurried, servers: [url], token, discover: false })
   t.teardown(() => bus.close())
   return bus
 }
@@ -80,7 +82,8 @@ test("one tenant's backend cannot lock an admin out, nor undo an admin's revocat
   const backend = await sign({ revoke: true, tenants: 'main' })
   const tokens = await Promise.all(['root', 'ex'].map((sub) => sign({ sub, admin: true, publish: '*' })))
   const moderator = await sign({ sub: 'mod', revoke: true, tenants: '*' })
-  const ban = (user: string, token: string) => post(node, '/main/bus/revoke', token, { user, ban: 'forever' })
+  const ban = (user: string, token: string) =>
+    expectStatus(post(node, '/main/bus/revoke', token, { user, ban: 'forever' }))
   await Promise.all([ban('root', backend), ban('mod', backend), ban('ex', admin).then(() => ban('ex', backend))])
   const ask = (token: string) => fetch(`${node.url}/revocations`, { headers: { authorization: `Bearer ${token}` } })
   t.match(await Promise.all(tokens.map(ask)), [{ status: 200 }, { status: 401 }])
@@ -101,10 +104,10 @@ test('a backend with many tenants cannot use up the revocations of others', asyn
 
 test("the retry of a lift in all tenants leaves a tenant's later ban", async (t) => {
   const node = await startNode(t, access)
-  const lift = () => post(node, '/*/bus/revoke', admin, { user: 'eve', ban: 'lift', key: 'once' })
-  await post(node, '/*/bus/revoke', admin, { user: 'eve', ban: 'forever' })
+  const lift = () => expectStatus(post(node, '/*/bus/revoke', admin, { user: 'eve', ban: 'lift', key: 'once' }))
+  await expectStatus(post(node, '/*/bus/revoke', admin, { user: 'eve', ban: 'forever' }))
   await lift()
-  await post(node, '/main/bus/revoke', admin, { user: 'eve', ban: 'forever' })
+  await expectStatus(post(node, '/main/bus/revoke', admin, { user: 'eve', ban: 'forever' }))
   t.equal((await lift()).status, 200)
   t.match(await publish(node, await sign({ sub: 'eve', publish: '*', iat: nowSeconds() })), { text: /banned/ })
 })
@@ -121,20 +124,14 @@ test('a full quota of revocations is a final refusal that names its limit', asyn
 test('once revoke has returned, no connection of the user receives a message, however slowly they close', async (t) => {
   const [first, second] = (await startNodes(t, 2, access)) as [NodeRuntime, NodeRuntime]
   const headers = { authorization: `Bearer ${await sign({ sub: 'eve', subscribe: '*' })}` }
-  const open = async (): Promise<Response> => {
-    const response = await fetch(`${second.url}/main/bus/events?channel=a`, { headers })
-    if (response.status !== 503) return response
-    // The other tests of this file share the process, and can keep it so busy that the node sheds load.
-    await response.text()
-    return open()
-  }
+  const open = (): Promise<Response> => expectStatus(fetch(`${second.url}/main/bus/events?channel=a`, { headers }))
   const streams = await Promise.all(Array.from({ length: 100 }, open))
   const read = async ({ body }: Response): Promise<string> => {
     let text = ''
     const write = (chunk: Uint8Array): void => {
       text += Buffer.from(chunk)
     }
-    // The node breaks the stream off after its last event, which `fetch` reports as an error.
+    // The node cuts the stream off after its last event, which `fetch` reports as an error.
     await body?.pipeTo(new WritableStream({ write })).catch(() => {})
     return text
   }
@@ -149,14 +146,14 @@ test('once revoke has returned, no connection of the user receives a message, ho
     },
   })
   await clientOf(t, first, admin).revoke('eve')
-  await publish(first, admin)
+  await expectStatus(publish(first, admin))
   t.strictSame(
     (await texts).filter((text) => text.includes('later') || !text.includes('revoked')),
     [],
   )
 })
 
-test('more revocations than a node has places for questions all succeed', async (t) => {
+test('all revocations succeed, even if there are more than the limit of concurrent surveys', async (t) => {
   const [node] = (await startNodes(t, 2, access)) as [NodeRuntime, NodeRuntime]
   const authorization = `Bearer ${admin}`
   const headers = { authorization, 'content-type': 'application/json' }
@@ -167,8 +164,7 @@ test('more revocations than a node has places for questions all succeed', async 
   }
   const revokeAll = () => Promise.all(Array.from({ length: 5 * surveyLimits.open }, revoke))
   // The first round opens the connections, so that the requests of the second arrive together.
-  await revokeAll()
-  t.strictSame(new Set(await revokeAll()), new Set([200]))
+  for (const _ of [1, 2]) t.strictSame(new Set(await revokeAll()), new Set([200]))
 })
 
 test('a retry with the same key does not undo a later call', async (t) => {
@@ -177,11 +173,11 @@ test('a retry with the same key does not undo a later call', async (t) => {
     post(node, '/main/bus/revoke', admin, { user: 'eve', ban, key })
   const isAdmitted = async () =>
     (await publish(first, await sign({ sub: 'eve', publish: '*', iat: nowSeconds() }))).status
-  await revoke(first, 'forever', 'one')
-  await revoke(first, 'lift', 'two')
+  await expectStatus(revoke(first, 'forever', 'one'))
+  await expectStatus(revoke(first, 'lift', 'two'))
   t.match(await revoke(second, 'forever', 'one'), { status: 200, text: /"missing":\[\]/ })
   t.equal(await isAdmitted(), 200, 'the ban stays lifted')
-  await revoke(first, 'forever', 'three')
+  await expectStatus(revoke(first, 'forever', 'three'))
   t.match(await revoke(second, 'lift', 'two'), { status: 200, text: /"missing":\[\]/ })
   t.not(await isAdmitted(), 200, 'the new ban stays')
   t.match(await revoke(first, 'lift', ''), { status: 400, text: /bad_key/ })

@@ -1,3 +1,4 @@
+// Health checks, CORS, allowed methods, and the shutdown of a client port.
 import { test } from 'tap'
 import { httpDefaults } from '../../../src/http/limits.js'
 import { ClientPort } from '../../../src/node/client-port.js'
@@ -5,11 +6,11 @@ import { codeOf, jsonOf, RawConnection } from '../../support/raw-connection.js'
 import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
 
-test('live, ready, cluster, page', async (t) => {
+test('a node serves /livez, /readyz, /cluster and its status page', async (t) => {
   const server = await TestServer.set(t)
   t.equal((await server.ask('GET', '/livez')).body, '{"status":"ok"}')
   t.equal((await server.ask('GET', '/readyz')).body, '{"status":"ready"}')
-  t.equal((await server.ask('GET', '/readyz?verbose=1')).status, 200, 'a query is no part of the path')
+  t.equal((await server.ask('GET', '/readyz?verbose=1')).status, 200, 'a query is not part of the path')
   t.equal((await server.ask('GET', 'http://h:1/readyz')).status, 200, 'a target may be absolute')
   const cluster = await server.ask('GET', '/cluster')
   t.match(jsonOf(cluster), {
@@ -54,8 +55,8 @@ test('a refused origin is logged once, with the option that allows it', async (t
     'null',
   ])
     t.equal(await from(origin), undefined, origin)
-  const told = server.bus.reports.filter(({ event }) => event === 'origin_refused').map(({ detail }) => detail)
-  t.match(told, [
+  const reported = server.bus.reports.filter(({ event }) => event === 'origin_refused').map(({ detail }) => detail)
+  t.match(reported, [
     {
       origin: 'https://b.example',
       advice:
@@ -65,10 +66,10 @@ test('a refused origin is logged once, with the option that allows it', async (t
     { origin: 'http://localhost:1.example' },
     { origin: 'null', advice: 'open the page over HTTP, not as a file' },
   ])
-  t.equal(told.length, 4)
+  t.equal(reported.length, 4)
 })
 
-test('alive, but not ready', async (t) => {
+test('a node that is joining or draining is live, but not ready', async (t) => {
   const server = await TestServer.set(t)
   server.bus.ready = false
   t.equal((await server.ask('GET', '/livez')).status, 200)
@@ -109,7 +110,7 @@ test('a wrong method gets 405 with the allowed ones', async (t) => {
 const allowed = (reply: { headers: ReadonlyMap<string, string> }): string | undefined =>
   reply.headers.get('access-control-allow-origin')
 
-test('pages of some origins may use the node', async (t) => {
+test('an allowed origin gets CORS headers on every response', async (t) => {
   const server = await TestServer.set(t, {
     corsOrigins: ['https://a.example', 'https://b.example'],
     maxMessageBytes: 100,
@@ -138,27 +139,27 @@ test('pages of some origins may use the node', async (t) => {
     [200, 400, 413, 404, 405, 404],
   )
   for (const reply of replies) t.equal(allowed(reply), 'https://b.example', `with ${reply.status}`)
-  const stranger = await server.ask('GET', '/livez', undefined, ['Origin: https://c.example'])
-  t.equal(allowed(stranger), undefined)
-  t.equal(stranger.headers.get('vary'), 'Origin')
+  const otherOrigin = await server.ask('GET', '/livez', undefined, ['Origin: https://c.example'])
+  t.equal(allowed(otherOrigin), undefined)
+  t.equal(otherOrigin.headers.get('vary'), 'Origin')
 })
 
 test('a page may send the headers that libraries add', async (t) => {
   const server = await TestServer.set(t, { corsOrigins: ['https://a.example'] })
-  const allowedOf = async (...asking: readonly string[]): Promise<readonly string[]> => {
-    const headers = ['Origin: https://a.example', 'Access-Control-Request-Method: POST', ...asking]
+  const allowedOf = async (...requestHeaders: readonly string[]): Promise<readonly string[]> => {
+    const headers = ['Origin: https://a.example', 'Access-Control-Request-Method: POST', ...requestHeaders]
     const reply = await server.ask('OPTIONS', '/main/bus/publish', undefined, headers)
     return (reply.headers.get('access-control-allow-headers') ?? '').toLowerCase().split(', ')
   }
   const tracing = ['traceparent', 'tracestate', 'baggage', 'sentry-trace', 'b3', 'x-b3-traceid', 'x-datadog-trace-id']
   t.match(new Set(await allowedOf()), new Set(tracing))
-  const asked = ['content-type', 'x-session-id', 'x-my.own_header', 'traceparent']
-  const told = await allowedOf(`Access-Control-Request-Headers: ${asked.join(',')}, a b, é`)
-  for (const name of asked) t.equal(told.filter((each) => each === name).length, 1, name)
-  t.notOk(told.some((name) => !/^[\w.-]+$/.test(name)))
+  const requested = ['content-type', 'x-session-id', 'x-my.own_header', 'traceparent']
+  const reported = await allowedOf(`Access-Control-Request-Headers: ${requested.join(',')}, a b, é`)
+  for (const name of requested) t.equal(reported.filter((each) => each === name).length, 1, name)
+  t.notOk(reported.some((name) => !/^[\w.-]+$/.test(name)))
 })
 
-test('of all origins, or of none', async (t) => {
+test('the origin * allows all origins, and the default allows none', async (t) => {
   const all = await TestServer.set(t, { corsOrigins: ['*'] })
   t.equal(allowed(await all.ask('GET', '/nowhere', undefined, ['Origin: https://a.example'])), '*')
   const none = await TestServer.set(t)
@@ -192,7 +193,7 @@ test('after its time limit, a closing server cuts waiting connections', async (t
   await until('given up', () => server.bus.waiting.size === 0)
 })
 
-test('a port that is taken is an error, and there is nothing to close', async (t) => {
+test('a port in use is an error, after which close() still resolves', async (t) => {
   const server = await TestServer.set(t)
   const other = new ClientPort({ bus: server.bus, options: httpDefaults })
   await t.rejects(other.listen(['127.0.0.1'], server.port), { code: 'EADDRINUSE' })

@@ -1,3 +1,4 @@
+// The route with which the example page stops a node of a trial cluster.
 import { test } from 'tap'
 import { TestServer } from '../../support/test-server.js'
 
@@ -21,14 +22,14 @@ test('only pages of the node itself can stop nodes, and only in a trial cluster'
   server.server.admin.stopNode = (name) => stopped.push(name)
   t.equal(await hasButton(), true)
   t.equal(await hasButton('X-Forwarded-For: 10.0.0.1'), false, 'the buttons would not work through a proxy')
-  const strangers = {
+  const refused = {
     'no page': [own[0] ?? ''],
     'a page of another port': [own[0] ?? '', 'Origin: http://127.0.0.1:1'],
     'a local file': [own[0] ?? '', 'Origin: null'],
     'a site whose name leads here': ['Host: evil.example:7400', 'Origin: http://evil.example:7400'],
     'a page that came through a proxy': [...own, 'X-Forwarded-For: 10.0.0.1'],
   }
-  for (const [name, headers] of Object.entries(strangers)) t.equal(await ask(...headers), 403, name)
+  for (const [name, headers] of Object.entries(refused)) t.equal(await ask(...headers), 403, name)
   t.equal((await server.ask('GET', target, undefined)).status, 405, 'a link or an image')
   t.strictSame(stopped, [])
   t.equal(await ask(...own), 200)

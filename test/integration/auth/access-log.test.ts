@@ -1,10 +1,13 @@
+// The access log records who was allowed or refused to do what.
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { bearer, mint, secret } from '../../support/auth-server.js'
+import { advanceClocks } from '../../support/clock.js'
 import { freePort, host } from '../../support/free-port.js'
 import { NodeClient } from '../../support/node-client.js'
+import { expectStatus } from '../../support/request.js'
 import { reload, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { talk } from '../node/raw-requests.js'
@@ -16,19 +19,22 @@ const watchAccess = (t: Test, node: NodeRuntime): readonly unknown[] => {
   return lines
 }
 
-test('the log tells who did what on which channel, from which address, on all transports', async (t) => {
+test('the log records who did what on which channel, from which address, on all transports', async (t) => {
   const folder = t.testdir({ revoked: '# none' })
   const revokedTokens = join(folder, 'revoked')
   const options = { auth: 'jwt', jwtSecret: secret, revokedTokens, trustProxy: ['127.0.0.1'] } as const
   const server = new NodeClient(t, await startNode(t, options))
   const lines = watchAccess(t, server.node)
   const token = await mint({ sub: 'ann', publish: ['a', 'c'], subscribe: ['a'] })
-  const post = (path: string, body: string, by: string): Promise<Response> =>
-    fetch(`${server.node.url}/main/bus/${path}`, {
-      method: 'POST',
-      headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${by}`, 'X-Forwarded-For': '10.0.0.7' },
-      body,
-    })
+  const post = (path: string, body: string, by: string, status = 200): Promise<Response> =>
+    expectStatus(
+      fetch(`${server.node.url}/main/bus/${path}`, {
+        method: 'POST',
+        headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${by}`, 'X-Forwarded-For': '10.0.0.7' },
+        body,
+      }),
+      status,
+    )
   const logged = (...entries: object[]): Promise<true> =>
     until('the lines are there', () => lines.length >= entries.length).then(() => {
       t.match(lines, entries)
@@ -39,9 +45,9 @@ test('the log tells who did what on which channel, from which address, on all tr
     `{"messages":[${['a', 'c', 'a'].map((channel) => `{"channel":"${channel}","message":{}}`)}]}`,
     token,
   )
-  await post('publish', '{"channel":"b","message":{}}', token)
+  await post('publish', '{"channel":"b","message":{}}', token, 403)
   await post('poll', '{"channels":["a"],"timeout":0}', token)
-  await post('poll', '{"channels":["a"],"timeout":0}', 'nonsense')
+  await post('poll', '{"channels":["a"],"timeout":0}', 'nonsense', 401)
   await server.events('channel=a', [bearer(token)]).events.first(1)
   const socket = server.socket('?channel=a', { headers: { authorization: `Bearer ${token}` } })
   await socket.send({ type: 'publish', id: 1, channel: 'a', message: {} })
@@ -71,13 +77,13 @@ test('a refusal names the client if its token is genuine, and always a reason', 
   const lines = watchAccess(t, node)
   const events = '/main/bus/events?channel=a'
   const cases = [
-    [events, { sub: 'ann' }, /has no permission to subscribe/],
-    [events, { sub: 'ben', subscribe: '*', tenants: 'shop' }, /its claim "tenants"/],
-    [events, { sub: 'eve', subscribe: '*' }, /revoked/],
-    ['/metrics', { sub: 'ann' }, /not an admin/],
+    [events, { sub: 'ann' }, /has no permission to subscribe/, 403],
+    [events, { sub: 'ben', subscribe: '*', tenants: 'shop' }, /its claim "tenants"/, 403],
+    [events, { sub: 'eve', subscribe: '*' }, /revoked/, 401],
+    ['/metrics', { sub: 'ann' }, /not an admin/, 403],
   ] as const
-  for (const [path, claims] of cases)
-    await fetch(node.url + path, { headers: { Authorization: `Bearer ${await mint(claims)}` } })
+  for (const [path, claims, , status] of cases)
+    await expectStatus(fetch(node.url + path, { headers: { Authorization: `Bearer ${await mint(claims)}` } }), status)
   await until('the lines are there', () => lines.length >= cases.length)
   t.match(
     lines,
@@ -88,12 +94,17 @@ test('a refusal names the client if its token is genuine, and always a reason', 
 test('a new token, its expiry and a refused ticket are recorded', async (t) => {
   const key = 'k'.repeat(32)
   const apiKeyFile = join(t.testdir({ keys: key }), 'keys')
-  const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, apiKeyFile }))
+  const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0, apiKeyFile }))
   const lines = watchAccess(t, server.node)
-  await fetch(`${server.node.url}/main/bus/ticket`, { method: 'POST', headers: { Authorization: `Bearer ${key}` } })
+  await expectStatus(
+    fetch(`${server.node.url}/main/bus/ticket`, { method: 'POST', headers: { Authorization: `Bearer ${key}` } }),
+    403,
+  )
   const claims = { sub: 'ann', subscribe: ['a'] }
   const socket = server.socket('', { headers: { authorization: `Bearer ${await mint(claims)}` } })
-  await socket.send({ type: 'authenticate', id: 1, token: await mint(claims, { expires: 3 }) })
+  await socket.send({ type: 'authenticate', id: 1, token: await mint(claims, { expires: 10 }) })
+  await socket.frames.find(({ id }) => id === 1)
+  advanceClocks(10_000)
   await socket.closed
   await until('the lines are there', () => lines.length >= 3)
   t.match(lines, [

@@ -1,15 +1,16 @@
+// Who may see the state of a node, at its client port and at `--admin-listen`.
 import { readFileSync } from 'node:fs'
 import { get } from 'node:http'
 import { get as getSecurely } from 'node:https'
 import { test } from 'tap'
 import { httpDefaults } from '../../../src/http/limits.js'
 import { ClientPort } from '../../../src/node/client-port.js'
-import { startNode } from '../../../src/node/create-node.js'
 import { bearer, mint, startAuthServer } from '../../support/auth-server.js'
 import { Authority } from '../../support/certificates.js'
 import { FakeBus } from '../../support/fake-bus.js'
 import { freePort } from '../../support/free-port.js'
 import { codeOf, jsonOf } from '../../support/raw-connection.js'
+import { startNode } from '../../support/test-nodes.js'
 import { TestServer } from '../../support/test-server.js'
 
 const proxied = 'X-Forwarded-For: 10.0.0.1'
@@ -38,10 +39,10 @@ test('with access control, the state of the node is for admins only, also on its
     t.equal((await server.ask('GET', view, undefined, [proxied])).status, 200, `${view} is for everyone`)
   }
   const forged = await server.post('/main/bus/poll', '{"channels":["a"],"timeout":0}', [bearer(admin)])
-  t.equal(forged.status, 403, 'to look after nodes is not to read')
+  t.equal(forged.status, 403, 'an admin may not read messages')
 })
 
-test('where nobody asks for tokens, others see where the nodes are', async (t) => {
+test('without access control, a client behind a proxy sees only where the nodes are', async (t) => {
   const server = await TestServer.set(t)
   t.equal((await server.ask('GET', '/', undefined, [proxied])).status, 403)
   t.strictSame(Object.keys(jsonOf(await server.ask('GET', '/cluster', undefined, [proxied]))), [
@@ -54,7 +55,7 @@ test('where nobody asks for tokens, others see where the nodes are', async (t) =
   t.equal(codeOf(await server.post('/main/bus/ticket', '')), 'not_found')
 })
 
-test('a site that lets its name point to this machine learns nothing of it', async (t) => {
+test('a request with an unknown Host is refused, which prevents DNS rebinding', async (t) => {
   const server = await TestServer.set(t)
   const url = 'http://node.example:7400'
   const node = { id: 'n' as never, name: 'n', address: '', url, self: true, state: 'alive', ready: true } as const
@@ -65,8 +66,8 @@ test('a site that lets its name point to this machine learns nothing of it', asy
     connection.close()
     return status
   }
-  const homely = ['127.0.0.1:7400', '127.0.0.1', '[::1]:7400', 'localhost:7400', 'node', 'a.localhost:1']
-  for (const host of [...homely, 'node.example:7400']) t.equal(await sees(host), 200, host)
+  const local = ['127.0.0.1:7400', '127.0.0.1', '[::1]:7400', 'localhost:7400', 'node', 'a.localhost:1']
+  for (const host of [...local, 'node.example:7400']) t.equal(await sees(host), 200, host)
   const others = [
     'evil.example:7400',
     'evil.example',
@@ -77,11 +78,9 @@ test('a site that lets its name point to this machine learns nothing of it', asy
   for (const host of [...others, 'node.example', '[::1].evil.example']) t.equal(await sees(host), 421, host)
 })
 
-test('--admin-listen shows it to everyone who gets there, and nothing else', async (t) => {
+test('--admin-listen serves the state of the node without a token, and nothing else', async (t) => {
   const port = await freePort()
-  const quiet = { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'silent', drainTimeout: 0.2 } as const
-  const node = await startNode({ ...quiet, adminListen: `127.0.0.1:${port}`, allowHost: ['node.site.example'] })
-  t.teardown(() => node.close())
+  const node = await startNode(t, { adminListen: `127.0.0.1:${port}`, allowHost: ['node.site.example'] })
   const ask = (path: string, method = 'GET'): Promise<Response> =>
     fetch(`http://127.0.0.1:${port}${path}`, { method, headers: { 'X-Forwarded-For': '10.0.0.1' } })
   for (const view of [...views, '/livez', '/readyz']) t.equal((await ask(view)).status, 200, view)

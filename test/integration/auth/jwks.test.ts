@@ -1,9 +1,11 @@
+// Keys from `--jwks-url`: when they are fetched, and what happens while their server fails.
 import { test } from 'tap'
 import { RemoteKeys } from '../../../src/auth/keys.js'
 import { bearer, ec, mint, startAuthServer } from '../../support/auth-server.js'
 import { compare } from '../../support/compare.js'
 import { type Answered, FakeServer } from '../../support/fake-server.js'
 import { codeOf } from '../../support/raw-connection.js'
+import { waitLimitMs } from '../../support/until.js'
 
 const body = '{"channels":["a"],"timeout":0}'
 const claims = { subscribe: ['*'] }
@@ -13,12 +15,12 @@ const tokenBy = (pair: typeof first, kid: string, expires = 3600): Promise<strin
 
 const jwk = ({ publicKey }: typeof first, kid: string): object => ({ ...publicKey.export({ format: 'jwk' }), kid })
 
-test('a JWKS is cached, fetched again for an unknown key, and kept while its server is away', async (t) => {
+test('a JWKS is cached, fetched again for an unknown key, and retained while its server is down', async (t) => {
   let keys = [jwk(first, '1')]
   let isUp = true
   const server = await FakeServer.listen(() => (isUp ? { body: JSON.stringify({ keys }) } : { status: 500 }))
   t.teardown(() => server.close())
-  const source = new RemoteKeys({ url: `${server.url}/jwks`, timeoutMs: 2000, cacheMs: 0, pauseMs: 0 })
+  const source = new RemoteKeys({ url: `${server.url}/jwks`, timeoutMs: waitLimitMs, cacheMs: 0, pauseMs: 0 })
   const { server: testServer } = await startAuthServer(t, { keys: source })
   const statusOf = async (token: string): Promise<number> =>
     (await testServer.post('/main/bus/poll', body, [bearer(token)])).status
@@ -27,22 +29,22 @@ test('a JWKS is cached, fetched again for an unknown key, and kept while its ser
   keys = [jwk(first, '1'), jwk(second, '2')]
   t.equal(await statusOf(await tokenBy(second, '2', 3601)), 200, 'a new key is found')
   isUp = false
-  t.equal(await statusOf(await tokenBy(first, '1', 3602)), 200, 'what was known last holds')
+  t.equal(await statusOf(await tokenBy(first, '1', 3602)), 200, 'the last known keys still apply')
   isUp = true
   keys = [jwk(second, '2')]
   t.equal(await statusOf(await tokenBy(second, '2', 3603)), 200)
 })
 
-test('a JWKS is fetched once for many tokens, and not again at once for an unknown key', async (t) => {
+test('a JWKS is fetched once for many tokens, and not again immediately for an unknown key', async (t) => {
   const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys: [jwk(first, '1')] }) }))
   t.teardown(() => server.close())
-  const source = new RemoteKeys({ url: server.url, timeoutMs: 2000, cacheMs: 60_000, pauseMs: 60_000 })
+  const source = new RemoteKeys({ url: server.url, timeoutMs: waitLimitMs, cacheMs: 60_000, pauseMs: 60_000 })
   const { server: testServer } = await startAuthServer(t, { keys: source })
   for (let i = 0; i < 5; i++) {
-    const [good, strange] = [await tokenBy(first, '1', 100 + i), await tokenBy(second, `x${i}`)]
+    const [good, unknown] = [await tokenBy(first, '1', 100 + i), await tokenBy(second, `x${i}`)]
     t.equal((await testServer.post('/main/bus/poll', body, [bearer(good)])).status, 200)
     t.equal(
-      (await testServer.post('/main/bus/poll', body, [bearer(strange)])).status,
+      (await testServer.post('/main/bus/poll', body, [bearer(unknown)])).status,
       503,
       'the node has not looked for it',
     )
@@ -56,14 +58,14 @@ test('without any keys so far, tokens are neither accepted nor refused', async (
     isUp ? { body: JSON.stringify({ keys: [jwk(first, '1')] }) } : { status: 500 },
   )
   t.teardown(() => server.close())
-  const source = new RemoteKeys({ url: server.url, timeoutMs: 2000, cacheMs: 1000, pauseMs: 0 })
+  const source = new RemoteKeys({ url: server.url, timeoutMs: waitLimitMs, cacheMs: 1000, pauseMs: 0 })
   const { server: testServer, reports } = await startAuthServer(t, { keys: source })
   const reply = await testServer.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1'))])
   t.equal(reply.status, 503)
   t.equal(codeOf(reply), 'auth_unavailable')
   t.equal(reply.headers.get('retry-after'), '1')
-  await testServer.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1', 3601))])
-  t.match(reports, [{ event: 'keys_unavailable' }], 'told once')
+  t.equal((await testServer.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1', 3601))])).status, 503)
+  t.match(reports, [{ event: 'keys_unavailable' }], 'reported once')
   isUp = true
   t.equal((await testServer.post('/main/bus/poll', body, [bearer(await tokenBy(first, '1'))])).status, 200)
   t.match(reports[1], { event: 'keys_available' })
@@ -75,7 +77,7 @@ test('tokens cause no requests during the pause after a failure', async (t) => {
   let requests = 0
   const server = await FakeServer.listen(() => ({ body: requests++ === 0 ? JSON.stringify({ keys }) : 'out of order' }))
   t.teardown(() => server.close())
-  const source = new RemoteKeys({ url: server.url, timeoutMs: 20_000, cacheMs: 0, pauseMs: 600_000 })
+  const source = new RemoteKeys({ url: server.url, timeoutMs: waitLimitMs, cacheMs: 0, pauseMs: 600_000 })
   await source.fetch()
   await t.rejects(source.fetch(), /not a JSON Web Key Set/)
   for (let i = 0; i < 5; i++) {
@@ -89,7 +91,7 @@ test('a key that was fetched for a token stops counting, although no periodic re
   let keys = [jwk(first, '1')]
   const server = await FakeServer.listen(() => ({ body: JSON.stringify({ keys }) }))
   t.teardown(() => server.close())
-  const source = new RemoteKeys({ url: server.url, timeoutMs: 20_000, cacheMs: 600_000, pauseMs: 0 })
+  const source = new RemoteKeys({ url: server.url, timeoutMs: waitLimitMs, cacheMs: 600_000, pauseMs: 0 })
   const { server: testServer } = await startAuthServer(t, { keys: source })
   const statusOf = async (token: string): Promise<number> =>
     (await testServer.post('/main/bus/poll', body, [bearer(token)])).status
@@ -106,7 +108,7 @@ test('known keys do not wait for a URL that hangs, and a redirect is named', asy
   let answer: Answered | 'hang' = { body: JSON.stringify({ keys: [jwk(first, '1')] }) }
   const server = await FakeServer.listen(() => answer)
   t.teardown(() => server.close())
-  const source = new RemoteKeys({ url: server.url, timeoutMs: 600_000, cacheMs: 0, pauseMs: 0 })
+  const source = new RemoteKeys({ url: server.url, timeoutMs: waitLimitMs, cacheMs: 0, pauseMs: 0 })
   await source.fetch()
   answer = { status: 301, headers: { location: '/elsewhere' } }
   await t.rejects(source.fetch(), /status 301/)
@@ -115,10 +117,10 @@ test('known keys do not wait for a URL that hangs, and a redirect is named', asy
   t.equal((await source.keysFor({ alg: 'ES256', kid: '1' })).length, 1)
 })
 
-test('a URL that fails from the start is not asked for each token', async (t) => {
+test('a URL that fails from the start is not requested for each token', async (t) => {
   const server = await FakeServer.listen(() => ({ status: 500 }))
   t.teardown(() => server.close())
-  const source = new RemoteKeys({ url: server.url, timeoutMs: 2000, cacheMs: 0, pauseMs: 60_000 })
+  const source = new RemoteKeys({ url: server.url, timeoutMs: waitLimitMs, cacheMs: 0, pauseMs: 60_000 })
   for (let i = 0; i < 200; i++)
     await t.rejects(async () => source.keysFor({ alg: 'ES256', kid: '1' }), /--jwks-url fails/)
   compare(t, server.asked.length, '<', 20)

@@ -1,12 +1,11 @@
+// Which JSON Web Tokens a client port accepts, and what they permit.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { fileKeys, secretKeys } from '../../../src/auth/keys.js'
-import { cachedTokenBytes, refusedTokens, TokenAuthenticator } from '../../../src/auth/token-authenticator.js'
-import { authDefaults } from '../../../src/config/limits.js'
-import { defaults } from '../../../src/config/options.js'
+import { refusedTokens } from '../../../src/auth/token-authenticator.js'
 import { BusError } from '../../../src/shared/errors.js'
 import { bearer, ec, mint, pemOf, rsa, secret, startAuthServer } from '../../support/auth-server.js'
-import { stopClock } from '../../support/clock.js'
+import { advanceClocks, stopClock } from '../../support/clock.js'
 import { codeOf, jsonOf, type Reply } from '../../support/raw-connection.js'
 import type { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
@@ -48,7 +47,7 @@ test('a token permits exactly what its claims say', async (t) => {
 test('a refusal does not reveal whether the channel exists', async (t) => {
   const { server } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a'], publish: ['b'] })
-  await server.post('/main/bus/publish', publishOf('b'), [bearer(token)])
+  t.equal((await server.post('/main/bus/publish', publishOf('b'), [bearer(token)])).status, 200)
   const [there, not] = [await poll(server, token, 'b'), await poll(server, token, 'c')]
   t.equal(there.body.replaceAll('"b', '"c').replaceAll('b\\', 'c\\'), not.body)
 })
@@ -57,14 +56,14 @@ test('a missing or bad token is explained as in RFC 6750', async (t) => {
   const { server, reports } = await startAuthServer(t)
   const bare = await poll(server)
   t.match([bare.status, codeOf(bare), challengeOf(bare)], [401, 'unauthorized', 'Bearer realm="carillon"'])
-  t.notMatch(challengeOf(bare), 'error', 'nothing is wrong with what was not brought')
+  t.notMatch(challengeOf(bare), 'error', 'a missing token is not an invalid token')
   const good = { subscribe: ['*'] }
   const { privateKey, publicKey } = rsa()
   const [head = '', claims = ''] = (await mint(good)).split('.')
   const unsigned = `${Buffer.from('{"alg":"none"}').toString('base64url')}.${claims}.`
   const rows: readonly (readonly [name: string, token: string, why: RegExp])[] = [
     ['expired', await mint(good, { expires: -1 }), /has expired/],
-    ['without an end', await mint(good, { expires: null }), /claim exp/],
+    ['without an expiry', await mint(good, { expires: null }), /claim exp/],
     ['not yet', await mint({ ...good, nbf: Math.floor(Date.now() / 1000) + 600 }), /claim nbf/],
     ['another secret', await mint(good, { key: Buffer.from('x'.repeat(32)) }), /signature/],
     [
@@ -88,10 +87,10 @@ test('a missing or bad token is explained as in RFC 6750', async (t) => {
   t.equal(server.bus.inputs.length, 0)
   const confused = await startAuthServer(t, { keys: fileKeys(pemOf(publicKey), 'k') })
   const forged = await mint(good, { key: Buffer.from(pemOf(publicKey)) })
-  t.equal((await poll(confused.server, forged)).status, 401, 'a public key is no secret')
+  t.equal((await poll(confused.server, forged)).status, 401, 'a public key is not accepted as an HMAC secret')
 })
 
-test('header, then ticket, then cookie', async (t) => {
+test('the Authorization header takes precedence over the cookie, whose name is configurable', async (t) => {
   const { server } = await startAuthServer(t, { options: { jwtCookie: 'session' } })
   const token = await mint({ subscribe: ['a'] })
   const bad = await mint({ subscribe: ['a'] }, { expires: -1 })
@@ -104,7 +103,7 @@ test('header, then ticket, then cookie', async (t) => {
   t.equal((await off.server.post('/main/bus/poll', pollOf('a'), [`Cookie: =${token}`])).status, 401)
 })
 
-test('a whole token is no ticket, also when a header has brought it before', async (t) => {
+test('a token is not accepted as a ticket, even if it is cached', async (t) => {
   const { server } = await startAuthServer(t)
   const token = await mint({ subscribe: ['a'] })
   t.equal((await poll(server, token)).status, 200)
@@ -113,7 +112,7 @@ test('a whole token is no ticket, also when a header has brought it before', asy
   t.equal((await connection.reply()).status, 401)
 })
 
-test('a cookie with an old token hides no valid one', async (t) => {
+test('a cookie with an expired token does not hide a valid one', async (t) => {
   const { server } = await startAuthServer(t)
   const [token, old] = [await mint({ subscribe: ['a'] }), await mint({ subscribe: ['a'] }, { expires: -1 })]
   const ask = (cookie: string): Promise<Reply> => server.post('/main/bus/poll', pollOf('a'), [`Cookie: ${cookie}`])
@@ -142,7 +141,7 @@ test('the clock of an issuer may be some seconds off', async (t) => {
   for (const [name, token, status] of rows) t.equal((await poll(server, token)).status, status, name)
 })
 
-test('several secrets are valid at the same time, and a token can be inspected', async (t) => {
+test('several secrets are valid together, and the issuer and the audience are checked', async (t) => {
   const other = 'o'.repeat(40)
   const two = await startAuthServer(t, { keys: secretKeys([other, secret]) })
   t.equal((await poll(two.server, await mint({ subscribe: '*' }))).status, 200)
@@ -166,7 +165,7 @@ test('several secrets are valid at the same time, and a token can be inspected',
 
 test('a checked token is remembered until it expires', async (t) => {
   const { server } = await startAuthServer(t)
-  const token = await mint({ subscribe: ['a'] }, { expires: 4 })
+  const token = await mint({ subscribe: ['a'] }, { expires: 10 })
   const connection = await server.open()
   const repeat = async (): Promise<number> =>
     (await connection.send('POST', '/main/bus/poll', pollOf('a'), [bearer(token)]).reply()).status
@@ -175,7 +174,8 @@ test('a checked token is remembered until it expires', async (t) => {
     t.equal(await repeat(), 200)
   }
   t.match(server.server.counters(), { auth_checks: 1, auth_failures: 0 })
-  await until('it has expired', async () => (await poll(server, token)).status === 401)
+  advanceClocks(10_000)
+  t.equal((await poll(server, token)).status, 401)
   t.equal(await repeat(), 401, 'also on a connection that has sent it before')
 })
 
@@ -190,7 +190,7 @@ test('a poll ends when its token expires', async (t) => {
   t.ok(waitMs > 10_000 && waitMs <= 60_000, `${waitMs}`)
 })
 
-test('public keys by file: PEM of each kind, or a set', async (t) => {
+test('public keys are read from a PEM file or a JWKS file', async (t) => {
   const [rsaPair, ecPair, other] = [rsa(), ec(), ec()]
   const jwk = (key: typeof ecPair, kid: string) => ({ ...key.publicKey.export({ format: 'jwk' }), kid })
   const pem = fileKeys(`${pemOf(rsaPair.publicKey)}\n${pemOf(ecPair.publicKey)}`, 'keys.pem')
@@ -198,7 +198,7 @@ test('public keys by file: PEM of each kind, or a set', async (t) => {
   const claims = { subscribe: ['*'] }
   for (const keys of [pem, set]) {
     const { server } = await startAuthServer(t, { keys })
-    const [byRsa, byEc, kept, stranger, secretly] = await Promise.all([
+    const [byRsa, byEc, withoutKid, byUnknownKey, bySecret] = await Promise.all([
       mint(claims, { key: rsaPair.privateKey, alg: 'RS256', kid: '1' }),
       mint(claims, { key: ecPair.privateKey, alg: 'ES256', kid: '2' }),
       mint(claims, { key: ecPair.privateKey, alg: 'ES256' }),
@@ -207,50 +207,15 @@ test('public keys by file: PEM of each kind, or a set', async (t) => {
     ])
     t.equal((await poll(server, byRsa)).status, 200)
     t.equal((await poll(server, byEc)).status, 200)
-    t.equal((await poll(server, kept)).status, 200, 'all keys are tried for a token that names none')
-    t.equal((await poll(server, stranger)).status, 401)
-    t.match(jsonOf(await poll(server, secretly)).error?.message, /algorithm/)
+    t.equal((await poll(server, withoutKid)).status, 200, 'all keys are tried for a token that names none')
+    t.equal((await poll(server, byUnknownKey)).status, 401)
+    t.match(jsonOf(await poll(server, bySecret)).error?.message, /algorithm/)
   }
   t.throws(() => fileKeys('nothing', 'f'), /neither PEM nor/)
   t.throws(() => fileKeys('{"keys":1}', 'f'), /no JSON Web Key Set/)
   t.throws(() => fileKeys(pemOf(ec('P-384').publicKey), 'f'), /neither RSA of 2048 bits at least nor EC P-256/)
   const priv = ecPair.privateKey.export({ type: 'pkcs8', format: 'pem' }).toString()
   t.throws(() => fileKeys(priv, 'f'), /nodes need only the public key/)
-})
-
-test('a key of a set counts only if it is public, strong, and meant for such signatures', async (t) => {
-  const { publicKey, privateKey } = ec()
-  const jwk = publicKey.export({ format: 'jwk' })
-  const rows: readonly (readonly [key: object, count: number])[] = [
-    [{ ...jwk, use: 'sig', key_ops: ['verify'], alg: 'ES256' }, 1],
-    [{ ...jwk, use: 'enc' }, 0],
-    [{ ...jwk, key_ops: ['encrypt'] }, 0],
-    [{ ...jwk, alg: 'ECDH-ES' }, 0],
-    [{ ...jwk, x: 'broken' }, 0],
-    [privateKey.export({ format: 'jwk' }), 0],
-    [ec('P-384').publicKey.export({ format: 'jwk' }), 0],
-    [{ kty: 'oct', k: 'c2VjcmV0' }, 0],
-  ]
-  for (const [key, count] of rows) {
-    const source = fileKeys(JSON.stringify({ keys: [key] }), 'keys.json')
-    t.equal((await source.keysFor({ alg: 'ES256' })).length, count, JSON.stringify(key))
-  }
-})
-
-test('the cache of tokens drops the oldest when it is full', async (t) => {
-  const secrets = { secrets: [], apiKeys: [] }
-  const authenticator = new TokenAuthenticator(
-    { ...defaults, ...authDefaults },
-    secretKeys([secret]),
-    secrets,
-    () => {},
-  )
-  const padding = 'x'.repeat(cachedTokenBytes / 4)
-  const tokens = await Promise.all(['1', '2', '3'].map((sub) => mint({ sub, subscribe: '*', padding })))
-  const caller = { permission: 'subscribe', tenant: 'main', address: '', clientAddress: '' } as const
-  for (const i of [0, 1, 0, 1, 2, 0])
-    await authenticator.admit({ ...caller, headers: { authorization: `Bearer ${tokens[i]}` } })
-  t.equal(authenticator.counters().auth_checks, 4)
 })
 
 test('a token without the claim tenants is valid for main only, and its refusal names the claim', async (t) => {

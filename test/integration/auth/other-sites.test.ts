@@ -1,3 +1,4 @@
+// Other web sites can use a node neither by DNS rebinding nor with the cookies of its users.
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'tap'
@@ -19,7 +20,7 @@ const statusesFor = async (server: NodeClient, headers: readonly string[]): Prom
     await post('/poll', poll),
     await post('/poll', poll, ['X-Unusual: 1']),
     await post('/publish', publish),
-    // Tryton's poll gets that message at once.
+    // Tryton's poll gets that message immediately.
     await post('', '{"channels":["a"]}'),
     await statusOf(server, 'GET /main/bus/events?channel=a HTTP/1.1', headers),
     await statusOf(server, 'GET /main/bus/socket?channel=a HTTP/1.1', [
@@ -42,7 +43,7 @@ const statusOf = async (server: NodeClient, line: string, headers: readonly stri
 const served = [200, 200, 200, 200, 200, 101]
 const all = (status: number): readonly number[] => served.map(() => status)
 
-test('without --auth, a site that lets its name point to the node gets nothing', async (t) => {
+test('without --auth, a request with an unknown Host is refused, which prevents DNS rebinding', async (t) => {
   const port = await freePort()
   const url = `http://public.site.example:${port}`
   const server = new NodeClient(
@@ -57,7 +58,7 @@ test('without --auth, a site that lets its name point to the node gets nothing',
   t.equal(await statusOf(server, 'GET /readyz HTTP/1.1', ['Host: evil.example']), 200, 'health checks may use any name')
 })
 
-test('with --auth, every name will do, and pages that may use the node may do so under their own name', async (t) => {
+test('with --auth any Host is accepted, and without it the hosts of --cors-origin are', async (t) => {
   const guarded = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret }))
   const token = bearer(await mint({ publish: ['a'], subscribe: ['a'] }))
   t.strictSame(await statusesFor(guarded, ['Host: any.example', token]), served)

@@ -1,3 +1,4 @@
+// When a secret, key or token is withdrawn, the open connections that depend on it end.
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
@@ -5,12 +6,13 @@ import { bearer, ec, mint, secret } from '../../support/auth-server.js'
 import { FakeServer } from '../../support/fake-server.js'
 import { NodeClient } from '../../support/node-client.js'
 import { RawConnection } from '../../support/raw-connection.js'
+import { expectStatus } from '../../support/request.js'
 import { reload, startNode } from '../../support/test-nodes.js'
 import { overTls } from '../../support/tls-client.js'
 import { until } from '../../support/until.js'
 
 const claims = { subscribe: ['a'], publish: ['a'] }
-const young = 'n'.repeat(32)
+const newSecret = 'n'.repeat(32)
 
 const post = (server: NodeClient, path: string, token: string, body: object, headers: object = {}): Promise<Response> =>
   fetch(`${server.url}/main/bus${path && `/${path}`}`, {
@@ -68,7 +70,7 @@ class Clients {
 const ended = { events: 'unauthorized', socket: 4401, polls: [401, 401, 401] }
 
 const ticketFor = async (server: NodeClient, token: string): Promise<string> =>
-  ((await (await post(server, 'ticket', token, {})).json()) as { ticket: string }).ticket
+  ((await (await expectStatus(post(server, 'ticket', token, {}))).json()) as { ticket: string }).ticket
 
 /** Runs a test with a node that speaks HTTP, and with one that speaks HTTPS. */
 const bothWays = (name: string, run: (t: Test, start: typeof overTls) => Promise<void>): void => {
@@ -76,16 +78,16 @@ const bothWays = (name: string, run: (t: Test, start: typeof overTls) => Promise
   test(`${name}, over TLS`, (t) => run(t, overTls))
 }
 
-bothWays('with another secret, streams, sockets and waiting polls of the old one end at once', async (t, start) => {
-  const file = join(t.testdir({ key: `${secret}\n${young}` }), 'key')
+bothWays('a removed secret ends its streams, sockets and polls', async (t, start) => {
+  const file = join(t.testdir({ key: `${secret}\n${newSecret}` }), 'key')
   const options = { auth: 'jwt', jwtSecretFile: file } as const
   const server = await start(t, options)
-  const [old, current] = [await mint(claims), await mint(claims, { key: Buffer.from(young) })]
+  const [old, current] = [await mint(claims), await mint(claims, { key: Buffer.from(newSecret) })]
   const before = new Clients(server, old, await ticketFor(server, old))
   const after = new Clients(server, current, await ticketFor(server, current))
   await Clients.open(server, [before, after])
   const unused = await ticketFor(server, old)
-  writeFileSync(file, young)
+  writeFileSync(file, newSecret)
   await reload(server.node, options)
   t.equal(await server.socket(`?ticket=${unused}`).refused, 401, 'a ticket ends with the key of its token')
   t.strictSame(await before.refused(), ended)
@@ -202,7 +204,7 @@ test('a node that never got the key set refuses tickets with 503', async (t) => 
   t.equal(response.status, 503)
 })
 
-test('a connection that repeats its request loses its rights like any other', async (t) => {
+test('a connection that repeats its request loses its permissions like any other', async (t) => {
   const apiKey = 'k'.repeat(32)
   const folder = t.testdir({ revoked: '# none', secret, keys: apiKey })
   const [revokedTokens, jwtSecretFile, apiKeyFile] = [
@@ -214,7 +216,7 @@ test('a connection that repeats its request loses its rights like any other', as
   const server = new NodeClient(t, await startNode(t, options))
   const rows = [
     [await mint({ ...claims, sub: 'ann' }), revokedTokens, 'sub ann'],
-    [await mint(claims), jwtSecretFile, young],
+    [await mint(claims), jwtSecretFile, newSecret],
     [apiKey, apiKeyFile, 'j'.repeat(32)],
   ] as const
   for (const [token, file, text] of rows) {

@@ -1,29 +1,34 @@
-import tap, { test } from 'tap'
+// Access control for SSE and WebSockets: tokens, cookies, tickets, and their expiry.
+import { test } from 'tap'
 import { bearer, mint, secret } from '../../support/auth-server.js'
+import { advanceClocks } from '../../support/clock.js'
 import { NodeClient } from '../../support/node-client.js'
+import { expectStatus } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
-import { until } from '../../support/until.js'
 
-// Tokens and tickets expire in whole seconds, so the tests wait at the same time.
-tap.jobs = 4
+/** The lifetime of a token or ticket that must expire, in seconds. */
+const lifetime = 10
+const expire = (): void => advanceClocks((lifetime + 1) * 1000)
 
 const options = { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0 } as const
 
 const ticketFor = async (server: NodeClient, token: string): Promise<string> => {
   const headers = { Authorization: `Bearer ${token}` }
-  const reply = await fetch(`${server.node.url}/main/bus/ticket`, { method: 'POST', headers })
-  const told = (await reply.json()) as { ticket: string; expires_in: number }
-  return told.ticket
+  const reply = await expectStatus(fetch(`${server.node.url}/main/bus/ticket`, { method: 'POST', headers }))
+  const body = (await reply.json()) as { ticket: string; expires_in: number }
+  return body.ticket
 }
 
 const publish = (server: NodeClient, token: string, message: object): Promise<Response> =>
-  fetch(`${server.node.url}/main/bus/publish`, {
-    method: 'POST',
-    headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${token}` },
-    body: JSON.stringify({ channel: 'a', message }),
-  })
+  expectStatus(
+    fetch(`${server.node.url}/main/bus/publish`, {
+      method: 'POST',
+      headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${token}` },
+      body: JSON.stringify({ channel: 'a', message }),
+    }),
+  )
 
-test('a stream by header, cookie and ticket; none without, and none of other channels', async (t) => {
+test('a stream accepts a header, a cookie or a ticket, for the permitted channels only', async (t) => {
   const server = new NodeClient(t, await startNode(t, options))
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
   const ticket = await ticketFor(server, token)
@@ -33,7 +38,7 @@ test('a stream by header, cookie and ticket; none without, and none of other cha
     server.events(`channel=a&ticket=${ticket}`),
   ]
   for (const stream of streams) t.equal((await stream.events.nth(0)).type, 'position')
-  t.equal((await publish(server, token, { n: 1 })).status, 200)
+  await publish(server, token, { n: 1 })
   for (const stream of streams) t.match((await stream.events.nth(1)).data, '"n":1')
   t.match(await server.events('channel=a').head, /^HTTP\/1.1 401 .*www-authenticate: bearer realm="carillon"/is)
   t.match(await server.events(`channel=b&ticket=${ticket}`).head, /^HTTP\/1.1 403 .*insufficient_scope/s)
@@ -43,7 +48,7 @@ test('a stream by header, cookie and ticket; none without, and none of other cha
     headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${ticket}` },
     body: '{"channels":["a"],"timeout":0}',
   })
-  t.equal(header.status, 401, 'a ticket is no token')
+  t.equal(header.status, 401, 'a ticket is not accepted as a token')
 })
 
 test('a bad token where no stream would be opened anyway is refused like any other', async (t) => {
@@ -53,7 +58,7 @@ test('a bad token where no stream would be opened anyway is refused like any oth
     const headers = { Authorization: `Bearer ${token}` }
     return (await fetch(`${server.node.url}/main/bus/${path}`, { method, headers })).status
   }
-  // The answer to each shows that the node still runs.
+  // Each response shows that the node still runs.
   t.equal(await ask('GET', 'socket?channel=a', 'nonsense'), 401)
   t.equal(await ask('GET', 'socket?channel=a', good), 426)
   t.equal(await ask('HEAD', 'events?channel=a', 'nonsense'), 401)
@@ -61,40 +66,37 @@ test('a bad token where no stream would be opened anyway is refused like any oth
 })
 
 test('a ticket expires soon, but its stream stays open', async (t) => {
-  const server = new NodeClient(t, await startNode(t, { ...options, limits: { auth: { ticketTimeout: 3 } } }))
+  const server = new NodeClient(t, await startNode(t, { ...options, limits: { auth: { ticketTimeout: lifetime } } }))
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
   const ticket = await ticketFor(server, token)
   const stream = server.events(`channel=a&ticket=${ticket}`)
   await stream.events.first(1)
-  const isRefused = async (): Promise<boolean> =>
-    /^HTTP\/1.1 401/.test(await server.events(`channel=a&ticket=${ticket}`).head)
-  await until('the ticket is good for nothing', isRefused)
+  expire()
+  t.match(await server.events(`channel=a&ticket=${ticket}`).head, /^HTTP\/1.1 401/)
   await publish(server, token, { n: 1 })
   t.match((await stream.events.nth(1)).data, '"n":1')
 })
 
-test('streams end with the token', async (t) => {
+test('streams end when their token expires', async (t) => {
   const server = new NodeClient(t, await startNode(t, options))
-  const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: 4 })
+  const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: lifetime })
   const stream = server.events('channel=a', [bearer(token)])
   const socket = server.socket(`?channel=a&ticket=${await ticketFor(server, token)}`)
   await Promise.all([stream.events.first(1), socket.frames.first(1)])
+  expire()
   t.match((await stream.events.find(({ type }) => type === 'end')).data, /the token has expired/)
   t.equal((await socket.closed).code, 4401)
   await stream.closed
 })
 
-test('a socket publishes and subscribes as its ticket allows, also when that has run out', async (t) => {
-  const server = new NodeClient(t, await startNode(t, { ...options, limits: { auth: { ticketTimeout: 3 } } }))
+test('a socket publishes and subscribes as its ticket allows, also after the ticket has expired', async (t) => {
+  const server = new NodeClient(t, await startNode(t, { ...options, limits: { auth: { ticketTimeout: lifetime } } }))
   const token = await mint({ subscribe: ['a'], publish: ['b'] })
   const ticket = await ticketFor(server, token)
   const socket = server.socket(`?ticket=${ticket}`)
   await socket.opened
-  const isRefused = async (): Promise<boolean> => {
-    const late = server.socket(`?ticket=${ticket}`)
-    return (await Promise.race([late.refused, late.opened])) === 401
-  }
-  await until('the ticket has run out', isRefused)
+  expire()
+  t.equal(await server.socket(`?ticket=${ticket}`).refused, 401)
   const ask = async (request: { readonly [name: string]: unknown }): Promise<object> => {
     await socket.send(request)
     return socket.frames.find(

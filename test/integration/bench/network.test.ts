@@ -8,6 +8,7 @@ import { type BenchSubscriber, MinimalSubscriber, measureReconnect, subscribeWit
 import { Client } from '../../../src/client/client.js'
 import { connect as connectClient } from '../../../src/client/index.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 /** Subscribes with every transport of the minimal client and of the library. */
@@ -19,7 +20,7 @@ const subscribeAll = async (t: Test, servers: readonly string[]) => {
   const minimal = (transport: BenchTransport): BenchSubscriber =>
     new MinimalSubscriber({ open, servers, tenant: 'main', transport, token: undefined, from: 'now' }, terms())
   const library = (transport: 'ws' | 'sse' | 'poll'): BenchSubscriber =>
-    subscribeWith(new Client({ servers, transport }, open, servers[0]), terms())
+    subscribeWith(new Client({ ...unhurried, servers, transport }, open, servers[0]), terms())
   const subscribers = [...transports.map(minimal), ...(['ws', 'sse', 'poll'] as const).map(library)]
   t.teardown(() => {
     for (const subscriber of subscribers) subscriber.close()
@@ -31,7 +32,7 @@ const subscribeAll = async (t: Test, servers: readonly string[]) => {
 }
 
 const publish = async (url: string, n: number, size = 200): Promise<void> => {
-  await using client = connectClient({ servers: [url] })
+  await using client = connectClient({ ...unhurried, servers: [url] })
   await client.publish('a', createMessage([0, n, 0], size))
 }
 

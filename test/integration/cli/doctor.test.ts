@@ -5,7 +5,7 @@ import { type Test, test } from 'tap'
 import { examineCluster } from '../../../src/cli/doctor.js'
 import { serve } from '../../support/serve.js'
 
-interface Trouble {
+interface Scenario {
   /** Changes to the reports of the nodes a and b. A number is the status of a refusal. */
   readonly a?: object
   readonly b?: object | 401 | 403
@@ -15,12 +15,12 @@ interface Trouble {
 }
 
 /** Examines two nodes through the URL of the first. Returns the state and the first sentence of each finding. */
-const examine = async (t: Test, trouble: Trouble): Promise<string[]> => {
-  const { listed, events = (response) => response.end('event: position\n') } = trouble
+const examine = async (t: Test, scenario: Scenario): Promise<string[]> => {
+  const { listed, events = (response) => response.end('event: position\n') } = scenario
   const members: { url: string }[] = []
   for (const name of ['a', 'b'] as const) {
     const own = { id: name, name, ready: true }
-    const changes = trouble[name]
+    const changes = scenario[name]
     const { host } = await serve(t, ({ url }, response) => {
       const report = {
         ...own,
@@ -52,7 +52,7 @@ const examine = async (t: Test, trouble: Trouble): Promise<string[]> => {
   )
 }
 
-test('a healthy cluster is called healthy', async (t) => {
+test('a healthy cluster is reported as healthy', async (t) => {
   t.strictSame(await examine(t, {}), [
     'ok Both nodes are ready and connected',
     'ok Version 1 is running on a, b',
@@ -62,7 +62,7 @@ test('a healthy cluster is called healthy', async (t) => {
   t.notMatch((await examine(t, { b: { unready: 'why' } })).join(), /are ready/)
 })
 
-test('an address that responds to some requests is not called unreachable', async (t) => {
+test('an address that responds to some requests is not reported as unreachable', async (t) => {
   let requests = 0
   const { host } = await serve(t, (_request, response) => {
     if (++requests === 1) return
@@ -85,12 +85,14 @@ const cutOff = 'error b is running, but disconnected from the cluster'
 const oneOfTwo = 'error Only 1 of 2 nodes are serving'
 const refusals = [{ address: 'b:7500', reason: 'another secret' }]
 const refused = 'error a cannot connect to the peer at b:7500: another secret'
-const respond = (status: number, body = ''): Trouble => ({ events: (response) => response.writeHead(status).end(body) })
+const respond = (status: number, body = ''): Scenario => ({
+  events: (response) => response.writeHead(status).end(body),
+})
 
-const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
+const cases: Record<string, readonly [Scenario, ...findings: string[]]> = {
   'a dead node': [{ listed: { state: 'down', url: '' } }, oneOfTwo, 'error b is down'],
   'a silent node': [{ listed: { state: 'suspect', url: '' } }, oneOfTwo, 'error b is not responding'],
-  'a separated node': [{ listed: { state: 'partitioned', url: '' } }, 'error b is partitioned from the cluster'],
+  'a partitioned node': [{ listed: { state: 'partitioned', url: '' } }, 'error b is partitioned from the cluster'],
   'a node without a client port': [{ listed: { url: '' } }],
   'an unready node without a client port': [{ listed: { url: '', ready: false } }, 'error b is not ready'],
   'a node that refuses the token': [{ b: 401 }, hidden],
@@ -98,7 +100,11 @@ const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
   'a node that is thought dead': [{ listed: { state: 'down' } }, oneOfTwo, cutOff],
   'a hidden node that is thought dead': [{ b: 403, listed: { state: 'down' } }, oneOfTwo, cutOff, hidden],
   'a member that has become an observer': [{ b: { observer: {} }, listed: { state: 'down' } }, oneOfTwo],
-  'a warning that explains a cut': [{ b: { warnings: ['why'] }, listed: { state: 'down' } }, oneOfTwo, 'error b: why'],
+  'a warning that explains a disconnect': [
+    { b: { warnings: ['why'] }, listed: { state: 'down' } },
+    oneOfTwo,
+    'error b: why',
+  ],
   'a refusal that explains all else': [
     { a: { refusals, ready: false, unready: 'alone', alone: true }, listed: { state: 'down' } },
     refused,
@@ -128,7 +134,7 @@ const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
   ],
   'uneven load, which all nodes report': [{ a: { skew: 'Uneven' }, b: { skew: 'Very uneven' } }, 'warning Uneven'],
   'streams that need a token': [respond(401), 'warning SSE was not checked (HTTP 401)'],
-  'streams that need a right': [respond(403), 'warning SSE was not checked (HTTP 403)'],
+  'streams that need a permission': [respond(403), 'warning SSE was not checked (HTTP 403)'],
   'an admin port': [respond(404, '{"error":{"code":"not_found"}}')],
   'a proxy without the route': [respond(404), 'error URL refuses SSE connections with HTTP 404'],
   'a proxy that drops streams': [
@@ -137,9 +143,9 @@ const cases: Record<string, readonly [Trouble, ...findings: string[]]> = {
   ],
 }
 
-for (const [name, [trouble, ...expected]] of Object.entries(cases))
-  test(`the doctor judges ${name}`, async (t) => {
-    const findings = await examine(t, trouble)
+for (const [name, [scenario, ...expected]] of Object.entries(cases))
+  test(`the doctor reports the expected findings for ${name}`, async (t) => {
+    const findings = await examine(t, scenario)
     t.strictSame(
       findings.filter((finding) => !finding.startsWith('ok')),
       expected,

@@ -1,3 +1,4 @@
+// The proxies with which `carillon verify` injects network faults.
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
@@ -5,7 +6,7 @@ import { test } from 'tap'
 import { ProxyNetwork } from '../../../src/verify/fault-network.js'
 import { host } from '../../support/free-port.js'
 
-test('a connection that cannot finish closing causes no warning, however many faults are mended', async (t) => {
+test('a connection that cannot finish closing causes no warning, however many faults are healed', async (t) => {
   const warnings: string[] = []
   const onWarning = ({ message }: Error): void => void warnings.push(message)
   process.on('warning', onWarning)

@@ -1,3 +1,4 @@
+// `carillon verify` finds each bug that is planted in real nodes, and reports nothing for correct nodes.
 import { type Test, test } from 'tap'
 import { verdictLines } from '../../../src/cli/verify.js'
 import type { Options } from '../../../src/config/options.js'
@@ -6,6 +7,7 @@ import type { ViolationKind } from '../../../src/verify/checker/violation.js'
 import { verify } from '../../../src/verify/run.js'
 import { type Planted, plantedNode } from '../../process/verify/faulty-node.js'
 import { compare } from '../../support/compare.js'
+import { testDefaults } from '../../support/limits.js'
 import { agreed, secret } from '../../support/test-nodes.js'
 import { foundIn } from '../../unit/verify/story.js'
 
@@ -16,6 +18,7 @@ const run = async (t: Test, name: Planted | 'nothing', options: Partial<Options>
     peerListen: '127.0.0.1:0',
     logLevel: 'silent',
     drainTimeout: 0.2,
+    suspectTimeout: testDefaults.suspectTimeout,
     secret,
   } as const
   const founder = await plantedNode(name as Planted, { ...quiet, ...options, name: 'node-1' })
@@ -41,18 +44,18 @@ const run = async (t: Test, name: Planted | 'nothing', options: Partial<Options>
   })
 }
 
-test('nothing is found where nothing is wrong', async (t) => {
+test('no violation is reported for correct nodes', async (t) => {
   const verdict = await run(t, 'nothing')
   t.strictSame(foundIn(verdict), {})
-  compare(t, verdict.counts['deliveries'] ?? 0, '>', 300, 'and much was looked at')
+  compare(t, verdict.counts['deliveries'] ?? 0, '>', 300, 'many deliveries were checked')
   const { numbered = 0, messages = 0 } = verdict.counts
   t.ok(numbered > 0 && numbered < messages, `${numbered} of ${messages} messages have a sequence number`)
 })
 
-test('evictions with a reported gap are no fault', async (t) => {
+test('evictions with a reported gap are not a violation', async (t) => {
   const verdict = await run(t, 'nothing', { retentionCount: 2 })
   t.strictSame(foundIn(verdict), {}, verdictLines(verdict).join('\n'))
-  t.ok((verdict.counts['gaps'] ?? 0) > 0, `${verdict.counts['gaps']} gaps told`)
+  t.ok((verdict.counts['gaps'] ?? 0) > 0, `${verdict.counts['gaps']} gaps reported`)
 })
 
 const planted: readonly (readonly [Planted, ViolationKind])[] = [
@@ -66,7 +69,7 @@ const planted: readonly (readonly [Planted, ViolationKind])[] = [
 ]
 
 for (const [name, kind] of planted)
-  test(`found: ${kind}`, async (t) => {
+  test(`a planted bug is reported as the violation "${kind}"`, async (t) => {
     const { ok, rows } = await run(t, name)
     t.notOk(ok)
     const row = rows.find((each) => each.kind === kind)
