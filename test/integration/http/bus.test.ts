@@ -1,3 +1,4 @@
+// How a client port translates polls and publishes for the core, and its results for the client.
 import { test } from 'tap'
 import type { DeliveredMessage, Delivery } from '../../../src/core/step.js'
 import { compare } from '../../support/compare.js'
@@ -37,10 +38,10 @@ test('headers that stay in memory while a poll waits count as its own', async (t
   const [subscriber] = server.bus.waiting
   compare(t, subscriber?.headBytes ?? 0, '>', '/main/bus/poll'.length)
   server.bus.answer(one)
-  await connection.reply()
+  t.equal((await connection.reply()).status, 200)
 })
 
-test('a Tryton client gets an empty answer, and a gap', async (t) => {
+test('a Tryton client is told of an empty result and of a gap in its own format', async (t) => {
   const server = await TestServer.set(t)
   const connection = await server.open()
   const ask = async (delivery: Delivery): Promise<string> => {
@@ -56,7 +57,7 @@ test('a Tryton client gets an empty answer, and a gap', async (t) => {
   )
 })
 
-test('a page of messages with gap and late marks', async (t) => {
+test('the response to a poll marks gaps and late messages', async (t) => {
   const server = await TestServer.set(t)
   const connection = await server.open()
   const ask = async (delivery: Delivery): Promise<string> => {
@@ -84,22 +85,22 @@ test('a page of messages with gap and late marks', async (t) => {
   )
 })
 
-test('many subscribers, of both kinds, share one answer', async (t) => {
+test('many native and Tryton polls share one delivery', async (t) => {
   const server = await TestServer.set(t)
-  const wires = await Promise.all(Array.from({ length: 20 }, () => server.open()))
-  wires.forEach((connection, i) => {
+  const connections = await Promise.all(Array.from({ length: 20 }, () => server.open()))
+  connections.forEach((connection, i) => {
     connection.send('POST', i % 2 === 0 ? '/main/bus' : '/main/bus/poll', '{"channels":["a"]}')
   })
   await waiting(server, 20)
   const large = shown(`{"message_id":ID,"d":"${'é'.repeat(20_000)}"}`)
   server.bus.answer({ messages: [large], cursor: 'c' })
-  const bodies = await Promise.all(wires.map((connection) => connection.reply()))
+  const bodies = await Promise.all(connections.map((connection) => connection.reply()))
   for (const [i, { body }] of bodies.entries()) t.equal(body, bodies[i % 2]?.body)
   t.equal(JSON.parse(bodies[0]?.body ?? '').message.d.length, 20_000)
   t.equal(JSON.parse(bodies[1]?.body ?? '').messages[0].message.d.length, 20_000)
 })
 
-test('a publish is answered with id and replicas', async (t) => {
+test('the response to a publish has its id and the number of replicas', async (t) => {
   const server = await TestServer.set(t)
   const reply = await server.post('/main/bus/publish', '{"channel":"a","message":{"n":1}}', ['Idempotency-Key: k'])
   t.equal(reply.status, 200)
@@ -116,7 +117,7 @@ test('a publish is answered with id and replicas', async (t) => {
   t.equal(notify.body, '{"message_id":"first","replicas":2,"duplicate":true}')
 })
 
-test('a batch is answered with ids', async (t) => {
+test('the response to a batch has all ids', async (t) => {
   const server = await TestServer.set(t)
   const items = '{"channel":"a","message":{}},{"channel":"b","message":{}}'
   const reply = await server.post('/d%2Fb/bus/publish', `{"messages":[${items}],"min_replicas":2}`)
@@ -127,7 +128,7 @@ test('a batch is answered with ids', async (t) => {
   t.equal(again.body, '{"message_ids":["new","old"],"replicas":2,"duplicates":[1]}')
 })
 
-test('a body in pieces is the same as a body in one', async (t) => {
+test('a body in chunks of one byte is reassembled', async (t) => {
   const server = await TestServer.set(t)
   const connection = await server.open()
   const body = `{"channel":"a","message":{"d":"${'é'.repeat(3000)}"}}`
@@ -140,7 +141,7 @@ test('a body in pieces is the same as a body in one', async (t) => {
   t.equal(Buffer.from(String(message?.tail), 'latin1').toString(), `"d":"${'é'.repeat(3000)}"}`)
 })
 
-test('a request that is cut at any byte is the same as one in a piece', async (t) => {
+test('a request that is split at any byte is read like a whole one', async (t) => {
   const server = await TestServer.set(t)
   const connection = await server.open()
   const body = '{"channel":"\\u0061","message":{"é":[1.50,"\\ud83d\\ude00"]}}'
@@ -149,7 +150,7 @@ test('a request that is cut at any byte is the same as one in a piece', async (t
   for (let i = 1; i < bytes.length; i++) {
     connection.write(bytes.subarray(0, i))
     // The server has read the bytes by now, since it served another connection meanwhile.
-    if (i % 16 === 0) await server.ask('GET', '/livez')
+    if (i % 16 === 0) await server.roundTrip()
     t.equal((await connection.write(bytes.subarray(i)).reply()).status, 200)
   }
   const [first, ...others] = server.bus.publishes.map(({ messages }) => messages[0])

@@ -1,13 +1,13 @@
+// A response must not depend on the parser of its request. So each text goes, in the same chunks, to two servers, of
+// which one has only node:http. Their responses must be equal to the byte, and so must be what reaches the bus.
+
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import type { HttpOptions } from '../../../src/http/limits.js'
 import { empty } from '../../support/fake-bus.js'
 import type { RawConnection } from '../../support/raw-connection.js'
 import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
 
-/**
- * The answer must not depend on the parser of a request. So each text goes, in the same pieces, to two servers. One of
- * them has node:http only. Their answers must be equal to the byte, and so must be what reaches the bus.
- */
 const poll = '{"channels":["a"],"timeout":0}'
 export const message = '{"channel":"a","message":{"n":1}}'
 export const waits = '{"channels":["a"]}'
@@ -19,41 +19,41 @@ export const post = (target: string, body: string, ...headers: string[]): string
   return `${[`POST ${target} HTTP/1.1`, 'Host: h', 'Content-Type: application/json', ...length, ...headers].join('\r\n')}\r\n\r\n${body}`
 }
 
-const inTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
-
 /** Both ends live in this process. After two turns of the event loop, the other end has read what was written. */
-const say = async (connection: RawConnection, pieces: readonly Buffer[]): Promise<void> => {
+const writeChunks = async (connection: RawConnection, pieces: readonly Buffer[]): Promise<void> => {
   for (const piece of pieces) {
     if (piece.length > 0 && connection.socket.writable)
       await new Promise((resolve) => connection.socket.write(piece, resolve))
-    await inTurn()
-    await inTurn()
+    await nextTurn()
+    await nextTurn()
   }
 }
 
-export interface Made {
-  readonly answers: string
+export interface Outcome {
+  readonly responses: string
   readonly inputs: string
 }
 
 /** All bytes that a server writes until the connection closes, and all calls of the bus. */
-export const madeOf = async (server: TestServer, pieces: readonly Buffer[]): Promise<Made> => {
+export const outcomeOf = async (server: TestServer, pieces: readonly Buffer[]): Promise<Outcome> => {
   const connection = await server.open()
   const from = server.bus.inputs.length
-  await say(connection, pieces)
+  await writeChunks(connection, pieces)
   connection.socket.end()
   // The server stops reading behind a waiting poll, so it can't notice that the client closes.
-  const patience = setInterval(() => server.bus.answer(empty), 500)
-  await connection.closed.finally(() => clearInterval(patience))
+  // Counting ticks, unlike one long timer, lets the server run in between, even if the process is paused.
+  let ticks = 0
+  const timer = setInterval(() => ++ticks % 100 === 0 && server.bus.answer(empty), 5)
+  await connection.closed.finally(() => clearInterval(timer))
   await until('nobody waits', () => server.bus.waiting.size === 0)
   const inputs = server.bus.inputs.slice(from).flatMap((input) => {
     if (input.type === 'poll') return { ...input, subscriber: 'subscriber' }
     return input.type === 'publish' ? { ...input, publisher: 'publisher' } : []
   })
-  return { answers: connection.rest.replace(/^Date: .*\r\n/gm, ''), inputs: JSON.stringify(inputs) }
+  return { responses: connection.rest.replace(/^Date: .*\r\n/gm, ''), inputs: JSON.stringify(inputs) }
 }
 
-const answerAtOnce = ({ bus }: TestServer): void => {
+const answerImmediately = ({ bus }: TestServer): void => {
   bus.onStep = (input) => {
     if (input.type === 'poll' && input.lenientMs !== undefined) bus.answer(empty)
   }
@@ -61,27 +61,27 @@ const answerAtOnce = ({ bus }: TestServer): void => {
 
 export const fastPathCount = (server: TestServer): number => server.server.counters().http_fast_path ?? 0
 
-const same = (made: Made, expected: Made, bytes: Buffer): void => {
-  const isSame = made.answers === expected.answers && made.inputs === expected.inputs
-  if (!isSame) throw new Error(JSON.stringify({ bytes: bytes.toString('latin1'), made, expected }, null, 1))
+const assertSame = (outcome: Outcome, expected: Outcome, bytes: Buffer): void => {
+  const isSame = outcome.responses === expected.responses && outcome.inputs === expected.inputs
+  if (!isSame) throw new Error(JSON.stringify({ bytes: bytes.toString('latin1'), outcome, expected }, null, 1))
 }
 
-/** Sends the same to both servers, and throws if they differ. */
+/** Sends the same bytes to both servers, and throws if they differ. */
 export const compare = async (
-  stages: Pair,
+  servers: Pair,
   bytes: Buffer,
   places: readonly number[],
-): Promise<Made & { fastPath: number }> => {
-  const [fastPath, slow] = stages
+): Promise<Outcome & { fastPath: number }> => {
+  const [fastPath, slow] = servers
   const before = fastPathCount(fastPath)
-  const made = await madeOf(fastPath, cut(bytes, places))
+  const outcome = await outcomeOf(fastPath, cut(bytes, places))
   const count = fastPathCount(fastPath) - before
-  const expected = await madeOf(slow, cut(bytes, places))
-  same(made, expected, bytes)
-  return { ...made, fastPath: count }
+  const expected = await outcomeOf(slow, cut(bytes, places))
+  assertSame(outcome, expected, bytes)
+  return { ...outcome, fastPath: count }
 }
 
-/** Waits until a piece is processed, however busy the machine is. The result of node:http depends on it. */
+/** Each chunk is processed in the turn in which it arrives, because the result of node:http depends on that. */
 const evenTurns = { reportMs: 0, turnMs: 10_000 }
 
 export type Pair = readonly [fastPath: TestServer, slow: TestServer]
@@ -90,12 +90,12 @@ export const pair = async (
   t: Parameters<typeof TestServer.set>[0],
   options: Partial<HttpOptions> = {},
 ): Promise<Pair> => {
-  const stages = [
+  const servers = [
     await TestServer.set(t, { ...evenTurns, ...options, fastPath: true }),
     await TestServer.set(t, { ...evenTurns, ...options, fastPath: false }),
   ] as const
-  for (const server of stages) answerAtOnce(server)
-  return stages
+  for (const server of servers) answerImmediately(server)
+  return servers
 }
 
 export const cut = (bytes: Buffer, places: readonly number[]): Buffer[] => {
@@ -123,13 +123,13 @@ export const smuggled: readonly (readonly [name: string, text: string])[] = [
   ['length and chunks', post('/main/bus/poll', `0\r\n\r\n`, 'Content-Length: 5', 'Transfer-Encoding: chunked')],
   ['chunks and length', post('/main/bus/poll', `0\r\n\r\n`, 'Transfer-Encoding: chunked', 'Content-Length: 5')],
   ['two lengths', post('/main/bus/poll', poll, 'Content-Length: 30', 'Content-Length: 3')],
-  ['the same length twice', post('/main/bus/poll', poll, 'Content-Length: 30', 'Content-Length: 30')],
+  ['the assertSame length twice', post('/main/bus/poll', poll, 'Content-Length: 30', 'Content-Length: 30')],
   ['a list of lengths', post('/main/bus/poll', poll, 'Content-Length: 30, 30')],
   ['a signed length', post('/main/bus/poll', poll, 'Content-Length: +30')],
   ['a length in hexadecimal', post('/main/bus/poll', poll, 'Content-Length: 0x1e')],
   ['a length with zeros', post('/main/bus/poll', poll, 'Content-Length: 0030')],
   ['a length with a blank', post('/main/bus/poll', poll, 'Content-Length: 3 0')],
-  ['a length beyond all', post('/main/bus/poll', poll, 'Content-Length: 18446744073709551646')],
+  ['a length above 2^64', post('/main/bus/poll', poll, 'Content-Length: 18446744073709551646')],
   ['a length with a space before the colon', post('/main/bus/poll', poll, 'Content-Length : 30')],
   ['a length behind a tab', post('/main/bus/poll', poll, 'Content-Length:\t30')],
   ['a length under another name', post('/main/bus/poll', poll, 'Content_Length: 3')],
@@ -149,7 +149,7 @@ export const smuggled: readonly (readonly [name: string, text: string])[] = [
   ['lines that end in LF', post('/main/bus/poll', poll).replaceAll('\r\n', '\n')],
   ['a head that ends in LF', post('/main/bus/poll', poll).replace('\r\n\r\n', '\r\n\n')],
   ['two blanks in the request line', post('/main/bus/poll', poll).replace('POST ', 'POST  ')],
-  ['a last connection', post('/main/bus/poll', poll, 'Connection: close')],
+  ['Connection: close', post('/main/bus/poll', poll, 'Connection: close')],
   ['a value of blanks', post('/main/bus/poll', poll, 'Accept:   ')],
   ['a value between blanks', post('/main/bus/poll', poll, 'Accept:  a  ')],
   ['a name with a bracket', post('/main/bus/poll', poll, 'Accept[]: a')],

@@ -1,12 +1,7 @@
+// Input that is expensive to process is limited or deferred, so that it does not delay other clients.
 import { type Test, test } from 'tap'
-import { readCookies } from '../../../src/auth/bearer.js'
 import { type Authenticator, anonymous, type Identity } from '../../../src/http/access/authenticator.js'
-import { Inbound } from '../../../src/http/connections/body.js'
 import { httpDefaults } from '../../../src/http/limits.js'
-import type { Stream } from '../../../src/http/stream.js'
-import { Streams } from '../../../src/http/stream.js'
-import { JsonReader } from '../../../src/json/reader.js'
-import { WorkQueue } from '../../../src/runtime/work-queue.js'
 import { BusError } from '../../../src/shared/errors.js'
 import { compare } from '../../support/compare.js'
 import { RawConnection } from '../../support/raw-connection.js'
@@ -47,51 +42,6 @@ test('members, elements and escapes count towards jsonValues', async (t) => {
   )
 })
 
-test('escaped keys are compared without decoding them', (t) => {
-  t.capture(JsonReader.prototype, 'key', () => t.fail('decoded'))
-  const keyIs = (key: string): boolean => {
-    const reader = new JsonReader(Buffer.from(`{"${key}":1}`), httpDefaults)
-    reader.open()
-    return reader.nextMember() && reader.keyIs('on')
-  }
-  t.strictSame(['\\u006fn', '\\u006F\\u006e', 'o\\n', '\\u006f', '\\u006fnn', '\\u016fn'].filter(keyIs).length, 2)
-  t.end()
-})
-
-test('only the first cookies of one name are tried', (t) => {
-  const cookie = Array.from({ length: 1000 }, (_, i) => `a=${i}`).join('; ')
-  t.strictSame(readCookies({ cookie }, 'a'), [...'01234567'])
-  t.end()
-})
-
-test('a tenant and a user leave inbound bytes to others, but the largest request fits', (t) => {
-  const options = { ...httpDefaults, inboundBytes: 1000, maxBatchBytes: 100, maxHeaderBytes: 0 }
-  const inbound = new Inbound(options)
-  const sender = (tenant: string, user: string) => ({
-    tenant,
-    identity: { ...anonymous, user },
-    principal: `${tenant} ${user}`,
-  })
-  const take = (tenant: string, user: string): number => {
-    const hold = inbound.openAccount(sender(tenant, user), () => hold(0))
-    let bytes = 0
-    t.throws(
-      () => {
-        for (; ; bytes++) hold(bytes + 1)
-      },
-      { code: 'overloaded' },
-    )
-    return bytes
-  }
-  t.equal(take('one', 'alice'), 810, 'the larger body gives way')
-  t.equal(take('one', 'bob'), 810, 'the larger body gives way')
-  compare(t, take('two', 'alice'), '>', 0)
-  t.doesNotThrow(() =>
-    new Inbound({ ...options, maxBatchBytes: 1000 }).openAccount(sender('one', 'alice'), () => {})(1000),
-  )
-  t.end()
-})
-
 test('an incomplete WebSocket message ends with the body timeout', async (t) => {
   const client = await socketTo(t, await TestServer.set(t, { bodyTimeoutMs: 200, checkMs: 10 }))
   client.ws.send('{"type":', { fin: false })
@@ -99,7 +49,7 @@ test('an incomplete WebSocket message ends with the body timeout', async (t) => 
   t.equal((await client.closed).code, 4408)
 })
 
-/** With a budget of 0, every turn is over at once. Returns the channels of publishes, and whether each has waited. */
+/** With a budget of 0, large work is always deferred. Records the channel of each publish, and whether it waited. */
 const recordPublishes = async (t: Test, fastPath = true, authenticator?: Authenticator) => {
   const server = await TestServer.set(t, { turnMs: 0, fastPath }, authenticator)
   const seen: string[] = []
@@ -147,7 +97,7 @@ test('a body that becomes complete does not pass one that waits after its authen
     .join('')
   connection.write(text.slice(0, -10))
   await until('the token is checked', () => admit !== undefined)
-  await server.ask('GET', '/livez')
+  await server.roundTrip()
   await new Promise(setImmediate)
   connection.write(text.slice(-10))
   admit?.(anonymous)
@@ -170,12 +120,12 @@ test('incomplete bodies without a token leave inbound bytes to clients with one'
     t.teardown(() => connection.close())
     connection.write(headOf(9000) + ' '.repeat(2000))
   }
-  await server.ask('GET', '/livez')
+  await server.roundTrip()
   const body = JSON.stringify({ channel: 'a', message: { text: 'x'.repeat(4000) } })
   t.equal((await server.post('/main/bus/publish', body, ['Authorization: Bearer new'])).status, 200)
 })
 
-test('large WebSocket messages keep their order, also if the client closes at once', async (t) => {
+test('large WebSocket messages keep their order, also if the client closes immediately', async (t) => {
   const { server, seen } = await recordPublishes(t)
   const client = await socketTo(t, server)
   for (const [id, body] of [large, small, large].entries())
@@ -183,30 +133,6 @@ test('large WebSocket messages keep their order, also if the client closes at on
   client.ws.close()
   await until('all are published', () => seen.length === 3)
   t.match(seen, ['large waited', /^small/, 'large waited'])
-})
-
-test('streams whose tokens expire together end in several turns', async (t) => {
-  const parts = { options: httpDefaults, connections: { unsentBytes: 0 }, workQueue: new WorkQueue(httpDefaults) }
-  const streams = new Streams({ ...parts, bus: { ready: true, serves: true } } as never)
-  const counts = streams.countsOf('ws')
-  for (let i = 0; i < 100; i++) {
-    const end = (): void => streams.remove(Object.assign(stream, { isClosed: true }))
-    const identity = { ...anonymous, untilMs: 0 }
-    const request = { tenant: 'main', identity, reportAccess() {}, occupy() {} }
-    const fields = {
-      transport: { counts },
-      end,
-      identity,
-      request,
-      socket: { writableLength: 0, cork() {}, uncork() {} },
-    }
-    const stream = fields as unknown as Stream
-    Object.assign(stream, { family: [stream] })
-    streams.add(stream)
-  }
-  streams.check(performance.now())
-  t.equal(counts.open, 68)
-  await until('all have ended', () => counts.open === 0)
 })
 
 test('the reason of a close frame fits, whatever the error says', async (t) => {

@@ -1,3 +1,4 @@
+// The fast path and the limits of connections, over TLS.
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { connect } from 'node:net'
@@ -16,23 +17,23 @@ RawConnection.tls = { cert: readFileSync(cert, 'utf8') + authority.pem, key: rea
 
 const livez = 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'
 
-test('the fast path serves TLS, with the same answers as node:http', async (t) => {
-  const stages = await pair(t)
-  for (const text of good) t.equal((await compare(stages, Buffer.from(text), [])).fastPath, 1)
-  t.equal((await compare(stages, Buffer.from(good.join('')), [])).fastPath, good.length)
+test('the fast path serves TLS, with the same responses as node:http', async (t) => {
+  const servers = await pair(t)
+  for (const text of good) t.equal((await compare(servers, Buffer.from(text), [])).fastPath, 1)
+  t.equal((await compare(servers, Buffer.from(good.join('')), [])).fastPath, good.length)
   const both = Buffer.from(publishing + good[0])
-  for (let at = 1; at < both.length; at += 40) await compare(stages, both, [at])
+  for (let at = 1; at < both.length; at += 40) await compare(servers, both, [at])
 })
 
 test('node:http parses what the fast path does not know', async (t) => {
-  const stages = await pair(t)
-  for (const [name, text] of [['a view', livez] as const, ...smuggled]) {
+  const servers = await pair(t)
+  for (const [name, text] of [['a health check', livez] as const, ...smuggled]) {
     t.equal(
-      (await compare(stages, Buffer.from(publishing + text, 'latin1'), [])).fastPath,
+      (await compare(servers, Buffer.from(publishing + text, 'latin1'), [])).fastPath,
       1,
       `${name}, behind another`,
     )
-    await compare(stages, Buffer.from(text + publishing, 'latin1'), [])
+    await compare(servers, Buffer.from(text + publishing, 'latin1'), [])
   }
 })
 
@@ -59,17 +60,17 @@ test('a TLS connection counts before its handshake, and a client beyond the limi
 })
 
 test('requests that wait for deferred work are served after the client has closed its side', async (t) => {
-  const stages = await pair(t, { turnMs: 0 })
+  const servers = await pair(t, { turnMs: 0 })
   for (const [text, fastPath] of [
     [good.join(''), good.length],
     [livez, 0],
     [publishing.repeat(100), 100],
     [publishing + publishing + livez, 2],
   ] as const)
-    t.equal((await compare(stages, Buffer.from(text), [])).fastPath, fastPath)
+    t.equal((await compare(servers, Buffer.from(text), [])).fastPath, fastPath)
 })
 
-test('node:http gets pipelined requests in several turns, and answers all', async (t) => {
+test('node:http gets pipelined requests in several turns, and responds to all', async (t) => {
   const server = await TestServer.set(t, { turnMs: 0, pipelineMax: 2000 })
   const connection = await server.open()
   const handled = (): number => server.server.counters().http_requests ?? 0
@@ -87,7 +88,7 @@ test('a server that stops does not wait for handshakes', async (t) => {
   const closed = [silent, begun].map((socket) => new Promise((done) => socket.on('error', done).on('close', done)))
   // The first byte of every handshake.
   begun.write(Buffer.from([22]))
-  await server.ask('GET', '/livez')
+  await server.roundTrip()
   await t.resolves(Promise.all([server.server.close(50), ...closed]))
 })
 
@@ -96,7 +97,7 @@ test('a connection closes when its client leaves the handshake', async (t) => {
   const socket = connect(server.port, '127.0.0.1').resume()
   const closed = new Promise((done) => socket.on('error', done).on('close', done))
   socket.write(Buffer.from([22]))
-  await server.ask('GET', '/livez')
+  await server.roundTrip()
   socket.end()
   await t.resolves(closed)
 })

@@ -1,3 +1,4 @@
+// The fast path responds exactly like node:http, and leaves to it whatever it does not fully understand.
 import { test } from 'tap'
 import { textMax } from '../../../src/http/fast-path.js'
 import type { RawConnection } from '../../support/raw-connection.js'
@@ -6,31 +7,31 @@ import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
 import { compare, good, message, pair, post, publishing, smuggled, waits } from './compare-paths.js'
 
-test('requests of which each byte is understood are answered alike', async (t) => {
-  const stages = await pair(t)
+test('the fast path serves ordinary requests, with the same responses as node:http', async (t) => {
+  const servers = await pair(t)
   for (const text of good) {
-    const { fastPath, answers } = await compare(stages, Buffer.from(text), [])
+    const { fastPath, responses } = await compare(servers, Buffer.from(text), [])
     t.equal(fastPath, 1, 'recognised')
-    t.match(answers, /^HTTP\/1.1 200 OK\r\n/)
+    t.match(responses, /^HTTP\/1.1 200 OK\r\n/)
   }
-  t.equal((await compare(stages, Buffer.from(good.join('')), [])).fastPath, good.length)
+  t.equal((await compare(servers, Buffer.from(good.join('')), [])).fastPath, good.length)
 })
 
 test('ambiguous requests are left to node:http', async (t) => {
-  const stages = await pair(t)
+  const servers = await pair(t)
   for (const [name, text] of smuggled) {
-    t.equal((await compare(stages, Buffer.from(text, 'latin1'), [])).fastPath, 0, name)
+    t.equal((await compare(servers, Buffer.from(text, 'latin1'), [])).fastPath, 0, name)
     t.equal(
-      (await compare(stages, Buffer.from(publishing + text, 'latin1'), [])).fastPath,
+      (await compare(servers, Buffer.from(publishing + text, 'latin1'), [])).fastPath,
       1,
       `${name}, behind another`,
     )
-    await compare(stages, Buffer.from(text + publishing, 'latin1'), [])
+    await compare(servers, Buffer.from(text + publishing, 'latin1'), [])
   }
 })
 
-test('requests that wait for deferred work get the same answer', async (t) => {
-  const stages = await pair(t, { turnMs: 0 })
+test('requests that wait for deferred work get the same response', async (t) => {
+  const servers = await pair(t, { turnMs: 0 })
   const live = 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n'
   for (const [text, fastPath] of [
     [good.join(''), good.length],
@@ -38,24 +39,24 @@ test('requests that wait for deferred work get the same answer', async (t) => {
     [publishing + publishing + live, 2],
     [live + publishing, 1],
   ] as const) {
-    const made = await compare(stages, Buffer.from(text), [])
+    const made = await compare(servers, Buffer.from(text), [])
     t.equal(made.fastPath, fastPath)
-    t.match(made.answers, /^HTTP\/1.1 200 OK\r\n/)
+    t.match(made.responses, /^HTTP\/1.1 200 OK\r\n/)
   }
 })
 
-test('cut at every byte', async (t) => {
-  const stages = await pair(t)
+test('a request that is split at any byte gets the same response', async (t) => {
+  const servers = await pair(t)
   for (const text of [good[1] ?? '', publishing + good[0]]) {
     const bytes = Buffer.from(text)
-    for (let at = 1; at < bytes.length; at++) await compare(stages, bytes, [at])
-    await compare(stages, bytes, [...bytes.keys()])
+    for (let at = 1; at < bytes.length; at++) await compare(servers, bytes, [at])
+    await compare(servers, bytes, [...bytes.keys()])
   }
   t.pass('all the same')
 })
 
-test('long messages, in one piece or in many, one behind the other or behind others', async (t) => {
-  const stages = await pair(t, { maxMessageBytes: 2 ** 20 })
+test('long messages get the same response, whole, split or pipelined', async (t) => {
+  const servers = await pair(t, { maxMessageBytes: 2 ** 20 })
   const publish = (size: number, more = ''): string =>
     post('/main/bus/publish', `{"channel":"a","message":{"n":${size},"x":"${'x'.repeat(size)}","y":"é\\n"${more}}}`)
   const long = publish(16_384)
@@ -71,18 +72,18 @@ test('long messages, in one piece or in many, one behind the other or behind oth
   for (const text of texts) {
     const bytes = Buffer.from(text)
     const behind = Buffer.from(long + text)
-    await compare(stages, bytes, [])
+    await compare(servers, bytes, [])
     // The first request shows that this connection publishes.
-    await compare(stages, behind, [long.length + 1])
-    await compare(stages, behind, [])
-    await compare(stages, Buffer.from(publishing + text + publishing), [])
-    await compare(stages, behind, [long.length + 1, 100, 2052, long.length + 101, long.length + 3000])
+    await compare(servers, behind, [long.length + 1])
+    await compare(servers, behind, [])
+    await compare(servers, Buffer.from(publishing + text + publishing), [])
+    await compare(servers, behind, [long.length + 1, 100, 2052, long.length + 101, long.length + 3000])
   }
-  const { inputs } = await compare(stages, Buffer.from(texts.join('')), [])
+  const { inputs } = await compare(servers, Buffer.from(texts.join('')), [])
   t.ok(inputs.match(/x+/g)?.some(({ length }) => length === 300_000))
 })
 
-test('the words of the last poll are not all that has come, if more stands behind them', async (t) => {
+test('a repeated poll does not hide the requests that are pipelined behind it', async (t) => {
   const [server] = await pair(t)
   const poll = (room: number): string =>
     post('/main/bus/poll', `{"channels":["a"],"timeout":0${' '.repeat(room)}}`, 'User-Agent: a poll')
@@ -97,8 +98,8 @@ test('the words of the last poll are not all that has come, if more stands behin
   t.match([server.bus.polls.length, server.bus.publishes.length], [2, 21])
 })
 
-test('whatever is asked, and in whatever pieces', async (t) => {
-  const stages = await pair(t)
+test('random requests in random chunks get the same responses', async (t) => {
+  const servers = await pair(t)
   const edit = fc.record({
     at: fc.nat(),
     kind: fc.constantFrom('insert', 'replace', 'delete'),
@@ -106,7 +107,7 @@ test('whatever is asked, and in whatever pieces', async (t) => {
   })
   const known = [...good, post('/main/bus/poll', waits), 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n']
   const texts = fc.array(fc.constantFrom(...known, ...smuggled.map(([, text]) => text)), { minLength: 1, maxLength: 4 })
-  const asked = fc.tuple(texts, fc.array(edit, { maxLength: 3 })).map(([parts, edits]) => {
+  const requests = fc.tuple(texts, fc.array(edit, { maxLength: 3 })).map(([parts, edits]) => {
     const bytes = [...Buffer.from(parts.join(''), 'latin1')]
     for (const { at, kind, byte } of edits)
       bytes.splice(at % bytes.length, kind === 'insert' ? 0 : 1, ...(kind === 'delete' ? [] : [byte]))
@@ -114,13 +115,13 @@ test('whatever is asked, and in whatever pieces', async (t) => {
   })
   let recognised = 0
   await fc.assert(
-    fc.asyncProperty(asked, fc.array(fc.nat(), { maxLength: 4 }), async (bytes, places) => {
-      recognised += (await compare(stages, bytes, places)).fastPath
+    fc.asyncProperty(requests, fc.array(fc.nat(), { maxLength: 4 }), async (bytes, places) => {
+      recognised += (await compare(servers, bytes, places)).fastPath
     }),
     { numRuns: 100 },
   )
   t.ok(recognised > 0, 'some were recognised')
-  for (const { bus } of stages) t.notOk(bus.reports.some(({ event }) => event === 'http_internal_error'))
+  for (const { bus } of servers) t.notOk(bus.reports.some(({ event }) => event === 'http_internal_error'))
 })
 
 test('a poll ends when its connection closes', async (t) => {
@@ -140,17 +141,17 @@ test('a poll ends when its connection closes', async (t) => {
 
 test('an idle connection is closed, a waiting one is not', async (t) => {
   const server = await TestServer.set(t, { keepAliveTimeoutMs: 20, checkMs: 5 })
-  const [waiting, resting] = [await server.open(), await server.open()]
+  const [waiting, idle] = [await server.open(), await server.open()]
   waiting.send('POST', '/main/bus/poll', waits)
   await until('waiting', () => server.bus.waiting.size === 1)
-  t.equal((await resting.send('POST', '/main/bus/publish', message).reply()).status, 200)
-  await resting.closed
-  t.equal(resting.rest, '')
+  t.equal((await idle.send('POST', '/main/bus/publish', message).reply()).status, 200)
+  await idle.closed
+  t.equal(idle.rest, '')
   server.bus.answer({ messages: [], cursor: '1.b' })
   t.equal((await waiting.reply()).status, 200)
 })
 
-test('many requests in one piece are done in turns', async (t) => {
+test('many pipelined requests are spread over several turns', async (t) => {
   const server = await TestServer.set(t, { turnMs: 0 })
   let turn = 0
   const turns: number[] = []
@@ -164,7 +165,7 @@ test('many requests in one piece are done in turns', async (t) => {
   connection.write(publishing.repeat(100))
   for (let i = 0; i < 100; i++) t.equal((await connection.reply()).status, 200)
   const most = Math.max(...turns.map((each) => turns.filter((other) => other === each).length))
-  t.ok(most <= 32, `${most} at a stretch`)
+  t.ok(most <= 32, `${most} in one turn`)
 })
 
 test('the server stops reading while a client is slow to read', async (t) => {
@@ -178,8 +179,8 @@ test('the server stops reading while a client is slow to read', async (t) => {
   t.equal(server.server.counters().http_cut, 0)
 })
 
-test('the head that opens a WebSocket is answered alike', async (t) => {
-  const stages = await pair(t)
+test('a WebSocket upgrade gets the same response', async (t) => {
+  const servers = await pair(t)
   const key = 'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ=='
   const usual = ['Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13']
   const rows: readonly (readonly [target: string, headers: readonly string[], fastPath: number])[] = [
@@ -196,6 +197,6 @@ test('the head that opens a WebSocket is answered alike', async (t) => {
   ]
   for (const [target, headers, fastPath] of rows) {
     const head = `${[`GET ${target} HTTP/1.1`, 'Host: h', ...usual, ...headers].join('\r\n')}\r\n\r\n`
-    t.equal((await compare(stages, Buffer.from(head), [])).fastPath, fastPath, head)
+    t.equal((await compare(servers, Buffer.from(head), [])).fastPath, fastPath, head)
   }
 })

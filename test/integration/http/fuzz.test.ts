@@ -1,3 +1,4 @@
+// Random and mutated requests get well-formed responses, which are the same on the fast path and from node:http.
 import { test } from 'tap'
 import { errorTable } from '../../../src/shared/errors.js'
 import type { Prng } from '../../../src/verify/prng.js'
@@ -170,20 +171,20 @@ const known = new Set<number>([100, 200, 204, ...statuses].filter((status) => st
 const isBare = (status: number): boolean => status === 100 || status === 204
 
 /** Checks that the output is a series of well-formed responses without a 500. */
-const checkAnswers = (text: string, bytes: Buffer): void => {
-  const asked = bytes.toString('latin1')
+const checkResponses = (text: string, bytes: Buffer): void => {
+  const sent = bytes.toString('latin1')
   for (let rest = text; rest !== ''; ) {
     const [, code = '', head = ''] = /^HTTP\/1\.1 (\d{3}) [^\r\n]*\r\n((?:[^\r\n]+\r\n)*)\r\n/.exec(rest) ?? []
     const status = Number(code)
-    must(known.has(status), 'no answer, or not one of ours', asked, rest)
+    must(known.has(status), 'no response, or an undocumented status', sent, rest)
     rest = rest.slice(rest.indexOf('\r\n\r\n') + 4)
     // A response to HEAD looks as if it had a body. The rest can't be split into responses.
-    if (/HEAD |events/i.test(asked)) return
+    if (/HEAD |events/i.test(sent)) return
     const length = isBare(status) ? 0 : Number(/^Content-Length: (\d+)\r$/im.exec(head)?.[1])
     const body = rest.slice(0, length)
-    must(body.length === length, 'cut short', asked, text)
+    must(body.length === length, 'cut short', sent, text)
     if (status >= 400 && status !== 401)
-      must(codeOf({ status, body, headers: new Map() }) !== undefined, 'no code', asked, body)
+      must(codeOf({ status, body, headers: new Map() }) !== undefined, 'no code', sent, body)
     rest = rest.slice(length)
   }
 }
@@ -195,24 +196,24 @@ const serves = async (port: number): Promise<boolean> => {
   return reply.status === 200 && jsonOf(reply).cursor !== undefined
 }
 
-/** Both servers must answer the same. Returns how many requests the fast path has recognised. */
-const compareTwins = async (stages: Pair, bytes: Buffer, prng: Prng): Promise<number> => {
+/** Both servers must respond alike. Returns how many requests the fast path has recognised. */
+const compareTwins = async (servers: Pair, bytes: Buffer, prng: Prng): Promise<number> => {
   const places = prng.chance(0.5) ? [] : [prng.below(bytes.length + 1), prng.below(bytes.length + 1)]
-  const { answers, fastPath } = await compare(stages, bytes, places)
-  checkAnswers(answers, bytes)
+  const { responses, fastPath } = await compare(servers, bytes, places)
+  checkResponses(responses, bytes)
   return fastPath
 }
 
-test('the fast path and node:http answer any request alike', async (t) => {
-  const stages = await pair(t)
+test('the fast path and node:http respond to any request alike', async (t) => {
+  const servers = await pair(t)
   let recognised = 0
   await fuzz(t, { short: 200, long: 1300 }, async (prng, n) => {
     const bytes = bytesOf(prng)
-    recognised += await compareTwins(stages, bytes, prng)
-    for (const { bus, server, port } of stages) {
+    recognised += await compareTwins(servers, bytes, prng)
+    for (const { bus, server, port } of servers) {
       must(
         !bus.reports.some(({ event }) => event === 'http_internal_error'),
-        'a mistake',
+        'an internal error',
         bytes.toString('latin1'),
         bus.reports,
       )
@@ -226,7 +227,7 @@ test('the fast path and node:http answer any request alike', async (t) => {
   t.ok(recognised > 0, `${recognised} were recognised`)
 })
 
-test('a node answers any input, and frees the connection', async (t) => {
+test('a node responds to any input, and frees the connection', async (t) => {
   const node = await startNode(t, { retentionCount: 10, maxChannels: 200 })
   const port = Number(new URL(node.url).port)
   await fuzz(t, { short: 200, long: 1700 }, async (prng, n) => {
@@ -238,10 +239,14 @@ test('a node answers any input, and frees the connection', async (t) => {
     }
     connection.socket.end()
     await connection.closed
-    checkAnswers(connection.rest, bytes)
+    checkResponses(connection.rest, bytes)
     if (n % 20 > 0) return
     must(await serves(port), 'others are not served')
     const { subscribers, streams, publishing } = node.status().gauges
-    must(subscribers === 0 && streams === 0 && publishing === 0, 'held for nobody', node.status().gauges)
+    must(
+      subscribers === 0 && streams === 0 && publishing === 0,
+      'resources of closed connections are still held',
+      node.status().gauges,
+    )
   })
 })

@@ -1,7 +1,6 @@
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+// A client that closes its sending side still gets the responses that are due.
+import { readFileSync } from 'node:fs'
 import { connect as connectPlain, type Socket } from 'node:net'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { connect as connectTls } from 'node:tls'
 import { type Test, test } from 'tap'
 import type { Authenticator, Identity } from '../../../src/http/access/authenticator.js'
@@ -11,6 +10,8 @@ import { ClientPort } from '../../../src/node/client-port.js'
 import { Authority } from '../../support/certificates.js'
 import { compare } from '../../support/compare.js'
 import { FakeBus } from '../../support/fake-bus.js'
+import { testDefaults } from '../../support/limits.js'
+import { scratchFolder } from '../../support/scratch-folder.js'
 import { until } from '../../support/until.js'
 import { message, post, waits } from './compare-paths.js'
 
@@ -27,48 +28,49 @@ const chunked = post(
   'Transfer-Encoding: chunked',
 )
 
-/** A server that answers publishes when the test says so. Its clients close their sending side. */
-class Scene {
+/** A server that confirms publishes when the test says so. Its clients close their sending side. */
+class Fixture {
   readonly bus = new FakeBus()
   readonly #server: ClientPort
   readonly #ca: string | undefined
   #port = 0
 
-  private constructor(way: Way, folder: string, authenticator: Authenticator | undefined) {
+  private constructor(way: Way, authenticator: Authenticator | undefined) {
     this.bus.outcome = () => undefined
-    const authority = way.endsWith('TLS') ? new Authority(folder, 'ca') : undefined
+    const authority = way.endsWith('TLS') ? new Authority(scratchFolder(), 'ca') : undefined
     const files = authority?.issue('node')
     this.#ca = authority?.pem
     const tls = files && { cert: readFileSync(files.cert, 'utf8'), key: readFileSync(files.key, 'utf8') }
-    const options = { ...httpDefaults, lingerMs: 20, fastPath: way.startsWith('fast path') }
+    const options = {
+      ...httpDefaults,
+      ...testDefaults.loadShedding.http,
+      lingerMs: 20,
+      fastPath: way.startsWith('fast path'),
+    }
     this.#server = new ClientPort({ bus: this.bus, options, tls, authenticator })
   }
 
-  static async set(t: Test, way: Way, guard?: Authenticator): Promise<Scene> {
-    const folder = mkdtempSync(join(tmpdir(), 'carillon-'))
-    const scene = new Scene(way, folder, guard)
-    scene.#port = (await scene.#server.listen(['127.0.0.1'], 0)).port
-    t.teardown(async () => {
-      rmSync(folder, { recursive: true })
-      await scene.#server.close(0)
-    })
-    return scene
+  static async set(t: Test, way: Way, guard?: Authenticator): Promise<Fixture> {
+    const fixture = new Fixture(way, guard)
+    fixture.#port = (await fixture.#server.listen(['127.0.0.1'], 0)).port
+    t.teardown(() => fixture.#server.close(0))
+    return fixture
   }
 
   /**
-   * Sends the bytes and closes the sending side. Resolves with the statuses of the answers once the connection is
+   * Sends the bytes and closes the sending side. Resolves with the statuses of the responses once the connection is
    * closed.
    */
   send(text: string): Promise<readonly string[]> {
     return new Promise((resolve, reject) => {
       const to = { port: this.#port, host: '127.0.0.1', allowHalfOpen: true }
       const socket: Socket = this.#ca === undefined ? connectPlain(to) : connectTls({ ...to, ca: this.#ca })
-      let answers = ''
+      let responses = ''
       socket.on('data', (chunk) => {
-        answers += chunk
+        responses += chunk
       })
       socket.on('error', reject)
-      socket.on('close', () => resolve([...answers.matchAll(/HTTP\/1\.1 (\d+)/g)].map(([, status]) => status ?? '')))
+      socket.on('close', () => resolve([...responses.matchAll(/HTTP\/1\.1 (\d+)/g)].map(([, status]) => status ?? '')))
       socket.end(text)
     })
   }
@@ -77,7 +79,7 @@ class Scene {
     return this.#server.counters()['http_connections']
   }
 
-  /** Waits for this many publishes, and answers them some turns after the clients have closed their sending side. */
+  /** Waits for this many publishes, and confirms them some turns after the clients have closed their sending side. */
   async confirm(count: number): Promise<void> {
     const outcome = { ok: true, ids: ['id'], replicas: 3, duplicates: [false] } as const
     for (let n = 0; n < count; n++) {
@@ -89,59 +91,59 @@ class Scene {
 }
 
 for (const way of ways) {
-  test(`a client that closes its sending side gets the answers that are due: ${way}`, async (t) => {
-    const rows: readonly (readonly [name: string, text: string, publishes: number, answers: readonly string[]])[] = [
+  test(`a client that closes its sending side gets the responses that are due: ${way}`, async (t) => {
+    const rows: readonly (readonly [name: string, text: string, publishes: number, responses: readonly string[]])[] = [
       ['a publish', publish, 1, ['200']],
       ['in chunks', chunked, 1, ['200']],
       ['HTTP/1.0', publish.replace('1.1', '1.0'), 1, ['200']],
-      ['a last connection', post('/main/bus/publish', message, 'Connection: close'), 1, ['200']],
+      ['Connection: close', post('/main/bus/publish', message, 'Connection: close'), 1, ['200']],
       ['a notification', post('/main/bus/notify', '{"title":"x","user":1}'), 1, ['200']],
       ['with a line end behind it', `${publish}\r\n`, 1, ['200']],
       ['several', publish + publish + publish, 3, ['200', '200', '200']],
-      ['a view behind it', publish + livez, 1, ['200', '200']],
-      ['a publish behind a view', livez + publish, 1, ['200', '200']],
+      ['a health check behind it', publish + livez, 1, ['200', '200']],
+      ['a publish behind a health check', livez + publish, 1, ['200', '200']],
       ['a poll behind it, which waits', publish + poll, 1, ['200']],
       ['a part of a request behind it', publish + publish.slice(0, -5), 1, ['200', '400']],
-      ['what is no request behind it', `${publish}garbage\r\n\r\n`, 1, ['200', '400']],
+      ['garbage behind it', `${publish}garbage\r\n\r\n`, 1, ['200', '400']],
     ]
-    for (const [name, text, publishes, answers] of rows) {
-      const scene = await Scene.set(t, way)
-      const told = scene.send(text)
-      await scene.confirm(publishes)
-      t.strictSame(await told, answers, name)
-      await until('nobody waits', () => scene.bus.waiting.size === 0)
-      await until('the connection is gone', () => scene.connections === 0)
+    for (const [name, text, publishes, responses] of rows) {
+      const fixture = await Fixture.set(t, way)
+      const statuses = fixture.send(text)
+      await fixture.confirm(publishes)
+      t.strictSame(await statuses, responses, name)
+      await until('nobody waits', () => fixture.bus.waiting.size === 0)
+      await until('the connection is gone', () => fixture.connections === 0)
     }
   })
 
-  test(`a poll that waits is given up then: ${way}`, async (t) => {
-    const scene = await Scene.set(t, way)
+  test(`a waiting poll is cancelled when its client closes its sending side: ${way}`, async (t) => {
+    const fixture = await Fixture.set(t, way)
     for (const text of [poll, livez + poll, poll + livez]) {
-      await scene.send(text)
-      await until('nobody waits', () => scene.bus.waiting.size === 0)
-      await until('the connection is gone', () => scene.connections === 0)
+      await fixture.send(text)
+      await until('nobody waits', () => fixture.bus.waiting.size === 0)
+      await until('the connection is gone', () => fixture.connections === 0)
     }
-    compare(t, scene.bus.polls.length, '>', 0)
+    compare(t, fixture.bus.polls.length, '>', 0)
   })
 
-  test(`so it is when its client is let in late: ${way}`, async (t) => {
-    const visitor: Identity = { reads: (channels) => channels }
+  test(`the same holds if the client closes before it is authenticated: ${way}`, async (t) => {
+    const identity: Identity = { reads: (channels) => channels }
     const admitted: (() => void)[] = []
-    const admit = (): Promise<Identity> => new Promise((resolve) => admitted.push(() => resolve(visitor)))
+    const admit = (): Promise<Identity> => new Promise((resolve) => admitted.push(() => resolve(identity)))
     const guard: Authenticator = { admit, validMs: Number.POSITIVE_INFINITY, close: () => {}, counters: () => ({}) }
-    const scene = await Scene.set(t, way, guard)
+    const fixture = await Fixture.set(t, way, guard)
     const clients = [
-      scene.send(poll),
-      scene.send(publish),
-      scene.send('GET /main/bus/events?channel=a HTTP/1.1\r\nHost: h\r\n\r\n'),
+      fixture.send(poll),
+      fixture.send(publish),
+      fixture.send('GET /main/bus/events?channel=a HTTP/1.1\r\nHost: h\r\n\r\n'),
     ]
-    await until('all are at the door', () => admitted.length === 3)
+    await until('all wait for authentication', () => admitted.length === 3)
     for (let i = 0; i < 20; i++) await new Promise((resolve) => setTimeout(resolve, 1))
-    for (const let_in of admitted) let_in()
-    await scene.confirm(1)
+    for (const resolve of admitted) resolve()
+    await fixture.confirm(1)
     const [, published] = await Promise.all(clients)
     t.strictSame(published, ['200'])
-    await until('the connections are gone', () => scene.connections === 0)
-    t.equal(scene.bus.waiting.size, 0)
+    await until('the connections are gone', () => fixture.connections === 0)
+    t.equal(fixture.bus.waiting.size, 0)
   })
 }

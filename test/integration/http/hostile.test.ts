@@ -1,3 +1,4 @@
+// Invalid requests get a JSON error with the right status, and do not affect other clients.
 import { test } from 'tap'
 import type { HttpOptions } from '../../../src/http/limits.js'
 import { codeOf, type RawConnection, type Reply } from '../../support/raw-connection.js'
@@ -5,7 +6,7 @@ import { fc } from '../../support/seed.js'
 import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
 
-/** The bytes to send and the expected answer; `open` if the connection must stay open. */
+/** The bytes to send and the expected response; `open` if the connection must stay open. */
 type Row = readonly [name: string, bytes: string | Buffer, status: number, code: string, state?: 'open']
 
 const poll = '{"channels":["a"],"timeout":0}'
@@ -22,7 +23,7 @@ const post = (target: string, body: string | Buffer, ...headers: string[]): Buff
 const get = (target: string, ...headers: string[]): string =>
   `${[`GET ${target} HTTP/1.1`, 'Host: h', ...headers].join('\r\n')}\r\n\r\n`
 
-/** Another client, connected before. Its polls must still be answered. */
+/** Another client, connected before. Its polls must still be served. */
 const serves = async (connection: RawConnection): Promise<boolean> =>
   (await connection.send('POST', '/main/bus/poll', poll).reply()).status === 200
 
@@ -39,7 +40,7 @@ const run = (title: string, rows: readonly Row[], options: Partial<HttpOptions> 
       t.equal(reply.status, status, `${name}: ${reply.body}`)
       t.equal(codeOf(reply), code, name)
       t.ok(isError(reply), `${name}: JSON`)
-      if (state === 'open') t.ok(await serves(connection), `${name}: goes on`)
+      if (state === 'open') t.ok(await serves(connection), `${name}: the connection stays open`)
       else {
         t.equal(reply.headers.get('connection'), 'close', `${name}: says that it closes`)
         connection.socket.end()
@@ -53,7 +54,7 @@ const run = (title: string, rows: readonly Row[], options: Partial<HttpOptions> 
   })
 }
 
-run('what is not HTTP', [
+run('malformed HTTP is refused, and its connection is closed', [
   ['garbage', 'garbage\r\n\r\n', 400, 'bad_request'],
   ['a TLS hello', Buffer.from('16030100a5010000a10303', 'hex'), 400, 'bad_request'],
   ['bad method', 'PUSH /main/bus HTTP/1.1\r\nHost: h\r\n\r\n', 400, 'bad_request'],
@@ -95,11 +96,11 @@ run('what is not HTTP', [
     400,
     'bad_request',
   ],
-  ['upgrade where nothing is', get('/x', 'Connection: Upgrade', 'Upgrade: websocket'), 404, 'not_found'],
+  ['upgrade at an unknown path', get('/x', 'Connection: Upgrade', 'Upgrade: websocket'), 404, 'not_found'],
   ['CONNECT', 'CONNECT h:443 HTTP/1.1\r\nHost: h\r\n\r\n', 404, 'not_found'],
 ])
 
-run('what is asked of the wrong place, or in the wrong way', [
+run('a wrong path, method or content type is refused', [
   ['unknown path', get('/nowhere'), 404, 'not_found', 'open'],
   ['unknown action', post('/main/bus/x', poll), 404, 'not_found', 'open'],
   ['events of no channel', get('/main/bus/events'), 400, 'bad_request', 'open'],
@@ -168,7 +169,7 @@ run('what is asked of the wrong place, or in the wrong way', [
 const deep = `{"channel":"a","message":{"d":${'['.repeat(100_000)}${']'.repeat(100_000)}}}`
 const chunked = (body: string): string => `${body.length.toString(16)}\r\n${body}\r\n0\r\n\r\n`
 
-run('what is no good body', [
+run('an invalid body is refused', [
   ['empty', post('/main/bus', ''), 400, 'bad_json', 'open'],
   [
     'no body at all',
@@ -221,33 +222,27 @@ const big = 'x'.repeat(3000)
 const small: Partial<HttpOptions> = { maxMessageBytes: 1000, maxBatchBytes: 2000, dropBytes: 100, inboundBytes: 10_000 }
 
 run(
-  'what is too large',
+  'a body or message that is too large is refused',
   [
-    ['said so', post('/main/bus/poll', '', 'Content-Length: 1001'), 413, 'too_large'],
-    ['said so, and sent', post('/main/bus/poll', big), 413, 'too_large'],
-    ['said to be endless', post('/main/bus/poll', '', 'Content-Length: 99999999999'), 413, 'too_large'],
+    ['a large Content-Length', post('/main/bus/poll', '', 'Content-Length: 1001'), 413, 'too_large'],
+    ['a large Content-Length with its body', post('/main/bus/poll', big), 413, 'too_large'],
+    ['a huge Content-Length', post('/main/bus/poll', '', 'Content-Length: 99999999999'), 413, 'too_large'],
     ['a publish', post('/main/bus/publish', big), 413, 'too_large'],
     [
-      'a publish that waits for a go-ahead',
+      'a publish that expects 100-continue',
       post('/main/bus/publish', '', 'Content-Length: 2001', 'Expect: 100-continue'),
       413,
       'too_large',
     ],
+    ['complete chunks', post('/main/bus/poll', chunked(big), 'Transfer-Encoding: chunked'), 413, 'too_large', 'open'],
     [
-      'found out at its end',
-      post('/main/bus/poll', chunked(big), 'Transfer-Encoding: chunked'),
-      413,
-      'too_large',
-      'open',
-    ],
-    [
-      'found out while it comes',
+      'incomplete chunks',
       post('/main/bus/poll', chunked(big).slice(0, -5), 'Transfer-Encoding: chunked'),
       413,
       'too_large',
     ],
     [
-      'one message of a fair body',
+      'one message in a body within the limit',
       post('/main/bus/publish', `{"channel":"a","message":{"d":"${'x'.repeat(1000)}"}}`),
       413,
       'too_large',
@@ -266,16 +261,16 @@ test('only an accepted request gets 100-continue', async (t) => {
   t.equal((await connection.write(poll).reply()).status, 200)
 })
 
-test('errors of a client are logged once in a while with its address', async (t) => {
+test('errors of a client are logged once per interval, with its address', async (t) => {
   const server = await TestServer.set(t)
-  for (let i = 0; i < 3; i++) await server.ask('GET', '/nowhere')
+  for (let i = 0; i < 3; i++) t.equal((await server.ask('GET', '/nowhere')).status, 404)
   t.strictSame(server.bus.reports, [
     { event: 'http_client_error', detail: { address: '127.0.0.1', what: 'not_found', unreported: 0 } },
   ])
   t.match(server.server.counters(), { http_requests: 3, http_refused: 3 })
 })
 
-test('whatever bytes come, none is a mistake of ours', async (t) => {
+test('no mutated request causes an internal error', async (t) => {
   const server = await TestServer.set(t, { reportMs: 0 })
   const other = await server.open()
   const requests = [

@@ -1,3 +1,4 @@
+// Large responses arrive whole, and a client with much unread output gets no more for the time being.
 import { once } from 'node:events'
 import { test } from 'tap'
 import type { Delivery } from '../../../src/core/step.js'
@@ -13,14 +14,14 @@ const large: Delivery = {
 const poll = '{"channels":["a"],"timeout":1}'
 
 for (const fastPath of [true, false]) {
-  test(`large answers take turns, ${fastPath ? 'recognised' : 'by node:http'}`, async (t) => {
+  test(`concurrent large responses arrive whole, ${fastPath ? 'on the fast path' : 'by node:http'}`, async (t) => {
     const server = await TestServer.set(t, { fastPath })
     server.bus.onStep = (input) => {
       if (input.type === 'poll') server.bus.answer(large)
     }
-    const wires = await Promise.all(Array.from({ length: 8 }, () => server.open()))
-    for (const connection of wires) connection.send('POST', '/main/bus/poll', poll)
-    for (const connection of wires) t.ok((await connection.reply()).body.endsWith(`${tail}}],"cursor":"i"}`))
+    const connections = await Promise.all(Array.from({ length: 8 }, () => server.open()))
+    for (const connection of connections) connection.send('POST', '/main/bus/poll', poll)
+    for (const connection of connections) t.ok((await connection.reply()).body.endsWith(`${tail}}],"cursor":"i"}`))
   })
 }
 

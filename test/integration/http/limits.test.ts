@@ -1,8 +1,10 @@
+// The timeouts of a client port, and its limits on connections and buffered bytes.
 import { Server } from 'node:net'
 import { test } from 'tap'
+import { httpDefaults } from '../../../src/http/limits.js'
 import { floodBacklog } from '../../../src/http/server.js'
 import { ownPort } from '../../../src/runtime/listening.js'
-import { stopClock } from '../../support/clock.js'
+import { advanceClocks, stopClock } from '../../support/clock.js'
 import { codeOf, jsonOf, type RawConnection } from '../../support/raw-connection.js'
 import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
@@ -18,10 +20,10 @@ const waiting = (server: TestServer, count: number): Promise<unknown> =>
 
 const large = (bytes: number): { messages: []; cursor: string } => ({ messages: [], cursor: 'c'.repeat(bytes) })
 
-/** Short time limits for the test; the others are generous. */
+/** Short timeouts, for requests that never end. */
 const impatient = { headerTimeoutMs: 50, bodyTimeoutMs: 100, checkMs: 10, lingerMs: 50 }
 
-test('headers and bodies that never end', async (t) => {
+test('headers and bodies that never end get 408', async (t) => {
   const server = await TestServer.set(t, impatient)
   const silent = await server.open()
   t.equal(codeOf(await silent.reply()), 'timeout', 'not a byte')
@@ -57,11 +59,13 @@ test('a request with too many channels is refused with the limit and the remedy'
 })
 
 test('the request timeout does not apply to a waiting poll', async (t) => {
-  const server = await TestServer.set(t, impatient)
+  const server = await TestServer.set(t, { checkMs: 10 })
   const connection = await server.open()
   connection.send('POST', '/main/bus/poll', poll)
   await waiting(server, 1)
   const silent = await server.open()
+  await until('it is accepted', () => server.server.counters().http_connections === 2)
+  advanceClocks(httpDefaults.bodyTimeoutMs)
   await silent.closed
   server.bus.answer(large(1))
   t.equal((await connection.reply()).status, 200)
@@ -75,17 +79,17 @@ test('idle connections are closed', async (t) => {
   t.equal(server.server.counters().http_cut, 0)
 })
 
-test('connections, all together', async (t) => {
+test('limits the number of connections', async (t) => {
   const server = await TestServer.set(t, { maxConnections: 2, checkMs: 10, lingerMs: 60_000 })
-  const wires = [await server.open(), await server.open()] as const
-  t.ok((await serves(wires[0])) && (await serves(wires[1])))
+  const connections = [await server.open(), await server.open()] as const
+  t.ok((await serves(connections[0])) && (await serves(connections[1])))
   const refusal = await server.post('/main/bus/poll', now)
   t.equal(refusal.status, 503)
   t.equal(codeOf(refusal), 'overloaded')
   t.equal(refusal.headers.get('retry-after'), '1')
-  t.ok(await serves(wires[0]))
-  wires[1].close()
-  await until('room', () => server.server.counters().http_connections === 1)
+  t.ok(await serves(connections[0]))
+  connections[1].close()
+  await until('there is capacity', () => server.server.counters().http_connections === 1)
   t.ok(await serves(await server.open()), 'there is capacity again')
 })
 
@@ -99,7 +103,7 @@ test('during a flood, the accept queue shrinks to what the port accepts in a sec
   const accept = async (count: number): Promise<void> => {
     for (let i = 0; i < count; i++) {
       if (i === count - 1) clock.ms += floodBacklog.ms
-      await (await server.open()).send('GET', '/livez').reply()
+      t.equal((await (await server.open()).send('GET', '/livez').reply()).status, 200)
     }
   }
   for (const count of [1, floodBacklog.min + 2]) await accept(count)
@@ -108,7 +112,7 @@ test('during a flood, the accept queue shrinks to what the port accepts in a sec
   t.strictSame(backlogs.args().flat(), [floodBacklog.min, floodBacklog.min + 2, ownPort.backlog])
 })
 
-test('connections of one address', async (t) => {
+test('limits the connections of one address', async (t) => {
   const server = await TestServer.set(t, { maxConnectionsPerAddress: 1 })
   const connection = await server.open()
   t.ok(await serves(connection))
@@ -118,11 +122,11 @@ test('connections of one address', async (t) => {
   t.match(server.bus.reports, [{ detail: { what: 'connections_per_address' } }], 'the log, too')
   t.ok(await serves(connection))
   connection.close()
-  await until('room', () => server.server.counters().http_connections === 0)
+  await until('there is capacity', () => server.server.counters().http_connections === 0)
   t.ok(await serves(await server.open()))
 })
 
-test('bodies of all connections together', async (t) => {
+test('limits the total size of incomplete bodies', async (t) => {
   const server = await TestServer.set(t, { inboundBytes: 1000 })
   const head = ['Content-Type: application/json', 'Content-Length: 800']
   const other = await server.open()
@@ -153,15 +157,15 @@ test('bodies of all connections together', async (t) => {
 test('a client that does not read is disconnected', async (t) => {
   const server = await TestServer.set(t, { writeTimeoutMs: 1, writeBytesPerSecond: 2 ** 40, checkMs: 10 })
   const other = await server.open()
-  const [deaf, willing] = [await server.open(), await server.open()]
-  deaf.socket.pause()
-  deaf.send('POST', '/main/bus/poll', poll)
+  const [stalled, reading] = [await server.open(), await server.open()]
+  stalled.socket.pause()
+  stalled.send('POST', '/main/bus/poll', poll)
   await waiting(server, 1)
   server.bus.answer(large(32 * 2 ** 20))
   await until('cut', () => server.server.counters().http_cut === 1)
   t.match(server.bus.reports, [{ event: 'http_client_error', detail: { what: 'slow_subscriber' } }])
   t.ok(await serves(other))
-  t.ok(await serves(willing))
+  t.ok(await serves(reading))
 })
 
 test('a client that reads slowly is not disconnected', async (t) => {
@@ -175,10 +179,10 @@ test('a client that reads slowly is not disconnected', async (t) => {
   t.equal(server.server.counters().http_cut, 0)
 })
 
-test('unread responses of all connections together', async (t) => {
+test('limits the total size of unread responses', async (t) => {
   const server = await TestServer.set(t, { outboundTotalBytes: 50 * 2 ** 20 })
-  const wires = await Promise.all([1, 2, 3].map(() => server.open()))
-  for (const connection of wires) {
+  const connections = await Promise.all([1, 2, 3].map(() => server.open()))
+  for (const connection of connections) {
     connection.socket.pause()
     connection.send('POST', '/main/bus/poll', poll)
   }
@@ -200,7 +204,7 @@ test('a refusal arrives though the client is still sending', async (t) => {
   t.equal(connection.error, undefined)
 })
 
-test('a refusal is the last answer, even if the request’s body arrives late', async (t) => {
+test('a refusal is the last response, even if the request’s body arrives late', async (t) => {
   const server = await TestServer.set(t, { lingerMs: 60_000 })
   const ask = async (headers: readonly string[]): Promise<void> => {
     const connection = await server.open()

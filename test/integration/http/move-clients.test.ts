@@ -1,11 +1,13 @@
+// A node moves subscribers to other nodes by ending their connections, but only if they can resume.
 import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { bearer, mint, secret } from '../../support/auth-server.js'
 import { NodeClient } from '../../support/node-client.js'
 import { RawConnection } from '../../support/raw-connection.js'
-import { askAnew } from '../../support/request.js'
+import { askAnew, expectStatus } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { TestServer } from '../../support/test-server.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 const eventSource = 'Accept: text/event-stream'
@@ -23,7 +25,7 @@ test('a poll that is moved gets an early response, and its connection closes', a
   await older.closed
 })
 
-test('the oldest event stream ends with the code moved, and the others stay', async (t) => {
+test('the oldest SSE stream ends with the code moved, and the others stay', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const older = server.events('channel=a', [eventSource])
   await older.events.first(1)
@@ -40,7 +42,7 @@ test('clients that could not resume are never moved', async (t) => {
   const testServer = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret }))
   const { server } = testServer.node.http
   const token = await mint({ subscribe: ['a'] })
-  const { ticket } = JSON.parse((await askAnew(testServer.port, '/main/bus/ticket', {}, token)).text)
+  const { ticket } = JSON.parse((await expectStatus(askAnew(testServer.port, '/main/bus/ticket', {}, token))).text)
   testServer.events(`channel=a&ticket=${ticket}`, [eventSource])
   testServer.socket(`?channel=a&resumes=1&ticket=${ticket}`)
   testServer.events('channel=a', [bearer(token)])
@@ -53,10 +55,16 @@ test('clients that could not resume are never moved', async (t) => {
 })
 
 for (const transport of ['ws', 'sse', 'poll'] as const)
-  test(`the library continues after a move without a word to the program: ${transport}`, async (t) => {
+  test(`the library continues after a move without a change of status: ${transport}`, async (t) => {
     const testServer = new NodeClient(t, await startNode(t, { presenceGrace: 0.5 }))
     const { server } = testServer.node.http
-    const bus = connect({ servers: [testServer.url], transport, discover: false, backoff: { firstMs: 1, maxMs: 1 } })
+    const bus = connect({
+      ...unhurried,
+      servers: [testServer.url],
+      transport,
+      discover: false,
+      backoff: { firstMs: 1, maxMs: 1 },
+    })
     t.teardown(() => bus.close())
     const [seen, statuses]: [unknown[], string[]] = [[], []]
     const onStatus = ({ type }: { readonly type: string }): number => statuses.push(type)
@@ -94,7 +102,7 @@ test('a move closes the idle connections of browsers, and no others', async (t) 
   const open = async (...headers: string[]): Promise<RawConnection> => {
     const connection = await RawConnection.open(server.port)
     t.teardown(() => connection.socket.destroy())
-    await connection.send('GET', '/livez', undefined, headers).reply()
+    t.equal((await connection.send('GET', '/livez', undefined, headers).reply()).status, 200)
     return connection
   }
   const [idle, sending] = [await open(browser), await open(browser)]

@@ -1,3 +1,4 @@
+// Pipelined requests are handled in order, and take bounded memory.
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'tap'
 import { emptyLinesMax } from '../../../src/http/parser.js'
@@ -34,7 +35,7 @@ for (const options of [{}, { fastPath: false }, { standardSockets: true }]) {
     const connection = await server.open()
     connection.write(poll + publish + get('/livez') + poll + chunked + post('/main/bus/publish', '{}') + publish)
     await until('a poll waits', () => server.bus.waiting.size === 1)
-    await server.ask('GET', '/livez')
+    await server.roundTrip()
     t.equal(server.bus.publishes.length, 0, 'a publish does not pass the poll before it')
     await answerPoll(server, 'first')
     await answerPoll(server, 'second')
@@ -53,14 +54,14 @@ for (const options of [{}, { fastPath: false }, { standardSockets: true }]) {
     ])
   })
 
-  test(`a client that closes its sending side gets all responses, and its polls end at once: ${way}`, async (t) => {
+  test(`a client that closes its sending side gets all responses, and its polls end immediately: ${way}`, async (t) => {
     const connection = await (await TestServer.set(t, options)).open()
     connection.write(poll + publish + poll + pollOfMany + chunked).socket.end()
     for (let i = 0; i < 5; i++) t.equal((await connection.reply()).status, 200)
     await connection.closed
   })
 
-  test(`thousands of requests in one write are all answered: ${way}`, async (t) => {
+  test(`thousands of requests in one write all get a response: ${way}`, async (t) => {
     const server = await TestServer.set(t, options)
     const connection = (await server.open()).write((publish + chunked + get('/nowhere')).repeat(700))
     const statuses = []
@@ -144,7 +145,7 @@ test('a response that closes the connection arrives whole, although more request
     if (type === 'poll') server.bus.answer({ messages, cursor: 'i' })
   }
   const connection = await server.open()
-  await connection.write(get('/livez')).reply()
+  t.equal((await connection.write(get('/livez')).reply()).status, 200)
   server.server.server.stopListening()
   const reply = await connection.write(poll + publish.repeat(1000)).reply()
   t.equal(reply.headers.get('connection'), 'close')

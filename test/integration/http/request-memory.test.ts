@@ -1,3 +1,4 @@
+// The limit on the memory that the heads of unfinished requests take.
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { test } from 'tap'
 import { RawConnection } from '../../support/raw-connection.js'
@@ -21,13 +22,13 @@ const held = {
 }
 
 for (const [name, bytes] of Object.entries(held))
-  test(`${name} are refused by name, and their memory returns`, async (t) => {
+  test(`${name} are refused at the limit, and their memory is released`, async (t) => {
     const server = await TestServer.set(t, limits)
-    const wires = await Promise.all(Array.from({ length: 6 }, () => server.open()))
-    for (const connection of wires) connection.write(bytes)
+    const connections = await Promise.all(Array.from({ length: 6 }, () => server.open()))
+    for (const connection of connections) connection.write(bytes)
     await until('one is refused', () => refusals(server) > 0)
     t.equal((await server.ask('GET', '/livez')).status, 200, 'others are served')
-    for (const connection of wires) connection.close()
+    for (const connection of connections) connection.close()
     await until('all have closed', () => server.server.counters().http_connections === 0)
     const connection = (await server.open()).write(get('/livez', large).repeat(2))
     t.equal((await connection.reply()).status, 200)
@@ -41,15 +42,17 @@ test('a refused head does not wait for its body if there is no capacity', async 
   await connection.closed
 })
 
-test('answered requests no longer count', async (t) => {
+test('finished requests no longer count', async (t) => {
   const server = await TestServer.set(t, limits)
+  const statuses = new Set<number>()
   for (const request of [publish, get('/livez'), post('/nowhere', '{}', `Cookie: ${'x'.repeat(5000)}`)]) {
     const connection = await server.open()
     for (let round = 0; round < 50; round++) {
       connection.write(request.repeat(3))
-      for (let i = 0; i < 3; i++) await connection.reply()
+      for (let i = 0; i < 3; i++) statuses.add((await connection.reply()).status)
     }
   }
+  t.strictSame([...statuses], [200, 404])
   t.equal(refusals(server), 0)
 })
 
@@ -66,7 +69,7 @@ test('one address leaves capacity for the others', async (t) => {
   const server = await TestServer.set(t, { requestMemoryBytes: 200_000 })
   while (refusals(server) === 0) {
     ;(await server.open()).write(held['large heads without their body'])
-    await server.ask('GET', '/livez')
+    await server.roundTrip()
   }
   const other = await RawConnection.open(server.port, '127.0.0.2')
   t.teardown(() => other.close())

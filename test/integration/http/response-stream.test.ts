@@ -1,15 +1,15 @@
+// The smallest front end with a stream. ARCHITECTURE.md names it as the example.
 import { test } from 'tap'
 import type { Route } from '../../../src/http/request.js'
 import { type ResponseFormat, ResponseStream } from '../../../src/http/response-stream.js'
 import type { Streams } from '../../../src/http/stream.js'
 import { authorize } from '../../../src/protocols/subscribing.js'
 import { bearer, mint, secret } from '../../support/auth-server.js'
+import { advanceClocks } from '../../support/clock.js'
 import { NodeClient } from '../../support/node-client.js'
 import { RawConnection } from '../../support/raw-connection.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-
-// The smallest front end with a stream. ARCHITECTURE.md names it as the example.
 
 const lines: ResponseFormat = {
   headers: ['Content-Type', 'text/plain', 'Connection', 'close'],
@@ -31,10 +31,10 @@ const linesRoute = (streams: Streams): Route => ({
 })
 
 test('a route and a format make a front end, with access control', async (t) => {
-  const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret }))
+  const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0 }))
   const { context, streams } = server.node.http.server
   context.router.add([linesRoute(streams)])
-  const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: 3 })
+  const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: 10 })
   const connection = await RawConnection.open(server.port)
   t.teardown(() => connection.close())
   t.equal((await connection.send('GET', '/main/lines?channel=b', undefined, [bearer(token)]).reply()).status, 403)
@@ -45,7 +45,10 @@ test('a route and a format make a front end, with access control', async (t) => 
     headers: { 'Content-Type': 'application/json', Authorization: `Bearer ${token}` },
     body: '{"channel":"a","message":{}}',
   })
+  t.equal(response.status, 200)
   const { message_id: id } = (await response.json()) as { message_id: string }
+  await until('the message has arrived', () => connection.rest.includes(id))
+  advanceClocks(10_000)
   await connection.closed
   t.equal(connection.rest.split('\r\n\r\n')[1], `started\nmessage ${id}\nend unauthorized\n`)
 })

@@ -1,3 +1,4 @@
+// A subscriber that reads too slowly is disconnected, and one that only pauses misses nothing.
 import { test } from 'tap'
 import { NodeClient } from '../../support/node-client.js'
 import { startNode } from '../../support/test-nodes.js'
@@ -85,7 +86,7 @@ test('a client that pauses misses nothing, and uses no memory meanwhile', async 
   t.equal(await server.count('streams_slow'), 0)
 })
 
-test('a WebSocket client that does not read its answers is not read either', async (t) => {
+test('a WebSocket client that does not read its responses is not read either', async (t) => {
   const server = new NodeClient(
     t,
     await startNode(t, {

@@ -1,8 +1,8 @@
+// Runs the tests of `bus.test.ts` again, without the undocumented functions of Node.js.
 import { test } from 'tap'
 import { startNode } from '../../support/test-nodes.js'
 import { TestServer } from '../../support/test-server.js'
 
-// The same tests as for other nodes, but without undocumented functions of Node.js.
 TestServer.options = { standardSockets: true }
 await import('./bus.test.js')
 

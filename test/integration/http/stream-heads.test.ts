@@ -1,3 +1,4 @@
+// An open stream does not keep the head of its request in memory.
 import { test } from 'tap'
 import { Streams } from '../../../src/http/stream.js'
 import { bearer, mint, secret } from '../../support/auth-server.js'
@@ -13,8 +14,8 @@ const head = `HTTP/1.1\r\nHost: localhost\r\n${lines.join('\r\n')}\r\n`
 const body = '{"subscriptions":[{"subscription":1,"channels":["a"]}]}'
 const requests = {
   'a WebSocket': upgrade(['Sec-WebSocket-Version: 13', ...lines], 'GET /main/bus/socket?channel=a HTTP/1.1'),
-  'an event stream by GET': `GET /main/bus/events?channel=a ${head}\r\n`,
-  'an event stream by POST': `POST /main/bus/events?x=1 ${head}Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`,
+  'an SSE stream by GET': `GET /main/bus/events?channel=a ${head}\r\n`,
+  'an SSE stream by POST': `POST /main/bus/events?x=1 ${head}Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`,
 }
 
 for (const [name, bytes] of Object.entries(requests))

@@ -1,3 +1,4 @@
+// A request that offers an upgrade to an unsupported protocol is served like any other.
 import { type Test, test } from 'tap'
 import { NodeClient } from '../../support/node-client.js'
 import { RawConnection, type Reply } from '../../support/raw-connection.js'
@@ -45,7 +46,7 @@ const requests: readonly ((headers: readonly string[]) => string)[] = [
 
 const withoutId = ({ body }: Reply): string => body.replace(/id-\d+/, '')
 
-const staged = async (t: Test, fastPath: boolean): Promise<TestServer> => {
+const startServer = async (t: Test, fastPath: boolean): Promise<TestServer> => {
   const server = await TestServer.set(t, { fastPath })
   server.bus.onStep = (input) => {
     if (input.type === 'poll') server.bus.answer({ messages: [], cursor: '1.b' })
@@ -54,25 +55,25 @@ const staged = async (t: Test, fastPath: boolean): Promise<TestServer> => {
 }
 
 for (const fastPath of [true, false]) {
-  test(`an offered protocol changes no answer, ${fastPath ? 'with' : 'without'} the fast path`, async (t) => {
-    const server = await staged(t, fastPath)
+  test(`an offered protocol changes no response, ${fastPath ? 'with' : 'without'} the fast path`, async (t) => {
+    const server = await startServer(t, fastPath)
     for (const request of requests) {
       const plain = await server.open()
       const offering = await server.open()
       for (const headers of offers) {
         const expected = await plain.write(request([])).reply()
-        const answer = await offering.write(request(headers)).reply()
+        const reply = await offering.write(request(headers)).reply()
         const name = request(headers)
-        t.equal(answer.status, expected.status, name)
-        t.equal(withoutId(answer), withoutId(expected), name)
-        t.equal(answer.headers.get('connection'), expected.headers.get('connection'), name)
+        t.equal(reply.status, expected.status, name)
+        t.equal(withoutId(reply), withoutId(expected), name)
+        t.equal(reply.headers.get('connection'), expected.headers.get('connection'), name)
       }
     }
   })
 }
 
-test('it changes no answer behind another request, nor in pieces', async (t) => {
-  const server = await staged(t, true)
+test('an offered protocol is also ignored in a pipelined or split request', async (t) => {
+  const server = await startServer(t, true)
   const [offer = []] = offers
   const connection = await server.open()
   const request = post('/main/bus/publish', message, ...offer)

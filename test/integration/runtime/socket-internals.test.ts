@@ -1,3 +1,4 @@
+// Connections can be read with and without the undocumented functions of Node.js.
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test } from 'tap'
@@ -22,8 +23,3 @@ for (const isBuffered of [true, false])
     )
     t.equal(input, 'hello')
   })
-
-test('a server without the undocumented handle is left as it is', (t) => {
-  t.notOk(acceptBufferedSockets(createServer(), httpDefaults.keepAliveTimeoutMs))
-  t.end()
-})

@@ -1,10 +1,14 @@
+// Authentication, permissions and limits for clients of Centrifugo's protocol.
 import { type Test, test } from 'tap'
-import { createNode, signToken, type TokenClaims } from '../../../../src/index.js'
+import { httpDefaults } from '../../../../src/http/limits.js'
+import { signToken, type TokenClaims } from '../../../../src/index.js'
 import { refreshLimits } from '../../../../src/protocols/centrifugo/socket.js'
 import { encodings, PlainClient, Sdk, textOf } from '../../../support/centrifugo.js'
+import { advanceClocks, holdTimeouts } from '../../../support/clock.js'
 import { NodeClient } from '../../../support/node-client.js'
+import { expectStatus } from '../../../support/request.js'
 import type { TestOptions } from '../../../support/test-nodes.js'
-import { startNode } from '../../../support/test-nodes.js'
+import { embed, startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 import { FakeTrytond } from '../tryton/fake-trytond.js'
 
@@ -21,7 +25,9 @@ const administer = async (server: NodeClient, path: string, body?: object): Prom
   const token = await tokenOf({ sub: 'admin', admin: true, publish: '*', occupancy: true })
   const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' }
   return (
-    await fetch(server.url + path, { headers, ...(body && { method: 'POST', body: JSON.stringify(body) }) })
+    await expectStatus(
+      fetch(server.url + path, { headers, ...(body && { method: 'POST', body: JSON.stringify(body) }) }),
+    )
   ).text()
 }
 
@@ -40,9 +46,12 @@ for (const encoding of encodings) {
 
   test(`${encoding}: a refreshed token keeps the connection, and ends what it does not permit`, async (t) => {
     const server = await start(t)
-    const tokens = [() => tokenOf(ann, 3), () => tokenOf({ ...ann, subscribe: ['a'] })]
+    // The SDK refreshes its token shortly before the hour is over.
+    const refresh = holdTimeouts(t, (ms) => ms > 3_000_000)
+    const tokens = [() => tokenOf(ann), () => tokenOf({ ...ann, subscribe: ['a'] })]
     const sdk = new Sdk(t, server.url, encoding, { getToken: async () => (await tokens.shift()?.()) ?? '' })
     const [a, b] = [await sdk.subscribe('a'), await sdk.subscribe('b')]
+    refresh()
     t.match(await b.events.nth(1), { type: 'unsubscribed', code: 2000, reason: /no permission/ })
     await sdk.publish('a', { n: 1 })
     t.strictSame(await a.numbers(1), [1])
@@ -81,12 +90,12 @@ test('a room that is too large to list has only a count', async (t) => {
   t.equal(events.items.length, 2, 'a list without members is no leave')
 })
 
-test('a client without a token stays disconnected, and one with a refused token asks for another', async (t) => {
+test('a client without a token stays disconnected, and one with a refused token requests another', async (t) => {
   const server = await start(t)
   const anonymous = new Sdk(t, server.url)
   t.match(await anonymous.events.find(({ event }) => event === 'disconnected'), { code: 3500, reason: /token/ })
-  const stranger = new Sdk(t, server.url, 'json', { token: await tokenOf({ ...ann, tenants: ['other'] }) })
-  t.match(await stranger.events.find(({ event }) => event === 'disconnected'), { code: 3507 })
+  const otherTenant = new Sdk(t, server.url, 'json', { token: await tokenOf({ ...ann, tenants: ['other'] }) })
+  t.match(await otherTenant.events.find(({ event }) => event === 'disconnected'), { code: 3507 })
   for (const token of ['nonsense', await signToken(ann, 'x'.repeat(32))]) {
     const sdk = new Sdk(t, server.url, 'protobuf', { token, getToken: () => tokenOf(ann) })
     await sdk.subscribe('a')
@@ -95,7 +104,7 @@ test('a client without a token stays disconnected, and one with a refused token 
 })
 
 test('after a refused connect, no command is executed, and the socket is closed at the deadline', async (t) => {
-  const server = await start(t, { limits: { http: { headerTimeoutMs: 1000, checkMs: 20 } } })
+  const server = await start(t, { limits: { http: { checkMs: 20 } } })
   const client = new PlainClient(t, server.url)
   const commands = [
     { connect: { token: 'nonsense' } },
@@ -103,6 +112,8 @@ test('after a refused connect, no command is executed, and the socket is closed 
     { publish: { channel: 'a', data: {} } },
   ]
   await client.send(commands.map((command, i) => JSON.stringify({ id: i + 1, ...command })).join('\n'))
+  await client.replies.nth(0)
+  advanceClocks(httpDefaults.headerTimeoutMs)
   t.match(await client.closed, { code: 3008 })
   t.match(client.replies.items, [{ id: 1, error: { code: 109 } }])
   t.equal(client.replies.items.length, 1)
@@ -110,10 +121,11 @@ test('after a refused connect, no command is executed, and the socket is closed 
 
 test('a connection ends when its token expires, or is refreshed for another user', async (t) => {
   const server = await start(t, { limits: { http: { streamCheckMs: 20 } } })
-  const expiring = await PlainClient.connect(t, server.url, await tokenOf(ann, 2))
+  const expiring = await PlainClient.connect(t, server.url, await tokenOf(ann, 10))
   const changing = await PlainClient.connect(t, server.url, await tokenOf(ann))
   await changing.send(JSON.stringify({ id: 2, refresh: { token: await tokenOf({ ...ann, sub: 'bo' }) } }))
   t.match(await changing.closed, { code: 3005, reason: /another user/ })
+  advanceClocks(10_000)
   t.match(await expiring.closed, { code: 3005, reason: /expired/ })
 })
 
@@ -175,8 +187,7 @@ test("an embedded node's login session is checked again before each subscribe", 
   let claims: TokenClaims | undefined = ann
   const authenticate = ({ headers }: { headers: { cookie?: string | undefined } }) =>
     headers.cookie ? claims : undefined
-  const node = await createNode({ listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', logLevel: 'silent', authenticate })
-  t.teardown(() => node.close())
+  const node = await embed(t, { listen: '127.0.0.1:0', authenticate })
   const client = await PlainClient.connect(t, node.url, undefined, { headers: { cookie: 'session=1' } })
   t.match(await client.call({ subscribe: { channel: 'a' } }), { subscribe: Object })
   claims = { ...ann, subscribe: ['a'], info: { name: 'changed' } }

@@ -1,13 +1,18 @@
+// The life cycle of a connection in Centrifugo's protocol: framing, deadlines, pings, backpressure and shutdown.
 import { test } from 'tap'
+import { httpDefaults } from '../../../../src/http/limits.js'
 import { PlainClient, Sdk } from '../../../support/centrifugo.js'
+import { advanceClocks } from '../../../support/clock.js'
+import { compare } from '../../../support/compare.js'
 import { NodeClient } from '../../../support/node-client.js'
-import { startNode } from '../../../support/test-nodes.js'
+import { graceful, startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
+import { passTime } from './pass-time.js'
 
 const connect = '{"id":1,"connect":{}}'
 const isPing = (reply: object): boolean => Object.keys(reply).length === 0
 
-test('a malformed frame, or a command out of order, ends the connection for good', async (t) => {
+test('a malformed frame, or a command out of order, ends the connection permanently', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const malformed = [
     'nonsense',
@@ -41,7 +46,7 @@ test('a frame may hold several commands, null fields, and a final line feed', as
 })
 
 test('a connection that has not authenticated has a deadline and a small size limit', async (t) => {
-  const http = { headerTimeoutMs: 1000, checkMs: 20, connectBytes: 1000 }
+  const http = { checkMs: 20, connectBytes: 1000 }
   const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 100_000, limits: { http } }))
   const padded = (bytes: number, command: string): string => command.padEnd(bytes)
   const connected = new PlainClient(t, server.url)
@@ -52,6 +57,8 @@ test('a connection that has not authenticated has a deadline and a small size li
   for (let i = 0; i < 3; i++) fragmented?.socket.send(' '.repeat(400), { fin: false })
   t.match(await large?.closed, { code: 1009, reason: /at most 1000 bytes/ })
   t.match(await fragmented?.closed, { code: 1009 })
+  await Promise.all([connected.replies.nth(0), until('it is open', () => silent?.socket.readyState === 1)])
+  advanceClocks(httpDefaults.headerTimeoutMs)
   t.match(await silent?.closed, { code: 3502 })
   await connected.send(padded(101_000, '{"id":2,"subscribe":{"channel":"a"}}'))
   t.match(await connected.replies.nth(1), { subscribe: Object }, 'neither applies after the connect command')
@@ -60,20 +67,18 @@ test('a connection that has not authenticated has a deadline and a small size li
 })
 
 test('pings come even while the client is busy, and a client that sends no pong is dropped', async (t) => {
-  const server = new NodeClient(
-    t,
-    await startNode(t, { limits: { http: { heartbeatIntervalMs: 500, streamCheckMs: 20 } } }),
-  )
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { streamCheckMs: 20 } } }))
   const [busy, silent] = [await PlainClient.connect(t, server.url), await PlainClient.connect(t, server.url)]
-  await until('two pings', async () => {
-    await busy.call({ publish: { channel: 'a', data: {} } })
-    return busy.replies.items.filter(isPing).length >= 2
-  })
+  for (let i = 0; i < 6; i++) {
+    await passTime(server, 0.6 * httpDefaults.heartbeatIntervalMs)
+    t.match(await busy.call({ publish: { channel: 'a', data: {} } }), { publish: Object })
+  }
+  compare(t, busy.replies.items.filter(isPing).length, '>=', 2)
   t.match(await silent.closed, { code: 1006 })
 })
 
 test('a stopping node tells its clients to reconnect', async (t) => {
-  const server = new NodeClient(t, await startNode(t))
+  const server = new NodeClient(t, await startNode(t, graceful))
   const [idle, subscriber] = [await PlainClient.connect(t, server.url), await PlainClient.connect(t, server.url)]
   await subscriber.call({ subscribe: { channel: 'a' } })
   await server.node.close()
@@ -101,7 +106,7 @@ test('a client that does not read its replies makes the node buffer only one of 
   await client.send(Array.from({ length: count }, (_, i) => JSON.stringify({ id: i + 2, subscribe })).join('\n'))
   const [stream] = server.node.http.server.streams.all
   await until('the socket is full', () => stream?.socket.writableNeedDrain)
-  // Other clients are served meanwhile, which gives the node time to go on if it would.
+  // Other clients are served meanwhile, which gives the node time to continue if it would.
   await new Sdk(t, server.url).subscribe('a', { since: { epoch: '', offset: 0 } })
   t.ok(Number(stream?.socket.writableLength) < 900_000, `${stream?.socket.writableLength} bytes are buffered`)
   client.socket.resume()

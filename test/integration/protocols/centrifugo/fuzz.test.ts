@@ -1,3 +1,4 @@
+// Random and damaged commands in Centrifugo's protocol, in both encodings.
 import protobuf from 'protobufjs'
 import { test } from 'tap'
 import type { Prng } from '../../../../src/verify/prng.js'

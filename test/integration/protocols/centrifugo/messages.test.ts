@@ -1,6 +1,8 @@
+// Publishing and subscribing with Centrifugo's SDK.
 import { test } from 'tap'
 import { encodings, PlainClient, Sdk } from '../../../support/centrifugo.js'
 import { NodeClient } from '../../../support/node-client.js'
+import { expectStatus } from '../../../support/request.js'
 import { startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
@@ -68,16 +70,18 @@ for (const encoding of encodings) {
     const sdk = new Sdk(t, server.url, encoding)
     const [a, b] = [await sdk.subscribe('a'), await sdk.subscribe('b')]
     const traceparent = `00-${'1'.repeat(32)}-${'2'.repeat(16)}-01`
-    await server.post('publish', JSON.stringify({ channels: ['a', 'b', 'c'], message: { n: 1 }, traceparent }))
+    await expectStatus(
+      server.post('publish', JSON.stringify({ channels: ['a', 'b', 'c'], message: { n: 1 }, traceparent })),
+    )
     for (const { publications } of [a, b]) t.match(await publications.nth(0), { data: { n: 1 }, tags: { traceparent } })
   })
 }
 
-test('subscribers of both encodings get each message of a broadcast in their own', async (t) => {
+test('subscribers of both encodings get each message of a broadcast in their own encoding', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const all = await Promise.all([...encodings, ...encodings].map((each) => new Sdk(t, server.url, each).subscribe('a')))
   const messages = [0, 1, 2].map((n) => ({ channel: 'a', message: { n, text: 'x'.repeat(n * 40_000) } }))
-  await server.post('publish', JSON.stringify({ messages }))
+  await expectStatus(server.post('publish', JSON.stringify({ messages })))
   for (const each of all) t.strictSame(await each.numbers(3), [0, 1, 2])
 })
 

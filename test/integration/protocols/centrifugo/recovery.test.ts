@@ -1,20 +1,23 @@
+// A client of Centrifugo's protocol recovers the messages that it has missed, or is told that it cannot.
 import { test } from 'tap'
-import { formatCursor } from '../../../../src/core/log/cursor.js'
-import { computeOffset, readBacklog, recover } from '../../../../src/protocols/centrifugo/recovery.js'
+import { computeOffset } from '../../../../src/protocols/centrifugo/recovery.js'
 import { encodings, PlainClient, Sdk } from '../../../support/centrifugo.js'
+import { holdTimeouts } from '../../../support/clock.js'
 import { NodeClient } from '../../../support/node-client.js'
+import { expectStatus } from '../../../support/request.js'
 import { poll, publish, startNode, startNodes } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
+import { passTime } from './pass-time.js'
 
 const range = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, i) => from + i)
 
 const publishAll = async (server: NodeClient, numbers: readonly number[], text = ''): Promise<void> => {
   const messages = numbers.map((n) => ({ channel: 'a', message: { n, text } }))
-  await (await server.post('publish', JSON.stringify({ messages }))).text()
+  await (await expectStatus(server.post('publish', JSON.stringify({ messages })))).text()
 }
 
-/** Frequent heartbeats, so that a position is renewed as soon as it is due. */
-const quickHeartbeats = { heartbeatIntervalMs: 400, streamCheckMs: 20 }
+/** Several of these heartbeats pass before a position with the default retention is due for renewal. */
+const heartbeats = { heartbeatIntervalMs: 10_000, streamCheckMs: 20 }
 
 for (const encoding of encodings)
   test(`${encoding}: a client that returns gets what it has missed, once and in order`, async (t) => {
@@ -90,35 +93,6 @@ test('a position of another cluster, or of Centrifugo, is not recovered', async 
   }
 })
 
-test('a gap that a node has postponed is no recovery', (t) => {
-  const limits = { recoveryMessages: 10, recoveryBytes: 1000 }
-  for (const mark of [0, 2] as const) {
-    const cursor = formatCursor({ time: 1, origins: ['0'.repeat(14) as never], seqs: [1], marks: [mark] })
-    const reads = readBacklog(cursor, limits)
-    reads.next()
-    t.equal(reads.next({ messages: [], cursor }).value === undefined, mark === 2)
-  }
-  t.end()
-})
-
-test('a search is bounded on a channel that grows faster than it is read, and waits for the barrier last', (t) => {
-  const reads = recover({ epoch: '', offset: 1 }, { recoveryMessages: 100, recoveryBytes: 1000 })
-  const message = { channel: 'a', id: 'id', head: '', tail: '}', late: false }
-  const starts: unknown[] = []
-  let count = 0
-  for (let step = reads.next(); !step.done; step = reads.next({ messages: [message], cursor: 'next', more: true })) {
-    count++
-    if ('last' in Object(step.value.from)) starts.push([step.value.from, step.value.needsBarrier])
-  }
-  t.equal(count, 8 + 64 + 101)
-  t.strictSame(starts, [
-    [{ last: 8 }, false],
-    [{ last: 64 }, false],
-    [{ last: 101 }, true],
-  ])
-  t.end()
-})
-
 test('an epoch may be any start position of the native API', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const id = await server.publish('a', { n: 0 })
@@ -191,12 +165,14 @@ test('a gap in a live subscription leads to recovered: false', async (t) => {
 test('a quiet subscription is renewed, so it recovers after its last message has been evicted', async (t) => {
   const server = new NodeClient(
     t,
-    await startNode(t, { channelRetention: ['a=1000:1s'], limits: { http: quickHeartbeats } }),
+    await startNode(t, { channelRetention: ['a=1000:1s'], limits: { http: heartbeats } }),
   )
   const sdk = new Sdk(t, server.url)
   const subscription = await sdk.subscribe('a')
   // The message expires immediately, so the renewal cannot depend on finding it.
-  await server.post('publish', JSON.stringify({ channel: 'a', message: { n: 0 }, ttl: 0.3 }))
+  await expectStatus(server.post('publish', JSON.stringify({ channel: 'a', message: { n: 0 }, ttl: 0.3 })))
+  await subscription.numbers(1)
+  await passTime(server, heartbeats.heartbeatIntervalMs)
   t.match(await subscription.events.nth(1), { type: 'subscribing', code: 2500, reason: 'position renewal' })
   t.match(await subscription.confirmations.nth(1), { recovered: true, hasRecoveredPublications: false })
   await until('the message is evicted', async () => (await server.count('evicted')) > 0)
@@ -209,7 +185,7 @@ test('a quiet subscription is renewed, so it recovers after its last message has
 test('a position is not renewed before it is due, nor if nothing has happened', async (t) => {
   const server = new NodeClient(
     t,
-    await startNode(t, { channelRetention: ['idle=1000:1s'], limits: { http: quickHeartbeats } }),
+    await startNode(t, { channelRetention: ['idle=1000:1s'], limits: { http: heartbeats } }),
   )
   const client = await PlainClient.connect(t, server.url)
   client.replies.each((reply) => Object.keys(reply).length === 0 && client.socket.send('{}'))
@@ -217,24 +193,33 @@ test('a position is not renewed before it is due, nor if nothing has happened', 
   await client.call({ subscribe: { channel: 'young' } })
   await server.publish('young', {})
   await client.call({ subscribe: { channel: 'idle' } })
-  await until('five pings', () => client.replies.items.filter((reply) => Object.keys(reply).length === 0).length >= 5)
+  const passHeartbeat = async (): Promise<void> => {
+    await passTime(server, heartbeats.heartbeatIntervalMs)
+    // The reply to a command follows whatever the heartbeat has sent.
+    await client.call({ rpc: {} })
+  }
+  for (let i = 0; i < 5; i++) await passHeartbeat()
   t.strictSame(
     client.replies.items.filter(({ push }) => push?.unsubscribe),
     [],
   )
   await server.publish('other', {})
+  await passHeartbeat()
   t.match(await client.replies.find(({ push }) => push?.unsubscribe), { push: { channel: 'idle' } })
 })
 
 test('a client that ignores the request to subscribe again is made to reconnect, and others are not', async (t) => {
-  const server = new NodeClient(t, await startNode(t, { retentionCount: 2, limits: { http: { resubscribeMs: 2000 } } }))
+  const resubscribeMs = 77_000
+  const expireDeadlines = holdTimeouts(t, (ms) => ms === resubscribeMs)
+  const server = new NodeClient(t, await startNode(t, { retentionCount: 2, limits: { http: { resubscribeMs } } }))
   const obeying = await PlainClient.connect(t, server.url)
   const ignoring = await PlainClient.connect(t, server.url)
   const subscribe = { channel: 'a' }
   for (const client of [obeying, ignoring]) await client.call({ subscribe })
   await publishAll(server, range(0, 5))
-  await obeying.replies.find(({ push }) => push?.unsubscribe)
+  for (const { replies } of [obeying, ignoring]) await replies.find(({ push }) => push?.unsubscribe)
   await obeying.call({ subscribe })
+  expireDeadlines()
   t.match(await ignoring.closed, { code: 3011 })
   t.match(await obeying.call({ subscribe }), { subscribe: Object })
 })

@@ -1,3 +1,4 @@
+// SSE and WebSockets with the sessions of trytond.
 import { type Test, test } from 'tap'
 import { NodeClient } from '../../../support/node-client.js'
 import { startNode } from '../../../support/test-nodes.js'
@@ -10,7 +11,7 @@ const cookie = { cookie: `tryton_session=admin:5:${key}` }
 const bearer = { authorization: `Bearer ${token}` }
 
 /** A node that checks every session with trytond, again and again. */
-const scene = async (t: Test): Promise<{ server: NodeClient; trytond: FakeTrytond }> => {
+const start = async (t: Test): Promise<{ server: NodeClient; trytond: FakeTrytond }> => {
   const trytond = await FakeTrytond.start(t)
   trytond.sessions.add(`5:${key}`)
   const server = new NodeClient(
@@ -19,7 +20,7 @@ const scene = async (t: Test): Promise<{ server: NodeClient; trytond: FakeTryton
       auth: `trytond=${trytond.url}`,
       authCacheTtl: 0.1,
       apiKey: token,
-      // The fake trytond shares this process, so on a busy machine a check would time out and end a stream too early.
+      // A check that timed out would end a stream for another reason than the one under test.
       limits: { auth: { authTimeout: 3600 } },
     }),
   )
@@ -27,7 +28,7 @@ const scene = async (t: Test): Promise<{ server: NodeClient; trytond: FakeTryton
 }
 
 test('a stream needs a session, and shows the user’s own messages', async (t) => {
-  const { server: testServer } = await scene(t)
+  const { server: testServer } = await start(t)
   t.equal((await fetch(`${testServer.node.url}/main/bus/events?channel=a`)).status, 401)
   t.equal(await testServer.socket('?channel=a').refused, 401)
   const reader = testServer.events('channel=user:7', [`Authorization: ${session}`])
@@ -42,7 +43,7 @@ test('a stream needs a session, and shows the user’s own messages', async (t) 
 })
 
 test('a session may read but not publish', async (t) => {
-  const { server } = await scene(t)
+  const { server } = await start(t)
   const client = server.socket('', { headers: cookie })
   await client.send({ type: 'publish', id: 1, channel: 'a', message: {} })
   t.match(await client.frames.nth(0), { type: 'error', id: 1, error: { code: 'forbidden' } })
@@ -50,8 +51,8 @@ test('a session may read but not publish', async (t) => {
   t.match(await client.frames.nth(1), { type: 'subscribed' })
 })
 
-test('when the session is over, so is the stream', async (t) => {
-  const { server: testServer, trytond } = await scene(t)
+test('a stream ends when its session ends', async (t) => {
+  const { server: testServer, trytond } = await start(t)
   const reader = testServer.events('channel=a', [`Authorization: ${session}`])
   const client = testServer.socket('?channel=a', { headers: cookie })
   const idle = testServer.socket('', { headers: cookie })
@@ -73,7 +74,7 @@ test('when the session is over, so is the stream', async (t) => {
 })
 
 test('a stream ends when its session can’t be confirmed', async (t) => {
-  const { server, trytond } = await scene(t)
+  const { server, trytond } = await start(t)
   const client = server.socket('?channel=a', { headers: cookie })
   await client.frames.first(1)
   trytond.failure = 500

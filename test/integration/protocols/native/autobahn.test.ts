@@ -1,13 +1,11 @@
+// The cases of the Autobahn test suite (fuzzingclient) that concern a server, under its numbers. The suite expects an
+// echo. Here a valid publish gets a response, any other text is closed with 4400, and binary with 1003. Sections 12 and
+// 13 test compression, which the node never accepts. Section 9 tests sizes, section 10 fragments.
 import { test } from 'tap'
 import { NodeClient } from '../../../support/node-client.js'
 import { closing, frame, RawSocket } from '../../../support/raw-socket.js'
 import { startNode } from '../../../support/test-nodes.js'
 
-/**
- * The cases of the Autobahn test suite (fuzzingclient) that concern a server, under its numbers. The suite expects an
- * echo. Here a valid publish is answered, any other text is closed with 4400, and binary with 1003. Sections 12 and
- * 13 test compression, which the node never accepts. Section 9 tests sizes, section 10 fragments.
- */
 const start = '{"type":"publish","id":1,"channel":"a","message":{"t":"'
 const end = '"}}'
 
@@ -23,18 +21,18 @@ const middle = frame(0, part2, { fin: false })
 const last = frame(0, part3)
 const ping = (data = ''): Buffer => frame(9, data)
 
-/** The expected reply: an answer to the publish, pongs with these data, and the close code. */
-type Expected = { readonly answers?: number; readonly pongs?: readonly string[]; readonly code?: number | null }
+/** The expected reply: responses to publishes, pongs with these data, and the close code. */
+type Expected = { readonly responses?: number; readonly pongs?: readonly string[]; readonly code?: number | null }
 type Case = readonly [name: string, bytes: readonly Buffer[], expected: Expected]
 
-const answered: Expected = { answers: 1 }
+const published: Expected = { responses: 1 }
 const broken: Expected = { code: 1002 }
 const notText: Expected = { code: 1007 }
 
 const framing: readonly Case[] = [
   ['1.1.1 an empty text', [frame(1)], { code: 4400 }],
   ...[125, 126, 127, 128, 65_535, 65_536].map(
-    (size, i): Case => [`1.1.${i + 2} a text of ${size} bytes`, [frame(1, sized(size))], answered],
+    (size, i): Case => [`1.1.${i + 2} a text of ${size} bytes`, [frame(1, sized(size))], published],
   ),
   ...[0, 125, 126, 65_536].map(
     (size): Case => [`1.2 binary of ${size} bytes`, [frame(2, Buffer.alloc(size))], { code: 1003 }],
@@ -44,8 +42,8 @@ const framing: readonly Case[] = [
   ['2.3 a ping that is no UTF-8', [frame(9, Buffer.from([0, 255, 254, 253]))], { pongs: ['\u0000\xff\xfe\xfd'] }],
   ['2.4 a ping of 125 bytes', [ping('p'.repeat(125))], { pongs: ['p'.repeat(125)] }],
   ['2.5 a ping of 126 bytes', [ping('p'.repeat(126))], broken],
-  ['2.7 a pong that nobody asked for', [frame(10), text], answered],
-  ['2.8 the same with data', [frame(10, 'unasked'), text], answered],
+  ['2.7 an unsolicited pong', [frame(10), text], published],
+  ['2.8 the same with data', [frame(10, 'unasked'), text], published],
   ['2.9 a pong, then a ping', [frame(10, 'unasked'), ping('x')], { pongs: ['x'] }],
   [
     '2.10 ten pings',
@@ -53,7 +51,7 @@ const framing: readonly Case[] = [
     { pongs: Array.from({ length: 10 }, (_, i) => `${i}`) },
   ],
   ['3.1 RSV 1', [frame(1, sized(80), { rsv: 1 })], broken],
-  ['3.2 RSV 2 behind a good text', [text, frame(1, sized(80), { rsv: 2 }), ping()], { answers: 1, code: 1002 }],
+  ['3.2 RSV 2 behind a good text', [text, frame(1, sized(80), { rsv: 2 }), ping()], { responses: 1, code: 1002 }],
   ['3.5 RSV 5 in binary', [frame(2, 'x', { rsv: 5 })], broken],
   ['3.6 RSV 6 in a ping', [frame(9, 'x', { rsv: 6 })], broken],
   ['3.7 RSV 7 in a close', [frame(8, '', { rsv: 7 })], broken],
@@ -65,22 +63,22 @@ const framing: readonly Case[] = [
 const fragments: readonly Case[] = [
   ['5.1 a ping in two', [frame(9, 'a', { fin: false }), frame(0, 'b')], broken],
   ['5.2 a pong in two', [frame(10, 'a', { fin: false }), frame(0, 'b')], broken],
-  ['5.3 a text in fragments', [first, middle, last], answered],
-  ['5.6 a ping between fragments', [first, ping('x'), middle, last], { answers: 1, pongs: ['x'] }],
+  ['5.3 a text in fragments', [first, middle, last], published],
+  ['5.6 a ping between fragments', [first, ping('x'), middle, last], { responses: 1, pongs: ['x'] }],
   ['5.9 a continuation of nothing, the last', [frame(0, 'x'), text], broken],
   ['5.12 a continuation of nothing, not the last', [frame(0, 'x', { fin: false }), text], broken],
   [
     '5.15 a continuation behind a whole message',
     [first, frame(0, part2 + part3), frame(0, 'x')],
-    { answers: 1, code: 1002 },
+    { responses: 1, code: 1002 },
   ],
   ['5.18 a text within a text', [first, text], broken],
   [
     '5.19 pings between fragments',
     [first, ping('1'), ping('2'), middle, ping('3'), last],
-    { answers: 1, pongs: ['1', '2', '3'] },
+    { responses: 1, pongs: ['1', '2', '3'] },
   ],
-  ['10.1.1 a text of 65,536 bytes in 51 fragments', fiftyOne(sized(65_536)), answered],
+  ['10.1.1 a text of 65,536 bytes in 51 fragments', fiftyOne(sized(65_536)), published],
 ]
 
 function fiftyOne(whole: string): Buffer[] {
@@ -132,7 +130,7 @@ const invalid: readonly (readonly [name: string, ...bytes: number[]])[] = [
 ]
 
 const utf8: readonly Case[] = [
-  ...valid.map(([name, ...bytes]): Case => [name, [frame(1, holding(...bytes))], answered]),
+  ...valid.map(([name, ...bytes]): Case => [name, [frame(1, holding(...bytes))], published]),
   ...invalid.map(([name, ...bytes]): Case => [name, [frame(1, holding(...bytes))], notText]),
   [
     '6.4 invalid in the second of three fragments',
@@ -145,12 +143,12 @@ const utf8: readonly Case[] = [
       frame(1, Buffer.concat([Buffer.from(start), Buffer.from([0xce])]), { fin: false }),
       frame(0, Buffer.concat([Buffer.from([0xba]), Buffer.from(end)])),
     ],
-    answered,
+    published,
   ],
 ]
 
 const closes: readonly Case[] = [
-  ['7.1.1 a close behind a text', [text, closing(1000)], { answers: 1, code: 1000 }],
+  ['7.1.1 a close behind a text', [text, closing(1000)], { responses: 1, code: 1000 }],
   ['7.1.2 two closes', [closing(1000), closing(1000)], { code: 1000 }],
   ['7.1.3 a ping behind a close', [closing(1000), ping('x')], { code: 1000 }],
   ['7.1.4 a text behind a close', [closing(1000), text], { code: 1000 }],
@@ -170,23 +168,23 @@ const closes: readonly Case[] = [
 ]
 
 const sizes: readonly Case[] = [
-  ['9.1.3 a text of a MiB', [frame(1, sized(2 ** 20))], answered],
-  ['9.1.6 of more than is taken', [frame(1, sized(2 ** 21 + 1))], { code: 1009 }],
+  ['9.1.3 a text of a MiB', [frame(1, sized(2 ** 20))], published],
+  ['9.1.6 of more than the limit', [frame(1, sized(2 ** 21 + 1))], { code: 1009 }],
   [
-    '9.3 fragments of together more than is taken',
+    '9.3 fragments of together more than the limit',
     [frame(1, sized(2 ** 20), { fin: false }), frame(0, ' '.repeat(2 ** 20 + 1))],
     { code: 1009 },
   ],
   ['a length of 2^63', [frame(1, '', { length: 2n ** 63n })], { code: 1009 }],
   [
-    'more fragments than are taken',
+    'more fragments than the limit',
     [first, ...Array.from({ length: 101 }, () => frame(0, '', { fin: false }))],
     { code: 1008 },
   ],
 ]
 
 for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, sizes })) {
-  test(`Autobahn: ${title}`, async (t) => {
+  test(`the node passes the Autobahn cases for ${title}`, async (t) => {
     const server = new NodeClient(
       t,
       await startNode(t, { limits: { http: { frameBytes: 2 ** 21, fragmentsMax: 100 } } }),
@@ -204,15 +202,15 @@ for (const [title, cases] of Object.entries({ framing, fragments, utf8, closes, 
 const check = async (
   t: { strictSame(found: unknown, wanted: unknown, message: string): void },
   port: number,
-  { answers = 0, pongs = [], code }: Expected,
+  { responses = 0, pongs = [], code }: Expected,
   send: (socket: RawSocket) => Promise<unknown>,
 ): Promise<void> => {
   const socket = new RawSocket(port)
   try {
     await send(socket)
-    await socket.frame(answers + pongs.length - (code === undefined ? 1 : 0))
-    // At the end the server must still answer, and must have sent nothing else.
-    if (code === undefined) await socket.write(ping('still there')).frame(answers + pongs.length)
+    await socket.frame(responses + pongs.length - (code === undefined ? 1 : 0))
+    // At the end the server must still respond, and must have sent nothing else.
+    if (code === undefined) await socket.write(ping('still there')).frame(responses + pongs.length)
     if (code !== undefined) await closed(socket)
     const of = (opcode: number): Buffer[] =>
       socket.frames.filter((each) => each.opcode === opcode).map(({ data }) => data)
@@ -221,10 +219,10 @@ const check = async (
       code === undefined ? [...pongs, 'still there'] : pongs,
       'pongs',
     )
-    t.strictSame(of(1).filter((data) => data.includes('"published"')).length, answers, 'answers')
+    t.strictSame(of(1).filter((data) => data.includes('"published"')).length, responses, 'responses')
     const [close] = of(8)
-    const told = close && (close.length >= 2 ? close.readUInt16BE(0) : null)
-    t.strictSame(told, code, 'close')
+    const closeCode = close && (close.length >= 2 ? close.readUInt16BE(0) : null)
+    t.strictSame(closeCode, code, 'close')
   } finally {
     socket.close()
   }

@@ -1,12 +1,12 @@
+// How the connection of a stream or poll is closed.
 import { test } from 'tap'
+import { portOf } from '../../../support/node-client.js'
 import { RawConnection } from '../../../support/raw-connection.js'
 import { EventReader } from '../../../support/stream-clients.js'
-import { startNode } from '../../../support/test-nodes.js'
+import { graceful, startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
 const events = '/main/bus/events?channel=a'
-
-const portOf = ({ url }: { readonly url: string }): number => Number(new URL(url).port)
 
 test('a client that sends bytes behind its stream and leaves is noticed without a heartbeat', async (t) => {
   const node = await startNode(t, { heartbeatInterval: 3600 })
@@ -37,8 +37,8 @@ test('the connection stays open for a moment after `end`, also after a refusal',
   t.equal(reader.events.items.at(-1)?.type, 'end')
 })
 
-test('a poll that a stop ends closes its connection', async (t) => {
-  const node = await startNode(t)
+test('a stopping node closes the connection of a waiting poll', async (t) => {
+  const node = await startNode(t, graceful)
   const connection = await RawConnection.open(portOf(node))
   connection.send('POST', '/main/bus/poll', '{"channels":["a"]}')
   await until('it waits', () => node.status().gauges['subscribers'] === 1)

@@ -1,10 +1,13 @@
+// Subscriptions over SSE.
 import { connect } from 'node:net'
 import { EventSource } from 'eventsource'
 import { test } from 'tap'
 import { bearer, mint, secret } from '../../../support/auth-server.js'
+import { advanceClocks } from '../../../support/clock.js'
 import { compare } from '../../../support/compare.js'
 import { NodeClient } from '../../../support/node-client.js'
-import { startNode } from '../../../support/test-nodes.js'
+import { expectStatus } from '../../../support/request.js'
+import { graceful, startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
 const codeOf = async (response: Response): Promise<string> =>
@@ -28,11 +31,11 @@ test('a position comes first, then the messages', async (t) => {
   t.equal(event.data, `{"channel":"b","message":{"message_id":"${id}", "text":"grüß",\n"more":[1.0,\n1e2] }}`)
 })
 
-test('the id ends its event: clients that remember it at once come back for an event that broke off', async (t) => {
+test('the id is the last field of an event, so that a client does not skip an event that was cut off', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   await server.publish('a', { n: 1 })
   const last = await server.publish('a', { n: 2 })
-  const response = await fetch(`${server.node.url}/main/bus/events?channel=a&from=earliest`)
+  const response = await expectStatus(fetch(`${server.node.url}/main/bus/events?channel=a&from=earliest`))
   let text = ''
   for await (const bytes of response.body ?? []) {
     text += Buffer.from(bytes).toString()
@@ -43,7 +46,7 @@ test('the id ends its event: clients that remember it at once come back for an e
   for (const event of events) t.match(event, /\ndata: .*\nid: .*$|^data: .*\nid: .*$/)
 })
 
-test('continues from any cursor; the header has priority over the query', async (t) => {
+test('a stream resumes from any cursor, and Last-Event-ID takes precedence over the query', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const ids: string[] = []
   for (let n = 0; n < 5; n++) ids.push(await server.publish('a', { n }))
@@ -52,7 +55,7 @@ test('continues from any cursor; the header has priority over the query', async 
     whole.map(({ type, id }) => (type === 'message' ? id : type)),
     ['position', ...ids],
   )
-  t.equal(whole[0]?.id, 'earliest', 'who is cut off before the first message loses none')
+  t.equal(whole[0]?.id, 'earliest', 'a client that is disconnected before the first message loses none')
   const rest = await server.events(`channel=a&from=${ids[0]}`).events.first(5)
   t.strictSame(
     rest.map(({ id }) => id),
@@ -65,32 +68,32 @@ test('continues from any cursor; the header has priority over the query', async 
   )
 })
 
-test('the last event id may stand in the query, as common polyfills write it', async (t) => {
+test('the last event id may be in the query, as common polyfills write it', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const ids: string[] = []
   for (let n = 0; n < 4; n++) ids.push(await server.publish('a', { n }))
   const [first = '', second = '', third = '', fourth = ''] = ids
   /** The last two messages, for a stream that begins after the second. */
-  const goesOn = async (query: string, headers: readonly string[] = []): Promise<void> => {
-    const told = await server.events(query, headers).events.first(3)
+  const checkResumed = async (query: string, headers: readonly string[] = []): Promise<void> => {
+    const events = await server.events(query, headers).events.first(3)
     t.strictSame(
-      told.map(({ id }) => id),
+      events.map(({ id }) => id),
       [second, third, fourth],
       `${query} ${headers}`,
     )
   }
   const names = ['lastEventId', 'lastEventID', 'last_event_id', 'Last-Event-ID', 'last-event-id', 'evs_last_event_id']
-  for (const name of names) await goesOn(`channel=a&${name}=${encodeURIComponent(second)}`)
-  await goesOn(`lastEventId=${second}&channel=a&from=earliest`)
-  await goesOn(`channel=a&from=${first}&lastEventId=${second}`)
-  await goesOn(`channel=a&lastEventId=${first}&lastEventId=${second}`)
-  await goesOn(`channel=a&lastEventId=${first}`, [`Last-Event-ID: ${second}`])
-  await goesOn(`channel=a&lastEventId=&from=${second}`, ['Last-Event-ID: '])
+  for (const name of names) await checkResumed(`channel=a&${name}=${encodeURIComponent(second)}`)
+  await checkResumed(`lastEventId=${second}&channel=a&from=earliest`)
+  await checkResumed(`channel=a&from=${first}&lastEventId=${second}`)
+  await checkResumed(`channel=a&lastEventId=${first}&lastEventId=${second}`)
+  await checkResumed(`channel=a&lastEventId=${first}`, [`Last-Event-ID: ${second}`])
+  await checkResumed(`channel=a&lastEventId=&from=${second}`, ['Last-Event-ID: '])
   const socket = server.socket(`?channel=a&from=now&lastEventId=${second}`)
   t.equal((await socket.frames.nth(1))['type'], 'message')
 })
 
-test('a heartbeat is no message, not even an empty one', async (t) => {
+test('a heartbeat does not appear as a message', async (t) => {
   const server = new NodeClient(
     t,
     await startNode(t, { limits: { http: { heartbeatIntervalMs: 100, streamCheckMs: 20 } } }),
@@ -107,7 +110,7 @@ test('a heartbeat is no message, not even an empty one', async (t) => {
   }
 })
 
-test('HTTP/1.0, and clients that ask for a closed connection, get it without chunks', async (t) => {
+test('SSE is not chunked for HTTP/1.0, or with Connection: close', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const readers = [server.events('channel=a', [], '1.0'), server.events('channel=a', ['Connection: close'])]
   for (const reader of readers) await reader.events.first(1)
@@ -125,7 +128,7 @@ test('HEAD has the headers of GET', async (t) => {
   t.equal(response.headers.get('content-type'), 'text/event-stream; charset=utf-8')
 })
 
-test('errors before the start of a stream are normal answers', async (t) => {
+test('errors before the start of a stream are ordinary HTTP errors', async (t) => {
   const server = new NodeClient(t, await startNode(t, { maxStreamingConnections: 1 }))
   const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`)
   t.equal(bad.status, 400)
@@ -144,7 +147,7 @@ test('requests behind a stream are not read', async (t) => {
   const request = 'GET /livez HTTP/1.1\r\nHost: a\r\n\r\n'
   reader.socket.write(request.repeat(750))
   await server.publish('a', { n: 1 })
-  t.match((await reader.events.nth(1)).data, '"n":1', 'the stream goes on')
+  t.match((await reader.events.nth(1)).data, '"n":1', 'the stream continues')
   // One publish, and two requests for this number.
   compare(t, await server.count('http_requests'), '<=', requests + 3)
 })
@@ -152,7 +155,9 @@ test('requests behind a stream are not read', async (t) => {
 test('a stream that has ended is closed even if its client does not close it', async (t) => {
   const limits = { http: { checkMs: 50, streamCheckMs: 50, lingerMs: 50 } }
   const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0, limits }))
-  const reader = server.events('channel=a', [bearer(await mint({ subscribe: ['a'] }, { expires: 3 }))], '1.1', true)
+  const reader = server.events('channel=a', [bearer(await mint({ subscribe: ['a'] }, { expires: 10 }))], '1.1', true)
+  await reader.events.first(1)
+  advanceClocks(10_000)
   await reader.events.find(({ type }) => type === 'end')
   const admin = await mint({ admin: true })
   await until('only this request is connected', async () => (await server.count('http_connections', admin)) === 1)
@@ -170,7 +175,7 @@ test('a closed stream leaves nothing behind', async (t) => {
 })
 
 test('a stopping node ends the stream with a retry time', async (t) => {
-  const server = new NodeClient(t, await startNode(t))
+  const server = new NodeClient(t, await startNode(t, graceful))
   const reader = server.events('channel=a')
   await reader.events.first(1)
   await server.node.close()
@@ -179,19 +184,23 @@ test('a stopping node ends the stream with a retry time', async (t) => {
   t.equal(end?.type, 'end')
   t.equal(JSON.parse(end?.data ?? '').error.code, 'draining')
   t.notMatch(await reader.head, /connection: close/i, 'with it Node 20 does not notice that the last chunk is missing')
-  t.notOk(reader.ended, 'no last chunk: some clients do not reconnect after a complete answer')
+  t.notOk(reader.ended, 'no last chunk: some clients do not reconnect after a complete response')
 })
 
 test('a stopping node ends its streams a few at a time, so the other nodes can accept their clients', async (t) => {
-  const server = new NodeClient(t, await startNode(t))
+  const server = new NodeClient(t, await startNode(t, graceful))
   const readers = Array.from({ length: 60 }, () => server.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
-  let open = readers.length
-  const left = readers.map((reader) => reader.closed.then(() => --open))
-  const closed = server.node.close()
-  compare(t, await Promise.race(left), '>', 20, 'most streams are open when the first one ends')
-  await closed
-  await Promise.all(left)
+  const { node } = server
+  const step = node.step.bind(node)
+  const remaining: number[] = []
+  node.step = (input) => {
+    step(input)
+    if (input.type === 'drain') remaining.push(node.status().gauges['subscribers'] ?? 0)
+  }
+  await Promise.all([node.close(), ...readers.map(({ closed }) => closed)])
+  const [afterFirstGroup = 0] = remaining
+  t.ok(afterFirstGroup > 20 && afterFirstGroup < readers.length, 'most streams outlast the first group', { remaining })
   for (const { events } of readers) t.equal(events.items.at(-1)?.type, 'end')
 })
 

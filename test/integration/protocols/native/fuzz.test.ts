@@ -1,3 +1,4 @@
+// Random frames and requests on a WebSocket.
 import { test } from 'tap'
 import type { Prng } from '../../../../src/verify/prng.js'
 import { fuzz, must } from '../../../support/fuzz.js'
@@ -50,7 +51,7 @@ const words = [
   ].map((text) => Buffer.from(text, 'hex')),
 ]
 
-/** Requests, valid or not. `id` is the one that the answer must repeat, if it can be read. */
+/** Requests, valid or not. `id` is the one that the response must repeat, if it can be read. */
 const oddRequest = (prng: Prng): string => {
   const type = prng.pick(['publish', 'subscribe', 'unsubscribe', 'nonsense', ''])
   const members = [
@@ -93,21 +94,22 @@ const jsonIn = ({ data }: Frame): JsonFrame => JSON.parse(data.toString())
 
 /** Checks that the node sends only well-formed, documented frames. */
 const checkFrames = (frames: readonly Frame[], bytes: Buffer): void => {
-  const asked = bytes.toString('hex')
+  const sent = bytes.toString('hex')
   frames.forEach(({ opcode: kind, data }, i) => {
-    if (kind === opcode.text) must(types.has(jsonIn({ opcode: kind, data }).type), 'not ours', asked, data.toString())
+    if (kind === opcode.text)
+      must(types.has(jsonIn({ opcode: kind, data }).type), 'an undocumented type', sent, data.toString())
     else if (kind === opcode.close) {
       const code = data.length >= 2 ? data.readUInt16BE(0) : 1005
-      // The node answers a close with the same code.
-      const isEcho = asked.includes('88') && ((code >= 1000 && code < 1015) || (code >= 3000 && code < 5000))
-      must(codes.has(code) || isEcho, 'a code that is not ours', asked, data.toString('hex'))
-      must(i === frames.length - 1, 'something behind the close', asked, frames.length)
-    } else must(kind === opcode.ping || kind === opcode.pong, 'no frame of ours', asked, kind)
-    must(!data.includes('internal'), 'a mistake', asked, data.toString())
+      // The node responds to a close with the same code.
+      const isEcho = sent.includes('88') && ((code >= 1000 && code < 1015) || (code >= 3000 && code < 5000))
+      must(codes.has(code) || isEcho, 'an undocumented close code', sent, data.toString('hex'))
+      must(i === frames.length - 1, 'something behind the close', sent, frames.length)
+    } else must(kind === opcode.ping || kind === opcode.pong, 'an unexpected opcode', sent, kind)
+    must(!data.includes('internal'), 'an internal error', sent, data.toString())
   })
 }
 
-const say = async (socket: RawSocket, bytes: Buffer, prng: Prng): Promise<void> => {
+const writeChunks = async (socket: RawSocket, bytes: Buffer, prng: Prng): Promise<void> => {
   for (const piece of pieces(bytes, prng)) {
     socket.write(piece)
     await new Promise(setImmediate)
@@ -115,7 +117,7 @@ const say = async (socket: RawSocket, bytes: Buffer, prng: Prng): Promise<void> 
 }
 
 /** Another client, which publishes and reads on the same node. */
-class Quiet {
+class Bystander {
   #count = 0
 
   constructor(
@@ -123,24 +125,24 @@ class Quiet {
     readonly reader: SocketReader,
   ) {}
 
-  async look(): Promise<void> {
+  async checkServed(): Promise<void> {
     await this.server.publish('quiet', { n: this.#count++ })
     const last = await this.reader.frames.nth(this.#count)
     must((last.message as { n: number }).n === this.#count - 1, 'others are not served as they should', last)
   }
 
-  async nobodyElse(): Promise<void> {
+  async waitUntilAlone(): Promise<void> {
     await until('all others are gone', () => this.server.node.status().gauges.streams === 1)
   }
 }
 
-const quietOn = async (server: NodeClient): Promise<Quiet> => {
+const startBystander = async (server: NodeClient): Promise<Bystander> => {
   const reader = server.socket('?channel=quiet&from=now')
   await reader.frames.first(1)
-  return new Quiet(server, reader)
+  return new Bystander(server, reader)
 }
 
-test('any input on a WebSocket is answered in order or closes it with the right code', async (t) => {
+test('any input on a WebSocket gets valid responses, or closes it with a documented code', async (t) => {
   const server = new NodeClient(
     t,
     await startNode(t, {
@@ -148,14 +150,14 @@ test('any input on a WebSocket is answered in order or closes it with the right 
       limits: { http: { frameBytes: 65_536, fragmentsMax: 100, reportMs: 0 }, peer: { reportMs: 0 } },
     }),
   )
-  const quiet = await quietOn(server)
+  const bystander = await startBystander(server)
   let closed = 0
   await fuzz(t, { short: 200, long: 1700 }, async (prng, n) => {
     const frames = Buffer.concat(Array.from({ length: prng.whole(1, 6) }, () => oddFrame(prng)))
     const bytes = prng.chance(0.6) ? mutated(frames, prng, words) : frames
     const socket = new RawSocket(server.port)
-    await say(socket, bytes, prng)
-    await say(socket, closing(1000), prng)
+    await writeChunks(socket, bytes, prng)
+    await writeChunks(socket, closing(1000), prng)
     const isOver = socket.closed.then(() => true)
     // The node may wait for the rest of a frame.
     await Promise.race([isOver, new Promise((resolve) => setTimeout(resolve, 20))])
@@ -164,10 +166,10 @@ test('any input on a WebSocket is answered in order or closes it with the right 
     checkFrames(socket.frames, bytes)
     if (socket.frames.at(-1)?.opcode === opcode.close) closed++
     if (n % 25 > 0) return
-    await quiet.look()
-    await quiet.nobodyElse()
+    await bystander.checkServed()
+    await bystander.waitUntilAlone()
   })
-  t.ok(closed > 0, `${closed} were closed in words`)
+  t.ok(closed > 0, `${closed} were closed with a close frame`)
 })
 
 interface Plan {
@@ -178,7 +180,7 @@ interface Plan {
   readonly ids: readonly number[]
 }
 
-/** Valid requests, which must all be answered, and a subscription to the published messages. */
+/** Valid requests, which must all get a response, and a subscription to the published messages. */
 const planOf = (prng: Prng, name: string): Plan => {
   const published: number[] = []
   const texts = [`{"type":"subscribe","subscription":0,"channels":["a ${name}"],"from":"now"}`]
@@ -196,33 +198,33 @@ const planOf = (prng: Prng, name: string): Plan => {
   return { texts, published, ids: all }
 }
 
-/** Sends the requests in pieces and checks the answers. */
-const converse = async (server: NodeClient, prng: Prng, name: string): Promise<void> => {
+/** Sends the requests in pieces and checks the responses. */
+const exchange = async (server: NodeClient, prng: Prng, name: string): Promise<void> => {
   const { texts, published, ids } = planOf(prng, name)
   const bytes = Buffer.concat(texts.map((text) => framed(text, prng)))
   const socket = new RawSocket(server.port)
-  await say(socket, bytes, prng)
+  await writeChunks(socket, bytes, prng)
   const all = (): JsonFrame[] => socket.frames.filter((each) => each.opcode === opcode.text).map(jsonIn)
   const messages = (): JsonFrame[] => all().filter(({ type }) => type === 'message')
-  const answers = (): JsonFrame[] => all().filter(({ type }) => type !== 'message')
-  await until('all is answered', () => answers().length >= ids.length && messages().length >= published.length)
+  const responses = (): JsonFrame[] => all().filter(({ type }) => type !== 'message')
+  await until('all is answered', () => responses().length >= ids.length && messages().length >= published.length)
   socket.close()
   await socket.closed
   checkFrames(socket.frames, bytes)
-  must(!answers().some(({ type }) => type === 'error'), 'refused', answers())
-  const answered = answers().map(({ id, subscription }) => Number(id ?? subscription))
+  must(!responses().some(({ type }) => type === 'error'), 'refused', responses())
+  const answered = responses().map(({ id, subscription }) => Number(id ?? subscription))
   must(answered.sort((a, b) => a - b).join() === ids.join(), 'not each once', answered, ids)
   const read = messages().map(({ message }) => (message as { n: number }).n)
   must(read.join() === published.join(), 'not what was published', read, published)
 }
 
-test('valid requests in any pieces are each answered once, and their messages arrive once', async (t) => {
+test('valid requests in any chunks each get one response, and their messages arrive once', async (t) => {
   const server = new NodeClient(t, await startNode(t, { retentionCount: 20, maxChannels: 1_000_000 }))
-  const quiet = await quietOn(server)
+  const bystander = await startBystander(server)
   await fuzz(t, { short: 15, long: 100 }, async (prng, n) => {
-    const many = Array.from({ length: 12 }, (_, i) => converse(server, prng.fork(i), `${n} ${i}`))
+    const many = Array.from({ length: 12 }, (_, i) => exchange(server, prng.fork(i), `${n} ${i}`))
     await Promise.all(many)
-    if (n % 5 === 0) await quiet.look()
+    if (n % 5 === 0) await bystander.checkServed()
   })
-  await quiet.nobodyElse()
+  await bystander.waitUntilAlone()
 })

@@ -1,8 +1,10 @@
+// Subscriptions to patterns and presence rooms.
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'tap'
 import { signToken } from '../../../../src/auth/sign-token.js'
 import { NodeClient } from '../../../support/node-client.js'
+import { expectStatus } from '../../../support/request.js'
 import { startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
@@ -42,7 +44,7 @@ test('bad input gets 400 with its rule, and publishes nothing', async (t) => {
   t.match(await all.text(), '"messages":[]')
 })
 
-test('patterns, presence and each channel of a message need their rights', async (t) => {
+test('patterns, presence and each channel of a message need their permissions', async (t) => {
   const [secret, jwtSecretFile] = ['a secret that only the tests know, and long', join(t.testdir(), 'secret')]
   writeFileSync(jwtSecretFile, secret)
   const { node } = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecretFile }))
@@ -95,10 +97,10 @@ test('a socket adds and removes patterns, and gets the list of a room that it ad
   await ann.events.find(({ data }) => data.includes('"left":["bo"]'))
 })
 
-test('a member must show that it is there: its poll and its event stream end', async (t) => {
+test('the poll and the SSE stream of a room member end periodically, so that it must reconnect', async (t) => {
   const server = new NodeClient(t, await startNode(t, { presenceTimeout: 2, heartbeatInterval: 2 }))
   const poll = server.post('poll', '{"channels":["presence:b"],"member":"bo","cursor":"last","timeout":300}')
-  const { cursor } = JSON.parse(await (await poll).text())
+  const { cursor } = JSON.parse(await (await expectStatus(poll)).text())
   const next = await server.post(
     'poll',
     JSON.stringify({ channels: ['presence:b'], member: 'bo', cursor, timeout: 300 }),
@@ -129,10 +131,9 @@ test('a poll of many subscriptions keeps a message whose large fan-out is still 
   }))
   const reply = server.post('poll', JSON.stringify({ subscriptions }))
   await until('all wait', () => server.node.status().gauges['subscriptions'] === subscriptions.length)
-  await server.post(
-    'publish',
-    JSON.stringify({ messages: ['mine', 'news'].map((channel) => ({ channel, message: {} })) }),
+  await expectStatus(
+    server.post('publish', JSON.stringify({ messages: ['mine', 'news'].map((channel) => ({ channel, message: {} })) })),
   )
-  const { frames } = JSON.parse(await (await reply).text())
+  const { frames } = JSON.parse(await (await expectStatus(reply)).text())
   t.equal(frames.filter(({ type }: { type: string }) => type === 'message').length, subscriptions.length)
 })

@@ -1,14 +1,15 @@
+// Subscriptions and publishes over a WebSocket.
 import { once } from 'node:events'
 import { test } from 'tap'
 import { Streams } from '../../../../src/http/stream.js'
 import { NodeClient } from '../../../support/node-client.js'
 import { frame, RawSocket } from '../../../support/raw-socket.js'
 import { SocketReader } from '../../../support/stream-clients.js'
-import { startNode } from '../../../support/test-nodes.js'
+import { graceful, startNode } from '../../../support/test-nodes.js'
 import { TestServer } from '../../../support/test-server.js'
 import { until } from '../../../support/until.js'
 
-test('subscriptions are answered by their number, and publishes by their id', async (t) => {
+test('a response names the number of its subscription, or the id of its publish', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const client = server.socket()
   await client.send({ type: 'subscribe', subscription: 1, channels: ['a'] })
@@ -28,7 +29,7 @@ test('subscriptions are answered by their number, and publishes by their id', as
   t.match(await client.frames.nth(4), { type: 'published', id: 4, message_ids: [String, String] })
 })
 
-test('the channels may stand in the target', async (t) => {
+test('the channels may be in the URL', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const id = await server.publish('a', { n: 0 })
   const client = server.socket('?channel=a&from=earliest', { protocols: [] })
@@ -101,10 +102,10 @@ test('a refused client gets an HTTP error before the upgrade', async (t) => {
   )
   t.equal(await server.socket('', { headers: { origin: 'https://evil.example' } }).refused, 403)
   t.equal(await server.socket('?channel=').refused, 400)
-  const friend = server.socket('', { headers: { origin: 'https://example.org' } })
-  await friend.opened
+  const allowed = server.socket('', { headers: { origin: 'https://example.org' } })
+  await allowed.opened
   t.equal(await server.socket().refused, 503, 'too many streams')
-  friend.close()
+  allowed.close()
 })
 
 test('a page of the node itself may connect', async (t) => {
@@ -154,7 +155,7 @@ test('the origin of a page is its own however proxies write the host', async (t)
 })
 
 test('a node that stops closes with 1001', async (t) => {
-  const server = new NodeClient(t, await startNode(t))
+  const server = new NodeClient(t, await startNode(t, graceful))
   const client = server.socket('?channel=a')
   await client.frames.first(1)
   const idle = server.socket()
@@ -164,7 +165,7 @@ test('a node that stops closes with 1001', async (t) => {
   t.equal((await idle.closed).code, 1001)
 })
 
-test('limits of a socket', async (t) => {
+test('a socket limits the channels of a subscription and the size of an incomplete message', async (t) => {
   const server = new NodeClient(
     t,
     await startNode(t, {
@@ -213,7 +214,7 @@ test('fragments of incomplete messages count by their memory, for all sockets to
   t.match(await first.frames.nth(0), { type: 'published' })
   const third = await begin(20)
   await third.send(publish)
-  t.match(await third.frames.nth(0), { type: 'published' }, 'the memory has returned')
+  t.match(await third.frames.nth(0), { type: 'published' }, 'the memory was released')
 })
 
 test('a WebSocket without channels has a whole heartbeat for its pong', async (t) => {

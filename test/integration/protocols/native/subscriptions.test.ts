@@ -1,8 +1,10 @@
+// Several subscriptions on one connection, token renewal, and which addresses a client may learn.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { test } from 'tap'
 import { signToken } from '../../../../src/index.js'
+import { advanceClocks } from '../../../support/clock.js'
 import { NodeClient } from '../../../support/node-client.js'
-import { ask } from '../../../support/request.js'
+import { ask, expectStatus } from '../../../support/request.js'
 import type { JsonFrame, SocketReader } from '../../../support/stream-clients.js'
 import { startNode, startNodes } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
@@ -13,7 +15,7 @@ const withTokens = { auth: 'jwt', jwtSecret, jwtLeeway: 0 } as const
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
 
 const pollOf = async (server: NodeClient, request: object): Promise<readonly JsonFrame[]> =>
-  ((await (await server.post('poll', JSON.stringify(request))).json()) as { frames: JsonFrame[] }).frames
+  ((await (await expectStatus(server.post('poll', JSON.stringify(request)))).json()) as { frames: JsonFrame[] }).frames
 
 const frameOf = (socket: SocketReader, type: string, subscription?: number): Promise<JsonFrame> =>
   socket.frames.find((frame) => frame.type === type && frame['subscription'] === subscription)
@@ -52,11 +54,11 @@ test('a poll waits for any of its subscriptions, and gives each a cursor', async
   t.equal((await server.post('poll', JSON.stringify({ subscriptions, channels: ['a'] }))).status, 400)
 })
 
-test('a subscription from earliest goes on after others have filled the socket', async (t) => {
+test('a subscription from earliest continues after others have filled the socket', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   await server.publish('a', { text: 'x'.repeat(900_000) })
   const subscriptions = numbers(30).map((subscription) => ({ subscription, channels: ['a'], from: 'earliest' }))
-  const response = await server.post('events', JSON.stringify({ subscriptions }))
+  const response = await expectStatus(server.post('events', JSON.stringify({ subscriptions })))
   await until('all have begun', async () => (await server.count('subscribers')) === 30)
   let text = ''
   const ends = (): string[] => text.match(/"type":"(message|error)"/g) ?? []
@@ -83,7 +85,7 @@ test('a connection has limits of subscriptions and channels', async (t) => {
   t.strictSame(await typesOf(['a', 'b'], ['c', 'd'], ['e']), ['heartbeat', 'error', 'heartbeat'])
 })
 
-test('a socket takes a new token of the same user, with its rights and its expiry', async (t) => {
+test('a socket takes a new token of the same user, with its permissions and its expiry', async (t) => {
   const server = new NodeClient(t, await startNode(t, withTokens))
   const tokenFor = (sub: string, subscribe: string[], expiresIn = 60) =>
     signToken({ sub, subscribe }, jwtSecret, { expiresIn })
@@ -97,8 +99,9 @@ test('a socket takes a new token of the same user, with its rights and its expir
   await socket.send({ type: 'authenticate', id: 2, token: 'forged' })
   for (const id of [1, 2]) t.match(await socket.frames.find((frame) => frame['id'] === id), { type: 'error' })
 
-  await socket.send({ type: 'authenticate', id: 3, token: await tokenFor('ann', ['a'], 2) })
+  await socket.send({ type: 'authenticate', id: 3, token: await tokenFor('ann', ['a'], 10) })
   t.match(await frameOf(socket, 'error', 2), { error: { code: 'forbidden' } })
+  advanceClocks(10_000)
   t.match(await socket.closed, { code: 4401 })
 })
 
@@ -128,7 +131,7 @@ test('a user learns the addresses of nodes only by using one of them', async (t)
   if (!node) return
   const textFor = async (claims: object, server: string, more = {}): Promise<string> => {
     const headers = { authorization: `Bearer ${await signToken({ ...claims }, jwtSecret)}`, ...more }
-    return (await fetch(`${node.url}/cluster?server=${encodeURIComponent(server)}`, { headers })).text()
+    return (await expectStatus(fetch(`${node.url}/cluster?server=${encodeURIComponent(server)}`, { headers }))).text()
   }
   const user = { subscribe: 'a' }
   t.notMatch(await textFor(user, 'https://example.com/push'), /127\.0\.0\.1|node-/)

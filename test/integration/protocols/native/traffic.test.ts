@@ -1,36 +1,12 @@
-import { Ajv2020 } from 'ajv/dist/2020.js'
+// The routes, requests, responses and events of a real node match the OpenAPI document.
 import { test } from 'tap'
-import { parse } from 'yaml'
 import { connect } from '../../../../src/client/index.js'
-import { pollFields } from '../../../../src/protocols/native/poll.js'
-import { nativeItemFields, publishFields } from '../../../../src/protocols/native/publish.js'
-import { wantedFields } from '../../../../src/protocols/native/subscriptions.js'
-import { notifyFields, trytonFields } from '../../../../src/protocols/tryton/routes.js'
-import { errorTable } from '../../../../src/shared/errors.js'
+import { httpDefaults } from '../../../../src/http/limits.js'
+import { advanceClocks } from '../../../support/clock.js'
 import { NodeClient } from '../../../support/node-client.js'
-import { readText } from '../../../support/paths.js'
-import { ask } from '../../../support/request.js'
-import { startNode } from '../../../support/test-nodes.js'
-
-interface Part {
-  readonly [name: string]: Part | undefined
-}
-
-const text = readText('docs/openapi.yaml')
-const document: Part = parse(text)
-
-/** Returns a part of the document. It follows a reference to a shared response. */
-const at = (...path: readonly string[]): Part | undefined =>
-  path.reduce<Part | undefined>((part, name) => {
-    const next = part?.[name]
-    const ref = String(next?.['$ref'])
-    return ref.startsWith('#/components/responses/') ? at(...ref.split('/').slice(1)) : next
-  }, document)
-
-const keysAt = (...path: readonly string[]): string[] => Object.keys(at(...path) ?? {})
-
-const ajv = new Ajv2020({ strict: true, strictRequired: false, allowUnionTypes: true })
-ajv.addVocabulary(Object.keys(document)).addSchema(document, 'openapi')
+import { ask, expectStatus } from '../../../support/request.js'
+import { graceful, startNode } from '../../../support/test-nodes.js'
+import { ajv, at, keysAt, type Part, text } from '../../../unit/protocols/native/openapi.js'
 
 /** Returns the schema errors, or null if there are none. */
 const schemaErrors = (ref: unknown, value: unknown): unknown => {
@@ -66,54 +42,22 @@ test('every route is described, and nothing else', async (t) => {
   t.strictSame(described.sort(), served.sort())
 })
 
-test('the answers to an operator are as described', async (t) => {
+test('the responses of the admin routes match their schemas', async (t) => {
   const node = await startNode(t)
   const bus = connect({ servers: [node.url] })
   t.teardown(() => bus.close())
   await bus.subscribe('a', () => {}).ready
   await bus.publish('a', {})
-  await ask(node.url, 'POST', '/main/bus/poll', {})
+  await expectStatus(ask(node.url, 'POST', '/main/bus/poll', {}), 400)
   const schemas = {
     '/clients': 'ClientList',
     '/clients?user=a': 'ClientList',
     '/history?channel=a': 'HistoryPage',
   }
   for (const [path, name] of Object.entries(schemas)) {
-    const { text } = await ask(node.url, 'GET', path, undefined)
+    const { text } = await expectStatus(ask(node.url, 'GET', path))
     t.equal(schemaErrors(`#/components/schemas/${name}`, JSON.parse(text)), null, path)
   }
-})
-
-test('every reference is valid, and every schema compiles', (t) => {
-  const refs = new Set(Array.from(text.matchAll(/\$ref: '#\/(.*?)'/g), ([, ref = '']) => ref))
-  t.strictSame(
-    [...refs].filter((ref) => !at(...ref.split('/'))),
-    [],
-  )
-  for (const name of keysAt('components', 'schemas')) t.ok(ajv.getSchema(`openapi#/components/schemas/${name}`), name)
-  t.end()
-})
-
-test('every error code is listed with its status', (t) => {
-  for (const [code, { status }] of Object.entries(errorTable))
-    if (status !== 500) t.match(text, new RegExp(`- ${status}: .*\\b${code}\\b`), code)
-  t.end()
-})
-
-test('every field of a request is described, and nothing else', (t) => {
-  const cases: readonly (readonly [schemas: readonly string[], fields: readonly string[]])[] = [
-    [['NewMessage'], nativeItemFields.names],
-    [['NewMessage', 'Batch', 'Publish'], publishFields.names],
-    [['Poll'], pollFields.names],
-    [['TrytonPoll'], trytonFields.names],
-    [['Notify'], notifyFields.names],
-    [['SubscribeFrame'], ['type', ...wantedFields.names]],
-  ]
-  for (const [schemas, fields] of cases) {
-    const described = schemas.flatMap((name) => keysAt('components', 'schemas', name, 'properties'))
-    t.strictSame(described.sort(), [...fields].sort(), schemas.join())
-  }
-  t.end()
 })
 
 test('an unknown path that ends like a known one names it', async (t) => {
@@ -180,7 +124,7 @@ test('HTTP requests and responses match the OpenAPI document', async (t) => {
 })
 
 test('events and frames match the OpenAPI document', async (t) => {
-  const server = new NodeClient(t, await startNode(t, { retentionCount: 2, heartbeatInterval: 2 }))
+  const server = new NodeClient(t, await startNode(t, { ...graceful, retentionCount: 2 }))
   const first = await server.publish('a', { n: 0 })
   for (let n = 0; n < 5; n++) await server.publish('a', { n })
   const reader = server.events(`channel=a&from=${first}`)
@@ -197,6 +141,10 @@ test('events and frames match the OpenAPI document', async (t) => {
     t.equal(streamErrors('Frame', request.type, request), null, JSON.stringify(request))
     await client.send(request)
   }
+  await client.frames.find(({ type }) => type === 'unsubscribed')
+  await reader.events.find(({ type }) => type === 'caught_up')
+  await server.publish('b', {})
+  advanceClocks(httpDefaults.heartbeatIntervalMs)
   await client.frames.find(({ type }) => type === 'heartbeat')
   await client.frames.find(({ type }) => type === 'ping')
   await reader.events.find(({ type }) => type === 'heartbeat')

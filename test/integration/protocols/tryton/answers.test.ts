@@ -1,8 +1,10 @@
+// What a node concludes from each response of trytond, or of a proxy before it, when it checks a session.
 import { type Test, test } from 'tap'
 import { authDefaults, limitsFor } from '../../../../src/config/limits.js'
 import { defaults } from '../../../../src/config/options.js'
 import { createAuthenticator } from '../../../../src/node/node.js'
 import type { Answered } from '../../../support/fake-server.js'
+import { withDefaults } from '../../../support/limits.js'
 import { TestServer } from '../../../support/test-server.js'
 import { until } from '../../../support/until.js'
 import { allVersions, FakeTrytond, tokenIn, type Version } from './fake-trytond.js'
@@ -12,21 +14,21 @@ const session = (text = `admin:5:${key}`): string => `Authorization: Session ${B
 const madeUp = session(`admin:5:${'x'.repeat(64)}`)
 const body = '{"channels":[],"last_message":null}'
 
-interface Scene {
+interface Fixture {
   readonly trytond: FakeTrytond
   readonly server: TestServer
 }
 
 /** Each request checks its session, unless `authCacheTtl` says otherwise. */
-const scene = async (t: Test, version: Version = 6, authCacheTtl = 0): Promise<Scene> => {
+const start = async (t: Test, version: Version = 6, authCacheTtl = 0): Promise<Fixture> => {
   const trytond = await FakeTrytond.start(t, version)
   trytond.sessions.add(`5:${key}`)
-  const options = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, authCacheTtl, authTimeout: 10 }
+  const options = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, authCacheTtl }
   const guard = createAuthenticator(options, { secrets: [], apiKeys: [] }, () => {})
-  return { trytond, server: await TestServer.set(t, limitsFor(options).http, guard) }
+  return { trytond, server: await TestServer.set(t, limitsFor(options, withDefaults()).http, guard) }
 }
 
-const statusOf = async ({ server }: Scene, header: string, database = 'tryton'): Promise<number> => {
+const statusOf = async ({ server }: Fixture, header: string, database = 'tryton'): Promise<number> => {
   const connection = await server.open()
   const before = server.bus.waiting.size
   const reply = connection.send('POST', `/${database}/bus`, body, [header]).reply()
@@ -48,7 +50,7 @@ const html = (status: number, text: string): Answered => ({
 const nginx = (title: string): string =>
   `<html>\r\n<head><title>${title}</title></head>\r\n<body>\r\n<center><h1>${title}</h1></center>\r\n<hr><center>nginx</center>\r\n</body>\r\n</html>\r\n`
 
-/** Answers of proxies, or of a failing trytond. */
+/** Responses of proxies, or of a failing trytond. */
 const others: { readonly [name: string]: Answered } = {
   'an error as JSON': { body: '{"id":1,"error":["connection to server failed: Connection refused",""]}' },
   'a result': { body: '{"id":1,"result":[]}' },
@@ -75,9 +77,9 @@ const others: { readonly [name: string]: Answered } = {
   unavailable: { status: 503, body: '' },
 }
 
-test('only the answer that proves a session lets a client in, also right after a good check', async (t) => {
+test('only the response that proves a session admits a client, even just after a successful check', async (t) => {
   for (const version of [6, 8] as const) {
-    const site = await scene(t, version)
+    const site = await start(t, version)
     for (const [name, answer] of Object.entries(others)) {
       t.equal(await statusOf(site, session()), 200, `${version}: before`)
       site.trytond.failure = answer
@@ -88,11 +90,11 @@ test('only the answer that proves a session lets a client in, also right after a
   }
 })
 
-test('no such answer is remembered', async (t) => {
-  const site = await scene(t, 6, 30)
+test('a response that proves nothing is not cached', async (t) => {
+  const site = await start(t, 6, 30)
   for (const answer of Object.values(others)) {
     site.trytond.failure = answer
-    await statusOf(site, madeUp)
+    t.equal(await statusOf(site, madeUp), 503)
   }
   site.trytond.failure = undefined
   t.equal(await statusOf(site, madeUp), 401)
@@ -100,29 +102,29 @@ test('no such answer is remembered', async (t) => {
 })
 
 test('a proxy that refuses only the client proves no session', async (t) => {
-  const site = await scene(t)
+  const site = await start(t)
   const { trytond } = site
   const page = others['forbidden by nginx']
   trytond.refuses = ({ headers }) => (headers['x-forwarded-for'] ? page : undefined)
   t.equal(await statusOf(site, madeUp), 503)
 })
 
-test('while PostgreSQL is away all sessions are refused, in every version', async (t) => {
+test('while PostgreSQL is down, all sessions are refused, in every version', async (t) => {
   for (const version of allVersions) {
-    const site = await scene(t, version)
-    site.trytond.isAway = true
+    const site = await start(t, version)
+    site.trytond.isDatabaseDown = true
     for (const header of [session(), madeUp]) t.equal(await statusOf(site, header), 503, `${version}`)
-    site.trytond.isAway = false
+    site.trytond.isDatabaseDown = false
     t.equal(await statusOf(site, session()), 200)
-    site.trytond.isAway = true
+    site.trytond.isDatabaseDown = true
     for (const database of ['tryton', 'other'])
       t.equal(await statusOf(site, madeUp, database), 503, `${version}: ${database}, after a good check`)
   }
 })
 
-test('a database that does not exist is the mistake of the client, whatever the version', async (t) => {
+test('a database that does not exist gets 401, in every version', async (t) => {
   for (const version of allVersions) {
-    const site = await scene(t, version)
+    const site = await start(t, version)
     site.trytond.databases = new Set(['tryton'])
     for (const database of ['nope', 'ein%20Name', 'x'.repeat(80)])
       t.equal(await statusOf(site, session(), database), 401, `${version}: ${database}`)
@@ -130,9 +132,9 @@ test('a database that does not exist is the mistake of the client, whatever the 
   }
 })
 
-test('trytond is asked about no database that it does not list', async (t) => {
+test('no session is checked in a database that trytond does not list', async (t) => {
   for (const version of allVersions) {
-    const site = await scene(t, version)
+    const site = await start(t, version)
     site.trytond.databases = new Set(['tryton'])
     // As version 8, which waits for a connection to it.
     site.trytond.isSlow = ({ path }) => path.includes('nope')
@@ -145,7 +147,7 @@ test('trytond is asked about no database that it does not list', async (t) => {
 
 test('trytond may refuse to list its databases', async (t) => {
   for (const version of allVersions) {
-    const site = await scene(t, version)
+    const site = await start(t, version)
     site.trytond.databases = new Set(['tryton'])
     site.trytond.listsDatabases = false
     t.equal(await statusOf(site, session()), 200, `${version}`)
@@ -153,35 +155,35 @@ test('trytond may refuse to list its databases', async (t) => {
   }
 })
 
-test('the list is that of the host which the client asked', async (t) => {
-  const site = await scene(t, 8)
+test('the databases are listed for the host that the client requested', async (t) => {
+  const site = await start(t, 8)
   site.trytond.databases = new Set(['tryton'])
-  await statusOf(site, session())
+  t.equal(await statusOf(site, session()), 200)
   const list = site.trytond.asked.find(({ body }) => body.includes('common.db.list'))
   t.not(list?.headers.host, new URL(site.trytond.url).host)
 })
 
-test('it is found out, too, where an answer does not say it in words that are known', async (t) => {
+test('a missing database is also detected if the error is in an unknown form', async (t) => {
   const words = 'FATAL:  Datenbank »nope« existiert nicht'
   const answers: readonly Answered[] = [
     { body: JSON.stringify({ id: 1, error: [words, ''] }) },
     ...[404, 500, 503].map((status) => ({ status, body: '' })),
   ]
   for (const answer of answers) {
-    const site = await scene(t, 7.6)
+    const site = await start(t, 7.6)
     site.trytond.databases = new Set(['tryton'])
     site.trytond.listsDatabases = false
     site.trytond.unknown = answer
     t.equal(await statusOf(site, session()), 200)
     t.equal(await statusOf(site, madeUp, 'nope'), 401, `${answer.status}`)
-    site.trytond.isAway = true
-    t.equal(await statusOf(site, madeUp, 'other'), 503, 'PostgreSQL may be away')
+    site.trytond.isDatabaseDown = true
+    t.equal(await statusOf(site, madeUp, 'other'), 503, 'PostgreSQL may be down')
     t.strictSame(site.trytond.log, [])
   }
 })
 
-test('a database of PostgreSQL without Tryton is none', async (t) => {
-  const site = await scene(t)
+test('a PostgreSQL database without Tryton counts as missing', async (t) => {
+  const site = await start(t)
   site.trytond.databases = new Set(['tryton'])
   site.trytond.listsDatabases = false
   for (const error of [
@@ -193,7 +195,7 @@ test('a database of PostgreSQL without Tryton is none', async (t) => {
   }
 })
 
-/** Polls that trytond does not answer, grouped by cause. */
+/** Polls that trytond does not respond to, grouped by cause. */
 const slowPolls: { readonly [name: string]: (n: number) => readonly [login: string, database: string] } = {
   'a database': (n) => [`slow:${n}:${key}`, 'other'],
   'a user': (n) => [`slow:7:${n}${key.slice(9)}`, 'tryton'],
@@ -201,9 +203,9 @@ const slowPolls: { readonly [name: string]: (n: number) => readonly [login: stri
   'a client that asks for many databases': (n) => [`slow:${n}:${key}`, `db${n % 20}`],
 }
 
-test('slow answers of trytond leave connections for other clients', async (t) => {
+test('slow responses of trytond leave connections for other clients', async (t) => {
   for (const [name, poll] of Object.entries(slowPolls)) {
-    const site = await scene(t)
+    const site = await start(t)
     const { server, trytond } = site
     trytond.isSlow = (asked) => tokenIn(asked).startsWith('slow')
     for (let n = 100; n < 200; n++) {

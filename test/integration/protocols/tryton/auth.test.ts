@@ -1,8 +1,10 @@
+// Clients are authenticated by their sessions at trytond.
 import { type Test, test } from 'tap'
 import { type AuthLimits, authDefaults, limitsFor } from '../../../../src/config/limits.js'
 import { defaults, type Options } from '../../../../src/config/options.js'
 import { createAuthenticator } from '../../../../src/node/node.js'
 import type { Report } from '../../../../src/shared/report.js'
+import { withDefaults } from '../../../support/limits.js'
 import { codeOf, type RawConnection, type Reply } from '../../../support/raw-connection.js'
 import { TestServer } from '../../../support/test-server.js'
 import { until } from '../../../support/until.js'
@@ -13,22 +15,24 @@ const key = 'k'.repeat(64)
 const base64 = (text: string): string => Buffer.from(text).toString('base64')
 const session = (text = `admin:5:${key}`): string => `Authorization: Session ${base64(text)}`
 
-interface Scene {
+interface Fixture {
   readonly trytond: FakeTrytond
   readonly server: TestServer
   readonly reports: readonly Report[]
+  /** A change of `authTimeout` applies to the next check. */
+  readonly limits: { authTimeout: number }
 }
 
-const scene = async (t: Test, options: Partial<Options & AuthLimits> = {}, version: 6 | 8 = 6): Promise<Scene> => {
+const start = async (t: Test, options: Partial<Options & AuthLimits> = {}, version: 6 | 8 = 6): Promise<Fixture> => {
   const trytond = await FakeTrytond.start(t, version)
   const reports: Report[] = []
   const all = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, ...options }
   const guard = createAuthenticator(all, { secrets: [], apiKeys: ['a-token'] }, (report) => reports.push(report))
-  const server = await TestServer.set(t, limitsFor(all).http, guard)
-  return { trytond, server, reports }
+  const server = await TestServer.set(t, limitsFor(all, withDefaults()).http, guard)
+  return { trytond, server, reports, limits: all }
 }
 
-/** The channels of each poll. The answer is always empty. */
+/** The channels of each poll. The response is always empty. */
 const channelsOf = async (server: TestServer, headers: readonly string[], asked = body): Promise<readonly string[]> => {
   const connection = await server.open()
   const count = server.bus.polls.length
@@ -44,7 +48,7 @@ const ask = (server: TestServer, headers: readonly string[]): Promise<Reply> =>
   server.post('/tryton/bus', body, headers)
 
 test('a session is accepted in both forms of the header', async (t) => {
-  const { server, trytond } = await scene(t)
+  const { server, trytond } = await start(t)
   trytond.sessions.add(`5:${key}`)
   const rows: readonly (readonly [name: string, header: string])[] = [
     ['desktop', session()],
@@ -66,7 +70,7 @@ test('a session is accepted in both forms of the header', async (t) => {
 })
 
 test('users read their own channels only', async (t) => {
-  const { server, trytond } = await scene(t)
+  const { server, trytond } = await start(t)
   trytond.sessions.add(`5:${key}`)
   const rows: readonly (readonly [asked: unknown, read: readonly string[]])[] = [
     [
@@ -84,8 +88,8 @@ test('users read their own channels only', async (t) => {
   t.strictSame(await channelsOf(server, [session()], '{}'), ['user:5'])
 })
 
-test('unknown users get the answer of trytond', async (t) => {
-  const { server, trytond } = await scene(t)
+test('a client without a valid session gets the same response as from trytond', async (t) => {
+  const { server, trytond } = await start(t)
   trytond.sessions.add(`5:${key}`)
   const rows: readonly (readonly [name: string, ...headers: string[]])[] = [
     ['nothing'],
@@ -97,7 +101,7 @@ test('unknown users get the answer of trytond', async (t) => {
     ['no base64', 'Authorization: Session admin:5'],
     ['base64 of another kind', `${session('a?>:5:k')}_-`],
     ['basic', `Authorization: Basic ${base64('admin:admin')}`],
-    ['a token that is none', 'Authorization: Bearer a token'],
+    ['an invalid token', 'Authorization: Bearer a token'],
     ['an empty cookie', 'Cookie: tryton_session='],
     ['too long', session(`${'a'.repeat(4000)}:5:${key}`)],
   ]
@@ -117,14 +121,14 @@ test('unknown users get the answer of trytond', async (t) => {
 })
 
 test('a path with a slash names no database', async (t) => {
-  const { server, trytond } = await scene(t)
+  const { server, trytond } = await start(t)
   trytond.sessions.add(`5:${key}`)
   t.equal((await server.post('/tryton%2Frpc/bus', body, [session()])).status, 401)
   t.equal(trytond.asked.length, 0)
 })
 
 test('a session reads and does not publish; a server with the token does both', async (t) => {
-  const { server, trytond } = await scene(t)
+  const { server, trytond } = await start(t)
   trytond.sessions.add(`5:${key}`)
   const message = '{"channel":"user:1","message":{"type":"notification"}}'
   t.equal(codeOf(await server.post('/tryton/bus/publish', message, [session()])), 'forbidden')
@@ -142,61 +146,65 @@ test('a session reads and does not publish; a server with the token does both', 
   t.strictSame(await channelsOf(second, permission, '{"channels":["user:1","user:2"]}'), ['user:1', 'user:2'])
 })
 
-const crowd = async (server: TestServer, size: number, header: string): Promise<readonly RawConnection[]> => {
-  const wires = await Promise.all(Array.from({ length: size }, () => server.open()))
-  for (const connection of wires) connection.send('POST', '/tryton/bus', body, [header])
-  return wires
+const sendPolls = async (server: TestServer, size: number, header: string): Promise<readonly RawConnection[]> => {
+  const connections = await Promise.all(Array.from({ length: size }, () => server.open()))
+  for (const connection of connections) connection.send('POST', '/tryton/bus', body, [header])
+  return connections
 }
 
-test('verdicts are cached, and simultaneous questions share one', async (t) => {
-  const { server, trytond } = await scene(t)
+test('results are cached, and concurrent requests share one check', async (t) => {
+  const { server, trytond } = await start(t)
   trytond.sessions.add(`5:${key}`)
-  await crowd(server, 50, session())
+  await sendPolls(server, 50, session())
   await until('all wait', () => server.bus.waiting.size === 50)
   t.equal(trytond.checks.length, 1)
-  const others = await crowd(server, 50, session(`admin:6:${key}`))
+  const others = await sendPolls(server, 50, session(`admin:6:${key}`))
   for (const connection of others) t.equal((await connection.reply()).status, 401)
-  t.equal(trytond.checks.length, 2, 'also of who has none')
+  t.equal(trytond.checks.length, 2, 'also for an invalid session')
   t.equal((await ask(server, [session(`admin:6:${key}`)])).status, 401)
   t.equal(trytond.checks.length, 2)
   t.equal(server.server.counters()['auth_checks'], 2)
 })
 
 test('the request of a client that left is cancelled', async (t) => {
-  const { server, trytond } = await scene(t, { authTimeout: 0.2 })
+  const { server, trytond } = await start(t)
   trytond.failure = 'hang'
-  const [gone] = await crowd(server, 1, session())
+  const [gone] = await sendPolls(server, 1, session())
   await until('it is asked', () => trytond.asked.length === 1)
   gone?.close()
-  const [left] = await crowd(server, 1, session())
-  t.equal((await left?.reply())?.status, 503)
+  const [remaining] = await sendPolls(server, 1, session())
+  await until('both have arrived', () => server.server.counters().http_requests === 2)
+  await trytond.stop()
+  t.equal((await remaining?.reply())?.status, 503)
   t.equal(server.bus.inputs.length, 0)
 })
 
-test('a session that has ended is found out at the next check', async (t) => {
-  const { server, trytond } = await scene(t, { authCacheTtl: 0 })
+test('a session that has ended is detected at the next check', async (t) => {
+  const { server, trytond } = await start(t, { authCacheTtl: 0 })
   trytond.sessions.add(`5:${key}`)
   const connection = await server.open()
   connection.send('POST', '/tryton/bus', body, [session()])
   await until('it waits', () => server.bus.waiting.size === 1)
   trytond.sessions.clear()
   server.bus.answer({ messages: [], cursor: 'c' })
-  t.equal((await connection.reply()).status, 200, 'who waited is answered')
+  t.equal((await connection.reply()).status, 200, 'a waiting poll still gets its response')
   t.equal((await connection.send('POST', '/tryton/bus', body, [session()]).reply()).status, 401)
 })
 
 test('without trytond all sessions are refused, and the log says so once', async (t) => {
-  const { server, trytond, reports } = await scene(t, { authCacheTtl: 0, authTimeout: 0.2 })
+  const { server, trytond, reports, limits } = await start(t, { authCacheTtl: 0 })
   trytond.sessions.add(`5:${key}`)
   await channelsOf(server, [session()])
   for (const failure of [500, 502, 503, 302, 'cut', 'hang'] as const) {
     trytond.failure = failure
+    limits.authTimeout = failure === 'hang' ? 0.2 : authDefaults.authTimeout
     const reply = await ask(server, [session()])
     t.equal(reply.status, 503, String(failure))
     t.equal(codeOf(reply), 'auth_unavailable')
     t.ok(reply.headers.get('retry-after'))
   }
   trytond.failure = undefined
+  limits.authTimeout = authDefaults.authTimeout
   t.strictSame(await channelsOf(server, [session()]), ['client:abc', 'user:5'])
   await trytond.stop()
   t.equal((await ask(server, [session()])).status, 503)
@@ -207,7 +215,7 @@ test('without trytond all sessions are refused, and the log says so once', async
 })
 
 test('a server that refuses every session alike is not trusted', async (t) => {
-  const { server, trytond, reports } = await scene(t)
+  const { server, trytond, reports } = await start(t)
   trytond.failure = 403
   t.equal((await ask(server, [session()])).status, 503)
   t.match(reports[0]?.detail?.['reason'], /accepts any session/)
@@ -217,8 +225,8 @@ test('a server that refuses every session alike is not trusted', async (t) => {
   t.strictSame(trytond.log, [], 'the made-up session leaves no trace in its log')
 })
 
-test('the path of version 8 is found and kept', async (t) => {
-  const { server, trytond } = await scene(t, { authCacheTtl: 0 }, 8)
+test('the path of version 8 is detected and remembered', async (t) => {
+  const { server, trytond } = await start(t, { authCacheTtl: 0 }, 8)
   trytond.sessions.add(`5:${key}`)
   for (let i = 0; i < 3; i++) await channelsOf(server, [`Cookie: tryton_session=admin:5:${key}`])
   t.equal(trytond.checks.length, 3)
@@ -237,7 +245,7 @@ test('trytond gets the client’s address in enough entries of X-Forwarded-For',
     [{}, ['X-Forwarded-For: unknown', session()], ''],
   ]
   for (const [options, headers, address] of rows) {
-    const { server, trytond } = await scene(t, options)
+    const { server, trytond } = await start(t, options)
     trytond.sessions.add(`5:${key}`)
     await channelsOf(server, headers)
     const told = trytond.checks[0]?.headers['x-forwarded-for']
@@ -245,8 +253,8 @@ test('trytond gets the client’s address in enough entries of X-Forwarded-For',
   }
 })
 
-test('a session that is good at one address is asked about again at another', async (t) => {
-  const { server, trytond } = await scene(t)
+test('a session that is valid at one address is checked again at another', async (t) => {
+  const { server, trytond } = await start(t)
   trytond.sessions.add(`5:${key}`)
   for (const address of ['10.0.0.1', '10.0.0.2', '10.0.0.1']) {
     await channelsOf(server, [session(), `X-Forwarded-For: ${address}`])
@@ -256,7 +264,7 @@ test('a session that is good at one address is asked about again at another', as
 
 test('the log names a proxy that is not trusted, once, where trytond refuses a session', async (t) => {
   for (const [trustProxy, count] of [[['10.9.9.9'], 1] as const, [['127.0.0.1'], 0] as const]) {
-    const { server, reports } = await scene(t, { trustProxy })
+    const { server, reports } = await start(t, { trustProxy })
     for (const client of ['192.0.2.1', '192.0.2.2', '127.0.0.1']) {
       t.equal((await ask(server, [session(), `X-Forwarded-For: ${client}`])).status, 401)
     }

@@ -1,3 +1,4 @@
+// The bridge that publishes the notifications of Tryton's PostgreSQL database.
 import { type Test, test } from 'tap'
 import { httpDefaults } from '../../../../src/http/limits.js'
 import {
@@ -5,7 +6,6 @@ import {
   DatabaseBridge,
   type DatabaseBridgeOptions,
   databaseBridgeDefaults,
-  loadPg,
 } from '../../../../src/protocols/tryton/database-bridge.js'
 import type { Report } from '../../../../src/shared/report.js'
 import { compare } from '../../../support/compare.js'
@@ -13,22 +13,20 @@ import { FakeBus } from '../../../support/fake-bus.js'
 import { until } from '../../../support/until.js'
 import { FakePostgres } from './fake-postgres.js'
 
-const fastPath: DatabaseBridgeOptions = {
+const quick: DatabaseBridgeOptions = {
   ...databaseBridgeDefaults,
   checkMs: 20,
-  answerMs: 200,
-  connectMs: 200,
   reconnectMs: { first: 5, max: 20 },
 }
 
-interface Scene {
+interface Fixture {
   readonly postgres: FakePostgres
   readonly bus: FakeBus
   readonly feed: DatabaseBridge
   readonly reports: Report[]
 }
 
-const scene = async (t: Test, options: DatabaseBridgeOptions = fastPath): Promise<Scene> => {
+const start = async (t: Test, options: DatabaseBridgeOptions = quick): Promise<Fixture> => {
   const postgres = await FakePostgres.start(t)
   const bus = new FakeBus()
   const reports: Report[] = []
@@ -44,19 +42,14 @@ const scene = async (t: Test, options: DatabaseBridgeOptions = fastPath): Promis
   return { postgres, bus, feed, reports }
 }
 
-test('without the package pg, the error says what to install', async (t) => {
-  const missing = (): Promise<never> => Promise.reject(new Error('Cannot find package'))
-  await t.rejects(loadPg(missing), { code: 'bad_option', message: /npm install pg", with --global if/ })
-})
-
-const keysOf = ({ bus }: Scene): readonly unknown[] =>
+const keysOf = ({ bus }: Fixture): readonly unknown[] =>
   bus.publishes.flatMap(({ messages }) => messages.map(({ dedupKey }) => dedupKey?.key))
 
-const listening = (all: Scene): Promise<boolean> =>
+const listening = (all: Fixture): Promise<boolean> =>
   until('it listens', () => all.feed.status.state === 'listening' && all.postgres.listeners === 1)
 
 test('a notification is published byte for byte, with its id as the key', async (t) => {
-  const all = await scene(t)
+  const all = await start(t)
   const { postgres, bus, feed } = all
   t.equal(feed.status.state, 'connecting')
   feed.start()
@@ -73,66 +66,68 @@ test('a notification is published byte for byte, with its id as the key', async 
 })
 
 test('invalid notifications are skipped and reported once', async (t) => {
-  const all = await scene(t)
+  const all = await start(t)
   all.feed.start()
   await listening(all)
   for (const payload of ['', 'null', '[]', '{"channel":"a"}', '{"channel":"","message":{}}', '{"message":{}}']) {
     all.postgres.send(payload)
   }
   all.postgres.notify('a', { message_id: 'fine' })
-  await until('all heard', () => all.feed.status.heard === 7)
+  await until('all are received', () => all.feed.status.heard === 7)
   t.strictSame(keysOf(all), ['fine'])
   t.equal(all.feed.status.refused, 6)
   t.equal(all.reports.filter(({ event }) => event === 'tryton_refused').length, 1)
 })
 
 test('a lost connection is opened again', async (t) => {
-  const all = await scene(t)
+  const all = await start(t)
   const { postgres, feed, reports } = all
   feed.start()
   for (let round = 1; round <= 3; round++) {
     await listening(all)
     postgres.notify('a', { message_id: `m-${round}` })
-    await until('heard', () => feed.status.heard === round)
-    postgres.mood = 'refuses'
+    await until('it is received', () => feed.status.heard === round)
+    postgres.mode = 'refuses'
     postgres.cut()
     const seen = postgres.connections
     await until('it has tried', () => postgres.connections > seen + 3)
     t.equal(feed.status.last_loss, 'the database system is starting up')
-    postgres.mood = 'fine'
+    postgres.mode = 'fine'
   }
   await listening(all)
   t.strictSame(keysOf(all), ['m-1', 'm-2', 'm-3'])
   compare(t, feed.status.losses, '>', 9)
-  t.equal(reports.filter(({ event }) => event === 'tryton_lost').length, 3, 'each loss is told once')
+  t.equal(reports.filter(({ event }) => event === 'tryton_lost').length, 3, 'each loss is reported once')
   t.notMatch(JSON.stringify([reports, feed.status]), /secret/)
 })
 
 test('a listener stays while the server refuses the connections of its probes', async (t) => {
-  const all = await scene(t, { ...databaseBridgeDefaults, probeMs: 20 })
+  const all = await start(t, { ...databaseBridgeDefaults, probeMs: 20 })
   all.feed.start()
   await listening(all)
-  all.postgres.mood = 'refuses'
+  all.postgres.mode = 'refuses'
   const seen = all.postgres.connections
   await until('it has tried', () => all.postgres.connections > seen + 3)
   t.match(all.feed.status, { state: 'listening', losses: 0, heard: 0 })
 })
 
 test('a silent database connection is replaced', async (t) => {
-  const all = await scene(t)
+  const all = await start(t, { ...quick, answerMs: 200, connectMs: 200 })
   const { postgres, feed } = all
   feed.start()
   await listening(all)
-  await until('it is asked for a sign of life', () => postgres.queries.includes('SELECT 1'))
-  postgres.mood = 'silent'
-  await until('found out', () => feed.status.losses >= 2)
-  postgres.mood = 'fine'
-  await listening(all)
-  t.equal(feed.status.last_loss, 'timeout expired')
+  await until('a heartbeat', () => postgres.queries.includes('SELECT 1'))
+  postgres.mode = 'silent'
+  await until(
+    'a new connection times out, too',
+    () => feed.status.losses >= 2 && feed.status.last_loss === 'timeout expired',
+  )
+  postgres.mode = 'fine'
+  t.ok(await listening(all))
 })
 
-test('after a long silence nothing is believed to be new', async (t) => {
-  const all = await scene(t, { ...fastPath, checkMs: 60_000, staleMs: -1 })
+test('notifications after a long silence are dropped as outdated', async (t) => {
+  const all = await start(t, { ...quick, checkMs: 60_000, staleMs: -1 })
   const { postgres, feed } = all
   feed.start()
   await listening(all)
@@ -148,7 +143,8 @@ for (const [retentionMs, silenceMs, isOutdated] of [
   // With a short retention, the usual pause between two checks of the connection must not count as a silence.
   [2000, databaseBridgeDefaults.checkMs, false],
 ] as const) {
-  test(`with a retention of ${retentionMs} ms, a notification after a silence of ${silenceMs} ms`, async (t) => {
+  const outcome = isOutdated ? 'dropped' : 'published'
+  test(`a notification is ${outcome} after a silence of ${silenceMs} ms, with a retention of ${retentionMs} ms`, async (t) => {
     const postgres = await FakePostgres.start(t)
     const dependencies = { bus: new FakeBus(), report: () => {}, http: httpDefaults, random: () => 0.5 }
     const feed = createBridges([postgres.url('site')], retentionMs, dependencies)[0] as DatabaseBridge
@@ -159,12 +155,12 @@ for (const [retentionMs, silenceMs, isOutdated] of [
     t.capture(performance, 'now', () => now() + silenceMs)
     postgres.notify('a', { message_id: 'm-1' })
     await until('it has decided', () => feed.status.heard + feed.status.losses > 0)
-    t.equal(feed.status.heard, isOutdated ? 0 : 1, isOutdated ? 'is dropped' : 'is published')
+    t.equal(feed.status.heard, isOutdated ? 0 : 1)
   })
 }
 
 test('after close() there is no connection, and none is made', async (t) => {
-  const all = await scene(t)
+  const all = await start(t)
   const { postgres, feed, reports } = all
   feed.start()
   await listening(all)

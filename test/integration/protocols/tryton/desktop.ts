@@ -1,3 +1,4 @@
+// A fake desktop client of Tryton.
 import { request } from 'node:http'
 import type { Version } from './fake-trytond.js'
 

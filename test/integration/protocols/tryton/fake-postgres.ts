@@ -1,3 +1,4 @@
+// A fake PostgreSQL server.
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
 
 interface Teardown {
@@ -24,8 +25,8 @@ const welcome = Buffer.concat([frame('R', word(0)), ready])
 export class FakePostgres {
   readonly queries: string[] = []
   connections = 0
-  /** How each connection is answered. */
-  mood: 'fine' | 'refuses' | 'silent' = 'fine'
+  /** How the server treats each connection. */
+  mode: 'fine' | 'refuses' | 'silent' = 'fine'
   readonly #server: Server
   readonly #listening = new Set<Socket>()
   readonly #probed = new Set<Socket>()
@@ -74,7 +75,7 @@ export class FakePostgres {
       this.#listening.delete(socket)
       this.#probed.delete(socket)
     })
-    if (this.mood === 'refuses') {
+    if (this.mode === 'refuses') {
       socket.end(
         frame('E', text('SFATAL'), text('C57P03'), text('Mthe database system is starting up'), Buffer.alloc(1)),
       )
@@ -90,7 +91,7 @@ export class FakePostgres {
         const end = head + bytes.readInt32BE(head)
         const [type, body] = [started ? String.fromCharCode(bytes[0] ?? 0) : '', bytes.subarray(head + 4, end)]
         bytes = bytes.subarray(end)
-        if (this.mood === 'silent') continue
+        if (this.mode === 'silent') continue
         if (!started) socket.write(welcome)
         else if (type === 'Q') this.#query(socket, body.toString('utf8', 0, body.length - 1))
         started = true

@@ -1,3 +1,4 @@
+// A reverse proxy before trytond and a node.
 import { createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 

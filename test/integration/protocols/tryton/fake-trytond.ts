@@ -1,3 +1,4 @@
+// A fake Tryton server (trytond) in each supported version.
 import { randomBytes } from 'node:crypto'
 import { type Answered, type Asked, FakeServer } from '../../../support/fake-server.js'
 
@@ -11,7 +12,7 @@ const page = (status: number, title: string, words: string): Answered => ({
   body: `<!doctype html>\n<html lang=en>\n<title>${status} ${title}</title>\n<h1>${title}</h1>\n<p>${words}</p>\n`,
 })
 
-/** Until 7.4 a database error is a normal answer. */
+/** Until 7.4 a database error is a normal response. */
 const inJson = (error: string): Answered => ({ body: JSON.stringify({ id: 1, error: [error, ''] }) })
 
 const inPage = (error: string): Answered =>
@@ -23,7 +24,7 @@ const notFound = page(404, 'Not Found', 'The requested URL was not found on the 
 const notAllowed = page(405, 'Method Not Allowed', 'The method is not allowed for the requested URL.')
 
 /**
- * Differences between versions: the URL of calls, the answers for good sessions and database errors, whether sessions
+ * Differences between versions: the URL of calls, the responses for valid sessions and database errors, whether sessions
  * are bound to an address, and whether the login names the bus.
  */
 const versions = {
@@ -49,7 +50,7 @@ export const keyIn = (asked: Asked): string => tokenIn(asked).split(':').slice(-
 
 type More = (asked: Asked, sessions: Set<string>) => Answered | undefined
 
-/** Answers like one version of trytond. It can also fail like trytond, or like a proxy before it. */
+/** Responds like one version of trytond. It can also fail like trytond, or like a proxy before it. */
 export class FakeTrytond {
   /** Sessions (`user id:key`) that are valid from any address. */
   readonly sessions = new Set<string>()
@@ -57,19 +58,19 @@ export class FakeTrytond {
   readonly #addresses = new Map<string, string>()
   /** Its log lines for failed sessions. Programs that ban addresses read them. */
   readonly log: string[] = []
-  /** Sends this answer, or none, to every request. */
+  /** Sends this response, or none, to every request. */
   failure: 'hang' | 'cut' | number | Answered | undefined
-  /** These requests get no answer. */
+  /** These requests get no response. */
   isSlow: (asked: Asked) => boolean = () => false
-  /** Answers of a proxy to some of the requests. */
+  /** Responses of a proxy to some of the requests. */
   refuses: (asked: Asked) => Answered | undefined = () => undefined
   /** True while PostgreSQL is stopped. */
-  isAway = false
+  isDatabaseDown = false
   /** The existing databases; undefined for any name. */
   databases: ReadonlySet<string> | undefined
   /** Its option `[database] list`. */
   listsDatabases = true
-  /** The answer for an unknown database, if not the usual one. */
+  /** The response for an unknown database, if not the usual one. */
   unknown: Answered | undefined
   /** Its option `[web] num_proxies`. */
   numProxies = 1
@@ -84,7 +85,7 @@ export class FakeTrytond {
     this.#more = more
   }
 
-  /** `more` holds answers to other calls. */
+  /** `more` holds responses to other calls. */
   static async start(t: Teardown, version: Version = 6, more: More = () => undefined): Promise<FakeTrytond> {
     const fake = new FakeTrytond(version, more)
     fake.#server = await FakeServer.listen((asked) => fake.#answer(asked))
@@ -142,10 +143,12 @@ export class FakeTrytond {
 
   #list(): Answered {
     if (!this.listsDatabases || this.databases === undefined) return forbidden
-    return this.isAway ? inPage('connection failed') : { body: JSON.stringify({ id: 1, result: [...this.databases] }) }
+    return this.isDatabaseDown
+      ? inPage('connection failed')
+      : { body: JSON.stringify({ id: 1, result: [...this.databases] }) }
   }
 
-  /** New versions give the same answer for a database that they don't list. */
+  /** New versions give the same response for a database that they don't list. */
   #findPicture(database: string): Answered {
     const isListed = this.databases?.has(database) ?? true
     return !isListed && versions[this.#version].bound ? notFound : (this.#troubleWith(database) ?? notFound)
@@ -155,7 +158,7 @@ export class FakeTrytond {
   #troubleWith(database: string): Answered | undefined {
     const { failed } = versions[this.#version]
     const server = 'connection to server at "127.0.0.1", port 5432 failed:'
-    if (this.isAway) return failed(`${server} Connection refused\n\tIs the server running on that host?\n`)
+    if (this.isDatabaseDown) return failed(`${server} Connection refused\n\tIs the server running on that host?\n`)
     if (this.databases?.has(database) ?? true) return undefined
     return this.unknown ?? failed(`${server} FATAL:  database "${database.slice(0, 63)}" does not exist\n`)
   }
@@ -192,7 +195,7 @@ export class FakeTrytond {
     return `${forwarded('x-forwarded-proto') ?? 'http'}://${forwarded('x-forwarded-host') ?? headers.host}`
   }
 
-  /** Since 7.8 the answer contains the URL of the bus, made from the proxy's headers. */
+  /** Since 7.8 the response contains the URL of the bus, made from the proxy's headers. */
   #login(asked: Asked): Answered {
     const key = randomBytes(32).toString('hex')
     this.sessions.add(`5:${key}`)

@@ -1,7 +1,9 @@
+// Desktop clients of each Tryton version, behind different numbers of proxies.
 import { type Test, test } from 'tap'
 import { authDefaults, limitsFor } from '../../../../src/config/limits.js'
 import { defaults, type Options } from '../../../../src/config/options.js'
 import { createAuthenticator } from '../../../../src/node/node.js'
+import { withDefaults } from '../../../support/limits.js'
 import { TestServer } from '../../../support/test-server.js'
 import { until } from '../../../support/until.js'
 import { Desktop } from './desktop.js'
@@ -23,7 +25,7 @@ const siteOf = async (t: Test, version: Version, proxies: number, options: Parti
   trytond.numProxies = proxies
   const all = { ...defaults, ...authDefaults, auth: `trytond=${trytond.url}`, ...options }
   const guard = createAuthenticator(all, { secrets: [], apiKeys: [] }, () => {})
-  const server = await TestServer.set(t, limitsFor(all).http, guard)
+  const server = await TestServer.set(t, limitsFor(all, withDefaults()).http, guard)
   let behind = { trytond: trytond.url, node: `http://127.0.0.1:${server.port}` }
   let url = behind.trytond
   for (let n = 0; n < proxies; n++) {

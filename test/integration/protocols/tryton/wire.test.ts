@@ -1,8 +1,9 @@
+// The bus protocol of Tryton, as its desktop and web clients use it.
 import { type Test, test } from 'tap'
 import type { NodeRuntime } from '../../../../src/node/node.js'
 import { RawConnection, type Reply } from '../../../support/raw-connection.js'
 import type { TestOptions } from '../../../support/test-nodes.js'
-import { startNode } from '../../../support/test-nodes.js'
+import { graceful, startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 import { FakeTrytond } from './fake-trytond.js'
 
@@ -34,29 +35,31 @@ interface Got {
 }
 
 /** A node with trytond as its authenticator. */
-class Meeting {
+class TrytonNode {
   readonly node: NodeRuntime
-  readonly #wires: RawConnection[] = []
+  readonly #connections: RawConnection[] = []
 
   private constructor(node: NodeRuntime) {
     this.node = node
   }
 
-  static async at(t: Test, options: TestOptions = {}): Promise<Meeting> {
+  static async start(t: Test, options: TestOptions = {}): Promise<TrytonNode> {
     const trytond = await FakeTrytond.start(t)
     trytond.sessions.add(`5:${key}`).add(`6:${key}`)
-    const node = await startNode(t, { auth: `trytond=${trytond.url}`, apiKey: token, longPollTimeout: 10, ...options })
+    // A poll without an id gets all messages of the test, however long the test takes.
+    const limits = { http: { firstPollWindowMs: 300_000 } }
+    const node = await startNode(t, { auth: `trytond=${trytond.url}`, apiKey: token, limits, ...options })
     await until('it is ready', () => node.ready)
-    const meeting = new Meeting(node)
+    const tryton = new TrytonNode(node)
     t.teardown(() => {
-      for (const connection of meeting.#wires) connection.close()
+      for (const connection of tryton.#connections) connection.close()
     })
-    return meeting
+    return tryton
   }
 
   async open(): Promise<RawConnection> {
     const connection = await RawConnection.open(Number(new URL(this.node.url).port))
-    this.#wires.push(connection)
+    this.#connections.push(connection)
     return connection
   }
 
@@ -93,15 +96,15 @@ class Meeting {
   }
 }
 
-test('both clients get a complete answer or none', async (t) => {
-  const meeting = await Meeting.at(t)
+test('both clients get a complete response or none', async (t) => {
+  const tryton = await TrytonNode.start(t)
   for (const [i, headers] of [desktop, browser].entries()) {
-    const connection = await meeting.open()
+    const connection = await tryton.open()
     const body = `{"last_message":null,"channels":["client:${i}"]}`
     connection.send('POST', '/tryton/bus', body, headers)
-    await meeting.waiting(1)
+    await tryton.waiting(1)
     t.equal(connection.rest, '', 'not even a status line while it waits')
-    await meeting.notify({ title: 'é', client: i })
+    await tryton.notify({ title: 'é', client: i })
     const reply = await connection.reply()
     t.equal(reply.status, 200)
     t.equal(reply.headers.get('content-type'), 'application/json')
@@ -118,75 +121,75 @@ test('both clients get a complete answer or none', async (t) => {
   }
 })
 
-test('an expired poll returns a complete empty answer', async (t) => {
-  const meeting = await Meeting.at(t, { longPollTimeout: 0.1 })
-  const reply = await meeting.ask({ channels: [], last_message: null }, desktop)
+test('an expired poll returns a complete empty response', async (t) => {
+  const tryton = await TrytonNode.start(t, { longPollTimeout: 0.1 })
+  const reply = await tryton.ask({ channels: [], last_message: null }, desktop)
   t.equal(reply.status, 200)
   t.strictSame(JSON.parse(reply.body), { message: null, channel: null })
 })
 
-test('one message a poll: the oldest after the last one, over all channels that are asked for', async (t) => {
-  const meeting = await Meeting.at(t)
+test('a poll returns one message: the oldest after its last one, across all its channels', async (t) => {
+  const tryton = await TrytonNode.start(t)
   const ids: string[] = []
-  for (let n = 0; n < 6; n++) ids.push(await meeting.publish(n % 2 ? 'chat:res.user,1' : 'client:a', { n }))
+  for (let n = 0; n < 6; n++) ids.push(await tryton.publish(n % 2 ? 'chat:res.user,1' : 'client:a', { n }))
   const both = ['client:a', 'chat:res.user,1']
   const next = async (channels: readonly string[], last?: unknown): Promise<unknown> =>
-    (await meeting.poll(channels, last)).message?.['n']
+    (await tryton.poll(channels, last)).message?.['n']
   t.equal(await next(both, ids[1]), 2)
-  t.equal(await next(both, ids[1]), 2, 'a poll that is repeated is answered the same')
+  t.equal(await next(both, ids[1]), 2, 'a repeated poll gets the same message')
   t.equal(await next(['chat:res.user,1'], ids[1]), 3)
-  t.equal((await meeting.poll(['chat:res.user,1'], ids[1])).channel, 'chat:res.user,1')
-  t.equal(await next(['client:a'], ids[1]), 2, 'an id of a channel that is not asked for any more is a place, too')
+  t.equal((await tryton.poll(['chat:res.user,1'], ids[1])).channel, 'chat:res.user,1')
+  t.equal(await next(['client:a'], ids[1]), 2, 'an id from a channel that is no longer requested is a valid position')
   for (const last of [undefined, null, 'nobody gave this', '', 7, ['x'], { a: 1 }]) {
-    t.equal(await next(both, last), 0, `${JSON.stringify(last)} is none: from the oldest of the last seconds`)
+    t.equal(await next(both, last), 0, `${JSON.stringify(last)} is not an id, so the oldest recent message is returned`)
   }
 })
 
 test('clients at the end wait, and each of them gets each message', async (t) => {
-  const meeting = await Meeting.at(t)
-  const last = await meeting.publish('client:a', { n: 0 })
-  const polls = Array.from({ length: 10 }, () => meeting.poll(['client:a'], last))
-  await meeting.waiting(10)
-  await meeting.publish('client:b', { n: 'for others' })
-  await meeting.publish('client:a', { n: 1 })
+  const tryton = await TrytonNode.start(t)
+  const last = await tryton.publish('client:a', { n: 0 })
+  const polls = Array.from({ length: 10 }, () => tryton.poll(['client:a'], last))
+  await tryton.waiting(10)
+  await tryton.publish('client:b', { n: 'for others' })
+  await tryton.publish('client:a', { n: 1 })
   for (const got of await Promise.all(polls)) t.match(got, { channel: 'client:a', message: { n: 1 } })
 })
 
-test('an evicted id returns the oldest kept message and a gap', async (t) => {
-  const meeting = await Meeting.at(t, { retentionCount: 3 })
+test('an evicted id returns the oldest retained message and a gap', async (t) => {
+  const tryton = await TrytonNode.start(t, { retentionCount: 3 })
   const ids: string[] = []
-  for (let n = 0; n < 10; n++) ids.push(await meeting.publish('client:a', { n }))
-  t.match(await meeting.poll(['client:a'], ids[1]), { message: { n: 7 }, gap: true })
-  t.equal((await meeting.poll(['client:a'], ids[7])).gap, undefined)
+  for (let n = 0; n < 10; n++) ids.push(await tryton.publish('client:a', { n }))
+  t.match(await tryton.poll(['client:a'], ids[1]), { message: { n: 7 }, gap: true })
+  t.equal((await tryton.poll(['client:a'], ids[7])).gap, undefined)
 })
 
 test('without an id, only recent messages are shown', async (t) => {
-  const meeting = await Meeting.at(t, { limits: { http: { firstPollWindowMs: 0 } }, longPollTimeout: 0.1 })
-  const id = await meeting.publish('client:a', { n: 0 })
-  const next = await meeting.publish('client:a', { n: 1 })
-  t.strictSame(await meeting.poll(['client:a']), { channel: null, message: null })
-  t.match(await meeting.poll(['client:a'], id), { message: { n: 1, message_id: next } }, 'with one it is')
+  const tryton = await TrytonNode.start(t, { limits: { http: { firstPollWindowMs: 0 } }, longPollTimeout: 0.1 })
+  const id = await tryton.publish('client:a', { n: 0 })
+  const next = await tryton.publish('client:a', { n: 1 })
+  t.strictSame(await tryton.poll(['client:a']), { channel: null, message: null })
+  t.match(await tryton.poll(['client:a'], id), { message: { n: 1, message_id: next } }, 'with one it is')
 })
 
 test('values of trytond are passed on as they are', async (t) => {
-  const meeting = await Meeting.at(t)
+  const tryton = await TrytonNode.start(t)
   const message =
     '{"type":"message","message_id":"0d2f","at":{"__class__":"datetime","year":2026},"n":1.10,"s":"\\u00e9"}'
-  const connection = await meeting.open()
+  const connection = await tryton.open()
   const headers = [`Authorization: Bearer ${token}`]
   const publish = `{"channel":"chat:res.user,1","message":${message}}`
   const { message_id: id } = JSON.parse(
     (await connection.send('POST', '/tryton/bus/publish', publish, headers).reply()).body,
   )
-  const reply = await meeting.ask({ channels: ['chat:res.user,1'] })
+  const reply = await tryton.ask({ channels: ['chat:res.user,1'] })
   t.equal(reply.body, `{"channel":"chat:res.user,1","message":${message.replace('"0d2f"', JSON.stringify(id))}}`)
 })
 
 test('a notification goes to one client or to all of a user', async (t) => {
-  const meeting = await Meeting.at(t, { longPollTimeout: 0.2 })
-  await meeting.notify({ title: 'for a client', user: 6, client: 'abc' })
-  await meeting.notify({ title: 'for a user', body: 'text', priority: 3, user: 6 })
-  const connection = await meeting.open()
+  const tryton = await TrytonNode.start(t, { longPollTimeout: 0.2 })
+  await tryton.notify({ title: 'for a client', user: 6, client: 'abc' })
+  await tryton.notify({ title: 'for a user', body: 'text', priority: 3, user: 6 })
+  const connection = await tryton.open()
   const ask = async (headers: readonly string[], channels: readonly string[]): Promise<Got> =>
     JSON.parse((await connection.send('POST', '/tryton/bus', JSON.stringify({ channels }), headers).reply()).body)
   t.match(await ask([session(5)], ['user:6']), { channel: null, message: null })
@@ -197,9 +200,9 @@ test('a notification goes to one client or to all of a user', async (t) => {
   t.match(await ask([session(5)], ['client:abc']), { channel: 'client:abc', message: { title: 'for a client' } })
 })
 
-test('methods, and bodies that are none', async (t) => {
-  const meeting = await Meeting.at(t)
-  const connection = await meeting.open()
+test('a wrong method or an invalid body is refused', async (t) => {
+  const tryton = await TrytonNode.start(t)
+  const connection = await tryton.open()
   const get = await connection.send('GET', '/tryton/bus', undefined, browser).reply()
   t.match({ status: get.status, allow: get.headers.get('allow') }, { status: 405, allow: 'POST, OPTIONS' })
   t.equal((await connection.send('OPTIONS', '/tryton/bus').reply()).status, 204)
@@ -212,19 +215,19 @@ test('methods, and bodies that are none', async (t) => {
     [`{"channels":${JSON.stringify(Array.from({ length: 1001 }, (_, i) => `client:${i}`))}}`, 400],
   ]
   for (const [body, status] of bodies) {
-    const reply = await (await meeting.open()).send('POST', '/tryton/bus', body, browser).reply()
+    const reply = await (await tryton.open()).send('POST', '/tryton/bus', body, browser).reply()
     t.equal(reply.status, status, body.slice(0, 30))
   }
 })
 
 test('a stopping node ends polls so that clients continue elsewhere, and never sends 501', async (t) => {
-  const meeting = await Meeting.at(t)
-  const wires = await Promise.all(Array.from({ length: 5 }, () => meeting.open()))
-  for (const connection of wires) connection.send('POST', '/tryton/bus', '{"channels":[]}', browser)
-  const late = await meeting.open()
-  await meeting.waiting(5)
-  const closed = meeting.node.close()
-  for (const connection of wires) {
+  const tryton = await TrytonNode.start(t, graceful)
+  const connections = await Promise.all(Array.from({ length: 5 }, () => tryton.open()))
+  for (const connection of connections) connection.send('POST', '/tryton/bus', '{"channels":[]}', browser)
+  const late = await tryton.open()
+  await tryton.waiting(5)
+  const closed = tryton.node.close()
+  for (const connection of connections) {
     const reply = await connection.reply()
     t.equal(reply.status, 200)
     t.strictSame(JSON.parse(reply.body), { channel: null, message: null })
@@ -233,6 +236,6 @@ test('a stopping node ends polls so that clients continue elsewhere, and never s
     .send('POST', '/tryton/bus', '{"channels":[]}', browser)
     .reply()
     .catch(() => undefined)
-  t.ok(reply === undefined || reply.status === 503, 'refused, or closed without an answer')
+  t.ok(reply === undefined || reply.status === 503, 'refused, or closed without a response')
   await closed
 })
