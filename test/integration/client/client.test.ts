@@ -1,3 +1,4 @@
+// The client library against a real node. test/unit/client/world.ts simulates the faults of nodes and proxies.
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import {
@@ -16,8 +17,6 @@ import { Inbox } from '../../support/stream-clients.js'
 import { embed, startNode } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
-
-// The library against a real node. `world.ts` has the faults of nodes and proxies.
 
 const jwtSecret = 'k'.repeat(32)
 const numbers = (count: number, first = 0): number[] => Array.from({ length: count }, (_, n) => first + n)
@@ -84,7 +83,7 @@ for (const way of ways) {
     for (const got of all) t.strictSame(got.items, numbers(all.length))
   })
 
-  test(`${way}: history, patterns, several channels and presence`, async (t) => {
+  test(`${way}: history finds messages by pattern, and presence lists a member`, async (t) => {
     const bus = await busOn(t, way)
     await publishAll(bus, 'a:1', numbers(3))
     await bus.publish(['a:2', 'b'], { n: 3 })
@@ -100,7 +99,7 @@ for (const way of ways) {
     t.strictSame(room.members, [{ id: 'ann', info: { name: 'Ann' } }])
   })
 
-  test(`${way}: keys, refusals and large messages`, async (t) => {
+  test(`${way}: a key deduplicates a large message, and refusals are errors`, async (t) => {
     const bus = await busOn(t, way, { onError: () => {} })
     const text = 'é'.repeat(400_000)
     const { id } = await bus.publish('a', { text }, { key: 'k' })
@@ -113,7 +112,7 @@ for (const way of ways) {
     t.equal(first.value?.message?.['text'], text)
   })
 
-  test(`${way}: gaps, exact text, and a backlog that is smaller than the history`, async (t) => {
+  test(`${way}: a gap and the exact text arrive through a backlog that is smaller than the history`, async (t) => {
     const bus = await busOn(t, way, { retentionCount: 600 })
     const first = await bus.publish('a', { n: -1 })
     await publishAll(bus, 'a', numbers(700))
@@ -160,22 +159,22 @@ for (const way of ['ws', 'embedded'] as const) {
   })
 }
 
-test('the end of a subscription is told to onStatus, onError, its loop, or else the console', async (t) => {
+test('the end of a subscription is reported to onStatus, onError, its loop, or else the console', async (t) => {
   const node = await startNode(t, { auth: 'jwt', jwtSecret })
   const bus = open(t, { servers: [node.url], token: await signToken({ subscribe: 'a' }, jwtSecret) })
   const logged = t.capture(console, 'error')
-  const told: unknown[] = []
+  const reported: unknown[] = []
   const error = { name: 'RefusedError', code: 'forbidden' }
-  const hear = (what: unknown) => told.push(what)
-  await t.rejects(bus.subscribe('b', () => {}, { onStatus: hear, onError: hear }).done, error)
-  t.match(told, [{ type: 'ended', error }, error])
+  const record = (what: unknown) => reported.push(what)
+  await t.rejects(bus.subscribe('b', () => {}, { onStatus: record, onError: record }).done, error)
+  t.match(reported, [{ type: 'ended', error }, error])
   await t.rejects(bus.subscribe('b')[Symbol.asyncIterator]().next(), error)
   t.strictSame(logged(), [])
   bus.subscribe('b', () => {}, { onStatus: () => {} })
   t.match(await until('a line in the console', () => logged()[0]), { args: ['carillon:', error] })
 })
 
-test('wherever close comes, the saved cursor is where the work ended', async (t) => {
+test('whenever a client is closed, the saved cursor is that of the last handled event', async (t) => {
   const node = await startNode(t)
   await publishAll(open(t, { servers: [node.url] }), 'a', numbers(100))
   let saved: string | undefined
@@ -233,7 +232,7 @@ test('signals and `await using` close what they belong to', async (t) => {
   t.throws(() => bus.subscribe('a'), { name: 'ClosedError' })
 })
 
-test('invalid options are explained at once', async (t) => {
+test('invalid options are explained immediately', async (t) => {
   const servers = ['http://127.0.0.1:1']
   const wrong: readonly (readonly [unknown, RegExp])[] = [
     [undefined, /servers must be a list/],

@@ -5,9 +5,10 @@ import { Directory, DirectoryWatch, earlyListsMax } from '../../../src/http/dire
 import { httpDefaults } from '../../../src/http/limits.js'
 import { signToken } from '../../../src/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
-import { ask } from '../../support/request.js'
+import { ask, expectStatus } from '../../support/request.js'
 import { Inbox } from '../../support/stream-clients.js'
 import { agreed, poll, reload, secret, startNode, type TestOptions } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 const jwtSecret = 'k'.repeat(32)
@@ -16,7 +17,7 @@ const quick = { secret, balance: 'off', limits: { http: { streamCheckMs: 20 } } 
 const mint = () => signToken({ sub: 'ann', subscribe: '*', publish: '*' }, jwtSecret)
 
 const open = (t: Test, { url }: NodeRuntime, options: Partial<ConnectOptions> = {}): Client => {
-  const bus = connect({ servers: [url], backoff: { firstMs: 5, maxMs: 50 }, ...options })
+  const bus = connect({ ...unhurried, servers: [url], backoff: { firstMs: 5, maxMs: 50 }, ...options })
   t.teardown(() => bus.close())
   return bus
 }
@@ -28,7 +29,7 @@ const join = async (t: Test, first: NodeRuntime, options: TestOptions = {}): Pro
 }
 
 for (const transport of ['ws', 'sse'] as const) {
-  test(`${transport}: an idle user learns of a new node without asking, and holds one connection`, async (t) => {
+  test(`${transport}: an idle user learns of a new node without a request, and holds one connection`, async (t) => {
     const first = await startNode(t, { ...quick, ...withTokens })
     const bus = open(t, first, { transport, token: await mint(), pingIntervalMs: 3_600_000 })
     await bus.subscribe('a', () => {}).ready
@@ -52,29 +53,29 @@ for (const [what, differs] of [
   ['name', { cluster: 'other' }],
   ['secret', { secret: 'x'.repeat(32) }],
 ] as const)
-  test(`a publisher keeps its list true, and stores nothing in a cluster of another ${what}`, async (t) => {
+  test(`a publisher keeps its list of nodes current, and stores nothing in a cluster of another ${what}`, async (t) => {
     const first = await startNode(t, quick)
     const bus = open(t, first, { pingIntervalMs: 20 })
     await bus.publish('warm', {})
     const second = await join(t, first)
     await until('it knows the new node', () => bus.publish('warm', {}).then(() => bus.servers.length === 2))
     await Promise.all([first.close(), second.close()])
-    const stranger = await startNode(t, { ...quick, ...differs, listen: new URL(second.url).host })
+    const foreign = await startNode(t, { ...quick, ...differs, listen: new URL(second.url).host })
     const published = bus.publish('a', {})
-    await until('the stranger has refused', () => (stranger.http.server.context.counters.requests ?? 0) > 3)
-    t.not(stranger.http.server.context.counters.fastPath, 0, 'the id of the cluster does not slow a publish down')
+    await until('the foreign node has refused', () => (foreign.http.server.context.counters.requests ?? 0) > 3)
+    t.not(foreign.http.server.context.counters.fastPath, 0, 'the id of the cluster does not slow a publish down')
     const own = await startNode(t, { ...quick, listen: new URL(first.url).host })
     await published
     const count = async (node: NodeRuntime) =>
       (await poll(node, { channels: ['a'], cursor: 'earliest', timeout: 0 })).messages.length
-    t.equal(await count(stranger), 0)
+    t.equal(await count(foreign), 0)
     t.equal(await count(own), 1)
   })
 
-test('a publisher that has slept through a rotation of the secret can still use a discovered node', async (t) => {
+test('a publisher that was idle during a rotation of the secret can still use a discovered node', async (t) => {
   const first = await startNode(t, quick)
   const second = await join(t, first)
-  const bus = open(t, first, { pingIntervalMs: 20, publishTimeoutMs: 10_000 })
+  const bus = open(t, first, { pingIntervalMs: 20 })
   await until('it knows both nodes', () => bus.publish('warm', {}).then(() => bus.servers.length === 2))
   await first.close()
   const folder = t.testdir({ both: `${'n'.repeat(32)}\n${secret}\n`, new: 'n'.repeat(32) })
@@ -83,7 +84,9 @@ test('a publisher that has slept through a rotation of the secret can still use 
 })
 
 test('a node that starts during a rotation has the id of each secret that it accepts', async (t) => {
-  const { cluster } = JSON.parse((await ask((await startNode(t, quick)).url, 'GET', '/cluster?server=')).text)
+  const { cluster } = JSON.parse(
+    (await expectStatus(ask((await startNode(t, quick)).url, 'GET', '/cluster?server='))).text,
+  )
   const folder = t.testdir({ both: `${'n'.repeat(32)}\n${secret}\n`, new: 'n'.repeat(32) })
   for (const [file, status] of [
     ['both', 200],
@@ -98,7 +101,7 @@ test('a node that starts during a rotation has the id of each secret that it acc
 const key = 'a'.repeat(32)
 for (const [what, line] of [
   ['lacks an API key', 'b'.repeat(32)],
-  ['gives an API key fewer rights', `${key} subscribe=b publish=b`],
+  ['gives an API key fewer permissions', `${key} subscribe=b publish=b`],
 ] as const)
   test(`a node that ${what} fails no publish and ends no subscription`, async (t) => {
     const folder = t.testdir({ good: `${key} subscribe=* publish=*`, odd: line })
@@ -119,7 +122,9 @@ test('a stream reveals addresses only to those who know one, and gets the loads 
   const readUntilMoved = async (query: string, more = {}): Promise<string> => {
     const headers = { authorization: `Bearer ${await mint()}`, 'content-type': 'application/json', ...more }
     const body = JSON.stringify({ subscriptions: [{ subscription: 0, channels: ['a'] }] })
-    const response = await fetch(`${node.url}/main/bus/events?${query}`, { method: 'POST', headers, body })
+    const response = await expectStatus(
+      fetch(`${node.url}/main/bus/events?${query}`, { method: 'POST', headers, body }),
+    )
     for (const stream of node.http.server.streams.all) stream.move()
     let text = ''
     for await (const chunk of response.body ?? []) {
@@ -136,7 +141,7 @@ test('a stream reveals addresses only to those who know one, and gets the loads 
   t.match(proxied, '{"type":"ping"}')
 })
 
-test('the list is built once for all streams, and a change reaches only so many ahead of their ping', async (t) => {
+test('the list is built once for all streams, and a limited number get a change before their ping', async (t) => {
   const status = (await startNode(t)).status()
   let builds = 0
   let lists = 0
@@ -149,7 +154,7 @@ test('the list is built once for all streams, and a change reaches only so many 
   t.equal(builds, 2)
 })
 
-test('observers that all give an API key fewer rights end no subscription and fail no publish', async (t) => {
+test('observers that all give an API key fewer permissions end no subscription and fail no publish', async (t) => {
   const folder = t.testdir({ good: `${key} subscribe=* publish=*`, odd: `${key} subscribe=b publish=b` })
   const member = await startNode(t, { ...quick, ...withTokens, apiKeyFile: `${folder}/good` })
   const odd = { ...quick, ...withTokens, apiKeyFile: `${folder}/odd`, observe: [member.address] }

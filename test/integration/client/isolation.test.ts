@@ -1,4 +1,4 @@
-// The trouble of one subscription or publish must not touch the others of its client, or a token that is still good.
+// A failure of one subscription or publish must not affect the others of its client, or a token that is still valid.
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
 import {
@@ -44,10 +44,10 @@ for (const transport of ['ws', 'sse', 'poll'] as const) {
     await t.rejects(bus.subscribe('secret').ready, { code: 'forbidden' })
     await t.rejects(bus.publish('secret', {}), { code: 'forbidden' })
     await checkBystander()
-    t.equal(calls, 3, 'each refusal has asked once for a newer token')
+    t.equal(calls, 3, 'each refusal has requested a newer token once')
   })
 
-  test(`a token that was asked for before a right was granted does not refuse it: ${transport}`, async (t) => {
+  test(`a token that was requested before a permission was granted does not refuse it: ${transport}`, async (t) => {
     const { url } = await startNode(t, { auth: 'jwt', jwtSecret })
     const granted = ['news']
     const calls = new Inbox<() => void>()
@@ -107,6 +107,7 @@ test('a field of the wrong type refuses only its own subscription', async (t) =>
     headers: { 'content-type': 'application/json' },
     body,
   })
+  t.equal(response.status, 200)
   const { frames } = (await response.json()) as { frames: { type: string; subscription: number }[] }
   const types = frames.toSorted((a, b) => a.subscription - b.subscription).map(({ type }) => type)
   t.strictSame(types, [...wrong.map(() => 'error'), 'heartbeat'])
@@ -136,7 +137,7 @@ test('a message that is evicted before its time to live is over leaves a gap', a
   const { cursor: from } = await bus.history('a')
   for (const channel of ['a', 'state']) for (const n of [1, 2]) await bus.publish(channel, { n }, { ttlMs: 3_600_000 })
   t.match(await bus.history('a', { from }), { gap: { reason: 'evicted' }, messages: { length: 1 } })
-  t.equal((await bus.history('state', { from })).gap, undefined, 'a replaced state is no loss')
+  t.equal((await bus.history('state', { from })).gap, undefined, 'a replaced state is not a loss')
 })
 
 for (const transport of ['ws', 'sse'] as const)

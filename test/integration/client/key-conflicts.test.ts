@@ -7,7 +7,7 @@ import { until } from '../../support/until.js'
 
 const withTokens = { secret, auth: 'jwt', jwtSecret: conflictSecret }
 
-test('conflicting keys at members', async (t) => {
+test('a batch with conflicting keys reports what it has stored, at members', async (t) => {
   const members = await startNodes(t, 2, withTokens)
   await checkKeyConflicts(
     t,
@@ -15,7 +15,7 @@ test('conflicting keys at members', async (t) => {
   )
 })
 
-test('conflicting keys at observers', async (t) => {
+test('a batch with conflicting keys reports what it has stored, at observers', async (t) => {
   const members = await startNodes(t, 2, withTokens)
   const observers = await Promise.all(members.map(({ address }) => startNode(t, { ...withTokens, observe: [address] })))
   await until('the observers are ready', () => observers.every(({ ready }) => ready))
@@ -25,7 +25,7 @@ test('conflicting keys at observers', async (t) => {
   )
 })
 
-test('conflicting keys at embedded nodes', async (t) => {
+test('a batch with conflicting keys reports what it has stored, at embedded nodes', async (t) => {
   const [a, b] = (await embedCluster(t, 2)) as [Node, Node]
   await checkLibraryConflicts(t, a, b)
 })

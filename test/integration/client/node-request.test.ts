@@ -86,7 +86,7 @@ const cases: readonly (readonly [what: string, respond: Respond, outcome: string
 ]
 
 for (const [what, respond, outcome, connections] of cases)
-  test(`on a used connection: ${what}`, async (t) => {
+  test(`a reused connection gives the right outcome, and is kept only if it is intact: ${what}`, async (t) => {
     const { ask, sockets, closed } = await serve(t)
     await ask(ok())
     t.equal(await ask(respond), outcome)
@@ -111,16 +111,16 @@ test('an idle connection is closed before its server would close it', async (t) 
   t.equal(await closed(), true)
 })
 
-for (const [header, frozenMs] of [
+for (const [header, pausedMs] of [
   ['', 4000],
   [lasting, 98_000],
   ['Keep-Alive: timeout=99999999\r\n', 600_000],
 ] as const)
-  test(`a connection is not used after the process was frozen for ${frozenMs} ms`, async (t) => {
+  test(`a connection is not used after the process was paused for ${pausedMs} ms`, async (t) => {
     const { ask, sockets } = await serve(t)
     await ask(ok(header))
     const { now } = Date
-    Date.now = () => now() + frozenMs
+    Date.now = () => now() + pausedMs
     const asked = ask(ok())
     Date.now = now
     await asked
@@ -158,7 +158,7 @@ test('after a redirect, this request and all later ones use fetch', async (t) =>
   t.equal(await ask(ok()), '200 by fetch')
 })
 
-test('an endless response is given up', async (t) => {
+test('an endless response is aborted', async (t) => {
   const { ask } = await serve(t)
   const flood = (socket: Socket): void => {
     const part = Buffer.alloc(2 ** 20, 'x')

@@ -1,3 +1,4 @@
+// A client discovers the observers of its cluster.
 import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { startNode } from '../../support/test-nodes.js'

@@ -7,8 +7,10 @@ import { outboxLimits } from '../../../src/client/core/outbox.js'
 import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
+import { stopWallClock } from '../../support/clock.js'
 import { ask } from '../../support/request.js'
 import { poll, startNode } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 
 const jwtSecret = 'k'.repeat(32)
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, n) => n)
@@ -19,8 +21,10 @@ const outcomeOf = (published: Promise<unknown>): Promise<string> =>
   )
 
 test('one bad message in twenty costs each batch one more request', async (t) => {
+  // After a pause, the client would continue as a new producer.
+  stopWallClock(t)
   const node = await startNode(t, { retentionCount: 5000 })
-  const bus = connect({ servers: [node.url], discover: false })
+  const bus = connect({ ...unhurried, servers: [node.url], discover: false })
   t.teardown(() => bus.close())
   const send = (count: number) =>
     Promise.all(numbers(count).map((n) => outcomeOf(bus.publish(n % 20 ? 'a' : '', { n }))))
@@ -60,7 +64,7 @@ test('the error names bad messages of every kind', async (t) => {
   t.strictSame(await findErrors({}, { key: 'k' }), ['1 key_conflict 409'])
 
   const renew = (isRefused: boolean) => (isRefused ? signToken({ publish: '*' }, jwtSecret) : token)
-  const bus = connect({ servers: [node.url], token: renew })
+  const bus = connect({ ...unhurried, servers: [node.url], token: renew })
   t.teardown(() => bus.close())
   const outcomes = await Promise.all(['', 'b'].map((channel) => outcomeOf(bus.publish(channel, {}))))
   t.strictSame(outcomes, ['bad_channel', 'stored'], 'a forbidden message beside a bad one still gets a newer token')
@@ -118,8 +122,10 @@ test('a page stays one producer however long it pauses', async (t) => {
 })
 
 test('in a burst with bad messages, only one request waits at the node for a refused predecessor', async (t) => {
+  // After a pause, the client would continue as a new producer.
+  stopWallClock(t)
   const node = await startNode(t)
-  const bus = connect({ servers: [node.url], discover: false })
+  const bus = connect({ ...unhurried, servers: [node.url], discover: false })
   t.teardown(() => bus.close())
   const outcomes = await Promise.all(numbers(12_000).map((n) => outcomeOf(bus.publish(n % 3000 ? 'a' : '', { n }))))
   t.equal(outcomes.filter((outcome) => outcome === 'stored').length, 11_996)

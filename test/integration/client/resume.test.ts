@@ -5,6 +5,7 @@ import { feedLimits } from '../../../src/client/core/feed.js'
 import { connect } from '../../../src/client/index.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { publish, startNode } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 tap.jobs = 3
@@ -18,7 +19,7 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
     const proxy = await TcpProxy.open(t)
     proxy.lay(Number(new URL(node.url).port))
     const phone = connect({ ...never, transport, servers: [`http://127.0.0.1:${proxy.port}`] })
-    const other = connect({ servers: [node.url] })
+    const other = connect({ ...unhurried, servers: [node.url] })
     t.teardown(() => Promise.all([phone.close(), other.close()]))
     const seen: string[] = []
     const room = other.presence('room', { onLeave: () => seen.push('left') })

@@ -1,4 +1,4 @@
-// On a slow line, a large message needs longer than `attemptTimeoutMs`. The client must not take that for a silent
+// On a slow link, a large message takes longer than `attemptTimeoutMs`. The client must not take that for a silent
 // node.
 import { once } from 'node:events'
 import { type AddressInfo, createConnection, createServer, type Socket } from 'node:net'
@@ -7,16 +7,17 @@ import tap, { type Test, test } from 'tap'
 import { type Client, type ConnectOptions, connect } from '../../../src/client/index.js'
 import { Inbox } from '../../support/stream-clients.js'
 import { startNodes } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 
 tap.jobs = 5
 
 const bytesPerMs = 200
 const packetBytes = 4000
 const attemptTimeoutMs = 500
-/** The line needs four times `attemptTimeoutMs` for this text. */
+/** The link needs four times `attemptTimeoutMs` for this text. */
 const text = 'x'.repeat(4 * attemptTimeoutMs * bytesPerMs)
 
-/** One direction of a line that all connections of a client share. */
+/** One direction of a link that all connections of a client share. */
 const createLink = () => {
   let freeAtMs = 0
   return async (from: Socket, to: Socket): Promise<void> => {
@@ -30,7 +31,7 @@ const createLink = () => {
   }
 }
 
-/** Returns a client with a direct connection, and one behind the slow line. */
+/** Returns a client with a direct connection, and one behind the slow link. */
 const connectBoth = async (t: Test, options: Partial<ConnectOptions> = {}): Promise<readonly [Client, Client]> => {
   const nodes = await startNodes(t, 2)
   const [up, down] = [createLink(), createLink()]
@@ -46,8 +47,15 @@ const connectBoth = async (t: Test, options: Partial<ConnectOptions> = {}): Prom
     t.teardown(() => proxy.close())
     servers.push(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`)
   }
-  const direct = connect({ servers: nodes.map(({ url }) => url) })
-  const slow = connect({ servers, attemptTimeoutMs, idleTimeoutMs: 2 * attemptTimeoutMs, discover: false, ...options })
+  const direct = connect({ ...unhurried, servers: nodes.map(({ url }) => url) })
+  const slow = connect({
+    ...unhurried,
+    servers,
+    attemptTimeoutMs,
+    idleTimeoutMs: 2 * attemptTimeoutMs,
+    discover: false,
+    ...options,
+  })
   for (const client of [direct, slow]) t.teardown(() => client.close())
   return [direct, slow]
 }

@@ -1,13 +1,13 @@
+// What every adapter of Socket.IO offers, and the order of calls. `recovery.test.ts` has clients that reconnect.
 import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { createAdapter } from '../../../src/socket-io/index.js'
 import { logLimits } from '../../../src/socket-io/log.js'
 import { Inbox } from '../../support/stream-clients.js'
 import { embed, embedCluster } from '../../support/test-nodes.js'
-import { until } from '../../support/until.js'
+import { unhurried } from '../../support/unhurried.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { startServer, startServers, Visitor } from './servers.js'
-
-// What every adapter of Socket.IO offers, and the order of calls. `recovery.test.ts` has clients that return.
 
 const setups = [
   { name: 'embedded nodes with recovery', isEmbedded: true, options: {} },
@@ -15,9 +15,11 @@ const setups = [
 ]
 
 for (const { name, isEmbedded, options } of setups)
-  test(name, async (t) => {
+  test(`the adapter offers the API of Socket.IO on ${name}`, async (t) => {
     const nodes = await embedCluster(t, 3, { listen: '127.0.0.1:0' })
-    const buses = isEmbedded ? nodes : nodes.map(({ url }) => connect({ servers: [url], discover: false }))
+    const buses = isEmbedded
+      ? nodes
+      : nodes.map(({ url }) => connect({ ...unhurried, servers: [url], discover: false }))
     t.teardown(() => Promise.all(buses.map((bus) => bus.close())))
     const servers = await startServers(t, buses, options)
     const [{ io }, second, third] = servers
@@ -36,7 +38,7 @@ for (const { name, isEmbedded, options } of setups)
       })
     for (const server of servers) server.io.of('/other')
 
-    await subtest('rooms, except, local and namespaces', async (t, [a, b, c]) => {
+    await subtest('rooms, except, local and namespaces select the receivers', async (t, [a, b, c]) => {
       const others = await visitAll(t, '/other')
       b.socket.join(['x', 'y'])
       c.socket.join('y')
@@ -55,7 +57,7 @@ for (const { name, isEmbedded, options } of setups)
       ])
     })
 
-    await subtest('bytes, large events, and arguments that change after the call', async (t, all) => {
+    await subtest('bytes and large events arrive intact, and arguments as they were at the call', async (t, all) => {
       const bytes = { list: [Buffer.of(1, 2), new Uint8Array([0, 3, 4]).subarray(1), new Uint8Array([5]).buffer] }
       const text = '😀"'.repeat(4 * logLimits.partSize)
       const changing = { n: 1, like: { type: 'Buffer', data: [1] } }
@@ -78,37 +80,42 @@ for (const { name, isEmbedded, options } of setups)
       for (const { got } of all) t.strictSame(got, all[0].got)
     })
 
-    await subtest('acknowledgements', async (t, [a, b, c]) => {
+    await subtest('acknowledgements arrive from all servers, or time out', async (t, [a, b, c]) => {
       for (const [i, { client }] of [a, b, c].entries()) client.on('ask', (answer) => answer(Buffer.of(i)))
-      const all: Buffer[] = await io.timeout(30_000).emitWithAck('ask')
+      const all: Buffer[] = await io.timeout(waitLimitMs).emitWithAck('ask')
       t.strictSame(all.toSorted(Buffer.compare), [Buffer.of(0), Buffer.of(1), Buffer.of(2)])
-      t.strictSame(await io.to('nobody').timeout(30_000).emitWithAck('ask'), [])
+      t.strictSame(await io.to('nobody').timeout(waitLimitMs).emitWithAck('ask'), [])
       t.strictSame(await a.socket.emitWithAck('ask'), Buffer.of(0))
       const [remote] = await io.in(c.socket.id).fetchSockets()
       t.strictSame(
-        await new Promise((done) => remote?.timeout(30_000).emit('ask', (_: unknown, value: unknown) => done(value))),
+        await new Promise((done) =>
+          remote?.timeout(waitLimitMs).emit('ask', (_: unknown, value: unknown) => done(value)),
+        ),
         Buffer.of(2),
       )
       await t.rejects(io.timeout(50).emitWithAck('unheard'), /timed out/)
     })
 
-    await subtest('socketsJoin, socketsLeave, fetchSockets and disconnectSockets', async (t, [a, b, c]) => {
-      c.socket.data = { name: 'c' }
-      io.except(b.socket.id).socketsJoin('x')
-      io.to('x').emit('e', 1)
-      io.in(a.socket.id).socketsLeave('x')
-      io.to('x').emit('e', 2)
-      t.strictSame(await gotBy([a, b, c]), [[1], [], [1, 2]])
-      t.match(await io.in('x').fetchSockets(), { length: 1, 0: { id: c.socket.id, data: { name: 'c' } } })
-      t.equal((await io.fetchSockets()).length, 3)
-      t.equal((await io.local.fetchSockets()).length, 1)
-      io.emit('e', 'bye')
-      io.disconnectSockets(true)
-      await until('no connection', () => [a, b, c].every(({ client }) => client.disconnected))
-      t.strictSame(a.got, ['bye'])
-      t.strictSame(b.got, ['bye'])
-      t.strictSame(c.got, ['bye'])
-    })
+    await subtest(
+      'socketsJoin, socketsLeave, fetchSockets and disconnectSockets reach all servers',
+      async (t, [a, b, c]) => {
+        c.socket.data = { name: 'c' }
+        io.except(b.socket.id).socketsJoin('x')
+        io.to('x').emit('e', 1)
+        io.in(a.socket.id).socketsLeave('x')
+        io.to('x').emit('e', 2)
+        t.strictSame(await gotBy([a, b, c]), [[1], [], [1, 2]])
+        t.match(await io.in('x').fetchSockets(), { length: 1, 0: { id: c.socket.id, data: { name: 'c' } } })
+        t.equal((await io.fetchSockets()).length, 3)
+        t.equal((await io.local.fetchSockets()).length, 1)
+        io.emit('e', 'bye')
+        io.disconnectSockets(true)
+        await until('no connection', () => [a, b, c].every(({ client }) => client.disconnected))
+        t.strictSame(a.got, ['bye'])
+        t.strictSame(b.got, ['bye'])
+        t.strictSame(c.got, ['bye'])
+      },
+    )
 
     await subtest('an event goes to the sockets that were its receivers at the call', async (t, [a]) => {
       a.socket.on('ask', (answer) => {
@@ -131,13 +138,13 @@ for (const { name, isEmbedded, options } of setups)
       t.strictSame(a.got, [5, 6])
     })
 
-    await t.test('serverSideEmit', async (t) => {
-      const heard = new Inbox<unknown>()
+    await t.test('serverSideEmit reaches the other servers that are running', async (t) => {
+      const received = new Inbox<unknown>()
       for (const [i, server] of servers.entries())
-        server.io.on('tell', (value) => heard.put([i, value])).on('ask', (answer) => answer(i))
+        server.io.on('tell', (value) => received.put([i, value])).on('ask', (answer) => answer(i))
       io.serverSideEmit('tell', 'hello')
       t.strictSame((await io.serverSideEmitWithAck('ask')).toSorted(), [1, 2])
-      t.strictSame((await heard.first(2)).toSorted(), [
+      t.strictSame((await received.first(2)).toSorted(), [
         [1, 'hello'],
         [2, 'hello'],
       ])
@@ -170,7 +177,7 @@ test('the first and the last socket of a namespace find those at other servers',
   for (const { io } of servers)
     io.of(/^\/team-\d$/).on('connection', async (socket) => {
       socket.on('disconnect', async () => found.put((await socket.nsp.fetchSockets()).length))
-      const answers = socket.nsp.timeout(30_000).emitWithAck('ask')
+      const answers = socket.nsp.timeout(waitLimitMs).emitWithAck('ask')
       found.put((await socket.nsp.fetchSockets()).length)
       found.put((await answers).length)
     })
@@ -243,7 +250,7 @@ test('after attachApp, events arrive, and a private one goes to no other client'
   t.strictSame(a.errors, [])
 })
 
-test('values that are no JSON are reported where they arise', async (t) => {
+test('values that are not JSON are reported where they arise', async (t) => {
   const node = await embed(t)
   const [a, b] = await startServers(t, [node, node], { connectionStateRecovery: undefined as never })
   t.throws(() => a.io.serverSideEmit('tell', 1n), TypeError)

@@ -12,7 +12,7 @@ tap.jobs = 2
 
 const portOf = (address: string): number => Number(address.split(':').at(-1))
 
-test('the adapter and attach work at observers, also when their member is out of reach for a while', async (t) => {
+test('the adapter and attach work at observers, also when their member is unreachable for a while', async (t) => {
   const [member] = await embedCluster(t, 2)
   const proxy = await TcpProxy.open(t)
   const port = portOf(member?.address ?? '')
@@ -23,7 +23,7 @@ test('the adapter and attach work at observers, also when their member is out of
   await checkTwoNodes(t, nodes, async () => {
     proxy.lay(1)
     proxy.cut()
-    await t.rejects(nodes[0].publish('other', {}, { timeoutMs: 1000 }), 'the member is out of reach')
+    await t.rejects(nodes[0].publish('other', {}, { timeoutMs: 1000 }), 'the member is unreachable')
     return () => proxy.lay(port)
   })
 })

@@ -1,3 +1,4 @@
+// Connection state recovery of Socket.IO. test/process/socket-io.test.ts kills servers and partitions their cluster.
 import { createServer, request } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Test, test } from 'tap'
@@ -7,12 +8,12 @@ import { historyLimits } from '../../../src/socket-io/history.js'
 import { logLimits } from '../../../src/socket-io/log.js'
 import { peerLimits } from '../../../src/socket-io/peers.js'
 import { sessionLimits } from '../../../src/socket-io/sessions.js'
+import { advanceClocks, stopWallClock } from '../../support/clock.js'
 import { serve } from '../../support/serve.js'
 import { embed } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 import { reconnectionAt, type Served, startServer, startServers, Visitor } from './servers.js'
-
-// Clients that return. test/process/socket-io.test.ts kills servers and splits their cluster.
 
 const twoServers = async (t: Test, connectionStateRecovery = {}) => {
   const node = await embed(t)
@@ -23,6 +24,12 @@ const twoServers = async (t: Test, connectionStateRecovery = {}) => {
 /** Resolves when the other server has read all that this one has written. */
 const settled = (server: Served): Promise<unknown> => server.io.fetchSockets()
 
+/** Resolves when the log holds a batch with this text. */
+const stored = async (bus: Bus, text: string): Promise<void> => {
+  for await (const { message } of bus.subscribe<{ text: string }>('socket.io', { from: 'earliest' }))
+    if (message?.text.includes(text)) return
+}
+
 const withLimit = <Limits extends object>(t: Test, limits: Limits, changed: Partial<Limits>): void => {
   const before = { ...limits }
   Object.assign(limits, changed)
@@ -30,20 +37,20 @@ const withLimit = <Limits extends object>(t: Test, limits: Limits, changed: Part
 }
 
 /** Returns a bus whose publishes wait from `hold` until `release`, as those of a blocked or dead server do. */
-const withBrake = (t: Test, bus: Bus) => {
+const withGate = (t: Test, bus: Bus) => {
   let held: Promise<void> | undefined
-  const brake = {
+  const gate = {
     bus: {
       subscribe: bus.subscribe.bind(bus),
       publish: (channel: string, message: object) => Promise.resolve(held).then(() => bus.publish(channel, message)),
     } as Bus,
     hold(): void {
-      held = new Promise((resolve) => Object.assign(brake, { release: resolve }))
-      t.teardown(() => brake.release())
+      held = new Promise((resolve) => Object.assign(gate, { release: resolve }))
+      t.teardown(() => gate.release())
     },
     release(): void {},
   }
-  return brake
+  return gate
 }
 
 test('a new server reads only the minutes in which clients can recover', async (t) => {
@@ -86,57 +93,62 @@ for (const isSilent of [false, true])
 
 test('a returning client waits for a slow server, which has the logout', async (t) => {
   const node = await embed(t)
-  const brake = withBrake(t, node)
-  const [a, b] = await startServers(t, [brake.bus, node])
+  const gate = withGate(t, node)
+  const [a, b] = await startServers(t, [gate.bus, node])
   a.io.on('connection', (socket) => Object.assign(socket.data, { user: 'ann' }))
   const visitor = await new Visitor(t).visit(a)
   const old = visitor.socket
-  brake.hold()
+  gate.hold()
   old.data.user = null
   await visitor.cut(true)
   const returned = visitor.visit(b)
   await until('the old socket is closed', () => old.disconnected)
-  brake.release()
+  gate.release()
   await returned
   t.match(visitor.socket, { recovered: true, data: { user: null } })
 })
 
-test('an outage of the bus does not make servers take each other for dead', async (t) => {
-  const fast = Object.entries(peerLimits).map(([name, ms]) => [name, ms / 10])
-  withLimit(t, peerLimits, Object.fromEntries(fast))
+test('during an outage of the bus, servers do not consider each other dead', async (t) => {
+  const wall = stopWallClock(t)
+  withLimit(t, peerLimits, { checkMs: 1 })
   const node = await embed(t)
-  const [first, second] = [withBrake(t, node), withBrake(t, node)]
+  const [first, second] = [withGate(t, node), withGate(t, node)]
   const [a] = await startServers(t, [first.bus, second.bus])
   // In the worst case, the outage begins just after an own batch, and just before the other server's next heartbeat.
   await settled(a)
   second.hold()
-  await sleep(0.9 * peerLimits.heartbeatMs)
+  const pass = async (ms: number): Promise<void> => {
+    for (const endMs = wall.ms + ms; wall.ms < endMs; await sleep(2 * peerLimits.checkMs)) wall.ms += 100
+  }
+  await pass(0.9 * peerLimits.heartbeatMs)
   a.io.emit('e', 'the last batch')
-  await sleep(10)
+  await stored(node, 'the last batch')
   first.hold()
-  await sleep(peerLimits.silenceMs)
+  await pass(peerLimits.silenceMs)
   t.equal(await a.io.sockets.adapter.serverCount(), 2)
-  for (const brake of [first, second]) brake.release()
+  for (const gate of [first, second]) gate.release()
 })
 
 test('a client of a dead server recovers the data of the last check', async (t) => {
   withLimit(t, sessionLimits, { checkMs: 10 })
-  withLimit(t, peerLimits, { heartbeatMs: 50, silenceMs: 400, checkMs: 20 })
+  withLimit(t, peerLimits, { heartbeatMs: 50, greetingMs: 200, checkMs: 20 })
   const node = await embed(t)
-  const brake = withBrake(t, node)
-  const [a, b] = await startServers(t, [brake.bus, node])
+  const gate = withGate(t, node)
+  const [a, b] = await startServers(t, [gate.bus, node])
   const visitor = await new Visitor(t).visit(a)
   visitor.socket.data.user = 'stored by the check'
-  for await (const { message } of node.subscribe<{ text: string }>('socket.io', { from: 'earliest' }))
-    if (message?.text.includes('stored by the check')) break
-  brake.hold()
+  await stored(node, 'stored by the check')
+  gate.hold()
   await visitor.cut(true)
-  await visitor.visit(b)
+  const returned = visitor.visit(b)
+  await reconnectionAt(b)
+  advanceClocks(peerLimits.silenceMs)
+  await returned
   t.match(visitor.socket, { recovered: true, data: { user: 'stored by the check' } })
 
-  // The server was only frozen, and what it writes about the session now is out of date.
+  // The server was only paused, and what it writes about the session now is out of date.
   visitor.socket.data.user = 'newer'
-  brake.release()
+  gate.release()
   await settled(a)
   await visitor.cut()
   t.match((await visitor.visit(a)).socket, { recovered: true, data: { user: 'newer' } })
@@ -162,16 +174,16 @@ for (const skipMiddlewares of [true, false])
 
 test('the last events before a close arrive once, in order with those of other servers', async (t) => {
   const node = await embed(t)
-  const brake = withBrake(t, node)
-  const [a, b] = await startServers(t, [brake.bus, node])
+  const gate = withGate(t, node)
+  const [a, b] = await startServers(t, [gate.bus, node])
   const [visitor, witness] = [await new Visitor(t).visit(a), await new Visitor(t).visit(b)]
-  brake.hold()
+  gate.hold()
   a.io.emit('e', 2)
   a.io.emit('e', 3)
   const closed = a.io.close()
   b.io.emit('e', 1)
   await witness.upTo(1)
-  brake.release()
+  gate.release()
   await Promise.all([closed, until('a disconnect', () => visitor.client.disconnected)])
   t.strictSame(visitor.got, [1, 2, 3])
   await visitor.visit(b)
@@ -182,19 +194,19 @@ test('the last events before a close arrive once, in order with those of other s
 
 test('a socketsLeave that crosses the disconnect of its socket still counts', async (t) => {
   const node = await embed(t)
-  const brake = withBrake(t, node)
-  const [a, b] = await startServers(t, [brake.bus, node])
+  const gate = withGate(t, node)
+  const [a, b] = await startServers(t, [gate.bus, node])
   const visitor = await new Visitor(t).visit(a)
   visitor.socket.join('staff')
   await settled(a)
-  brake.hold()
+  gate.hold()
   await visitor.cut()
   b.io.socketsLeave('staff')
   await b.io
     .timeout(50)
     .fetchSockets()
     .catch(() => {})
-  brake.release()
+  gate.release()
   t.strictSame([...(await visitor.visit(b)).socket.rooms], [visitor.socket.id])
 })
 
@@ -211,7 +223,7 @@ test('a server outlasts a bus that refuses it for a while', async (t) => {
     incoming.pipe(forwarded).on('error', () => response.destroy())
   })
   const { host } = await serve(t, proxy)
-  const client = connect({ servers: [`http://${host}`], discover: false, transport: 'poll' })
+  const client = connect({ ...unhurried, servers: [`http://${host}`], discover: false, transport: 'poll' })
   t.teardown(() => client.close())
   const [a, b] = await startServers(t, [client, node])
   const visitor = await new Visitor(t).visit(a)
@@ -235,7 +247,7 @@ test('a server outlasts a bus that refuses it for a while', async (t) => {
   withLimit(t, logLimits, { refusedMs: 0 })
   await until('a disconnect', () => visitor.client.disconnected)
   isRefusing = false
-  await until('an answer', () =>
+  await until('a response', () =>
     a.io
       .timeout(200)
       .fetchSockets()
@@ -272,7 +284,7 @@ test('a server that starts later recovers clients, and repeats no old request', 
   a.io.serverSideEmit('tell')
   a.io.emit('e', 1)
   await Promise.all([a.io.close(), b.io.close()])
-  // It reads nothing until the client is there, and then hears that older messages are gone.
+  // It reads nothing until the client is there, and then learns that older messages are gone.
   let read = (): void => {}
   const reading = new Promise<void>((resolve) => {
     read = resolve
@@ -325,11 +337,15 @@ test('a volatile event does not spoil the offset', async (t) => {
   t.equal((await visitor.visit(b)).client.recovered, true)
 })
 
-test('a quiet client stays recoverable for longer than the history is kept', async (t) => {
+test('a quiet client stays recoverable for longer than the history is retained', async (t) => {
   withLimit(t, historyLimits, { refreshMs: 100 })
+  const wall = stopWallClock(t)
   const { b, visitor } = await twoServers(t, { maxDisconnectionDuration: 2000 })
-  const offsets = new Set()
-  await until('new offsets', () => offsets.add(visitor.session._lastOffset).size > 22)
+  for (let i = 0; i < 22; i++) {
+    wall.ms += historyLimits.refreshMs
+    const before = visitor.session._lastOffset
+    await until('a new offset', () => visitor.session._lastOffset !== before)
+  }
   await visitor.cut()
   t.equal((await visitor.visit(b)).client.recovered, true)
 })
@@ -375,7 +391,7 @@ const unrecoverable: { readonly [why: string]: Spoil } = {
     void visitor.socket.join([JSON.parse('['.repeat(50_000) + ']'.repeat(50_000))])
     await visitor.cut()
   },
-  'more events than a server keeps': afterCut(({ t, a }) => {
+  'more events than a server retains': afterCut(({ t, a }) => {
     withLimit(t, historyLimits, { size: 10_000 })
     a.io.to('nobody').emit('e', 'x'.repeat(10_000))
   }),

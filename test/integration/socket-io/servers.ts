@@ -1,3 +1,4 @@
+// Servers and clients of Socket.IO for tests of the adapter.
 import { Server, type ServerOptions, type Socket } from 'socket.io'
 import { type Socket as ClientSocket, io } from 'socket.io-client'
 import type { Test } from 'tap'
