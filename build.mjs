@@ -24,8 +24,11 @@ process.chdir(fileURLToPath(new URL('.', import.meta.url)))
 
 const pages = join('src', 'admin', 'page')
 
-const filesIn = (folder) =>
-  existsSync(folder) ? readdirSync(folder, { recursive: true }).map((name) => join(folder, name)) : []
+/** Returns the paths of all files below a folder, without the programs that are installed for tests. */
+export const filesIn = (folder) =>
+  (existsSync(folder) ? readdirSync(folder, { withFileTypes: true }) : [])
+    .filter(({ name }) => name !== 'node_modules' && name !== 'conda')
+    .flatMap((entry) => (entry.isDirectory() ? filesIn(join(folder, entry.name)) : join(folder, entry.name)))
 
 /** Replaces a file in one step, and only if it differs. Running nodes and tests load their files from dist/. */
 const replace = (path, text) => {
@@ -69,7 +72,7 @@ const removeOthers = (folders, built) => {
 
 /** Strips the types of these folders. `npm run check` checks the types. */
 const compile = async (folders, sourcemap = 'linked') => {
-  const sources = folders.flatMap(filesIn).filter((path) => path.endsWith('.ts') && !path.includes('node_modules'))
+  const sources = folders.flatMap(filesIn).filter((path) => path.endsWith('.ts'))
   const options = { outdir: 'dist', outbase: '.', format: 'esm', target: 'node20', sourcemap }
   removeOthers(folders, await emit({ ...options, entryPoints: sources, sourcesContent: false }))
 }
@@ -94,10 +97,9 @@ const requirePackages = {
 
 /**
  * Joins the executable into a few files, because Node.js takes a millisecond to load each module. Its parts lie as deep
- * in dist/ as the folders of src/, so relative paths stay right. Coverage is measured for single modules.
+ * in dist/ as the folders of src/, so relative paths stay right.
  */
 const bundleExecutable = async () => {
-  if (process.env.NODE_V8_COVERAGE) return await compile(['bin'])
   const output = { outdir: 'dist/bin', chunkNames: 'parts/[name]-[hash]', sourcemap: 'linked', sourcesContent: false }
   const options = {
     bundle: true,
@@ -179,7 +181,8 @@ const buildAll = async () => {
 
 export const buildForTests = async () => {
   await compile(['src', 'bench', 'test'])
-  await bundleExecutable()
+  // Coverage is measured for single modules.
+  await (process.env.NODE_V8_COVERAGE ? compile(['bin']) : bundleExecutable())
   await bundleForBrowsers()
 }
 

@@ -8,13 +8,13 @@
 // The runner of tap takes three times as long to start a file, so this one replaces it.
 import { spawn, spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
-import { readdirSync, statSync, watch, writeFileSync } from 'node:fs'
-import { posix, sep } from 'node:path'
-import { buildForTests } from '../build.mjs'
+import { watch, writeFileSync } from 'node:fs'
+import { dirname, posix, sep } from 'node:path'
+import { buildForTests, filesIn as listFiles } from '../build.mjs'
 
-const allFiles = readdirSync('test', { recursive: true })
-  .map((name) => posix.join('test', ...name.split(sep)))
-  .filter((file) => file.endsWith('.test.ts') && !file.includes('/node_modules/'))
+const allFiles = listFiles('test')
+  .map((path) => path.replaceAll(sep, '/'))
+  .filter((file) => file.endsWith('.test.ts'))
   .sort()
 
 const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
@@ -29,7 +29,7 @@ const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
 const suites = {
   quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: 3, minutes: 4 },
   integration: { files: filesIn('test/integration'), jobs: 4, minutes: 4 },
-  process: { files: filesIn('test/process'), jobs: 4, minutes: 4 },
+  process: { files: filesIn('test/process'), jobs: 4, minutes: 8 },
   interop: { files: filesIn('test/interop'), jobs: 4, minutes: 8 },
   // `.ci/run` gives the simulation only the CPU time that the other suites leave.
   simulation: { files: filesIn('test/simulation'), jobs: 2, minutes: 60 },
@@ -46,10 +46,8 @@ const suites = {
 /** Runs the tests in a new process after each change, because a build error must not end the watch. Never returns. */
 const watchTests = async (names) => {
   let wake = () => {}
-  for (const folder of ['src', 'bin', 'bench', 'test'])
-    for (const path of ['', ...readdirSync(folder, { recursive: true })].map((name) => posix.join(folder, name)))
-      if (!/node_modules|conda|\.\w+$/.test(path) && statSync(path).isDirectory())
-        watch(path, (_event, name) => name?.endsWith('.ts') && wake())
+  for (const folder of new Set(['src', 'bin', 'bench', 'test'].flatMap(listFiles).map(dirname)))
+    watch(folder, (_event, name) => name?.endsWith('.ts') && wake())
   for (;;) {
     spawnSync(process.execPath, [process.argv[1], ...names], { stdio: 'inherit' })
     console.log('Waiting for a change. Press Ctrl-C to end.')
@@ -118,7 +116,7 @@ const runAll = async (processes) => {
       const result = await runProcess(next)
       const { passed, failed } = tally(result)
       results.push({ ...next, passed, failed })
-      if (processes.length === 1) console.log(result.output)
+      if (processes.length === 1 || next.suite === suites.measure) console.log(result.output)
       else if (failed > 0) console.log(result.output.replace(/^ *(ok \d+(?!.* # (SKIP|TODO)).*|1\.\.\d+|)\n/gm, ''))
       const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
       console.log(`${failed > 0 ? 'FAIL' : 'ok  '} ${seconds.padStart(6)} s  ${next.name}`)

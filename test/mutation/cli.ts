@@ -46,10 +46,10 @@ const readsSources = /mutants\.test\.ts$/
 
 const browserTests = 'test/interop/browser'
 
-/** Of the tests with other people's programs, only these three folders run code that no other test does. */
+/** Of the tests with other people's programs, only these folders run code that no other test does. */
 const isDefaultTest = (file: string): boolean =>
   !isIn(['test/soak', 'test/measure', 'test/interop'], file) ||
-  isIn([browserTests, 'test/interop/jetstream', 'test/interop/tryton'], file)
+  isIn([browserTests, 'test/interop/conformance', 'test/interop/jetstream', 'test/interop/tryton'], file)
 
 const sources = sandbox.files.filter(
   (file) => /^src\/.*\.ts$/.test(file) && (positionals.length === 0 || isIn(positionals, file)),

@@ -1,7 +1,6 @@
 // Programs that publish from Node.js: their settings for `fetch` apply, and they exit when they are done.
 
 import assert from 'node:assert'
-import { waitLimitMs } from '../support/until.js'
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
@@ -13,6 +12,7 @@ import { withDispatcher } from '../../src/client/node-request.js'
 import { signToken } from '../../src/index.js'
 import { Authority } from '../support/certificates.js'
 import { startNode } from '../support/test-nodes.js'
+import { waitLimitMs } from '../support/until.js'
 
 const jwtSecret = 'k'.repeat(32)
 

@@ -26,7 +26,7 @@ test('a dashboard opens with its values long after the retention time', async (t
     await bus.publish('sensor:gone', {}, { ttlMs: 1 })
     await bus.publish('chat', {})
   }
-  // After four retention times, the eviction of the chat has become a mark for all channels.
+  // After 4 × --retention-seconds, the eviction of the chat has become a mark for all channels.
   await sleep(5000)
   for (const bus of [...ways.map((way) => clientAt(t, way, { sub: 'ann', ...permissions })), embedded]) {
     const all = await bus.history(sensors, { from: 'last' })

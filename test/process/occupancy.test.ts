@@ -21,7 +21,7 @@ import {
   watchAll,
 } from '../support/occupancy.js'
 import { agreed, embed, secret, startNode, startNodes } from '../support/test-nodes.js'
-import { waitLimitMs, until } from '../support/until.js'
+import { until, waitLimitMs } from '../support/until.js'
 
 tap.jobs = 4
 

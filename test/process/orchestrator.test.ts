@@ -1,6 +1,5 @@
 // What an orchestrator such as Kubernetes or systemd expects of a node.
 import dns from 'node:dns/promises'
-import { production } from '../support/limits.js'
 import { once } from 'node:events'
 import { syncBuiltinESMExports } from 'node:module'
 import { connect } from 'node:net'
@@ -11,6 +10,7 @@ import { ProxyNetwork } from '../../src/verify/fault-network.js'
 import { secret as jwtSecret } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
 import { freePort, host } from '../support/free-port.js'
+import { production } from '../support/limits.js'
 import { startProcess } from '../support/node-processes.js'
 import { agreed, poll, publish, secret, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
@@ -44,7 +44,9 @@ for (const workers of ['0', '1'])
     const second = await startNode(t, options)
     await node.answers('/readyz', 200)
     const listOpen = await openConnections(t, node.port)
-    const readHeader = async () => (await fetch(`http://${host}:${node.port}/livez`)).headers.get('connection')
+    // `fetch` may reuse a connection that the node is just closing.
+    const probe = () => fetch(`${node.url}/livez`).catch(() => undefined)
+    const readHeader = async () => (await until('a response', probe)).headers.get('connection')
 
     const third = await startNode(t, options)
     await until('the third node has joined', () => third.ready)

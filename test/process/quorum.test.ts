@@ -1,5 +1,6 @@
 import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
+import { suspectFlags } from '../support/limits.js'
 import { TestCluster, TestProcesses } from '../support/node-processes.js'
 import { ask } from '../support/request.js'
 import { Inbox } from '../support/stream-clients.js'
@@ -26,7 +27,7 @@ test('a trial cluster starts with a majority', async (t) => {
 })
 
 test('a subscriber that has had no message gets a gap after a restart of its only node, through a worker', async (t) => {
-  const cluster = await TestProcesses.launch(1, ['--workers', '1'])
+  const cluster = await TestProcesses.launch(1, ['--workers', '1', ...suspectFlags])
   t.teardown(() => cluster.stop())
   const bus = connect({ servers: cluster.urls })
   t.teardown(() => bus.close())

@@ -81,31 +81,31 @@ const upgradeAndReturn = async (t: Test): Promise<void> => {
 
 const refuse = async (t: Test, ofCluster: string, ofStranger: string): Promise<void> => {
   const cluster = await launch(t, ofCluster)
-  const [member, , stranger] = cluster.nodes as [TestProcess, TestProcess, TestProcess]
-  await stranger.stop()
-  stranger.program = ofStranger
-  stranger.start()
-  await until('the stranger runs', () => stranger.status())
+  const [member, , foreign] = cluster.nodes as [TestProcess, TestProcess, TestProcess]
+  await foreign.stop()
+  foreign.program = ofStranger
+  foreign.start()
+  await until('the foreign runs', () => foreign.status())
   const statuses = new Set<number>()
   const replicas = new Set<number>()
   const publishAtBoth = async (): Promise<boolean> => {
-    statuses.add((await publishAt(stranger)).status)
+    statuses.add((await publishAt(foreign)).status)
     replicas.add(JSON.parse((await expectStatus(publishAt(member))).text).replicas)
-    const self = (await stranger.status())?.members.find(({ self }) => self)
+    const self = (await foreign.status())?.members.find(({ self }) => self)
     return (self?.uptime_seconds ?? 0) > refusedSeconds
   }
-  await until('the stranger has run for a while', publishAtBoth)
-  t.strictSame([...statuses], [503], 'the stranger accepts no publish')
+  await until('the foreign has run for a while', publishAtBoth)
+  t.strictSame([...statuses], [503], 'the foreign accepts no publish')
   t.strictSame([...replicas], [2], 'the other two accept every publish together')
-  const { status, text } = await ask(stranger.url, 'GET', '/readyz')
+  const { status, text } = await ask(foreign.url, 'GET', '/readyz')
   const reason = /it speaks protocols? \d+.*, and this node protocols? \d+/
   t.comment(text)
   t.equal(status, 503)
-  t.match(text, reason, 'the stranger names both protocols')
+  t.match(text, reason, 'the foreign names both protocols')
   t.match(member.said, reason, 'a member logs both protocols')
-  await stranger.stop()
-  stranger.program = ofCluster
-  stranger.start()
+  await foreign.stop()
+  foreign.program = ofCluster
+  foreign.start()
   await t.resolves(cluster.joined(), 'the node returns with the build of the others')
 }
 

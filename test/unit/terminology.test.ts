@@ -1,4 +1,4 @@
-// Keeps the documents, the help, the messages and the comments in the industry's standard terms. Only phrases without a
+// Keeps the documents, the help, the messages, the comments and the tests in the industry's standard terms. Only phrases without a
 // valid use are banned.
 import { readdirSync } from 'node:fs'
 import { test } from 'tap'
@@ -21,17 +21,21 @@ const banned: readonly (readonly [phrase: string, replacement: string])[] = [
   ['answers? of a language model', 'streamed LLM response'],
   ['signs? of life', 'heartbeat'],
   ['payers?', 'principal'],
-  ['mend(s|ed)?', 'fix'],
+  ['mend(s|ed)?', 'fix, or heal'],
+  ['knock(s|ed|ing)?', 'connect'],
+  ['strangers?', 'unauthenticated connection, or unknown node'],
 ]
+
+/** Returns the texts below a folder, without the programs that are installed for tests. */
+const listTexts = (folder: string): readonly string[] =>
+  readdirSync(fromRoot(folder), { withFileTypes: true })
+    .filter(({ name }) => !['node_modules', 'conda', 'nats', 'package-lock.json', 'terminology.test.ts'].includes(name))
+    .flatMap((entry) => (entry.isDirectory() ? listTexts(`${folder}/${entry.name}`) : `${folder}/${entry.name}`))
+    .filter((path) => /\.(md|tsx?|m?js|py|html|ya?ml|json|toml|conf|cfg|service)$|Caddyfile$/.test(path))
 
 const files = [
   ...['README.md', 'ARCHITECTURE.md', 'CONTRIBUTING.md', 'CHANGELOG.md', 'SECURITY.md', 'Dockerfile', 'compose.yaml'],
-  ...['docs', 'src', 'bin', 'bench'].flatMap((folder) =>
-    readdirSync(fromRoot(folder), { recursive: true, encoding: 'utf8' })
-      .filter((name) => /\.(md|tsx?|py|html|ya?ml|json|toml|conf|cfg|service)$|Caddyfile$/.test(name))
-      .filter((name) => !name.includes('node_modules'))
-      .map((name) => `${folder}/${name}`),
-  ),
+  ...['docs', 'src', 'bin', 'bench', 'test'].flatMap(listTexts),
 ]
 
 /** Returns one line of advice for each banned phrase in a text, also if a comment wraps in the middle of the phrase. */
@@ -48,7 +52,7 @@ test('a banned phrase is found, but not as a part of another word', (t) => {
   t.end()
 })
 
-test('no document, message or comment has a banned phrase', (t) => {
+test('no document, message, comment or test has a banned phrase', (t) => {
   t.strictSame(
     files.flatMap((file) => findBanned(readText(file)).map((advice) => `${file}: ${advice}`)),
     [],

@@ -12,7 +12,7 @@ import { Revocations } from './revocations.js'
 
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. The values were
- * measured with `bench/compare/memory.ts`, except `message` and `attributes`, which are estimates. `subscriber`
+ * measured with `test/measure/memory.test.ts`, except `message` and `attributes`, which are estimates. `subscriber`
  * includes the connection, and `channel` includes a margin for floors. `nameCharacter` is charged per character
  * of the channel names of a message that is on several channels.
  */

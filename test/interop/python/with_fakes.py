@@ -210,7 +210,7 @@ class Failover(unittest.TestCase):
 
 
 class Overload(unittest.TestCase):
-    """Most of these cases drive calls by hand, with a clock that stands still unless the case moves it."""
+    """Most of these cases drive calls by hand, with a clock that is stopped unless the case moves it."""
 
     def prepare(self, servers=1):
         self.now = 1000

@@ -17,7 +17,10 @@ test('no node outlives a cluster command that was killed', async (t) => {
 })
 
 /** A node that never finds its peers, and its address. */
-const startIsolated = async (t: Test, more: readonly string[] = []): Promise<{ readonly cli: Cli; readonly url: string }> => {
+const startIsolated = async (
+  t: Test,
+  more: readonly string[] = [],
+): Promise<{ readonly cli: Cli; readonly url: string }> => {
   const where = ['--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', '--join', '127.0.0.1:1']
   const cli = new Cli(['start', ...where, ...more], limitsEnv({ core: { bootstrapMs: 3_600_000 } }))
   t.teardown(() => cli.kill())

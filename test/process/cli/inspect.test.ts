@@ -10,7 +10,7 @@ import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
 import { clientAt, startWays, type Way } from '../../support/kinds-of-nodes.js'
 import { startProcess } from '../../support/node-processes.js'
-import { expectStatus, askAnew } from '../../support/request.js'
+import { askAnew, expectStatus } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
@@ -63,7 +63,8 @@ test('a misspelt channel is visible from a member, an observer and a worker', as
 })
 
 test('clients lists the refusals for an expired token and a missing permission', async (t) => {
-  const poll = (status: number, way: Way, token: string) => expectStatus(askAnew(portOf(way), '/main/bus/poll', { channels: ['user:43'] }, token), status)
+  const poll = (status: number, way: Way, token: string) =>
+    expectStatus(askAnew(portOf(way), '/main/bus/poll', { channels: ['user:43'] }, token), status)
   await poll(401, workers, sign({ sub: '43', subscribe: '*', exp: 1000 }, Buffer.from(jwtSecret), {}))
   await poll(403, observer, await signToken({ sub: '43', subscribe: 'news' }, jwtSecret))
   await poll(401, member, sign({ sub: '43', subscribe: '*', exp: 1000 }, Buffer.from('x'.repeat(32)), {}))

@@ -1,10 +1,10 @@
 import { once } from 'node:events'
-import { ask, expectStatus } from '../../support/request.js'
 import { connect } from 'node:net'
 import { type Test, test } from 'tap'
 import { Cli } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { limitsEnv } from '../../support/limits.js'
+import { ask, expectStatus } from '../../support/request.js'
 
 /** Closes the reader of the process's output, makes it log a line, and returns the statuses of its next responses. */
 const statusesWithoutReader = async (cli: Cli, url: string): Promise<readonly number[]> => {
@@ -21,7 +21,10 @@ const statusesWithoutReader = async (cli: Cli, url: string): Promise<readonly nu
 
 const answered = [404, ...new Array<number>(19).fill(200)]
 
-const startLogging = async (t: Test, flags: readonly string[]): Promise<{ readonly cli: Cli; readonly url: string }> => {
+const startLogging = async (
+  t: Test,
+  flags: readonly string[],
+): Promise<{ readonly cli: Cli; readonly url: string }> => {
   const cli = new Cli(
     ['start', '--listen', '127.0.0.1:0', '--peer-listen', '127.0.0.1:0', ...flags],
     limitsEnv({ http: { reportMs: 0 } }),
@@ -100,8 +103,7 @@ test('subscribe runs on when its status lines are not read', async (t) => {
   t.teardown(() => cli.kill())
   await cli.shows(/subscribed to a/, 'stderr')
   cli.process.stderr?.destroy()
-  for (const n of [1, 2])
-    await expectStatus(ask(url, 'POST', '/main/bus/publish', { channel: 'a', message: { n } }))
+  for (const n of [1, 2]) await expectStatus(ask(url, 'POST', '/main/bus/publish', { channel: 'a', message: { n } }))
   const { code, stdout } = await cli.ended
   t.equal(code, 0)
   t.equal(stdout.trimEnd().split('\n').length, 2)

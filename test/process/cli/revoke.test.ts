@@ -1,11 +1,11 @@
 // Locking a user out: by the command and the library, at every kind of node, and through restarts.
 import { type Test, test } from 'tap'
-import { production } from '../../support/limits.js'
 import { sign } from '../../../src/auth/jwt.js'
 import { connect } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
 import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
+import { production } from '../../support/limits.js'
 import { startProcess } from '../../support/node-processes.js'
 import { askAnew } from '../../support/request.js'
 import { agreed, embed, secret, startNode, startNodes } from '../../support/test-nodes.js'

@@ -1,5 +1,4 @@
 import { spawn } from 'node:child_process'
-import { seed } from '../../support/seed.js'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'tap'
@@ -7,6 +6,7 @@ import { mint, secret } from '../../support/auth-server.js'
 import { run } from '../../support/cli.js'
 import { freePort, host } from '../../support/free-port.js'
 import { carillon as command, fromRoot } from '../../support/paths.js'
+import { seed } from '../../support/seed.js'
 import { startNode } from '../../support/test-nodes.js'
 import { Story } from '../../unit/verify/story.js'
 

@@ -15,6 +15,7 @@ import { NodeRuntime } from '../../../src/node/node.js'
 import { clock, random } from '../../../src/runtime/clock.js'
 import { loadSubject, type Subject } from '../../simulation/load-subject.js'
 import { mutants } from '../../simulation/mutants.js'
+import { withDefaults } from '../../support/limits.js'
 
 /** One in this many results is wrong. Faults that few subscribers notice are more frequent. */
 const every = 15
@@ -146,7 +147,7 @@ class PlantedMesh extends Mesh {
 export const plantedNode = async (name: Planted, given: Partial<Options>): Promise<NodeRuntime> => {
   const options = resolveOptions(given)
   const core = await coreWith(name)
-  const limits = limitsFor(options)
+  const limits = limitsFor(options, withDefaults())
   const node = new NodeRuntime({
     options,
     limits,

@@ -106,11 +106,11 @@ const checks: Readonly<Record<string, (t: Test, backend: Backend) => Promise<voi
   'a cursor of an unknown cluster causes a gap, and skips no message': async (t, backend) => {
     // The node delays the gap by its suspect timeout, because the cursor might name a member that has just joined.
     const core = { suspectTimeoutMs: 200, proposeMs: 100, heartbeatMs: 100 }
-    const [stranger, node] = await Promise.all([
-      startAlone(t, backend, { name: 'stranger' }),
+    const [foreign, node] = await Promise.all([
+      startAlone(t, backend, { name: 'foreign' }),
       startAlone(t, backend, { limits: { http: wideWindow, core } }),
     ])
-    const subscribers = subscribeAll(t, { node, channels: ['a'], from: await send(stranger, 'a', 'elsewhere') })
+    const subscribers = subscribeAll(t, { node, channels: ['a'], from: await send(foreign, 'a', 'elsewhere') })
     let count = 0
     await until('each subscriber has a gap', async () => {
       await send(node, 'a', count++)

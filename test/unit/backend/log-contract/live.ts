@@ -7,15 +7,15 @@ import type { Page, Published, PublishRequest, Refused } from './world.js'
 
 /** A cursor of another mesh. */
 export const ofAnotherMesh = (): string => {
-  const stranger = new SingleNode({ name: 'stranger' })
-  stranger.publish(message('a', 'elsewhere'))
-  return stranger.poll('earliest', ['a'], { waitMs: 0 }).cursor
+  const foreign = new SingleNode({ name: 'foreign' })
+  foreign.publish(message('a', 'elsewhere'))
+  return foreign.poll('earliest', ['a'], { waitMs: 0 }).cursor
 }
 
 /** A cursor of another stream. */
 export const ofAStream = (): string => {
   const site = new SimulatedCluster()
-  const seat = site.start('stranger')
+  const seat = site.start('foreign')
   seat.publish(message('a', 'elsewhere'))
   site.pass(200)
   return seat.ask('earliest', ['a'])?.cursor ?? ''

@@ -196,7 +196,7 @@ test('frames have the bytes that their protocol has recorded', (t) => {
     t.equal(
       Buffer.from(bytes).toString('hex'),
       recorded[name],
-      `${name}: see "Frames between nodes" in CONTRIBUTING.md`,
+      `${name}: see "Recorded files" in CONTRIBUTING.md`,
     )
   for (const message of messages)
     t.strictSame(toPlain(decode(Buffer.from(recorded[message.type] ?? '', 'hex'))), toPlain(message))
