@@ -78,11 +78,13 @@ const watchViews = async (urls: readonly string[], hint: string, signal: AbortSi
   let hinted = false
   for (; !signal.aborted; await sleep(checkMs)) {
     const views = new Set((await Promise.all(urls.map(fetchView))).map((names) => names.join(', ')))
-    views.delete('')
+    const hasUnready = views.delete('')
     const [view = ''] = views
     if (signal.aborted || views.size !== 1 || view === shown) continue
     const { length } = view.split(', ')
     const complete = length >= urls.length
+    // A node is in the view shortly before it is ready, and scripts send requests as soon as they see the first hint.
+    if (complete && !hinted && hasUnready) continue
     await print(`ready: ${view}${complete ? '' : ` (${length} of ${urls.length})`}`)
     if (complete && !hinted) await print(hint)
     hinted ||= complete

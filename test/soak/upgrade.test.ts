@@ -79,13 +79,13 @@ const upgradeAndReturn = async (t: Test): Promise<void> => {
   }
 }
 
-const refuse = async (t: Test, ofCluster: string, ofStranger: string): Promise<void> => {
+const refuse = async (t: Test, ofCluster: string, ofForeign: string): Promise<void> => {
   const cluster = await launch(t, ofCluster)
   const [member, , foreign] = cluster.nodes as [TestProcess, TestProcess, TestProcess]
   await foreign.stop()
-  foreign.program = ofStranger
+  foreign.program = ofForeign
   foreign.start()
-  await until('the foreign runs', () => foreign.status())
+  await until('the foreign node runs', () => foreign.status())
   const statuses = new Set<number>()
   const replicas = new Set<number>()
   const publishAtBoth = async (): Promise<boolean> => {
@@ -94,14 +94,14 @@ const refuse = async (t: Test, ofCluster: string, ofStranger: string): Promise<v
     const self = (await foreign.status())?.members.find(({ self }) => self)
     return (self?.uptime_seconds ?? 0) > refusedSeconds
   }
-  await until('the foreign has run for a while', publishAtBoth)
-  t.strictSame([...statuses], [503], 'the foreign accepts no publish')
+  await until('the foreign node has run for a while', publishAtBoth)
+  t.strictSame([...statuses], [503], 'the foreign node accepts no publish')
   t.strictSame([...replicas], [2], 'the other two accept every publish together')
   const { status, text } = await ask(foreign.url, 'GET', '/readyz')
   const reason = /it speaks protocols? \d+.*, and this node protocols? \d+/
   t.comment(text)
   t.equal(status, 503)
-  t.match(text, reason, 'the foreign names both protocols')
+  t.match(text, reason, 'the foreign node names both protocols')
   t.match(member.said, reason, 'a member logs both protocols')
   await foreign.stop()
   foreign.program = ofCluster

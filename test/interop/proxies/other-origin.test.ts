@@ -87,7 +87,7 @@ test('an EventSource of another origin resumes after no node was reachable', asy
   for (const [name, { seen }] of streams) t.strictSame(seen, ['first', 'stop', 'kill'], name)
 
   for (const [proxy, url] of urls) {
-    const { headers, body } = await fetch(url + path, { headers: { Origin: 'https://stranger.test' } })
+    const { headers, body } = await fetch(url + path, { headers: { Origin: 'https://other.test' } })
     await body?.cancel()
     t.equal(headers.get('Access-Control-Allow-Origin'), null, `${proxy} opens no real stream to other origins`)
   }

@@ -9,6 +9,10 @@ test('carillon cluster runs three nodes that the other commands can use', async 
   const cluster = await TestCluster.start(t, 3, undefined, ['--cors-origin', 'https://example.org'])
   const [one = '', two = '', last = ''] = cluster.urls
 
+  await t.test('says that it is ready only when each node is', async (t) => {
+    for (const { status } of await Promise.all(cluster.urls.map((url) => fetch(`${url}/readyz`)))) t.equal(status, 200)
+  })
+
   await t.test('prints its addresses, the members and the next commands', (t) => {
     for (const word of [three, `${one}/example`, `--server ${cluster.urls.join(',')}`])
       t.match(cluster.cli.stdout, word)
