@@ -19,6 +19,8 @@ const allFiles = listFiles('test')
 
 const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
 
+const isUnit = (file) => file.startsWith('test/unit/')
+
 const production = { CARILLON_TEST_PRODUCTION: '1' }
 const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
 
@@ -27,7 +29,7 @@ const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
  * only timeout: `test/support/until.ts` derives the limit of a single wait from it.
  */
 const suites = {
-  quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: 3, minutes: 4 },
+  quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: 4, minutes: 12 },
   integration: { files: filesIn('test/integration'), jobs: 4, minutes: 4 },
   process: { files: filesIn('test/process'), jobs: 4, minutes: 8 },
   interop: { files: filesIn('test/interop'), jobs: 4, minutes: 8 },
@@ -57,34 +59,39 @@ const watchTests = async (names) => {
   }
 }
 
-/**
- * Returns the processes that run these files of a suite. The unit tests of one folder share a process. That halves
- * their time, because their modules are loaded and compiled once.
- */
-const processesOf = (suite, files) => {
-  const processes = new Map()
-  for (const file of files) {
-    const isShared = file.startsWith('test/unit/') && files.length > 1 && suite === suites.quick
-    const name = isShared ? posix.dirname(file) : file
-    processes.set(name, { name, suite, files: [...(processes.get(name)?.files ?? []), file] })
-  }
-  return [...processes.values()]
+/** How many processes share the unit tests. Sharing halves their time, because modules are loaded and compiled once. */
+const unitShards = 3
+
+/** Returns the processes that run these files of a suite. `name` is the suite or the path that has selected them. */
+const processesOf = (suite, files, name) => {
+  const shared = suite === suites.quick && files.length > unitShards ? files.filter(isUnit) : []
+  const shards = Array.from({ length: shared.length > 0 ? unitShards : 0 }, (_, shard) => ({
+    name,
+    part: ` (${shard + 1} of ${unitShards})`,
+    files: shared.filter((_, i) => i % unitShards === shard),
+  }))
+  const others = files.filter((file) => !shared.includes(file)).map((file) => ({ name: file, part: '', files: [file] }))
+  return [...shards, ...others].map((each) => ({ ...each, suite }))
 }
 
-/** Returns the script that runs these files of one folder. */
+/** Returns the script that runs these files. */
 const scriptFor = (files) => {
-  const built = files.map((file) => posix.join('dist', file.replace(/ts$/, 'js')))
-  if (built.length === 1) return built[0]
-  const script = posix.join(posix.dirname(built[0]), 'all.mjs')
-  writeFileSync(script, built.map((file) => `import './${posix.basename(file)}'\n`).join(''))
+  const built = files.map((file) => file.replace(/ts$/, 'js'))
+  if (built.length === 1) return `dist/${built[0]}`
+  const script = `dist/${built[0]}.shard.mjs`
+  const folder = posix.dirname(built[0])
+  writeFileSync(script, built.map((file) => `import './${posix.relative(folder, file)}'\n`).join(''))
   return script
 }
 
+/** Unit tests allocate many short-lived objects, so a large young generation saves much of their CPU time. */
+const unitFlags = ['--min-semi-space-size=64', '--max-semi-space-size=64', '--import=./dist/test/support/unit-guard.js']
+
 /** Resolves with the output and the exit status of one process. */
-const runProcess = ({ name, suite, files }) =>
+const runProcess = ({ suite, files }) =>
   new Promise((resolve) => {
-    const guard = name.startsWith('test/unit') ? ['--import', './dist/test/support/unit-guard.js'] : []
-    const child = spawn(process.execPath, ['--enable-source-maps', ...guard, scriptFor(files)], {
+    const flags = files.every(isUnit) ? unitFlags : []
+    const child = spawn(process.execPath, ['--enable-source-maps', ...flags, scriptFor(files)], {
       env: { TAP_TIMEOUT: `${60 * suite.minutes}`, ...suite.env, ...process.env },
       stdio: ['ignore', 'pipe', 'pipe'],
       // tap ends the process sooner, unless its event loop is blocked.
@@ -119,7 +126,7 @@ const runAll = async (processes) => {
       if (processes.length === 1 || next.suite === suites.measure) console.log(result.output)
       else if (failed > 0) console.log(result.output.replace(/^ *(ok \d+(?!.* # (SKIP|TODO)).*|1\.\.\d+|)\n/gm, ''))
       const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
-      console.log(`${failed > 0 ? 'FAIL' : 'ok  '} ${seconds.padStart(6)} s  ${next.name}`)
+      console.log(`${failed > 0 ? 'FAIL' : 'ok  '} ${seconds.padStart(6)} s  ${next.name}${next.part}`)
     }
   }
   await Promise.all(Array.from({ length: Math.min(...processes.map(({ suite }) => suite.jobs)) }, work))
@@ -128,7 +135,7 @@ const runAll = async (processes) => {
 
 /** Returns the processes for a suite, a folder or a file. Exits if there is no such test. */
 const select = (name) => {
-  if (Object.hasOwn(suites, name)) return processesOf(suites[name], suites[name].files)
+  if (Object.hasOwn(suites, name)) return processesOf(suites[name], suites[name].files, name)
   const suiteOf = (file) => Object.values(suites).find(({ files }) => files.includes(file))
   const files = filesIn(name)
   if (files.length > 0)
@@ -136,6 +143,7 @@ const select = (name) => {
       processesOf(
         suite,
         files.filter((file) => suiteOf(file) === suite),
+        name,
       ),
     )
   console.error(`${name} is not a suite (${Object.keys(suites).join(', ')}), a test file, or a folder with test files.`)

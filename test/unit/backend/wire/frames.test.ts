@@ -193,11 +193,7 @@ test('frames have the bytes that their protocol has recorded', (t) => {
   const recorded = framesOf(protocols.max)
   t.strictSame([...frames.keys()].sort(), Object.keys(recorded).sort(), 'no frame was added or removed')
   for (const [name, bytes] of frames)
-    t.equal(
-      Buffer.from(bytes).toString('hex'),
-      recorded[name],
-      `${name}: see "Recorded files" in CONTRIBUTING.md`,
-    )
+    t.equal(Buffer.from(bytes).toString('hex'), recorded[name], `${name}: see "Recorded files" in CONTRIBUTING.md`)
   for (const message of messages)
     t.strictSame(toPlain(decode(Buffer.from(recorded[message.type] ?? '', 'hex'))), toPlain(message))
   t.end()
