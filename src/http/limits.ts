@@ -1,10 +1,10 @@
 // The limits and timeouts of the client port, with their defaults.
+import { sheddingDefaults } from '../runtime/work-queue.js'
 
 /**
  * The limits and settings of the client port, with their defaults. The limits bound the memory and time that one
  * client, and all clients together, can take.
- */ import { sheddingDefaults } from '../runtime/work-queue.js'
-
+ */
 export const httpDefaults = {
   /**
    * The maximum size in bytes of one message, and of the body of any request other than a publish. A larger one gets

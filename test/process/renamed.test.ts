@@ -11,6 +11,8 @@ import { startNode } from '../support/test-nodes.js'
 test('a variable that is unsafe to ignore stops a command, and the error has its new name', async (t) => {
   const names = {
     MIN_MEMBERS: 'QUORUM',
+    GONE_TIMEOUT: 'DEAD_NODE_TIMEOUT',
+    OBSERVER_LAG: 'MAX_OBSERVER_LAG',
     AUTH_CACHE: 'AUTH_CACHE_TTL',
     JWKS_CACHE: 'JWKS_CACHE_TTL',
     DATABASE: 'TENANT',
