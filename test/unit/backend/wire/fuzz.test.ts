@@ -105,6 +105,8 @@ test('mutated frames between nodes crash no node', async (t) => {
       const kept = node.gauge('unacknowledged_bytes') + node.gauge('staged_bytes') + node.gauge('queued_bytes')
       must(kept < 2 ** 20, 'too much is retained', kept)
       must(node.engine.audit().length === 0, 'broken', node.engine.audit())
+      // A changed id can make a node look replaced. It then falls behind, and must catch up by itself.
+      net.until(() => node.refusals.get(node.poll('earliest', ['a'])) !== 'not_ready')
       const asked = node.poll('earliest', ['a'])
       const failure = node.reports.find(({ event }) => event === 'request_failed')
       must(!failure, 'an assertion was reached', failure)
