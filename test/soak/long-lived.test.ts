@@ -64,7 +64,7 @@ const watch = async (t: Test, node: TestProcess): Promise<(batches: number) => P
 
 test('long-lived messages do not keep their batches in memory', async (t) => {
   const retention = ['--retention-seconds', '24h', '--retention-count', `${retentionCount}`]
-  const flags = [...retention, '--channel-retention', 'value:*=newest:30d', '--suspect-timeout', '30']
+  const flags = [...retention, '--channel-retention', 'value:*=newest:30d']
   const cluster = await TestProcesses.launch(3, flags, [], { NODE_OPTIONS: `${heapOption} ${inspectOption}` })
   t.teardown(() => cluster.stop())
   t.teardown(hangUp)

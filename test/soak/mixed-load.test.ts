@@ -36,7 +36,7 @@ const checkLongPolls = async (t: Test): Promise<void> => {
 
 const checkBrowsers = async (t: Test): Promise<void> => {
   const random = new Prng(`${seed}`)
-  const nodes = await startNodes(t, 3, { corsOrigin: ['*'], suspectTimeout: 30 })
+  const nodes = await startNodes(t, 3, { corsOrigin: ['*'] })
   // Each client has a port of its own, because a browser shares the connections to one port.
   const ports = await Promise.all(Array.from({ length: 90 }, () => TcpProxy.open(t)))
   const chooseAmong = (count: number): void => {

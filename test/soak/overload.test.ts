@@ -75,11 +75,17 @@ const warmUpAccepting = async ({ urls }: Target): Promise<void> => {
   }
 }
 
+/** The least share of the capacity that must be served, and the most seconds for which publishes may fail afterwards. */
+interface Bounds {
+  readonly goodput: number
+  readonly recovery: number
+}
+
 /**
  * Offers three times the capacity for a minute, and then half of it until the target has recovered. The speed of a
  * machine varies from second to second, so a twin of the target shows what the capacity is meanwhile.
  */
-const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: number, leastGoodput: number) => {
+const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: number, bounds: Bounds) => {
   const [target, twin] = [await start(t), await start(t)]
   const [publishers, reference] = [new Publishers(target.urls), new Publishers(twin.urls)]
   t.teardown(() => [publishers, reference].forEach((each) => void each.close()))
@@ -96,14 +102,13 @@ const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: 
     await publishers.offer(0.5, reference, 1, attempts)
     return performance.now() - Math.max(fellMs, publishers.lastFailureMs) > 2 * attemptTimeoutMs
   })
-  const calmMs = Math.max(fellMs, publishers.lastFailureMs)
   const batches = await publishers.finish()
   const goodput = batches.filter(({ confirmedMs = fellMs }) => confirmedMs < fellMs).length / 60 / capacity
   const lastFailed = batches.findLast(({ confirmedMs }) => !confirmedMs)?.startMs ?? fellMs
   const recovery = (lastFailed - fellMs) / 1000
   t.comment(`capacity ${capacity}; goodput ${goodput}; recovery ${recovery} s`, publishers.statuses)
-  compare(t, goodput, '>=', leastGoodput)
-  compare(t, lastFailed, '<=', calmMs, 'the target has recovered')
+  compare(t, goodput, '>=', bounds.goodput)
+  compare(t, recovery, '<=', bounds.recovery, 'the target has recovered')
   t.notMatch(target.said(), /member_lost|member_stalled|not_ready/, 'no node has looked dead')
   // HAProxy takes a node out of rotation for up to a second if a connection times out. That breaks a connection flood:
   // with backup servers that were always in rotation, the goodput fell to 0.4.
@@ -154,17 +159,17 @@ const overloads: (readonly [title: string, check: Check])[] = [
   // One node reaches about 0.8, and runs differ by a tenth.
   ...Object.entries(targets).map(([name, start]): [string, Check] => [
     `goodput holds at three times the capacity: ${name}`,
-    (t) => overload(t, start, 1, 0.7),
+    (t) => overload(t, start, 1, { goodput: 0.7, recovery: 5 }),
   ]),
   // Runs have reached 0.65 to 0.81.
   [
     'goodput holds at three times the capacity: a newly started node',
-    (t) => overload(t, async (t) => ({ ...(await launch(t, 1)), isCold: true }), 1, 0.6),
+    (t) => overload(t, async (t) => ({ ...(await launch(t, 1)), isCold: true }), 1, { goodput: 0.6, recovery: 5 }),
   ],
   // With five attempts each, the node gets 13 times its capacity, and rejecting a batch costs a tenth of storing it.
   [
     'publishers that retry without a budget lower the goodput, but the node recovers',
-    (t) => overload(t, (t) => launch(t, 1), 5, 0.3),
+    (t) => overload(t, (t) => launch(t, 1), 5, { goodput: 0.3, recovery: 40 }),
   ],
   ['a library client that offers too much keeps its goodput, and knows what was not stored', overloadByLibrary],
 ]
