@@ -30,9 +30,9 @@ const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
  */
 const suites = {
   quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: 4, minutes: 12 },
-  integration: { files: filesIn('test/integration'), jobs: 4, minutes: 4 },
-  process: { files: filesIn('test/process'), jobs: 4, minutes: 8 },
-  interop: { files: filesIn('test/interop'), jobs: 4, minutes: 8 },
+  integration: { files: filesIn('test/integration'), jobs: 3, minutes: 4 },
+  process: { files: filesIn('test/process'), jobs: 3, minutes: 8 },
+  interop: { files: filesIn('test/interop'), jobs: 3, minutes: 8 },
   // `.ci/run` gives the simulation only the CPU time that the other suites leave.
   simulation: { files: filesIn('test/simulation'), jobs: 2, minutes: 60 },
   soak: { files: filesIn('test/soak'), jobs: 1, minutes: 20 + 2 * soakMinutes, env: production },
@@ -84,14 +84,17 @@ const scriptFor = (files) => {
   return script
 }
 
-/** Unit tests allocate many short-lived objects, so a large young generation saves much of their CPU time. */
-const unitFlags = ['--min-semi-space-size=64', '--max-semi-space-size=64', '--import=./dist/test/support/unit-guard.js']
+/** Returns the flags of Node.js for these files. A large young generation saves CPU time in tests of the pure code. */
+const flagsFor = (files) => [
+  '--enable-source-maps',
+  ...(/^test\/(unit|simulation)\//.test(files[0]) ? ['--min-semi-space-size=64', '--max-semi-space-size=64'] : []),
+  ...(files.every(isUnit) ? ['--import=./dist/test/support/unit-guard.js'] : []),
+]
 
 /** Resolves with the output and the exit status of one process. */
 const runProcess = ({ suite, files }) =>
   new Promise((resolve) => {
-    const flags = files.every(isUnit) ? unitFlags : []
-    const child = spawn(process.execPath, ['--enable-source-maps', ...flags, scriptFor(files)], {
+    const child = spawn(process.execPath, [...flagsFor(files), scriptFor(files)], {
       env: { TAP_TIMEOUT: `${60 * suite.minutes}`, ...suite.env, ...process.env },
       stdio: ['ignore', 'pipe', 'pipe'],
       // tap ends the process sooner, unless its event loop is blocked.
@@ -133,10 +136,11 @@ const runAll = async (processes) => {
   return results
 }
 
+const suiteOf = (file) => Object.values(suites).find(({ files }) => files.includes(file))
+
 /** Returns the processes for a suite, a folder or a file. Exits if there is no such test. */
 const select = (name) => {
   if (Object.hasOwn(suites, name)) return processesOf(suites[name], suites[name].files, name)
-  const suiteOf = (file) => Object.values(suites).find(({ files }) => files.includes(file))
   const files = filesIn(name)
   if (files.length > 0)
     return Object.values(suites).flatMap((suite) =>
@@ -150,6 +154,9 @@ const select = (name) => {
   process.exit(2)
 }
 
+const stray = allFiles.find((file) => !suiteOf(file))
+if (stray) throw new Error(`${stray} is in no suite: move it to the folder of one (see CONTRIBUTING.md)`)
+
 const names = process.argv.slice(2)
 if (names[0] === '--watch') await watchTests(names.slice(1))
 if (process.env.CARILLON_TEST_SEED === 'random') process.env.CARILLON_TEST_SEED = `${randomInt(2, 1e9)}`
@@ -158,8 +165,9 @@ await buildForTests()
 const results = await runAll(processes)
 
 for (const { name, suite } of results.filter(({ failed }) => failed > 0)) {
-  const rounds = suite === suites.fuzz ? ` CARILLON_FUZZ_LONG=${process.env.CARILLON_FUZZ_LONG ?? 1}` : ''
-  console.log(`failed: CARILLON_TEST_SEED=${process.env.CARILLON_TEST_SEED ?? 1}${rounds} npm test -- ${name}`)
+  const env = { CARILLON_TEST_SEED: 1, ...suite.env, ...process.env }
+  const settings = ['CARILLON_TEST_SEED', 'CARILLON_FUZZ_LONG', 'CARILLON_SOAK_MINUTES'].filter((key) => key in env)
+  console.log(`failed: ${settings.map((key) => `${key}=${env[key]}`).join(' ')} npm test -- ${name}`)
 }
 const sum = (count) => results.reduce((total, result) => total + result[count], 0)
 console.log(`${sum('passed')} passed, ${sum('failed')} failed`)

@@ -10,6 +10,7 @@ import {
 import { Centrifuge as ProtobufCentrifuge } from 'centrifuge/build/protobuf'
 import { type ClientOptions, WebSocket } from 'ws'
 import { Inbox } from './stream-clients.js'
+import { until } from './until.js'
 
 interface Teardown {
   teardown(end: () => void): void
@@ -45,9 +46,19 @@ export class SdkSubscription {
     subscription.subscribe()
   }
 
+  /** Waits until the inbox has `count` items. Otherwise it throws with all that the SDK has told the application. */
+  async waitFor<Item>(inbox: Inbox<Item>, count: number): Promise<readonly Item[]> {
+    await until(`${count} items`, () => inbox.items.length >= count).catch((cause) => {
+      const { confirmations, publications, events } = this
+      const told = { confirmations: confirmations.items, publications: publications.items.length, events: events.items }
+      throw new Error(`the subscription is stuck: ${JSON.stringify(told)}`, { cause })
+    })
+    return inbox.items.slice(0, count)
+  }
+
   /** Waits for `count` messages, and returns their field `n`. */
   async numbers(count: number): Promise<readonly number[]> {
-    return (await this.publications.first(count)).map(({ data }) => data.n)
+    return (await this.waitFor(this.publications, count)).map(({ data }) => data.n)
   }
 }
 
@@ -79,7 +90,9 @@ export class Sdk {
 
   async subscribe(channel: string, options: Partial<SubscriptionOptions> = {}): Promise<SdkSubscription> {
     const opened = this.open(channel, options)
-    await opened.confirmations.nth(0)
+    await opened.waitFor(opened.confirmations, 1).catch((cause) => {
+      throw new Error(`no subscription after ${JSON.stringify(this.events.items)}`, { cause })
+    })
     return opened
   }
 

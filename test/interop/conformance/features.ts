@@ -34,6 +34,8 @@ export const options = {
   trackUsers: true,
   trackChannels: ['*:feed'],
   presenceGrace: 1,
+  // 36 cases run at once. An observer or worker that lags resynchronizes, which may cause a spurious gap.
+  maxObserverLag: 120,
 }
 
 const numbers = (count: number, first = 0): number[] => Array.from({ length: count }, (_, n) => first + n)
@@ -78,7 +80,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     const first = new Sdk(t, elsewhere.url, way.transport === 'ws' ? 'json' : 'protobuf', options)
     const before = await first.subscribe(at('a'))
     await first.publish(at('a'), { n: 0 })
-    const { offset } = await before.publications.nth(0)
+    const [{ offset }] = await before.waitFor(before.publications, 1)
     first.client.disconnect()
     await Promise.all(numbers(100, 1).map((n) => bus.publish(at('a'), { n })))
     const second = new Sdk(t, way.url, first.encoding, options)
