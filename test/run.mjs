@@ -113,7 +113,8 @@ const tally = ({ output, status }) => {
   const summary = output.match(/^# \{ total: .*\}/m)?.[0] ?? ''
   const count = (name) => Number(summary.match(new RegExp(`\\b${name}: (\\d+)`))?.[1] ?? 0)
   const isBroken = status !== 0 || count('pass') === 0
-  return { passed: count('pass'), failed: Math.max(count('fail') + count('skip') + count('todo'), isBroken ? 1 : 0) }
+  const skipped = process.env.TAP_GREP ? 0 : count('skip')
+  return { passed: count('pass'), failed: Math.max(count('fail') + skipped + count('todo'), isBroken ? 1 : 0) }
 }
 
 /** Runs the processes in their order, as many at once as all their suites allow. Returns their tallies. */
@@ -159,7 +160,10 @@ if (stray) throw new Error(`${stray} is in no suite: move it to the folder of on
 
 const names = process.argv.slice(2)
 if (names[0] === '--watch') await watchTests(names.slice(1))
-if (process.env.CARILLON_TEST_SEED === 'random') process.env.CARILLON_TEST_SEED = `${randomInt(2, 1e9)}`
+if (process.env.CARILLON_TEST_SEED === 'random') {
+  process.env.CARILLON_TEST_SEED = `${randomInt(2, 1e9)}`
+  console.log(`CARILLON_TEST_SEED=${process.env.CARILLON_TEST_SEED}`)
+}
 const processes = (names.length > 0 ? names : ['quick']).flatMap(select)
 await buildForTests()
 const results = await runAll(processes)
