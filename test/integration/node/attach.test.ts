@@ -16,6 +16,7 @@ import { overNetwork } from '../../../src/client/io.js'
 import { describeNetworkError } from '../../../src/client/node-errors.js'
 import type { Authenticate, NodeOptions, TokenClaims } from '../../../src/index.js'
 import { advanceClocks } from '../../support/clock.js'
+import { scratchFolder } from '../../support/scratch-folder.js'
 import { serve } from '../../support/serve.js'
 import { Inbox } from '../../support/stream-clients.js'
 import { embed, graceful } from '../../support/test-nodes.js'
@@ -63,7 +64,7 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
   })
 
 test('a server on a Unix socket serves requests and WebSockets', async (t) => {
-  const socketPath = join(t.testdir({}), 's').slice(process.cwd().length + 1)
+  const socketPath = join(scratchFolder(), 's')
   const server = createServer().listen(socketPath)
   t.teardown(() => server.close())
   const addresses = new Set<string>()

@@ -71,6 +71,9 @@ const codeFor = async (node: TestPeer, address: string): Promise<unknown> => {
 test('dialling a server that is not a peer takes limited time and bytes', async (t) => {
   const preauthMs = 77_000
   const expireHandshake = holdTimeouts(t, (ms) => ms === preauthMs)
+  // The node dials earlier addresses again, which must not expire the handshakes of later cases.
+  let current: unknown
+  const expireIfSilent = () => current === closeCodes.tooSlow && expireHandshake()
   const node = await startPeer(t, { id: idOf(1), options: { closeMs: 10, dialMinMs: 1000, dialMaxMs: 1000 } })
   const fields = [idOf(2), 'name', '127.0.0.1:1', Buffer.alloc(32), false]
   const hello = (version: number, cluster: string) => (socket: WebSocket) =>
@@ -86,7 +89,7 @@ test('dialling a server that is not a peer takes limited time and bytes', async 
     ['a node that closes the first connection', await busy(t, (socket) => socket.destroy()), 'ECONNRESET'],
     [
       'WebSocket and silence',
-      await speaking(t, (socket) => socket.once('message', expireHandshake)),
+      await speaking(t, (socket) => socket.once('message', expireIfSilent)),
       closeCodes.tooSlow,
     ],
     ['a web server', await web(t), 'Unexpected server response: 200'],
@@ -98,6 +101,7 @@ test('dialling a server that is not a peer takes limited time and bytes', async 
     ['an immediate disconnect', await speaking(t, (socket) => socket.terminate()), 1006],
   ]
   for (const [what, address, code] of cases) {
+    current = code
     node.options.preauthMs = code === 'ETIMEDOUT' ? 300 : preauthMs
     t.equal(await codeFor(node, address), code, what)
   }
