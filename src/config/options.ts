@@ -212,7 +212,7 @@ const clients = {
   maxConnections: { kind: 'count', default: http.maxConnections, min: 1, max: million,
     help: 'Maximum number of client connections.' },
   maxConnectionsPerAddress: { kind: 'count', default: http.maxConnectionsPerAddress, min: 1, max: million,
-    help: 'Maximum number of connections per IP address or IPv6 /64 network. Proxies in --trust-proxy are exempt.' },
+    help: 'Maximum number of connections per IP address or IPv6 /64 network. Behind --trust-proxy, only connections without a valid token count.' },
   trustProxy: { kind: 'networks', reload: true, default: http.trustProxy,
     help: 'Addresses and networks of proxies whose X-Forwarded-For header is trusted. With --auth trytond, local proxies are always trusted.' },
   proxyHops: { kind: 'count', reload: true, default: http.proxyHops, min: 0, max: 16,

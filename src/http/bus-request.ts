@@ -122,14 +122,17 @@ export abstract class BusRequest implements ResultHandler {
     return isUnnamed(this.identity) ? undefined : this.principal
   }
 
-  /**
-   * Runs `work` immediately and returns true, or returns false if the node is busy and the work must be queued. In both
-   * cases, the CPU time for this connection's further input is charged to this client.
-   */
+  /** Charges the connection's further input to this client. */
+  assignConnection(): void {
+    this.connection.charges.assign(this.principal, this.identity !== anonymous || !this.context.authenticator)
+  }
+
+  /** Runs `work` immediately and returns true, or returns false if the node is busy and the work must be queued. */
   tryNow(work: () => void): boolean {
-    const { principal } = this
-    this.connection.principal = principal
-    return this.context.workQueue.tryNow(principal, work)
+    const { charges } = this.connection
+    this.assignConnection()
+    if (!charges.isAnonymous) charges.waive()
+    return this.context.workQueue.tryNow(this.principal, work)
   }
 
   /**

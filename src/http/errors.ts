@@ -101,6 +101,10 @@ export const shedding = createErrorResponse(
   },
 )
 
+export const requestMemoryFull = createErrorResponse('overloaded', 'the memory for requests is full', {
+  limit: 'request_memory',
+})
+
 /**
  * Creates the response for a caught error. Any error other than a BusError is a bug, whose details are hidden from the
  * client.

@@ -21,8 +21,9 @@ export const httpDefaults = {
    */
   inboundBytes: 128 * 2 ** 20,
   /**
-   * The maximum heap memory for large request headers and fragments of WebSocket messages. A node raises this to a
-   * quarter of `--max-memory` if that is larger. When the memory is used up, requests get status 503.
+   * The maximum heap memory for large request headers, fragments of WebSocket messages, and input that waits without a
+   * token. A node raises this to a quarter of `--max-memory` if that is larger. When the memory is used up, the
+   * heaviest client gets status 503, or loses connections.
    */
   requestMemoryBytes: 16 * 2 ** 20,
   /**
@@ -129,8 +130,8 @@ export const httpDefaults = {
   /** The maximum number of open connections. Further connections get status 503. */
   maxConnections: 48_000,
   /**
-   * The maximum number of open connections from one address, except for trusted proxies. Further connections get status
-   * 503.
+   * The maximum number of open connections from one address. Further connections get status 503. Behind a trusted proxy,
+   * it limits the connections of a forwarded address that have not shown a valid token.
    */
   maxConnectionsPerAddress: 12_000,
   /**

@@ -11,7 +11,7 @@ import type { Identity } from './access/authenticator.js'
 import { isForwarded } from './access/client-address.js'
 import { isUnready } from './bus.js'
 import type { Connection, ConnectionHandler } from './connections/connection.js'
-import { createErrorResponse, type ErrorResponse, shedding, toErrorResponse } from './errors.js'
+import { createErrorResponse, type ErrorResponse, toErrorResponse } from './errors.js'
 import type { FastPath, KnownHead } from './fast-path.js'
 import {
   carriageReturn,
@@ -22,7 +22,7 @@ import {
   RequestParser,
   toRequestHead,
 } from './parser.js'
-import { HttpRequest, type RequestContext } from './request.js'
+import { chargedHeadBytes, HttpRequest, type RequestContext } from './request.js'
 
 /** The objects that all HTTP connections on one port share. */
 export interface ProtocolContext {
@@ -50,6 +50,8 @@ const unreadableHead: RequestHead = {
   length: 0,
   size: 0,
 }
+
+const noBytes = Buffer.alloc(0)
 
 const timedOut = createErrorResponse('timeout', 'the request did not arrive in time')
 const incomplete = createErrorResponse('bad_request', notHttp)
@@ -156,6 +158,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     const request = this.#open(head, true)
     const end = at + head.size + head.length
     if (end > size) this.#sinceMs = Math.ceil(performance.now())
+    if (this.#throttle(request)) return at + head.size
     if (head === last) request.expiry = this.#lastExpiry
     request.begin(head.target, head === last ? this.#lastIdentity : undefined)
     this.#lastHead = head
@@ -171,11 +174,13 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    */
   #queueSubscriber(bytes: Buffer, at: number, size: number): boolean {
     const { router, workQueue } = this.context.requests
+    if (workQueue.isThrottledTurn) return false
     const path = /^[A-Z]+ ([^ ?]+)[ ?]/.exec(bytes.toString('latin1', at, Math.min(size, at + pathMax)))?.[1] ?? ''
     const permission = router.findBelowTenant(path)?.permission
     if (permission !== 'subscribe' && permission !== 'connect') return false
     this.#isNew = false
     this.connection.pause()
+    this.connection.charges.waive()
     // Wait one event-loop iteration before queueing the request. Only by then can the node see that the client has
     // already disconnected, and avoid serving it.
     setImmediate(() => workQueue.deferConnection(() => this.connection.resumeNow(), this))
@@ -193,12 +198,34 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   shed(): void {
     const { connection } = this
     if (this.isAbandoned) {
-      this.context.requests.counters.refuse(shedding, { address: connection.address, tenant: '' })
-      connection.destroy()
+      connection.charges.waive()
+      connection.shed()
     } else {
       this.#priority = 'shed'
       connection.resumeNow()
     }
+  }
+
+  /**
+   * Makes a request wait for its turn and returns true, if its head shows that it comes from a throttled client. A proxy
+   * shares its connections among clients, so `Connection` could not know that earlier.
+   */
+  #throttle(request: HttpRequest, begin?: () => void): boolean {
+    const { connection } = this
+    if (!(connection.charges.isOfProxy || begin) || !connection.mustWait) return false
+    // A request that is refused anyway does not wait.
+    if (request.priority === 'shed' || connection.limit || !connection.holdHeap(chargedHeadBytes(request.head)))
+      return false
+    const resume = (priority: HttpRequest['priority']): void => {
+      request.priority = priority
+      if (connection.isAbandoned) connection.shed()
+      else connection.charges.meter(begin ?? (() => beginLate(request)))
+      connection.resume()
+    }
+    connection.pause()
+    const shedding = { isAbandoned: false, shed: () => resume('shed') }
+    request.context.workQueue.deferThrottled(() => resume(request.priority), connection.charges.account, shedding)
+    return true
   }
 
   /**
@@ -207,15 +234,19 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    * `100 Continue`, which the application's server adds itself.
    */
   take(incoming: IncomingMessage): void {
+    this.connection.charges.beginRequest()
     const request = this.#open({ ...toRequestHead(incoming), isHttp10: true, isLast: false }, false)
     const fault = findFault(incoming, request.context.options)
     this.#sinceMs = Math.ceil(performance.now())
-    if (fault) request.breakOff(toErrorResponse(fault))
-    else request.begin()
-    if (request.missingBytes > 0) incoming.on('data', (bytes: Buffer) => request.receive(bytes, 0, bytes.length))
-    const end = (): void => Object.assign(request, { missingBytes: 0 }).receive(Buffer.alloc(0), 0, 0)
-    if (request.head.length === 0) end()
-    else if (request.head.length === Number.POSITIVE_INFINITY) incoming.on('end', end)
+    const begin = (): void => {
+      if (fault) request.breakOff(toErrorResponse(fault))
+      else request.begin()
+      if (request.missingBytes > 0) incoming.on('data', (bytes: Buffer) => request.receive(bytes, 0, bytes.length))
+      const end = (): void => Object.assign(request, { missingBytes: 0 }).receive(noBytes, 0, 0)
+      if (request.head.length === 0) end()
+      else if (request.head.length === Number.POSITIVE_INFINITY) incoming.on('end', end)
+    }
+    if (!this.#throttle(request, begin)) this.connection.charges.meter(begin)
   }
 
   #beginToParse(bytes: Buffer, at: number, size: number): number {
@@ -227,7 +258,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     this.#sinceMs = Math.ceil(performance.now())
     const upgrade = this.context.fastPath.upgradeAt(bytes, at, size)
     if (upgrade) {
-      this.#open(upgrade, true).begin()
+      const request = this.#open(upgrade, true)
+      if (!this.#throttle(request)) request.begin()
       return at + upgrade.size
     }
     this.#parser = new RequestParser(this.context.parserServer)
@@ -239,7 +271,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     const { head, fault, request: message } = parser
     if (fault) this.#breakOff(toErrorResponse(fault))
     else if (this.request && message) {
-      const chunk: Buffer = message.read() ?? Buffer.alloc(0)
+      const chunk: Buffer = message.read() ?? noBytes
       if (message.complete) {
         this.#dropParser()
         this.request.missingBytes = chunk.length
@@ -249,6 +281,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
       const isChunked = head.length === Number.POSITIVE_INFINITY
       if (!isChunked) this.#dropParser()
       const request = this.#open(head, false)
+      if (this.#throttle(request)) return end
       request.begin()
       // Read the body now, because it often arrives together with the head. Skip this if the request is already
       // finished, which can happen when it has no body.
@@ -270,6 +303,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     this.#isNew = false
     this.#isOfBrowser ??= /^Mozilla\//.test(head.headers['user-agent'] ?? '') && !isForwarded(head.headers)
     this.request = new HttpRequest(requests, this, head)
+    this.request.assignConnection()
     this.request.priority = this.hasPolled ? 'connected' : this.#priority
     this.#priority = undefined
     this.hasPolled = false
@@ -316,4 +350,10 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     this.#dropParser()
     this.request?.abandon()
   }
+}
+
+/** Begins a request that has waited. Its body is read afterwards, unless it has none. */
+const beginLate = (request: HttpRequest): void => {
+  request.begin()
+  if (request.missingBytes === 0) request.receive(noBytes, 0, 0)
 }

@@ -16,7 +16,7 @@ import { isUnready } from './bus.js'
 import { type Authorized, type BusContext, BusRequest, type PublishCommand } from './bus-request.js'
 import { RequestBody } from './connections/body.js'
 import type { Connection } from './connections/connection.js'
-import { checkReady, type ErrorResponse, ErrorWithHeaders, hasExpired, shedding } from './errors.js'
+import { checkReady, type ErrorResponse, ErrorWithHeaders, hasExpired, requestMemoryFull, shedding } from './errors.js'
 import type { RequestHead } from './parser.js'
 import { json, type PollFormat } from './response.js'
 import type { Routable, RouteMatch, Router } from './router.js'
@@ -173,7 +173,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
       const hasCapacity = known !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
       // If the request exceeds a connection limit or its headers exceed the memory quota, close the connection after
       // the error response. Keeping it open would mean holding the headers until the body has arrived.
-      const limit = this.connection.exceededLimit
+      const limit = this.connection.limit
       this.#isLast = !hasCapacity || limit !== undefined
       const target = known ?? this.#route()
       if (!target) return
@@ -181,13 +181,14 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
       this.#target = target
       this.tenant = tenant
       if (limit && tenant !== '') throw new BusError('overloaded', 'too many connections', { limit })
-      if (!hasCapacity) throw new BusError('overloaded', 'the memory for requests is full', { limit: 'request_memory' })
-      if (this.priority === 'shed') this.shed()
+      if (!hasCapacity) this.refuse(requestMemoryFull)
+      else if (this.priority === 'shed') this.shed()
       else if (this.expiry) this.refuse(this.expiry)
       if (this.answered) return
       if (target.query !== '') this.#checkCluster(target)
       // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
       if (route.permission) this.#admit(route.permission, target, before)
+      this.assignConnection()
       const bodyLimit = this.#bodyLimit
       if (!bodyLimit) this.#handleIfDue()
       else if (!known) {
@@ -249,6 +250,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     this.#isAuthenticating = true
     const admitted = (): void => {
       this.#isAuthenticating = false
+      this.assignConnection()
       this.#handleIfDue()
     }
     pending.then(admitted, (error) => this.fail(error))
@@ -384,6 +386,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     if (this.answered) return
     const { counters, publishRate, bus } = this.context
     if (refusal.message === hasExpired) this.expiry = refusal
+    if (refusal.limit === 'queue_delay' || !bus.serves) this.connection.charges.waive()
     counters.refuse(refusal, this.concerned)
     const own = this.#target?.route.formatRefusal?.(this, refusal)
     if (own) {
@@ -506,6 +509,6 @@ const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void 
 
 /**
  * Returns by how many bytes the request line and headers exceed 2 KiB. Only this excess counts against the memory quota
- * of the client's IP address.
+ * of the client.
  */
 export const chargedHeadBytes = ({ size }: RequestHead): number => Math.max(0, size - freeHeadBytes)

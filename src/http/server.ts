@@ -15,11 +15,12 @@ import { WriteBatch } from '../runtime/write-batch.js'
 import { BusError, type Limit } from '../shared/errors.js'
 import { AllowedHosts } from './access/allowed-hosts.js'
 import { type Authenticator, anonymous } from './access/authenticator.js'
-import { TrustedProxies } from './access/client-address.js'
+import { addressKey, TrustedProxies } from './access/client-address.js'
 import { Cors } from './access/cors.js'
 import { PublishRate } from './access/publish-rate.js'
 import type { NodeHandle } from './bus.js'
 import { Inbound } from './connections/body.js'
+import { anonymousAccount, unmeasuredMs } from './connections/charges.js'
 import { type Connection, Connections } from './connections/connection.js'
 import { Handshakes } from './connections/handshakes.js'
 import { Counters } from './counters.js'
@@ -89,7 +90,7 @@ export class HttpServer {
     const workQueue = new WorkQueue(options)
     const trustedProxies = new TrustedProxies(options)
     const cors = new Cors(options.corsOrigins, bus, !privateCounters)
-    this.connections = new Connections(options, counters, workQueue, trustedProxies)
+    this.connections = new Connections(options, counters, workQueue, trustedProxies, authenticator !== undefined)
     const context: RequestContext = {
       bus,
       options,
@@ -171,7 +172,11 @@ export class HttpServer {
     if (limit) connections.addExcess(socket, address, limit)
     if (!handshakes) return this.#open(socket, address, limit)
     const secured = (secure: Socket): void => void this.#open(secure, address, limit)
-    handshakes.add({ socket, address, secured, abandoned: () => limit ?? connections.release(address) })
+    const abandoned = (): void => {
+      if (!limit) connections.release(address)
+      context.workQueue.charge(anonymousAccount(addressKey(address)), unmeasuredMs.tlsConnection)
+    }
+    handshakes.add({ socket, address, secured, abandoned })
     return undefined
   }
 

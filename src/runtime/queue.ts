@@ -19,11 +19,9 @@ export class Queue<Item> {
     this.#items.push(item)
   }
 
-  takeLast(): Item | undefined {
-    return this.length > 0 ? this.#items.pop() : undefined
-  }
-
-  take(): Item | undefined {
+  /** Takes the oldest item or, with `isLifo`, the newest. */
+  take(isLifo = false): Item | undefined {
+    if (isLifo && this.length > 0) return this.#items.pop()
     const item = this.#items[this.#next]
     if (item === undefined) return undefined
     this.#next++

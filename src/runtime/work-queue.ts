@@ -10,9 +10,14 @@
 //
 // The queue also sheds load, based on queueing delay (Maurer, "Fail at Scale", ACM Queue, 2015). Only a principal that
 // exceeds its fair share builds up a delay, so only that principal's requests are shed.
+//
+// Reading input takes time, too, before the node knows whose request it is. `ledger` records the input that has led to
+// no useful work. The input of a client with a high balance is read only in this queue, at a low priority.
 import { performance } from 'node:perf_hooks'
 import { missing } from '../shared/missing.js'
+import { Ledger } from './ledger.js'
 import { Queue } from './queue.js'
+import { Rotation } from './rotation.js'
 
 type Work = () => void
 
@@ -65,6 +70,14 @@ export const sheddingDefaults = {
   floodWaiting: 32,
   /** The reported queueing delay, `delayMs`, is the maximum over a window of this length. */
   windowMs: 5000,
+  /**
+   * A client is throttled while the CPU time that it has wasted exceeds `throttleMs`. That balance halves every
+   * `halfLifeMs`, so a client may waste about 5% of a core without being throttled.
+   */
+  throttleMs: 100,
+  halfLifeMs: 1000,
+  /** The most connections of one throttled client that may wait for their turn. Further ones are shed immediately. */
+  throttledMax: 12_000,
 }
 
 /**
@@ -72,7 +85,7 @@ export const sheddingDefaults = {
  */
 interface WorkAccount {
   readonly principal: string
-  readonly tasks: Queue<Task>
+  readonly tasks: Queue<Task> | Rotation<Task>
   /**
    * How much more CPU time this principal (a user or IP address) has used than the others with queued work. It is
    * skipped until they have caught up.
@@ -92,6 +105,12 @@ const quantumMs = 0.25
  */
 const ownWeight = 3
 
+/**
+ * The time of throttled clients counts this many times, so together they get a fraction of one user's share. That also
+ * covers what their input causes outside the queue, such as responses and new connections.
+ */
+export const throttledWeight = 8
+
 /** Requests that bypass the queue may take this many milliseconds in total in one turn of the event loop. */
 export const immediateMs = 1
 
@@ -104,9 +123,9 @@ const stretchMax = 20
 /**
  * The names of the accounts that are charged for CPU time that belongs to no single user or IP address. `node` is for
  * pings, deliveries and timeouts. `connections` is for new subscribers, which may arrive in floods. `tasks` is for long
- * tasks that the `complete` method runs in slices.
+ * tasks that the `complete` method runs in slices. `throttled` is for the input of all throttled clients.
  */
-const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks' }
+const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks', throttled: '\0throttled' }
 
 /**
  * A long task runs this many steps before the clock is read again, because reading the clock costs more than most
@@ -115,6 +134,7 @@ const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks'
 const stepsPerCheck = 16
 
 export class WorkQueue {
+  readonly ledger: Ledger
   readonly #accounts = new Map<string, WorkAccount>()
   /**
    * The principals (users or IP addresses) that have queued work, in the order in which they will be served. The one
@@ -127,6 +147,7 @@ export class WorkQueue {
    * among clients.
    */
   readonly #own: WorkAccount = { principal: ownWork.node, tasks: new Queue(), debtMs: 0 }
+  readonly #throttled = new Rotation<Task>()
   /** The principal (user or IP address) whose queued task is running right now. */
   #running: string | undefined
   #waiting = 0
@@ -138,6 +159,8 @@ export class WorkQueue {
    * in between.
    */
   #pausedMs = 0
+  /** The time that clients have wasted outside the queue since then. */
+  #wastedMs = 0
   #hasAccepted = false
   /** True if queued work must run in the next event-loop turn, even if connections are waiting to be accepted. */
   #mustServe = false
@@ -154,7 +177,9 @@ export class WorkQueue {
   constructor(
     private readonly options: { readonly turnMs: number; readonly shedding: typeof sheddingDefaults },
     private readonly now = () => performance.now(),
-  ) {}
+  ) {
+    this.ledger = new Ledger(options.shedding, now)
+  }
 
   /** True if work is waiting. */
   get isBusy(): boolean {
@@ -218,22 +243,43 @@ export class WorkQueue {
     this.#spentMs = 0
   }
 
-  /** Queues work. If it belongs to a `request` and waits too long, that request is shed and the work is dropped. */
-  defer(work: Work, principal = ownWork.node, request?: Sheddable): void {
+  /**
+   * Queues work. If it belongs to a `request` and waits too long, that request is shed and the work is dropped. `client`
+   * is only for `deferThrottled`.
+   */
+  defer(work: Work, principal = ownWork.node, request?: Sheddable, client?: string): void {
     let account = principal === ownWork.node ? this.#own : this.#accounts.get(principal)
     if (!account) {
-      account = { principal, tasks: new Queue(), debtMs: 0 }
+      account = { principal, tasks: principal === ownWork.throttled ? this.#throttled : new Queue(), debtMs: 0 }
       this.#accounts.set(principal, account)
       this.#round.add(account)
     }
-    account.tasks.add({ work, request, queuedMs: this.now() })
+    account.tasks.add({ work, request, queuedMs: this.now() }, client)
     this.#waiting++
     this.#schedule()
+  }
+
+  /** Records that a client has wasted CPU time. */
+  charge(client: string, ms: number): void {
+    this.ledger.charge(client, ms)
+    if (this.#running === undefined) this.#wastedMs += ms
+  }
+
+  /** True while the input of a throttled client may be read. */
+  get isThrottledTurn(): boolean {
+    return this.#running === ownWork.throttled
+  }
+
+  /** Queues the input of a throttled client. Such clients take turns with each other. */
+  deferThrottled(work: Work, client: string, request?: Sheddable): void {
+    if (request && this.#throttled.lengthOf(client) >= this.options.shedding.throttledMax) request.shed()
+    else this.defer(work, ownWork.throttled, request, client)
   }
 
   #schedule(): void {
     if (this.#immediate) return
     this.#pausedMs = this.now()
+    this.#wastedMs = 0
     this.#immediate = setImmediate(this.#run)
   }
 
@@ -326,8 +372,8 @@ export class WorkQueue {
     const ms = nowMs - oldest.queuedMs
     if (ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs)
       this.#longestWait = { ms, untilMs: nowMs + this.options.shedding.windowMs }
-    const isLifo = principal === ownWork.connections && this.#isOverloaded && !this.#isLate(oldest, nowMs)
-    const task = (isLifo ? tasks.takeLast() : tasks.take()) ?? missing()
+    const isNew = principal === ownWork.connections || (principal === ownWork.throttled && oldest.request !== undefined)
+    const task = tasks.take(isNew && this.#isOverloaded && !this.#isLate(oldest, nowMs)) ?? missing()
     if (this.#isLate(task, nowMs)) {
       this.#overloadedUntilMs = nowMs + this.options.shedding.overloadMs
       task.request?.shed()
@@ -347,7 +393,7 @@ export class WorkQueue {
       if (account.tasks.length === 0 && this.#accounts.delete(account.principal)) this.#current = undefined
     }
     const endMs = this.now()
-    account.debtMs += endMs - startMs
+    account.debtMs += (account.principal === ownWork.throttled ? throttledWeight : 1) * (endMs - startMs)
     if (account !== own) own.debtMs = Math.max(0, own.debtMs) - ownWeight * (endMs - startMs)
     return endMs
   }
@@ -360,7 +406,10 @@ export class WorkQueue {
     this.#acceptingSinceMs = hasAccepted ? Math.min(this.#acceptingSinceMs, nowMs) : Number.POSITIVE_INFINITY
     const subscribers = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
     const isServingFlood = subscribers >= shedding.floodWaiting && this.isFlooded
-    const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, stretchMax * turnMs)
+    // Wasted time extends the limit, or a crowd of clients that are each too light to be throttled would starve the
+    // queue. Reading their input is only half of what they cost.
+    const sliceMaxMs = stretchMax * turnMs + 2 * this.#wastedMs
+    const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, sliceMaxMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
     // Skip queued work while connections keep arriving, so that they are accepted faster. Normally a count limits the
@@ -379,6 +428,7 @@ export class WorkQueue {
     } finally {
       this.#untilMs = undefined
       this.#pausedMs = nowMs
+      this.#wastedMs = 0
     }
     if (this.isBusy || hasAccepted) return
     clearImmediate(this.#immediate)

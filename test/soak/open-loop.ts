@@ -1,5 +1,6 @@
 // Independent publishers of batches, with a fixed timeout and their own retries, which ignore `Retry-After`.
 import { Agent, request } from 'node:http'
+import { Agent as TlsAgent } from 'node:https'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Prng } from '../../src/verify/prng.js'
 import { seed } from '../support/seed.js'
@@ -22,11 +23,19 @@ export class Publishers {
   readonly statuses = new Map<number, number>()
   /** When an attempt has last failed, by `performance.now()`. */
   lastFailureMs = 0
-  readonly #agent = new Agent({ keepAlive: true, maxFreeSockets: 10_000 })
+  readonly #agent: Agent
+  readonly #headers: object
   readonly #batches: Promise<Batch>[] = []
   #sent = 0
 
-  constructor(private readonly urls: readonly string[]) {}
+  constructor(
+    private readonly urls: readonly string[],
+    token?: string,
+  ) {
+    const options = { keepAlive: true, maxFreeSockets: 10_000, rejectUnauthorized: false }
+    this.#agent = urls[0]?.startsWith('https') ? new TlsAgent(options) : new Agent(options)
+    this.#headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) }
+  }
 
   /** Keeps many requests in flight, and returns how many were confirmed in a second. */
   async measureCapacity(seconds: number): Promise<number> {
@@ -48,7 +57,7 @@ export class Publishers {
     const first = countConfirmed()
     let started = 0
     const timer = setInterval(() => {
-      for (; started < multiple * (countConfirmed() - first); started++) this.#batches.push(this.#publish(attempts))
+      for (; started < multiple * (countConfirmed() - first); started++) this.#batches.push(this.publish(attempts))
     }, 2)
     return await reference.measureCapacity(seconds).finally(() => clearInterval(timer))
   }
@@ -62,7 +71,8 @@ export class Publishers {
     this.#agent.destroy()
   }
 
-  async #publish(attempts: number): Promise<Batch> {
+  /** Sends one batch, and gives up after this many attempts. */
+  async publish(attempts: number): Promise<Batch> {
     const startMs = performance.now()
     for (let attempt = 0; attempt < attempts; attempt++) {
       if (attempt > 0) await sleep(random.between(0, 250 * 2 ** attempt))
@@ -74,7 +84,7 @@ export class Publishers {
   async #attempt(): Promise<number> {
     const url = `${this.urls[this.#sent++ % this.urls.length]}/main/bus/publish`
     const status = await new Promise<number>((resolve) => {
-      const options = { method: 'POST', agent: this.#agent, headers: { 'content-type': 'application/json' } }
+      const options = { method: 'POST', agent: this.#agent, headers: { ...this.#headers } }
       const sent = request(url, options, (response) =>
         response.resume().on('end', () => resolve(response.statusCode ?? 0)),
       )

@@ -25,7 +25,9 @@ const tolerant: typeof production = {
   // found its port closed is admitted only after this time.
   suspectTimeout: 30,
   pauseDetection: { core: { stalePauseMs: dayMs } },
-  loadShedding: { http: { shedding: { ...sheddingDefaults, delayMaxMs: dayMs, targetMs: dayMs, floodMs: dayMs } } },
+  loadShedding: {
+    http: { shedding: { ...sheddingDefaults, delayMaxMs: dayMs, targetMs: dayMs, floodMs: dayMs, throttleMs: dayMs } },
+  },
 }
 
 export const testDefaults = process.env['CARILLON_TEST_PRODUCTION'] ? production : tolerant

@@ -6,14 +6,15 @@
 import type { Socket } from 'node:net'
 import { type Output, plain } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
-import type { WorkQueue } from '../../runtime/work-queue.js'
+import type { Sheddable, WorkQueue } from '../../runtime/work-queue.js'
 import type { Limit } from '../../shared/errors.js'
-import { SharedLimit } from '../../shared/quota.js'
+import { Quota, SharedLimit } from '../../shared/quota.js'
 import { addressKey, type TrustedProxies } from '../access/client-address.js'
 import { type Concerned, readsTooSlowly } from '../client-events.js'
 import type { Counters } from '../counters.js'
-import { createErrorResponse } from '../errors.js'
+import { createErrorResponse, requestMemoryFull, shedding } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
+import { Charges, unmeasuredMs } from './charges.js'
 
 /**
  * The handler of a connection's input: an `HttpProtocol` at first, and perhaps an SSE response or a WebSocket later.
@@ -39,7 +40,7 @@ export interface ConnectionHandler {
   drained?(): void
   expire?(): void
   /** The request in progress on this connection, so that the node can say which client a problem concerns. */
-  readonly request?: { readonly concerned: Concerned } | undefined
+  readonly request?: { readonly concerned: Concerned; readonly answered: boolean } | undefined
   /** Called when the connection has ended. Nothing more is read or written after it. */
   closed(): void
 }
@@ -49,6 +50,9 @@ export interface ConnectionHandler {
  * node would not notice that the client has disconnected.
  */
 const heldMax = 4096
+
+/** A user's read of this many bytes is larger than any head. It is part of a body or of a backlog, and is not waste. */
+export const bulkBytes = 2 ** 15
 
 /**
  * How long a connection stays open after the last event of a stream, so that a proxy has time to forward that event.
@@ -60,8 +64,9 @@ const passOnMs = 500
  * 1. Input waits while the handler is busy or the client is not reading its responses. The socket is then paused.
  * 2. When the time slice of an event-loop turn is used up, the remaining input waits until other connections have had
  *    their turn.
+ * 3. The input of a throttled client waits for the turn of throttled clients.
  */
-export class Connection {
+export class Connection implements Sheddable {
   protocol: ConnectionHandler
   /** True once the last bytes are written or the socket has closed. Further input is discarded. */
   ended = false
@@ -70,11 +75,7 @@ export class Connection {
    * `HttpServer.move`.
    */
   isLeaving = false
-  /**
-   * The user or address that sent the latest request, and that is charged for this connection's work. See
-   * `BusRequest.principal`.
-   */
-  principal = ''
+  readonly charges: Charges
   /**
    * The connection limit that this connection exceeds, if any. Such a connection may make only one request, to an admin
    * route such as a health check.
@@ -95,6 +96,7 @@ export class Connection {
     private readonly all: Connections,
     createProtocol: (connection: Connection) => ConnectionHandler,
   ) {
+    this.charges = new Charges(this, all, all.proxies.has(address) ? (socket.remotePort ?? 0) : undefined)
     this.protocol = createProtocol(this)
   }
 
@@ -113,17 +115,32 @@ export class Connection {
    * copied.
    */
   received(bytes: Buffer, size: number): void {
-    if (this.#held) this.#held = Buffer.concat([this.#held, bytes.subarray(0, size)])
-    else this.#read(bytes, size, true)
-    if (this.#heldBytes >= heldMax) this.socket.pause()
+    const held = this.#held
+    this.#meter(size, () => {
+      if (held) this.#held = Buffer.concat([held, bytes.subarray(0, size)])
+      else this.#read(bytes, size, true)
+    })
+    // A throttled client that sends one byte at a time must not make the node read thousands of times while it waits.
+    if (this.#heldBytes >= heldMax || (held && this.#isThrottled)) this.socket.pause()
+  }
+
+  /** Runs work on `size` bytes of input, and charges its time and the input that is left waiting. */
+  #meter(size: number, work: () => void): void {
+    const { charges } = this
+    charges.meter(() => {
+      work()
+      if (size >= bulkBytes && !charges.isAnonymous) charges.waive()
+    })
+    if (!this.holdHeap(this.#heapBytes)) this.evict()
   }
 
   #read(bytes: Buffer, size: number, isShared: boolean): void {
     const { workQueue } = this.all
     let at = 0
     while (at < size && !this.ended) {
+      if (!this.protocol.request) this.charges.beginRequest()
       const isBlocked = this.#pauses > 0 || this.protocol.isBusy || this.socket.writableNeedDrain
-      if (isBlocked || (at > 0 && workQueue.isTurnOver())) {
+      if (isBlocked || (at > 0 && workQueue.isTurnOver()) || this.mustWait) {
         const rest = bytes.subarray(at, size)
         this.#held = isShared ? Buffer.from(rest) : rest
         if (!isBlocked) this.proceed()
@@ -134,23 +151,59 @@ export class Connection {
     if (this.all.isClosing && this.protocol.isIdle) this.end()
   }
 
+  /**
+   * True if the input belongs to a throttled client. Once a proxy has its response, it may send the request of another
+   * client, which must not wait behind the rest of the body.
+   */
+  get #isThrottled(): boolean {
+    return this.charges.isThrottled && !(this.charges.isOfProxy && this.protocol.request?.answered)
+  }
+
+  /** True if the client is throttled, and it is not its turn. */
+  get mustWait(): boolean {
+    return this.#isThrottled && !this.all.workQueue.isThrottledTurn
+  }
+
   /** Schedules the waiting input to be handled. A handler calls this when it may be able to take input again. */
   proceed(): void {
     if (this.#isScheduled || !(this.#held || this.#isInputEnded)) return
     this.#isScheduled = true
-    this.all.workQueue.defer(() => {
+    const { workQueue } = this.all
+    const { isAnonymous, account, principal } = this.charges
+    const read = (): void => {
       this.#isScheduled = false
       this.#readHeld()
-    }, this.principal)
+    }
+    if (this.#isThrottled) workQueue.deferThrottled(read, account, isAnonymous ? this : undefined)
+    else workQueue.defer(read, principal)
   }
 
   #readHeld(): void {
     const held = this.#held
     this.#held = undefined
-    if (held) this.#read(held, held.length, false)
+    if (held) this.#meter(held.length, () => this.#read(held, held.length, false))
     if (this.ended) return
     if (this.#heldBytes < heldMax) this.socket.resume()
     if (this.#isInputEnded && (!this.hasInput || this.protocol.isBusy)) this.protocol.inputEnded()
+  }
+
+  /** Closes the connection under overload, without the cost of reading its request and responding. */
+  shed(refusal = shedding): void {
+    if (this.ended) return
+    this.all.counters.refuse(refusal, this.protocol.request?.concerned ?? { address: this.address, tenant: '' })
+    this.destroy()
+  }
+
+  /** Closes the connection because its client uses too much of the memory for requests. */
+  evict(): void {
+    this.shed(requestMemoryFull)
+  }
+
+  /** The limit that this connection exceeds. Behind a trusted proxy, the limit per address applies until a valid token. */
+  get limit(): Limit | undefined {
+    const { isOfProxy, account } = this.charges
+    const isOver = isOfProxy && this.all.forwarded.usedBy(account) > this.all.options.maxConnectionsPerAddress
+    return isOver ? 'connections_per_address' : this.exceededLimit
   }
 
   get #heldBytes(): number {
@@ -179,7 +232,7 @@ export class Connection {
   /** Notes that the client has closed its sending side. It may still be reading (RFC 9112, section 9.6). */
   inputEnded(): void {
     this.#isInputEnded = true
-    if (this.protocol.isBusy) this.all.workQueue.abandoned()
+    if (this.protocol.isBusy && !this.charges.isThrottled) this.all.workQueue.abandoned()
     this.proceed()
   }
 
@@ -195,7 +248,7 @@ export class Connection {
   whenSent(bytes: number, sent: () => void): void {
     const { options } = this.all
     this.countUnsent(bytes)
-    if (this.all.isBacklogged(this.principal)) {
+    if (this.all.isBacklogged(this.charges.principal)) {
       this.#cut()
       return
     }
@@ -212,25 +265,21 @@ export class Connection {
    * responses.
    */
   countUnsent(bytes: number): void {
-    const { principal } = this
+    const { principal } = this.charges
     if (this.#unsent) this.all.unsent.add(this.#unsent.principal, -this.#unsent.bytes)
     this.#unsent = bytes > 0 ? { principal, bytes } : undefined
     this.all.unsent.add(principal, bytes)
   }
 
   /**
-   * Charges the client's address for the heap memory that a large request head or an incomplete WebSocket message
-   * takes. Returns false if that would exceed the address's quota.
+   * Charges the client for the heap memory that a large request head or an incomplete WebSocket message takes, and an
+   * anonymous client also for its waiting input. Returns false if that would exceed the client's quota.
    */
   holdHeap(bytes: number): boolean {
-    if (bytes === this.#heapBytes) return true
-    const { requestMemory } = this.all
-    const customer = addressKey(this.address)
-    const more = bytes - this.#heapBytes
-    if (more > 0 && more > requestMemory.capacityFor(customer)) return false
-    requestMemory.add(customer, more)
-    this.#heapBytes = bytes
-    return true
+    const waiting = this.charges.isAnonymous ? Math.max(0, this.#heldBytes - heldMax) : 0
+    const fits = this.charges.hold(bytes + waiting)
+    if (fits) this.#heapBytes = bytes
+    return fits
   }
 
   isLate(nowMs: number): boolean {
@@ -303,7 +352,7 @@ export class Connection {
     this.#held = undefined
     this.protocol.closed()
     this.countUnsent(0)
-    this.holdHeap(0)
+    this.charges.close('encrypted' in this.socket ? unmeasuredMs.tlsConnection : unmeasuredMs.connection)
   }
 }
 
@@ -327,7 +376,8 @@ export class Connections {
   readonly unsent: SharedLimit
   /** True once the server has begun to close, and accepts no further connections. */
   isClosing = false
-  readonly requestMemory: SharedLimit
+  readonly requestMemory: Quota<Charges>
+  readonly forwarded = new SharedLimit(Number.POSITIVE_INFINITY, 1)
   readonly #all = new Map<Socket, Connection>()
   readonly #lingering = new Set<Socket>()
   /** The sockets that were accepted although they exceed a connection limit, oldest first. */
@@ -344,9 +394,10 @@ export class Connections {
     readonly options: HttpOptions,
     readonly counters: Counters,
     readonly workQueue: WorkQueue,
-    private readonly proxies: Pick<TrustedProxies, 'has'>,
+    readonly proxies: Pick<TrustedProxies, 'has'>,
+    readonly hasAccessControl = false,
   ) {
-    this.requestMemory = new SharedLimit(options.requestMemoryBytes, addressShare)
+    this.requestMemory = new Quota(options.requestMemoryBytes, { maxTenantShare: 100 * addressShare })
     this.unsent = new SharedLimit(options.outboundTotalBytes, addressShare)
     const all = this.#all
     const closed = (socket: Socket): void => this.#closed(socket)

@@ -1,7 +1,7 @@
 // Paces the TLS handshakes of the client port, so that a flood of new connections cannot stall existing clients.
 import type { Socket } from 'node:net'
 import { createServer, type Server } from 'node:tls'
-import { Queue } from '../../runtime/queue.js'
+import { Rotation } from '../../runtime/rotation.js'
 import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
 import { missing } from '../../shared/missing.js'
 import { addressKey } from '../access/client-address.js'
@@ -41,8 +41,8 @@ export class Handshakes {
   /** A TLS server that never listens. It only performs the handshakes of the connections that `add` passes to it. */
   readonly #server: Server
   readonly #open = new Map<string, TlsHandshake>()
-  /** The waiting handshakes, by client address. Addresses are served round robin, in the order of this map. */
-  readonly #turns = new Map<string, Queue<Waiting>>()
+  /** The waiting handshakes, by client address. */
+  readonly #waiting = new Rotation<Waiting>()
   #scheduledMs = 0
 
   /** A client has `headerTimeoutMs` to begin its handshake, and the same time again to finish it. */
@@ -107,11 +107,8 @@ export class Handshakes {
   }
 
   #enqueue(waiting: Waiting): void {
-    if (this.#turns.size === 0) this.#schedule()
-    const customer = addressKey(waiting.address)
-    const queue = this.#turns.get(customer) ?? new Queue()
-    queue.add(waiting)
-    this.#turns.set(customer, queue)
+    if (this.#waiting.length === 0) this.#schedule()
+    this.#waiting.add(waiting, addressKey(waiting.address))
   }
 
   #schedule(): void {
@@ -127,16 +124,11 @@ export class Handshakes {
     const nowMs = performance.now()
     const { targetMs, delayMaxMs } = this.context.options.shedding
     let left = Math.min(handshakePace.turnMax, Math.max(1, (nowMs - this.#scheduledMs) / handshakePace.everyMs))
-    while (left >= 1 && this.#turns.size > 0) {
-      const [customer, queue] = this.#turns.entries().next().value ?? missing()
-      const waitedMs = nowMs - (queue.first ?? missing()).queuedMs
-      const isLifo = waitedMs >= targetMs && waitedMs < delayMaxMs
-      const waiting = (isLifo ? queue.takeLast() : queue.take()) ?? missing()
-      this.#turns.delete(customer)
-      if (queue.length > 0) this.#turns.set(customer, queue)
-      if (this.#start(waiting)) left--
+    while (left >= 1 && this.#waiting.length > 0) {
+      const waitedMs = nowMs - (this.#waiting.first ?? missing()).queuedMs
+      if (this.#start(this.#waiting.take(waitedMs >= targetMs && waitedMs < delayMaxMs) ?? missing())) left--
     }
-    if (this.#turns.size > 0) this.#schedule()
+    if (this.#waiting.length > 0) this.#schedule()
   }
 
   /** Starts a handshake and returns true, unless its client has gone or it has waited too long. */

@@ -84,7 +84,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
         const { value } = commands.next()
         return value ? this.#handle(value, isLate).then(() => true) : false
       }
-      while (await this.inTurn(next));
+      while (this.#state !== 'refused' && (await this.inTurn(next)));
     } catch (error) {
       this.overrun(error)
     }
@@ -124,7 +124,6 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   async #handle(command: Command, isLate: boolean): Promise<void> {
     const { id = 0 } = command
     const method = methods.find((name) => command[name])
-    if (this.#state === 'refused') return
     if ((this.#state === 'new') !== (method === 'connect')) refuse('the first command, and no other, must be connect')
     // A command without an id expects no reply. It is a pong, or a message for an application's handler.
     if (id === 0) return method && refuse(`${method} needs an id`)

@@ -1,0 +1,135 @@
+// Who pays for the CPU time and memory of one connection. `../README.md` has the rules.
+//
+// A connection is charged to the user of its latest request. Until that request has shown a valid token, the connection
+// is anonymous, and is charged to the client's address. Behind a trusted proxy, that is the forwarded address, and the
+// work before the headers are read is charged to the connection alone.
+import { performance } from 'node:perf_hooks'
+import type { WorkQueue } from '../../runtime/work-queue.js'
+import type { Quota, SharedLimit } from '../../shared/quota.js'
+import { addressKey } from '../access/client-address.js'
+
+/** Estimates of the CPU time that Node.js and the kernel take, and that the node cannot measure, in milliseconds. */
+export const unmeasuredMs = { read: 0.01, connection: 0.1, tlsConnection: 1 }
+
+/** The most that one read is charged. A longer time is due to garbage collection or a pause, and not to the client. */
+export const readMaxMs = 10
+
+/** Returns the account of the anonymous clients at an address. Its tokens without a user have an account of their own. */
+export const anonymousAccount = (address: string): string => `\0${address}`
+
+/** What the connections of a port share. */
+export interface SharedCharges {
+  readonly workQueue: WorkQueue
+  /** Without access control, no client is anonymous, and its address stands in for its user. */
+  readonly hasAccessControl: boolean
+  readonly requestMemory: Quota<Charges>
+  /** The number of anonymous connections through trusted proxies, by account. */
+  readonly forwarded: SharedLimit
+}
+
+export class Charges {
+  /** The user or address that sent the latest request. See `BusRequest.principal`. */
+  principal = ''
+  isAnonymous = false
+  account = ''
+  /** What the current request has been charged while it was anonymous. It moves to the user once that is known. */
+  #owedMs = 0
+  #isWaived = false
+  #bytes = 0
+  #isClosed = false
+  /** The principal before the head of a request has been read. */
+  readonly #unknown: string
+
+  constructor(
+    readonly connection: { readonly address: string; evict(): void },
+    private readonly shared: SharedCharges,
+    /** The port of the other end, if that is a trusted proxy. */
+    readonly proxyPort: number | undefined,
+  ) {
+    this.#unknown = proxyPort === undefined ? addressKey(connection.address) : `${connection.address} ${proxyPort}`
+    this.assign(this.#unknown, false)
+  }
+
+  get isOfProxy(): boolean {
+    return this.proxyPort !== undefined
+  }
+
+  get isThrottled(): boolean {
+    return this.shared.workQueue.ledger.isThrottled(this.account)
+  }
+
+  /** Charges further work to this user or address, and moves the connection's memory there. */
+  assign(principal: string, isAuthenticated: boolean): void {
+    const isAnonymous = !isAuthenticated && this.shared.hasAccessControl
+    if (this.#isClosed || (principal === this.principal && isAnonymous === this.isAnonymous)) return
+    if (isAnonymous) this.#owedMs = 0
+    this.#book(-1)
+    this.principal = principal
+    this.isAnonymous = isAnonymous
+    this.account = isAnonymous ? anonymousAccount(principal) : principal
+    this.#book(1)
+    this.#owedMs = 0
+  }
+
+  #book(sign: 1 | -1): void {
+    if (this.#owedMs > 0) this.shared.workQueue.ledger.charge(this.account, sign * this.#owedMs)
+    this.#bookMemory(sign)
+    if (this.isOfProxy && this.isAnonymous) this.shared.forwarded.add(this.account, sign)
+  }
+
+  /** Called before the first input of each request. A proxy may send it for another client than the previous one. */
+  beginRequest(): void {
+    this.#owedMs = 0
+    if (this.isOfProxy) this.assign(this.#unknown, false)
+  }
+
+  /** Runs work on the connection's input, and charges its time to whoever the client has turned out to be. */
+  meter(work: () => void): void {
+    const startMs = performance.now()
+    this.#isWaived = false
+    work()
+    if (this.#isWaived) return
+    const ms = Math.min(performance.now() - startMs, readMaxMs) + unmeasuredMs.read
+    this.shared.workQueue.charge(this.account, ms)
+    if (this.isAnonymous) this.#owedMs += ms
+  }
+
+  /**
+   * Makes the current input free, because it is useful work that the work queue shares fairly, or because it has failed
+   * through the node's fault. A throttled address stays charged, or shedding its requests would end its throttling.
+   */
+  waive(): void {
+    this.#isWaived = !(this.isAnonymous && this.isThrottled)
+  }
+
+  /**
+   * Sets how much memory the connection's input takes. Returns false, and changes nothing, if that exceeds the client's
+   * share. Otherwise a heavier client may lose connections to make room.
+   */
+  hold(bytes: number): boolean {
+    const { requestMemory } = this.shared
+    const more = bytes - this.#bytes
+    if (more === 0 || this.#isClosed) return true
+    if (more > 0 && !requestMemory.admits(this.account, more, this.account)) return false
+    this.#bookMemory(-1)
+    this.#bytes = bytes
+    this.#bookMemory(1)
+    for (const other of requestMemory.takeBack()) other.connection.evict()
+    return true
+  }
+
+  #bookMemory(sign: 1 | -1): void {
+    if (this.#bytes === 0) return
+    const { requestMemory } = this.shared
+    requestMemory.add(this.account, sign * this.#bytes, this.account)
+    requestMemory.holdings[sign > 0 ? 'hold' : 'release'](this.account, this)
+  }
+
+  /** Releases everything. A connection that ends without a user is charged `ms` for having been opened and closed. */
+  close(ms: number): void {
+    if (this.isAnonymous && !this.#isWaived) this.shared.workQueue.charge(this.account, ms)
+    this.#owedMs = 0
+    this.#book(-1)
+    this.#isClosed = true
+  }
+}

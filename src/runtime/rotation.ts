@@ -1,0 +1,35 @@
+// A queue in which clients take turns, so that the backlog of one does not delay the others.
+import { Queue } from './queue.js'
+
+/** One first-in, first-out queue for each key. The keys are served round robin, one item at a time. */
+export class Rotation<Item> {
+  length = 0
+  /** The queues that are not empty, in the order in which they will be served. */
+  readonly #queues = new Map<string, Queue<Item>>()
+
+  /** The oldest item of the key whose turn is next. */
+  get first(): Item | undefined {
+    return this.#queues.values().next().value?.first
+  }
+
+  lengthOf(key: string): number {
+    return this.#queues.get(key)?.length ?? 0
+  }
+
+  add(item: Item, key = ''): void {
+    const queue = this.#queues.get(key) ?? new Queue()
+    queue.add(item)
+    this.#queues.set(key, queue)
+    this.length++
+  }
+
+  /** Takes the oldest item of the key whose turn is next or, with `isLifo`, its newest item. */
+  take(isLifo = false): Item | undefined {
+    const [key = '', queue] = this.#queues.entries().next().value ?? []
+    if (!queue) return undefined
+    this.#queues.delete(key)
+    if (queue.length > 1) this.#queues.set(key, queue)
+    this.length--
+    return queue.take(isLifo)
+  }
+}

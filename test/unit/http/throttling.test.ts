@@ -1,0 +1,321 @@
+// Who is charged for input, and what happens to a client that wastes CPU time or memory. The clock is stopped, except
+// that checking a token takes 5 ms.
+import { createServer } from 'node:http'
+import { setImmediate as nextTurn } from 'node:timers/promises'
+import { type Test, test } from 'tap'
+import { tokenNeeded } from '../../../src/auth/bearer.js'
+import { type AuthRequest, anonymous, type Identity } from '../../../src/http/access/authenticator.js'
+import { attach } from '../../../src/http/attach.js'
+import { anonymousAccount, readMaxMs, unmeasuredMs } from '../../../src/http/connections/charges.js'
+import { bulkBytes } from '../../../src/http/connections/connection.js'
+import type { HttpOptions } from '../../../src/http/limits.js'
+import { sheddingDefaults, throttledWeight } from '../../../src/runtime/work-queue.js'
+import { frame } from '../../support/raw-socket.js'
+import { get, MemorySocket, openPort, poll, post, publish, rest } from './in-memory.js'
+
+const { throttleMs, halfLifeMs, delayMaxMs } = sheddingDefaults
+const [hostile, other, proxy] = ['10.0.0.66', '10.0.0.7', '10.9.9.9']
+const checkMs = 5
+const cookie = `Cookie: ${'x'.repeat(4000)}`
+
+const as = (user: string): string => `Authorization: Bearer ${user}`
+const from = (address: string): string => `X-Forwarded-For: ${address}`
+const upgrade = (path: string, ...headers: readonly string[]): string =>
+  get(
+    path,
+    ...['Connection: Upgrade', 'Upgrade: websocket', 'Sec-WebSocket-Version: 13'],
+    'Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==',
+    ...headers,
+  )
+const centrifugo = (...headers: readonly string[]): string => upgrade('/main/connection/websocket', ...headers)
+
+const setUp = (t: Test, options: Partial<HttpOptions> = {}) => {
+  /** Who has had a token checked, in order: the user, or else the address. */
+  const checked: string[] = []
+  const auth = { isAsync: false, ms: checkMs }
+  const admit = ({ headers, clientAddress, known }: AuthRequest): Identity | Promise<Identity> => {
+    if (known) return known
+    const user = headers.authorization?.split(' ')[1]
+    port.clock.ms += auth.ms
+    checked.push(user ?? clientAddress)
+    if (!user) throw tokenNeeded()
+    const identity = { ...anonymous, user, principal: user }
+    return auth.isAsync ? Promise.resolve(identity) : identity
+  }
+  const port = openPort(t, { trustProxy: [proxy], ...options }, { admit, validMs: Number.POSITIVE_INFINITY })
+  const { workQueue } = port.server.context
+  /** Sends input, and returns as soon as the port has read it. */
+  const deliver = (socket: MemorySocket, input: string | Buffer): MemorySocket => {
+    socket.emit('data', Buffer.from(input))
+    return socket
+  }
+  const settle = async (): Promise<void> => {
+    do await rest()
+    while (workQueue.isBusy)
+  }
+  const isThrottled = (address: string): boolean => workQueue.ledger.isThrottled(anonymousAccount(address))
+  const throttle = (account = anonymousAccount(hostile)): void => workQueue.charge(account, 100 * throttleMs)
+  return { ...port, workQueue, auth, checked, deliver, settle, isThrottled, throttle }
+}
+
+const times = <Item>(count: number, create: (i: number) => Item): Item[] =>
+  Array.from({ length: count }, (_, i) => create(i))
+
+/** Enough refused requests to be throttled, although the balance is halved once. */
+const many = (3 * throttleMs) / checkMs
+
+test('an address whose requests end without a valid token is throttled, and recovers when it stops', async (t) => {
+  const { connect, deliver, settle, isThrottled, clock } = setUp(t)
+  const sockets = times(many, () => deliver(connect(hostile), publish()))
+  t.strictSame([isThrottled(hostile), isThrottled(other)], [true, false])
+  t.strictSame(sockets.at(-1)?.statuses, [], 'its input waits')
+  t.strictSame(deliver(connect(other), publish()).statuses, [401], 'that of others does not')
+  await settle()
+  t.ok(sockets.every(({ statuses }) => String(statuses) === '401'))
+  clock.ms += 2 * halfLifeMs
+  t.notOk(isThrottled(hostile))
+})
+
+test('an IPv6 network is throttled as one address', (t) => {
+  const { connect, deliver, isThrottled } = setUp(t)
+  times(many, (i) => deliver(connect(`2001:db8:1:2::${i + 1}`), publish()))
+  t.ok(isThrottled('2001:db8:1:2'))
+  t.end()
+})
+
+test('connections that never show a token are charged for being opened', async (t) => {
+  const { connect, isThrottled, settle } = setUp(t)
+  for (const socket of times(throttleMs / unmeasuredMs.connection + 1, () => connect(hostile))) socket.destroy()
+  await settle()
+  t.ok(isThrottled(hostile))
+})
+
+test('a pause of the process throttles nobody', (t) => {
+  const { connect, deliver, isThrottled, auth } = setUp(t)
+  auth.ms = 100 * readMaxMs
+  deliver(connect(other), publish())
+  t.notOk(isThrottled(other))
+  t.end()
+})
+
+test('many users with valid tokens behind one address are never throttled', async (t) => {
+  const { connect, deliver, settle, isThrottled, auth, workQueue } = setUp(t)
+  for (const isAsync of [false, true]) {
+    auth.isAsync = isAsync
+    for (let i = 0; i < many; i++) {
+      const socket = await connect(other).send(i % 2 ? poll(as(`user-${i}`)) : centrifugo())
+      if (i % 2 === 0) deliver(socket, frame(1, `{"id":1,"connect":{"token":"user-${i}"}}`))
+      await rest()
+      socket.destroy()
+    }
+    await settle()
+    t.notOk(isThrottled(other))
+  }
+  for (let i = 0; i < many; i++) await connect(other).send(publish(as('ann')))
+  t.ok(workQueue.ledger.isThrottled('ann'), 'the time before the token was known has moved to the user')
+})
+
+test('what the node refuses through its own fault is not charged', async (t) => {
+  const { connect, deliver, settle, isThrottled, bus, clock } = setUp(t)
+  const count = (2 * throttleMs) / unmeasuredMs.connection
+  const sockets = times(count, () => deliver(connect(other), poll('Connection: close')))
+  await nextTurn()
+  for (const socket of sockets.slice(count / 2)) socket.emit('end')
+  clock.ms += delayMaxMs
+  await settle()
+  t.notOk(isThrottled(other), 'shed subscribers')
+  bus.ready = false
+  times(count, () => deliver(connect(other), publish()))
+  await settle()
+  t.notOk(isThrottled(other), 'a node that is not ready')
+})
+
+test('throttled addresses take turns, and together get a fraction of the time of one user', async (t) => {
+  const { connect, deliver, settle, throttle, checked, workQueue, clock } = setUp(t)
+  for (const address of [hostile, other]) {
+    throttle(anonymousAccount(address))
+    times(20, () => deliver(connect(address), publish()))
+  }
+  const work = (): void => {
+    clock.ms += checkMs
+    checked.push('ann')
+  }
+  times(4 * throttledWeight, () => workQueue.defer(work, 'ann'))
+  await settle()
+  const meanwhile = checked.slice(0, checked.lastIndexOf('ann')).filter((name) => name !== 'ann')
+  t.strictSame(meanwhile, [hostile, other, hostile, other])
+})
+
+test('a new subscriber does not wait behind those of a throttled address, also through a proxy', async (t) => {
+  for (const [first, second] of [
+    [hostile, other],
+    [proxy, proxy],
+  ]) {
+    const { connect, deliver, settle, checked } = setUp(t)
+    times(300, () => deliver(connect(first), poll(from(hostile))))
+    deliver(connect(second), poll(from(other), as('ann')))
+    await settle()
+    t.ok(checked.indexOf('ann') < many, `only ${checked.indexOf('ann')} went first`)
+  }
+})
+
+test('a connected user is not throttled with its address', async (t) => {
+  const { connect, deliver, throttle, bus } = setUp(t)
+  const socket = await connect(hostile).send(publish(as('ann')))
+  throttle()
+  deliver(socket, publish(as('ann')))
+  t.equal(bus.publishes.length, 2)
+})
+
+test('behind a proxy, only the forwarded address is throttled, for every kind of head', async (t) => {
+  const { connect, deliver, settle, isThrottled, checked } = setUp(t)
+  const shared = connect(proxy)
+  for (let i = 0; i < many; i++) await shared.send(publish(from(hostile)))
+  t.strictSame([isThrottled(hostile), isThrottled(proxy)], [true, false])
+  const requests = [
+    publish(from(hostile), as('bob')),
+    publish(from(hostile), as('bob'), cookie),
+    publish(from(hostile), as('bob')).replace(/Content-Length: \d+(.*\r\n\r\n).*/s, 'Content-Length: 0$1'),
+    upgrade('/main/bus/socket', from(hostile), as('bob')),
+  ]
+  const sockets = await Promise.all(requests.map(() => connect(proxy).send(get('/livez'))))
+  for (const [i, socket] of sockets.entries()) deliver(socket, requests[i] ?? '')
+  deliver(shared, publish(from(other), as('ann')))
+  t.strictSame(checked.slice(many), ['ann'])
+  await settle()
+  t.strictSame(
+    sockets.map(({ statuses }) => statuses[1]),
+    [200, 200, 400, 101],
+  )
+})
+
+test("the rest of a throttled client's body does not delay the next client on a proxy's connection", async (t) => {
+  const { connect, deliver, throttle, bus } = setUp(t)
+  throttle()
+  const socket = await connect(proxy).send(publish(from(hostile)).slice(0, -1))
+  deliver(socket, `}${publish(from(other), as('ann'))}`)
+  t.equal(bus.publishes.length, 1)
+})
+
+test('a node that is embedded in a program throttles, too', async (t) => {
+  const { server, deliver, settle, checked } = setUp(t)
+  const program = createServer()
+  attach(server, program, '/push')
+  const send = (remoteAddress: string, ...headers: string[]): MemorySocket => {
+    const socket = Object.assign(new MemorySocket(), { remoteAddress })
+    program.emit('connection', socket)
+    t.teardown(() => socket.destroy())
+    return deliver(socket, publish(...headers).replace('/main', '/push/main'))
+  }
+  const sockets = [...times(many, () => send(hostile)), send(hostile, as('bob')), send(other, as('ann'))]
+  await settle()
+  t.ok(checked.indexOf('ann') < many)
+  t.strictSame(
+    sockets.slice(-3).flatMap(({ statuses }) => statuses),
+    [401, 200, 200],
+  )
+})
+
+test('throttled requests that wait too long or are too many are shed; a proxy gets a response', async (t) => {
+  const shedding = { ...sheddingDefaults, throttledMax: 3 }
+  const { connect, deliver, settle, throttle, clock, checked, counters } = setUp(t, { shedding })
+  throttle()
+  const sockets = [hostile, proxy, proxy, hostile].map((address) => deliver(connect(address), publish(from(hostile))))
+  t.equal(sockets[3]?.state, 'closed')
+  sockets[2]?.emit('end')
+  clock.ms += delayMaxMs
+  await settle()
+  t.strictSame(
+    sockets.map(({ state, statuses }) => `${state} ${statuses}`),
+    ['closed ', 'open 503', 'closed ', 'closed '],
+  )
+  t.strictSame([checked, counters.limits.get('queue_delay')], [[], 4])
+})
+
+test('a throttled connection is not read byte by byte while it waits', (t) => {
+  const { connect, deliver, throttle } = setUp(t)
+  throttle()
+  t.ok(deliver(deliver(connect(hostile), 'G'), 'E').isPaused())
+  t.end()
+})
+
+test('a user is throttled for frames that request nothing, but not for large bodies, and stays connected', async (t) => {
+  const { connect, deliver, settle, workQueue, clock, bus } = setUp(t)
+  const count = (2 * throttleMs) / unmeasuredMs.read
+  const body = Buffer.alloc(bulkBytes, ' ')
+  const upload = await connect(other).send(publish(as('ann')).replace(/Content-Length: \d+/, 'Content-Length: 8000000'))
+  workQueue.charge('ann', throttleMs - checkMs - 1)
+  times(200, () => deliver(upload, body))
+  t.notOk(workQueue.ledger.isThrottled('ann'))
+  const socket = await connect(other).send(upgrade('/main/bus/socket', as('bob')))
+  for (let i = 0; i < count && !workQueue.ledger.isThrottled('bob'); i++) deliver(socket, frame(10))
+  deliver(socket, frame(1, '{"type":"publish","id":1,"channel":"a","message":{}}'))
+  t.equal(bus.publishes.length, 0)
+  clock.ms += delayMaxMs
+  await settle()
+  t.strictSame([bus.publishes.length, socket.state], [1, 'open'])
+})
+
+test('a crowd of addresses that are each too light to be throttled does not starve the queue', async (t) => {
+  const { connect, deliver, workQueue, clock } = setUp(t)
+  const sockets = times(20, (i) => connect(`10.1.0.${i}`))
+  await rest()
+  let doneMs = 0
+  const work = (): void => {
+    clock.ms++
+    doneMs++
+  }
+  times(1000, () => workQueue.defer(work, 'ann'))
+  for (const socket of sockets) deliver(socket, publish())
+  await nextTurn()
+  t.equal(doneMs, sockets.length * checkMs)
+})
+
+test('fragments without a token take only the memory of their forwarded address', async (t) => {
+  const { connect, deliver, settle, counters } = setUp(t, { requestMemoryBytes: 100_000 })
+  const fragments = Buffer.concat([frame(1, '', { fin: false }), ...times(7, () => frame(0, '', { fin: false }))])
+  while (!counters.limits.has('request_memory')) {
+    deliver(await connect(proxy).send(centrifugo(from(hostile))), fragments)
+    await settle()
+  }
+  for (let i = 0; i < 20; i++) await connect(proxy).send(poll(from(other), as(`user-${i}`), cookie.slice(0, 2500)))
+  t.equal(counters.limits.get('request_memory'), 1)
+})
+
+test('the memory of a head moves to its user, and the heaviest client is evicted for a lighter one', async (t) => {
+  const { connect, server, bus } = setUp(t, { requestMemoryBytes: 50_000 })
+  const { requestMemory } = server.connections
+  const heavy = []
+  for (let i = 0; i < 30; i++) heavy.push(await connect(hostile).send(poll(as('bob'), cookie)))
+  t.equal(requestMemory.usedBy(anonymousAccount(hostile)), 0)
+  await connect(other).send(poll(as('ann'), cookie))
+  t.equal(bus.polls.at(-1)?.subscriber.principal, 'ann')
+  t.strictSame([heavy[0]?.state, heavy.at(-1)?.state], ['closed', 'open'])
+  server.connections.destroy()
+  await rest()
+  t.strictSame([requestMemory.used, requestMemory.holdings.principals, server.connections.forwarded.used], [0, [], 0])
+})
+
+test('input that waits without a token counts as memory, also a head behind a proxy', async (t) => {
+  const { connect, deliver, throttle, counters } = setUp(t, { requestMemoryBytes: 10_000 })
+  throttle()
+  const large = post('/main/bus/publish', { text: 'x'.repeat(9000) })
+  t.strictSame(
+    times(2, () => deliver(connect(hostile), large).state),
+    ['open', 'closed'],
+  )
+  const head = get('/livez', from(hostile), cookie)
+  const [, refused] = times(2, () => deliver(connect(proxy), head))
+  await rest()
+  t.match(refused?.text, 'request_memory')
+  t.equal(counters.limits.get('request_memory'), 3)
+})
+
+test('behind a proxy, the limit of connections per address applies until a token is valid', async (t) => {
+  const { connect } = setUp(t, { maxConnectionsPerAddress: 2 })
+  const statusOf = async (request: string) => (await connect(proxy).send(request)).statuses[0]
+  const statuses = []
+  for (let i = 0; i < 3; i++) statuses.push(await statusOf(upgrade('/main/bus/socket', from(hostile), as(`user-${i}`))))
+  for (let i = 0; i < 3; i++) statuses.push(await statusOf(centrifugo(from(hostile))))
+  t.strictSame([...statuses, await statusOf(centrifugo(from(other)))], [101, 101, 101, 101, 101, 503, 101])
+})
