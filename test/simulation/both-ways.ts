@@ -13,7 +13,9 @@ DirectPush.prototype.answer = function (channel) {
   const { work } = builder.context.results
   for (const subscription of direct ? channel.subscribers : []) {
     const { isStream, channels } = subscription
-    const general = isStream ? [...builder.pages(channels, before)] : builder.offer(subscription, channels, before)
+    const general = isStream
+      ? [...builder.pages(subscription, channels, before)]
+      : builder.offer(subscription, channels, before)
     deepStrictEqual([direct], general, differs)
   }
   builder.context.results.work = work

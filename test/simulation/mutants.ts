@@ -948,6 +948,11 @@ export const mutants = {
     edits: [["this.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'", "'evictedUpTo'"]],
     caughtBy: 'quietCursorOutlivesRestart',
   },
+  /** So do the subscribers that are already waiting. */
+  ageWaiting: {
+    edits: [['reading.isLongLived = channels.every(', 'reading.isLongLived = false && channels.every(']],
+    caughtBy: 'longPartitionSparesWaitingSubscriber',
+  },
   /** A long-lived channel keeps its floors for the longest age. */
   ageLongFloor: {
     edits: [['if (rules.isLongLived(channel.retention))', 'if (false)']],

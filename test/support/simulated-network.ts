@@ -43,6 +43,8 @@ export class SimulatedNode {
   readonly engine: WatchedEngine
   readonly outcomes = new Map<object, Outcome>()
   readonly deliveries = new Map<object, Delivery>()
+  /** The last delivery that each stream has received after it caught up. */
+  readonly pushes = new Map<object, Delivery>()
   readonly refusals = new Map<object, string>()
   readonly reports: Report[] = []
   readonly hangups: { readonly peer: NodeId; readonly code: number }[] = []
@@ -236,6 +238,8 @@ export class SimulatedNetwork {
     else if (effect.type === 'published') node.outcomes.set(effect.publisher, effect.outcome)
     else if (effect.type === 'answer')
       for (const subscriber of effect.subscribers) node.deliveries.set(subscriber, effect.delivery)
+    else if (effect.type === 'push')
+      for (const subscriber of effect.subscribers) node.pushes.set(subscriber, effect.delivery)
     else if (effect.type === 'refuse') node.refusals.set(effect.subscriber, effect.code)
     else if (effect.type === 'report') node.reports.push(effect.report)
     else if (effect.type === 'hangup') node.hangups.push(effect)

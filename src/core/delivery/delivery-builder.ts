@@ -114,10 +114,14 @@ export class DeliveryBuilder {
   /**
    * Returns a waiting subscriber's read position: the current one, or the one it had when this node's log ended at
    * `before`. The position may be ahead of this node's log, if the subscriber came from another node.
+   *
+   * `channels` are the channels that will be read. They may be only the changed ones, because a floor that is raised
+   * for many channels marks all channels as changed.
    */
-  ofSubscription({ ahead }: WaitingSubscription, before?: Position): ReadPosition {
-    if (!ahead) return before ? this.at(before) : this.tip
-    const reading = before ? this.at(this.#without(before, ahead)) : this.tip
+  ofSubscription({ ahead }: WaitingSubscription, channels: readonly Channel[], before?: Position): ReadPosition {
+    const reading = before ? this.at(ahead ? this.#without(before, ahead) : before) : this.tip
+    reading.isLongLived = channels.every(({ retention }) => this.context.channels.rules.isLongLived(retention))
+    if (!ahead) return reading
     const further = this.at(ahead)
     reading.missed ??= further.missed
     further.seqs.forEach((seq, slot) => {
@@ -202,7 +206,7 @@ export class DeliveryBuilder {
    * changed `channels` are read, because the poll is up to date on all other channels.
    */
   offer(poll: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Delivery[] {
-    const reading = this.ofSubscription(poll, before)
+    const reading = this.ofSubscription(poll, channels, before)
     const found = unread(channels, reading, this.#page(poll.limit))
     const gap = poll.gap ?? findGap(channels, reading)
     if (found.length === 0 && gap === poll.gap) return []
@@ -210,9 +214,9 @@ export class DeliveryBuilder {
   }
 
   /** Yields all messages since `before` as deliveries for streams, split into batches of limited size. */
-  *pages(channels: readonly Channel[], before: Position): Generator<Delivery> {
+  *pages(stream: WaitingSubscription, channels: readonly Channel[], before: Position): Generator<Delivery> {
     const page = this.#page(this.context.options.streamBatchMax)
-    const at = this.at(before)
+    const at = this.ofSubscription(stream, channels, before)
     for (let isFirst = true; ; isFirst = false) {
       const found = unread(channels, at, page)
       const gap = findGap(channels, at)

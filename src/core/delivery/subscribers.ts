@@ -382,7 +382,7 @@ export class Subscribers {
     const { work } = this.#results
     const { isStream } = first
     const deliveries = isStream
-      ? [...this.builder.pages(channels, before)]
+      ? [...this.builder.pages(first, channels, before)]
       : this.builder.offer(first, channels, before)
     return { isStream, deliveries, work: this.#results.work - work, subscribers: [] }
   }
@@ -420,7 +420,7 @@ export class Subscribers {
       if (isBehind) continue
       if (!ahead && !gap) plain.push(subscriber)
       else {
-        const at = this.builder.ofSubscription(poll)
+        const at = this.builder.ofSubscription(poll, channels)
         this.#results.answer([subscriber], this.builder.make(channels, at, [], at.hasNewGap ? 'unknown_cursor' : gap))
       }
     }

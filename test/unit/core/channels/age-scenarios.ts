@@ -1,6 +1,6 @@
 // One scenario for each rule of ages in src/core/channels/README.md. The mutants of those rules must fail them.
 import type { From } from '../../../../src/core/step.js'
-import { message, SingleNode } from '../../../support/single-node.js'
+import { message, SingleNode, textsOf } from '../../../support/single-node.js'
 import type { Scenario } from '../mesh/scenarios.js'
 import { AgedCluster, awayForADay, expect } from './aged-cluster.js'
 import { readAll } from './scenarios.js'
@@ -135,6 +135,27 @@ export const removedChannelWakesSubscriber: Scenario = () => {
   cluster.net.heal(a, b)
   cluster.net.until(() => a.view === 'ab' && b.view === 'ab')
   return b.deliveries.get(subscriber)?.gap ? undefined : 'the waiting subscriber has no gap'
+}
+
+/** Subscribers wait on one side of a partition, while a message of the other side expires. */
+export const longPartitionSparesWaitingSubscriber: Scenario = () => {
+  const cluster = new AgedCluster('ab')
+  const [{ net }, a, b] = [cluster, cluster.node('a'), cluster.node('b')]
+  net.cut(a, b)
+  net.until(() => a.view === 'a' && b.view === 'b')
+  const from = { cursor: cluster.tip('b') }
+  const subscribers = [{ waitMs: 600_000 }, { isStream: true } as const].flatMap((terms) =>
+    [['user:1'], ['user:2'], ['user:2', 'other']].map((names) => b.poll(from, names, terms)),
+  )
+  cluster.publish('a', message('other', 0), message('user:1', 1))
+  net.pass(10_000)
+  net.heal(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  const reads = subscribers.map((subscriber) => {
+    const delivery = b.deliveries.get(subscriber) ?? b.pushes.get(subscriber)
+    return delivery?.gap ? 'gap' : delivery && textsOf(delivery)
+  })
+  return expect(reads.join(), '1,,gap,1,,gap')
 }
 
 export const floodSparesQuietPattern: Scenario = () => {
