@@ -199,7 +199,8 @@ interface PublishingContext {
 }
 
 export const stopping: Refusal = { code: 'draining', reason: 'this node is stopping' }
-export const outdated = overloaded('publish_queue', 'this node was paused, so the request may be stale: retry it')
+/** Names no limit, because none was reached, and raising one would not help. */
+export const outdated = overloaded(undefined, 'this node was paused, so the request may be stale: retry it')
 const late: Refusal = {
   code: 'not_ready',
   reason: 'this node could not accept the request in time; nothing was published',
@@ -316,7 +317,7 @@ export class Publishing {
       return { code: 'too_few_replicas', reason: `the view has ${replicas} of ${minReplicas} nodes` }
     const used = this.#context.unconfirmedBytes() + channels.usage.eviction.excess
     if (!channels.usage.unconfirmed.take(principal, sizeOfAll(messages), used))
-      return overloaded('unacknowledged_bytes', 'too many messages are waiting for replication to the other nodes')
+      return overloaded('unacknowledged_bytes', 'too many messages are waiting for replication, or for free memory')
     // Skip the channel limits for the internal messages of presence rooms (leases and member lists). The limits were
     // already checked when each user joined the room. Also, one batch of these messages covers many users, and a
     // refusal would affect them all.

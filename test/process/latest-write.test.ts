@@ -56,7 +56,10 @@ test('a paused process refuses the writes that have waited in its sockets', asyn
   socket.send(JSON.stringify({ type: 'publish', id: 1, channel: 'a', message: {} }))
   await sleep(coreDefaults.stalePauseMs + 200)
   cli.process.kill('SIGCONT')
-  for (const reply of await Promise.all(waiting)) t.match(reply, { status: 503, text: /this node was paused/ })
+  for (const reply of await Promise.all(waiting)) {
+    t.match(reply, { status: 503, text: /this node was paused/ })
+    t.notMatch(reply.text, '"limit"', 'a pause is not reported as a limit')
+  }
   await until('the frame is refused', () => frames.some((frame) => frame.includes('this node was paused')))
   await until('a later write is stored', async () => (await revoke('lift')).status === 200)
 })

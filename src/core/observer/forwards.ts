@@ -60,7 +60,7 @@ const inDoubt: Outcome = {
 }
 const notSent: Outcome = {
   ok: false,
-  code: 'overloaded',
+  code: 'not_ready',
   reason: 'no member was reached; nothing was published',
   unknown: false,
 }

@@ -105,7 +105,7 @@ test('a publish that no member has taken fails with a known outcome', (t) => {
   net.step(a, { type: 'drain' })
   const publisher = observer.publish(message('a', 1))
   net.until(() => observer.outcomes.has(publisher))
-  t.match(observer.outcomes.get(publisher), { ok: false, unknown: false })
+  t.match(observer.outcomes.get(publisher), { ok: false, code: 'not_ready', unknown: false })
   t.end()
 })
 
