@@ -829,6 +829,7 @@ components:
             code: { type: string }
             message: { type: string }
             limit: { type: string, description: The limit that was reached. }
+            banned: { const: true, description: 'The user is banned, so a new token is refused too.' }
             errors:
               description: The errors of the individual messages of a batch that were refused.
               type: array

@@ -156,7 +156,8 @@ export class ApiKeyAuthenticator implements Authenticator {
       Date.now(),
     )
     if (!found) return identity
-    throw refusing(identity, invalidToken(found.kind === 'ban' ? 'the user is banned' : 'the token was revoked'))
+    if (found.kind !== 'ban') throw refusing(identity, invalidToken('the token was revoked'))
+    throw refusing(identity, Object.assign(invalidToken('the user is banned'), { banned: true }))
   }
 
   isUnchanged(identity: Identity): boolean {

@@ -69,6 +69,8 @@ export class ErrorWithHeaders extends BusError {
 interface More extends ErrorDetails {
   /** True if the publish may have succeeded despite this error. */
   readonly unknown?: boolean
+  /** True if the user is banned, so that a client need not fetch a new token. */
+  readonly banned?: true
   /**
    * If only some messages of a published batch were stored, this holds the JSON body that a fully successful publish
    * would have returned.
@@ -78,11 +80,11 @@ interface More extends ErrorDetails {
 
 /** Creates an error response. The body repeats the value of `Retry-After`, because WebSocket frames have no headers. */
 export const createErrorResponse = (code: Code, message: string, more: More = {}): ErrorResponse => {
-  const { unknown = false, limit, retryAfterSeconds } = more
+  const { unknown = false, limit, banned, retryAfterSeconds } = more
   const { status } = errorTable[code]
   const errors = more.errors?.map((each) => ({ ...each, status: errorTable[each.code].status }))
   const body = {
-    error: { code, message, limit, errors },
+    error: { code, message, limit, banned, errors },
     ...(unknown ? { outcome: 'unknown' } : {}),
     ...(more.stored && { outcome: 'partial', ...JSON.parse(more.stored) }),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),

@@ -13,6 +13,8 @@ export interface Failure {
   readonly isFromNode?: boolean
   /** True if the server rejects the request as invalid or forbidden, so that repeating it cannot help. */
   readonly isRefusal?: boolean
+  /** True if the node has refused the token because its user is banned, so that a new token cannot help. */
+  readonly banned?: true | undefined
   /** True if the attempt timed out because nothing arrived from the server. */
   readonly isTimeout?: boolean
   readonly code?: string
@@ -67,7 +69,7 @@ export const tooFast = 'too_many_requests'
 const hintMaxMs = 3_600_000
 
 interface ErrorBody {
-  readonly error?: { readonly code?: unknown; readonly message?: string; readonly errors?: unknown }
+  readonly error?: Readonly<{ code?: unknown; message?: string; banned?: true; errors?: unknown }>
   readonly outcome?: string
   /**
    * How many seconds to wait before retrying. The body repeats the `Retry-After` header, which browsers may hide from
@@ -84,12 +86,13 @@ const passingCodes = /^(not_ready|draining|overloaded|auth_unavailable|too_many_
 
 /** Converts a node's error frame to a `Failure`. */
 export const parseErrorFrame = (frame: ErrorBody): Failure => {
-  const { code, message: reason = 'the stream ended' } = frame.error ?? {}
+  const { code, banned, message: reason = 'the stream ended' } = frame.error ?? {}
   if (!isNodeCode(code)) return { reason: reason }
   const status = code === 'unauthorized' ? { status: 401 } : /^(bad_|too_large)/.test(code) && { status: 400 }
   return {
     reason: reason,
     code,
+    banned,
     ...status,
     isFromNode: true,
     isRefusal: !passingCodes.test(code),
@@ -113,7 +116,7 @@ export const parseErrorReply = (
   { status, text, retryAfter, upgrade, redirectedTo: url }: HttpReply,
 ): Failure => {
   const body: ErrorBody = parseJson(text) ?? {}
-  const code = body.error?.code
+  const { code, banned } = body.error ?? {}
   const hintMs = readRetryHint(body, retryAfter)
   const moved = url && `redirected to ${url.endsWith(path) ? url.slice(0, -path.length) : url}, use that URL`
   // A 401 or 405 after a redirect means that the redirect dropped the token or changed POST to GET, so report the
@@ -126,7 +129,7 @@ export const parseErrorReply = (
     const reason = body.error?.message ?? `status ${status}`
     const errors = Array.isArray(body.error?.errors) ? body.error.errors.filter((each) => isNodeCode(each?.code)) : []
     const partial = body.outcome === 'partial' && { partial: body }
-    return { reason: reason, code, status, hintMs, inDoubt, isRefusal, isFromNode: true, errors, ...partial }
+    return { reason, code, banned, status, hintMs, inDoubt, isRefusal, isFromNode: true, errors, ...partial }
   }
   const isPeerPort = status === 426 && upgrade === 'websocket'
   const reason = isPeerPort

@@ -76,7 +76,8 @@ export class Feed {
    * whole request, this limit is halved repeatedly to isolate the subscription that caused the refusal.
    */
   #unprovenMax = Number.POSITIVE_INFINITY
-  #hasReported = false
+  /** The last refusal of a token from the token function, unless a connection has worked since. */
+  #refusal: RefusedError | undefined
   /**
    * True if the client seems to be behind a proxy. The evidence is that its last working WebSocket or SSE connection
    * received no ping: nodes ping only clients that could fail over to another server URL.
@@ -120,6 +121,7 @@ export class Feed {
     const entry = this.#entries.get(subscriber)
     if (entry) entry.isRemoved = true
     this.#entries.delete(subscriber)
+    if (this.isEmpty) this.#refusal = undefined
     this.review()
   }
 
@@ -246,7 +248,7 @@ export class Feed {
       const { connectByMs, retryMs, awaitedCall, server, subscriber } = entry
       const isReady = retryMs <= nowMs && awaitedCall <= this.tokens.settled && !subscriber.backlog.isFull
       if (this.#page === 'left' || (this.#page === 'frozen' && isMember(entry))) continue
-      if (connectByMs <= nowMs) this.#end(entry, this.#failover.timedOut(false))
+      if (connectByMs <= nowMs) this.#end(entry, this.#refusal ?? this.#failover.timedOut(false))
       else if (isReady && (server !== undefined || unproven++ < this.#unprovenMax)) wanted.add(entry)
       for (const ms of [connectByMs, retryMs])
         if (!this.network.isDue(ms)) this.#reviewMs = Math.min(this.#reviewMs, ms)
@@ -381,7 +383,7 @@ export class Feed {
     // immediately would be retried without a pause.
     this.#failover.rounds = rounds
     this.#steadyFromMs = Math.min(this.#steadyFromMs, this.network.now.ms + feedLimits.steadyMs)
-    this.#hasReported = false
+    this.#refusal = undefined
     this.#transport.worked()
   }
 
@@ -462,7 +464,8 @@ export class Feed {
     if (failure.isTimeout && connection.isLive && connection.transport === 'ws')
       network.timeoutMultiplier = Math.min(feedLimits.timeoutMultiplierMax, 2 * network.timeoutMultiplier)
     const refusal = failover.failed(connection, failure)
-    if (refusal && !(refusal.status === 401 && tokens.canRenew)) {
+    // A ban ends the subscriptions even with a token function, because no token can help until the ban is lifted.
+    if (refusal && (failure.banned || !(refusal.status === 401 && tokens.canRenew))) {
       if (!failover.retriesWithNewerToken(refusal, [...this.#entries.values()])) this.#endRefused(carried, refusal)
       return
     }
@@ -472,8 +475,8 @@ export class Feed {
     if (refusal) {
       // Report the refused token only once, and keep retrying: the token may be signed with a new key that the nodes do
       // not know yet.
-      if (!this.#hasReported) network.effects.push({ type: 'report', error: refusal })
-      this.#hasReported = true
+      if (!this.#refusal) network.effects.push({ type: 'report', error: refusal })
+      this.#refusal = refusal
       tokens.refuse(token)
       failover.retryMs = network.now.ms + network.backoffMs(failover.rounds++)
     }

@@ -8,7 +8,8 @@ tap.jobs = 3
 for (const [origin, findPython] of Object.entries(pythons))
   for (const CLIENT of clients) {
     test(`the ${CLIENT} client works with real nodes, on the Python of ${origin}`, async (t) => {
-      const { cluster, env } = await startSite(t, ['--retention-count', '5', '--presence-grace', '1'])
+      const tracking = ['--track-users', '--track-channels', 'ban:*']
+      const { cluster, env } = await startSite(t, ['--retention-count', '5', '--presence-grace', '1', ...tracking])
       const PIDS = cluster.nodes.map(({ pid }) => pid).join(',')
       await runCases(t, findPython(), 'with_nodes.py', { ...env, PIDS, CLIENT })
     })

@@ -5,7 +5,7 @@ import os
 import threading
 
 import carillon
-from carillon.aio import AsyncClient, AsyncPresence, AsyncPublishQueue, AsyncSubscription
+from carillon.aio import AsyncClient, AsyncPresence, AsyncPublishQueue, AsyncSubscription, AsyncWatcher
 
 IS_ASYNC = os.environ['CLIENT'] == 'asyncio'
 
@@ -33,7 +33,8 @@ class Blocking:
         async def call(*args, **options):
             result = member(*args, **options)
             result = await result if inspect.isawaitable(result) else result
-            return Blocking(result) if isinstance(result, (AsyncSubscription, AsyncPresence, AsyncPublishQueue)) else result
+            has_methods = isinstance(result, (AsyncSubscription, AsyncPresence, AsyncPublishQueue, AsyncWatcher))
+            return Blocking(result) if has_methods else result
 
         def wait(*args, **options):
             return asyncio.run_coroutine_threadsafe(call(*args, **options), loop).result()

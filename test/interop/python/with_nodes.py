@@ -52,6 +52,52 @@ class Revoke(unittest.TestCase):
         admin.lift_ban(666)
         user.publish('revoke', {})
 
+    def test_every_call_tells_a_banned_user_so(self):
+        def flush(bus):
+            queue = bus.publish_queue()
+            queue.publish('ban', {})
+            queue.flush()
+
+        def expect_ban(name, call, *args):
+            with self.assertRaisesRegex(carillon.RefusedError, 'the user is banned', msg=name) as caught:
+                call(*args)
+            self.assertEqual((caught.exception.code, caught.exception.status), ('unauthorized', 401), name)
+
+        lasting = {
+            'subscribe': lambda bus: bus.subscribe('ban'),
+            'subscribe to a pattern': lambda bus: bus.subscribe(patterns='ban:*'),
+            'subscribe to last values': lambda bus: bus.subscribe('ban', 'last'),
+            'watch_channels': lambda bus: bus.watch_channels('ban:*'),
+            'watch_users': lambda bus: bus.watch_users(),
+            'watch a room': lambda bus: bus.presence('ban'),
+            'join a room': lambda bus: bus.presence('ban', user),
+        }
+        single = {
+            'publish': lambda bus: bus.publish('ban', {}),
+            'publish_batch': lambda bus: bus.publish_batch([('ban', {}), ('ban', {})]),
+            'publish_queue': flush,
+            'history': lambda bus: bus.history('ban'),
+            'update a member': lambda bus: running['join a room'].update({}),
+            'occupancy': lambda bus: bus.occupancy('ban:1'),
+            'revoke': lambda bus: bus.revoke('ann'),
+            'lift_ban': lambda bus: bus.lift_ban(user),
+        }
+        admin = Client(SERVERS, token=sign(revoke=True))
+        for user in 'fixed-token', 'token-function':
+            token = functools.partial(sign, sub=user, patterns=True, occupancy=True, revoke=True)
+            bus = Client(SERVERS, token=token() if user == 'fixed-token' else token)
+            running = {name: start(bus) for name, start in lasting.items()}
+            admin.revoke(user, ban='forever')
+            for name, reader in running.items():
+                expect_ban(f'{name}, already running', list, reader)
+            for name, call in {**lasting, **single}.items():
+                expect_ban(name, call, bus)
+        admin.publish('ban', {'n': 1})
+        admin.lift_ban(user)
+        self.assertEqual(numbers(running['subscribe'], 1), [1], 'a subscription can be read again, and has missed nothing')
+        for reader in running.values():
+            reader.close()
+
 
 class Publish(unittest.TestCase):
     def test_a_key_is_stored_once(self):

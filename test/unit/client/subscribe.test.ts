@@ -148,6 +148,24 @@ test('a token function that fails is reported once, and called again with back-o
   t.end()
 })
 
+test('a subscription that times out reports the refusal of its token, until the nodes stop refusing it', (t) => {
+  for (const end of ['accepted', 'closed']) {
+    const world = Object.assign(new World({ token: () => '' }), { tokenFunction: 'forges' })
+    const timeOut = () => {
+      const consumer = world.subscribe(['a'], { connectTimeoutMs: 5000 })
+      world.run(6000)
+      return consumer.statuses.at(-1)
+    }
+    if (end === 'accepted') world.subscribe(['b'])
+    t.match(timeOut(), { type: 'ended', error: { code: 'unauthorized' } })
+    world.tokenFunction = 'works'
+    world.run(20_000)
+    for (const server of servers) world.set(server, 'dead')
+    t.match(timeOut(), { type: 'ended', error: { code: 'unreachable' } }, end)
+  }
+  t.end()
+})
+
 test('a channel that the token lacks gets one new token', (t) => {
   const world = Object.assign(new World({ token: () => '' }), { forbidden: ['granted', 'secret'] })
   world.subscribe(['a'])

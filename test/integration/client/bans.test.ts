@@ -1,0 +1,76 @@
+// What each call of the client library tells a banned user.
+import tap, { test } from 'tap'
+import { type Client, type ConnectOptions, connect } from '../../../src/client/index.js'
+import { signToken } from '../../../src/index.js'
+import { startNodes } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
+import { until } from '../../support/until.js'
+
+tap.jobs = 6
+
+const jwtSecret = 'k'.repeat(32)
+const permissions = { publish: '*', subscribe: '*', patterns: true, occupancy: true, revoke: true }
+const options = { auth: 'jwt', jwtSecret, trackUsers: true, trackChannels: ['*'] } as const
+const banned = { name: 'RefusedError', code: 'unauthorized', status: 401, message: /the user is banned/ }
+const ignore = (): void => {}
+
+const readAll = async (events: AsyncIterable<unknown>): Promise<void> => {
+  for await (const _ of events);
+}
+
+/** The calls that last until they are closed. */
+const lasting: { [name: string]: (bus: Client) => { ready: Promise<void>; done: Promise<void> } } = {
+  subscribe: (bus) => bus.subscribe('news', ignore),
+  'subscribe to a pattern': (bus) => bus.subscribe({ patterns: 'news:*' }, ignore),
+  'subscribe to last values': (bus) => bus.subscribe('news', ignore, { from: 'last' }),
+  'for await': (bus) => {
+    const subscription = bus.subscribe('news')
+    const done = readAll(subscription)
+    done.catch(ignore)
+    return { ready: subscription.ready, done }
+  },
+  'watch a room': (bus) => bus.presence('room'),
+  'join a room': (bus) => bus.presence('room', { member: 'eve' }),
+  watchChannels: (bus) => bus.watchChannels('*', ignore),
+  watchUsers: (bus) => bus.watchUsers(ignore),
+}
+
+const single: { [name: string]: (bus: Client) => Promise<unknown> } = {
+  publish: (bus) => bus.publish('news', {}),
+  publishText: (bus) => bus.publishText('news', '{}'),
+  history: (bus) => bus.history('news', { connectTimeoutMs: Number.POSITIVE_INFINITY }),
+  'update a member': (bus) => bus.presence('room', { member: 'eve' }).update({}),
+  occupancy: (bus) => bus.occupancy({ users: ['ann'] }),
+  revoke: (bus) => bus.revoke('ann'),
+  liftBan: (bus) => bus.liftBan('eve'),
+}
+
+for (const transport of ['ws', 'sse', 'poll'] as const)
+  for (const kind of ['fixed token', 'token function'])
+    test(`${transport}, ${kind}: every call tells a banned user so, and works after the ban is lifted`, async (t) => {
+      const servers = (await startNodes(t, 2, options)).map(({ url }) => url)
+      const open = (token: ConnectOptions['token']): Client => {
+        const bus = connect({ ...unhurried, servers, transport, token, onError: ignore })
+        t.teardown(() => bus.close())
+        return bus
+      }
+      const sign = () => signToken({ sub: 'eve', ...permissions }, jwtSecret)
+      const admin = open(await signToken({ sub: 'admin', ...permissions }, jwtSecret))
+      const bus = open(kind === 'fixed token' ? await sign() : sign)
+      const running = Object.entries(lasting).map(([name, start]) => ({ name, call: start(bus) }))
+      const interrupted = bus.subscribe('orders', ignore)
+      await Promise.all([interrupted.ready, ...running.map(({ call }) => call.ready)])
+
+      await admin.revoke('eve', { ban: 'forever' })
+      for (const { name, call } of running) await t.rejects(call.done, banned, `${name}, already running`)
+      for (const [name, start] of Object.entries(lasting)) await t.rejects(start(bus).ready, banned, name)
+      for (const [name, call] of Object.entries(single)) await t.rejects(call(bus), banned, name)
+
+      await admin.publish('orders', { n: 1 })
+      await admin.liftBan('eve')
+      // The ban has revoked the fixed token for good.
+      const returned = kind === 'fixed token' ? open(await sign()) : bus
+      const events: unknown[] = []
+      returned.subscribe('orders', (event) => events.push(event), { from: interrupted.cursor })
+      t.match(await until('the missed message', () => events[0]), { message: { n: 1 } })
+    })
