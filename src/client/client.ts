@@ -183,6 +183,14 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     if (given.signal?.aborted) this.#abort()
   }
 
+  /**
+   * Runs `work`, which starts something that outlives the current call or is shared with other calls: a connection, a
+   * timer or a handler's loop. opentelemetry.ts replaces this function, so that those inherit no trace context.
+   *
+   * @internal
+   */
+  static detach = <Result>(work: () => Result): Result => work()
+
   /** URLs of the nodes that the client may use. */
   get servers(): readonly string[] {
     return this.#machine.servers
@@ -328,7 +336,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const presenceSession = member === undefined ? undefined : this.#enter(channel, member)
     const interest = { channels: [channel], member, presenceSession: presenceSession?.id, info, isState: true } as const
     const subscribe = (handler: Handler, terms: SubscribeOptions) => this.#subscribe(interest, handler, terms)
-    return this.#track(new Presence(this.#owner, subscribe, options, presenceSession))
+    return this.#track(() => new Presence(this.#owner, subscribe, options, presenceSession))
   }
 
   /**
@@ -398,7 +406,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     const request = { route: '/occupancy/watch', expects: 'buckets', waitMs: watchMs }
     const poll = (cursor: string, signal: AbortSignal): Promise<never> =>
       this.#call({ ...request, fields: { ...what, cursor, timeout: watchMs / 1000 }, signal }, Number.POSITIVE_INFINITY)
-    return this.#track(startWatcher(this.#owner, poll, (name, isPresent) => handler(toEvent(name, isPresent)), options))
+    const emit = (name: string, isPresent: boolean): unknown => handler(toEvent(name, isPresent))
+    return this.#track(() => startWatcher(this.#owner, poll, emit, options))
   }
 
   #call<Result>(request: Omit<ApiRequest, 'timeoutMs' | 'resolve' | 'reject'>, timeoutMs = callMs): Promise<Result> {
@@ -444,11 +453,12 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#checkPage()
     if (typeof (options.from ?? '') !== 'string')
       throw new TypeError("from must be 'now', 'earliest', 'last', 'last:N' or a cursor")
-    return this.#track(new Subscription(this.#owner, interest, options, handler))
+    return this.#track(() => new Subscription(this.#owner, interest, options, handler))
   }
 
-  /** Remembers a subscription or `Presence` until it ends, so that closing the client also closes it. */
-  #track<Open extends Pick<Subscription, 'close' | 'done'>>(subscription: Open): Open {
+  /** Starts a subscription, `Presence` or watcher, and remembers it, so that closing the client also closes it. */
+  #track<Open extends Pick<Subscription, 'close' | 'done'>>(start: () => Open): Open {
+    const subscription = Client.detach(start)
     const forget = (): void => void this.#subscriptions.delete(subscription)
     this.#subscriptions.add(subscription)
     subscription.done.then(forget, forget)
@@ -480,8 +490,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   #step(input: ClientInput): void {
     const ms = performance.now()
-    for (const effect of this.#machine.step(input, { ms, wall: Date.now() })) this.#carryOut(effect)
-    this.#wakeAt(this.#machine.wakeAt, ms)
+    Client.detach(() => {
+      for (const effect of this.#machine.step(input, { ms, wall: Date.now() })) this.#carryOut(effect)
+      this.#wakeAt(this.#machine.wakeAt, ms)
+    })
   }
 
   /**

@@ -71,6 +71,8 @@ Client.prototype.subscribe = function (this: Client, channels: unknown, handler?
     const span = startProcessing(event)
     return span ? runIn(span, () => handler(event)) : handler(event)
   }
-  // A subscription outlives the span in which it was created, so its handler must not inherit that span.
-  return context.with(ROOT_CONTEXT, () => Reflect.apply(subscribe, this, [channels, traced, options]))
+  return Reflect.apply(subscribe, this, [channels, traced, options])
 }
+
+// Connections, timers and handlers outlive the span in which they were started, so they must not inherit that span.
+Client.detach = (work) => context.with(ROOT_CONTEXT, work)

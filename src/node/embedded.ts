@@ -105,7 +105,7 @@ const inProcessOptions = { servers: [inProcessUrl], discover: false, backoff: { 
 class EmbeddedNode<Channels extends object> extends Client<Channels> implements Node<Channels> {
   readonly #inner: InnerNode
   readonly #events = new EventEmitter().setMaxListeners(0)
-  readonly #timer = setInterval(() => this.#watch(), watchMs).unref()
+  readonly #timer = Client.detach(() => setInterval(() => this.#watch(), watchMs).unref())
   /** The names of the members at the last check, by node id. A restarted node keeps its name but has a new id. */
   #members = new Map<string, string>()
   #isReady = false
@@ -114,7 +114,7 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
   constructor(inner: InnerNode, changes: EventEmitter, options: ConnectOptions) {
     super(options, inProcess(inner.http.server))
     this.#inner = inner
-    changes.on('change', () => queueMicrotask(() => this.#watch()))
+    changes.on('change', () => Client.detach(() => queueMicrotask(() => this.#watch())))
     void inner.failed.then((why) => {
       options.onError?.(new CarillonError('node_failed', why))
       return this.close()
@@ -236,7 +236,8 @@ export const createNode = async <Channels extends object = AnyChannels>(
   const onChange = (): boolean => changes.emit('change')
   let inner: InnerNode | undefined
   try {
-    inner = await startWith(resolveEmbeddedOptions(given, options), { authenticate, logger, onChange })
+    const resolved = resolveEmbeddedOptions(given, options)
+    inner = await Client.detach(() => startWith(resolved, { authenticate, logger, onChange }))
     checkTenant(tenant ?? 'main', inner.http.server.context.options)
     return new EmbeddedNode<Channels>(inner, changes, { ...inProcessOptions, tenant, publishTimeoutMs, onError })
   } catch (error) {

@@ -38,6 +38,10 @@ class Batch:
         return not self._items or count <= _QUEUED_MESSAGES and size <= _QUEUED_BYTES
 
     def add(self, item: Queued) -> None:
+        if not self._items:
+            # A batch is sent with the context variables of its first message, such as the active trace. Those of the
+            # sender could stem from a request that has long ended.
+            self.context = contextvars.copy_context()
         self._items.append(item)
         self._count, self._size = self._totals_with(item)
 
@@ -67,9 +71,7 @@ class PublishQueue:
         with self._changed:
             self._wait_for(lambda: self._batch.fits(item))
             if not self._is_sending:
-                # The thread inherits the caller's context variables, such as the active trace.
-                context = contextvars.copy_context()
-                threading.Thread(target=context.run, args=[self._send], name='carillon-publish', daemon=False).start()
+                threading.Thread(target=self._send, name='carillon-publish', daemon=False).start()
                 self._is_sending = True
             self._batch.add(item)
 
@@ -86,13 +88,13 @@ class PublishQueue:
     def _send(self) -> None:
         while True:
             with self._changed:
-                items = self._batch.take()
+                items, context = self._batch.take(), self._batch.context
                 self._is_sending = bool(items) and not self._error
                 self._changed.notify_all()
                 if not self._is_sending:
                     return
             try:
-                self._publish_batch(items)
+                context.run(self._publish_batch, items)
             except BaseException as error:
                 self._error = error
 

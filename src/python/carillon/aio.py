@@ -154,7 +154,7 @@ class AsyncPublishQueue:
 
     async def _send(self) -> None:
         while items := self._batch.take():
-            await self._publish_batch(items)
+            await self._batch.context.run(lambda: asyncio.ensure_future(self._publish_batch(items)))
 
     async def __aenter__(self) -> AsyncPublishQueue:
         return self

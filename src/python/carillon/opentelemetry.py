@@ -9,9 +9,10 @@ import contextlib
 import functools
 import importlib.util
 import inspect
+import sys
 from typing import Any, Iterator
 
-from opentelemetry import trace
+from opentelemetry import context, trace
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from . import CarillonError, Client, Message, Subscription
@@ -24,7 +25,7 @@ def _start_span(operation: str, channel: object, **options: Any) -> Any:
     name = operation
     if isinstance(channel, str):
         name, attributes['messaging.destination.name'] = f'{operation} {channel}', channel
-    return _tracer.start_as_current_span(name, attributes=attributes, **options)
+    return _tracer.start_span(name, attributes=attributes, **options)
 
 
 @contextlib.contextmanager
@@ -34,7 +35,7 @@ def _sending(batch: list[Any], options: dict[str, Any]) -> Iterator[None]:
         yield
         return
     channel = batch[0][0] if all(each[0] == batch[0][0] for each in batch) else None
-    with _start_span('send', channel, kind=trace.SpanKind.PRODUCER) as span:
+    with trace.use_span(_start_span('send', channel, kind=trace.SpanKind.PRODUCER), end_on_exit=True) as span:
         if len(batch) > 1:
             span.set_attribute('messaging.batch.message_count', len(batch))
         # Only sampled spans are propagated, because a message with a trace context is replicated less efficiently.
@@ -54,32 +55,44 @@ class _Loop:
     then stay active after `break`.
     """
 
-    def __init__(self, subscription: Any) -> None:
-        self._subscription, self._span = subscription, contextlib.ExitStack()
+    def __init__(self, subscription: Any, owner: Any) -> None:
+        """`owner` is the code object of the function that contains the loop."""
+        self._subscription, self._owner, self._span = subscription, owner, trace.INVALID_SPAN
+        # `_key` marks the contexts that this loop has activated.
+        self._outer, self._key = context.get_current(), context.create_key('carillon')
 
     def _begin(self, event: object) -> object:
         if isinstance(event, Message) and event.traceparent:
             parent = _propagator.extract({'traceparent': event.traceparent})
             links = [trace.Link(trace.get_current_span(parent).get_span_context())]
-            span = _start_span('process', event.channel, kind=trace.SpanKind.CONSUMER, context=parent, links=links)
-            self._span.enter_context(span).set_attribute('messaging.message.id', event.id)
+            self._span = _start_span('process', event.channel, kind=trace.SpanKind.CONSUMER, context=parent, links=links)
+            self._span.set_attribute('messaging.message.id', event.id)
+            # Activate the span only if it can be deactivated in time. A generator shares the context of its reader, which
+            # may never resume it. And a function that is handed the iterator may run in another thread or task.
+            is_generator = self._owner.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
+            if sys._getframe(2).f_code is self._owner and not is_generator:
+                context.attach(context.set_value(self._key, True, trace.set_span_in_context(self._span, self._outer)))
         return event
 
+    def _end(self) -> None:
+        # detach() would restore an ended span if the iterator outlives its outer span, and it fails in another task.
+        if context.get_value(self._key):
+            context.attach(self._outer)
+        self._span.end()
+        self._span = trace.INVALID_SPAN
+
     def __next__(self) -> object:
-        self._span.close()
+        self._end()
         return self._begin(next(self._subscription))
 
     async def __anext__(self) -> object:
-        self._span.close()
+        self._end()
         return self._begin(await self._subscription.__anext__())
 
     def __iter__(self) -> _Loop:
         return self
 
-    __aiter__ = __iter__
-
-    def __del__(self) -> None:
-        self._span.close()
+    __aiter__, __del__ = __iter__, _end
 
 
 def _instrument(client: Any, subscription: Any) -> None:
@@ -95,10 +108,12 @@ def _instrument(client: Any, subscription: Any) -> None:
 
     is_async = inspect.iscoroutinefunction(original)
     client.publish_batch = functools.wraps(original)(publish_async if is_async else publish)
-    setattr(subscription, '__aiter__' if is_async else '__iter__', lambda self: _Loop(self))
+    setattr(subscription, '__aiter__' if is_async else '__iter__', lambda self: _Loop(self, sys._getframe(1).f_code))
 
 
 _instrument(Client, Subscription)
 if importlib.util.find_spec('aiohttp'):
-    from .aio import AsyncClient, AsyncSubscription
+    from .aio import AsyncClient, AsyncSubscription, _LoopState
     _instrument(AsyncClient, AsyncSubscription)
+    # join() starts the tasks that poll. They outlive the span of its caller, and serve other subscriptions too.
+    setattr(_LoopState, 'join', trace.use_span(trace.INVALID_SPAN)(_LoopState.join))

@@ -5,10 +5,10 @@ import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import '../../../src/client/opentelemetry.js'
 import { fromRoot } from '../../support/paths.js'
-import { embed, startNodes } from '../../support/test-nodes.js'
+import { embed, startNode, startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requireConda } from '../debian.js'
-import { clients, run, source } from './python.js'
+import { clients, run, runCases, source } from './python.js'
 
 const exporter = new InMemorySpanExporter()
 new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register()
@@ -70,6 +70,51 @@ test('an embedded node propagates only sampled spans', async (t) => {
   for await (const event of node.subscribe('replies', { from: 'earliest' }))
     if (traced.push('traceparent' in event) === 3) break
   t.strictSame(traced, [false, false, true])
+})
+
+/** Records the name of the active span at each call of a listener. */
+const watchListeners = () => {
+  const seen = new Map<string, unknown>()
+  const listener = (name: string) => (): undefined => {
+    seen.set(name, seen.get(name) ?? Reflect.get(trace.getActiveSpan() ?? {}, 'name'))
+  }
+  return { seen, listener, leaks: () => [...seen].filter(([, span]) => span) }
+}
+
+for (const transport of ['ws', 'sse', 'poll'] as const)
+  test(`${transport}: no listener inherits the span in which the client was first used`, async (t) => {
+    const { url } = await startNode(t, { trackChannels: ['*'] })
+    const { seen, listener, leaks } = watchListeners()
+    const bus = connect({ servers: [url], transport, token: () => listener('token')() ?? '' })
+    t.teardown(() => bus.close())
+    await inRequest(async () => {
+      await bus.publish('other', {})
+      bus.presence('room', { member: 'ann', onJoin: listener('onJoin') })
+      bus.watchChannels('*', listener('watcher'))
+      await bus.subscribe('other', { onStatus: listener('onStatus of a loop') }).ready
+      const store = { load: () => undefined, save: listener('save') }
+      await bus.subscribe('news', listener('handler'), { store, onCaughtUp: listener('onCaughtUp') }).ready
+    })
+    await bus.publish('news', {})
+    await until('all listeners are called', () => seen.size === 7)
+    t.strictSame(leaks(), [])
+  })
+
+test('an embedded node does not inherit the span in which it was created', async (t) => {
+  const { seen, listener, leaks } = watchListeners()
+  const authenticate = () => listener('authenticate')()
+  const node = await inRequest(() => embed(t, { listen: '127.0.0.1:0', peerListen: '127.0.0.1:0', authenticate }))
+  node.on('peerJoined', listener('peerJoined'))
+  await embed(t, { peerListen: '127.0.0.1:0', join: [node.address] })
+  await (await fetch(`${node.url}/main/bus/poll`, { method: 'POST', body: '{}' })).text()
+  await until('all listeners are called', () => seen.size === 2)
+  t.strictSame(leaks(), [])
+})
+
+test('no span of Python stays active after its work', async (t) => {
+  const [bus] = await connectToTwoNodes(t)
+  for (const _ of [1, 2, 3]) await inRequest(() => bus.publish('orders', {}))
+  await runCases(t, requireConda('python'), 'trace_lifetime.py', { SERVERS: bus.servers.join() })
 })
 
 for (const client of clients)
