@@ -22,6 +22,7 @@ import type { HttpServer } from '../http/server.js'
 import { Fields, readString, refuse } from '../json/fields.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
+import { FairQueue } from '../runtime/fair-queue.js'
 import type { Outcome } from '../shared/errors.js'
 import type { Coverage, RevocationList } from '../shared/inspection.js'
 import type { Filter } from './inspect/clients.js'
@@ -31,11 +32,11 @@ import { type Surveys, surveyLimits } from './inspect/surveys.js'
 const arrival = { looks: 100, intervalMs: 20 }
 
 /**
- * The maximum number of revocations that are being confirmed at once. Each confirmation is a cluster-wide query, and a
- * node allows only a limited number of those. Further revocations are queued, because a backend may send hundreds
- * together.
+ * The maximum number of revocations that are being confirmed at once, and that are `queued` including those. Each
+ * confirmation is a survey, and a node allows only a limited number of surveys. Further revocations wait, because a
+ * backend may send hundreds together. One caller gets at most half of each limit, so its backlog delays no other.
  */
-const confirmingMax = surveyLimits.open / 2
+export const confirmationLimits = { running: surveyLimits.open * 0.75, queued: 10_000 }
 
 /**
  * The longest time that a response waits for this node's clock to catch up with that of the token issuer. It covers the
@@ -135,12 +136,7 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     return { issuedMs: latestIssuedMs(), isSaved }
   }
   const askWhoHas = surveys.define('revoked', confirm, true)
-  const turns = Array.from({ length: confirmingMax }, (): unknown => undefined)
-  const askInTurn = (revocations: readonly Revocation[], earlier?: Coverage) => {
-    const asked = Promise.resolve(turns.shift()).then(() => askWhoHas(revocations, earlier).catch(() => undefined))
-    turns.push(asked)
-    return asked
-  }
+  const confirmations = new FairQueue(confirmationLimits.running, confirmationLimits.queued)
   /** `earlier` is the result of the first round, if this is the second. */
   const revoke = async (
     request: HttpRequest,
@@ -162,7 +158,8 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
         event: untilMs > 0 ? 'user_revoked' : 'ban_lifted',
         detail: { kind, user, tenant, by: request.identity.user },
       })
-    const coverage = await askInTurn(revocations, earlier)
+    const ask = () => askWhoHas(revocations, earlier)
+    const coverage = await confirmations.run([request.principal], new AbortController().signal, ask).catch(() => {})
     if (!coverage) return request.refuse(unconfirmed)
     const { answered, missing, values } = coverage
     const [{ kind, tenant, user, atMs }] = wanted as [Revocation]

@@ -2,6 +2,7 @@
 // command, bans and restarts.
 import tap, { type Test, test } from 'tap'
 import { surveyLimits } from '../../../src/admin/inspect/surveys.js'
+import { confirmationLimits } from '../../../src/admin/revoke.js'
 import { connect } from '../../../src/client/index.js'
 import { revocationLimits } from '../../../src/core/channels/revocations.js'
 import { signToken } from '../../../src/index.js'
@@ -10,6 +11,7 @@ import { mint } from '../../support/auth-server.js'
 import { expectStatus } from '../../support/request.js'
 import { startNode, startNodes } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
+import { until } from '../../support/until.js'
 
 // Most of the time goes to waiting for the end of a second.
 tap.jobs = 8
@@ -165,6 +167,24 @@ test('all revocations succeed, even if there are more than the limit of concurre
   const revokeAll = () => Promise.all(Array.from({ length: 5 * surveyLimits.open }, revoke))
   // The first round opens the connections, so that the requests of the second arrive together.
   for (const _ of [1, 2]) t.strictSame(new Set(await revokeAll()), new Set([200]))
+})
+
+test("one caller's backlog of revocations does not delay those of another", async (t) => {
+  const node = await startNode(t, access)
+  const [eve, ann] = [await sign({ sub: 'eve', revoke: true }), await sign({ sub: 'ann', revoke: true })]
+  const held: (() => void)[] = []
+  let isHolding = true
+  t.capture(node.http.server, 'whenConfirmed', async () => {
+    if (isHolding) await new Promise<void>((resolve) => held.push(resolve))
+  })
+  const revoke = (token: string, user: string) => expectStatus(post(node, '/main/bus/revoke', token, { user }))
+  const backlog = Array.from({ length: 2 * confirmationLimits.running }, (_, i) => revoke(eve, `user${i}`))
+  await until('all are stored', () => node.revocations?.byUser.size === backlog.length)
+  isHolding = false
+  await t.resolves(revoke(ann, 'other'))
+  t.equal(held.length, confirmationLimits.running / 2)
+  for (const release of held) release()
+  await Promise.all(backlog)
 })
 
 test('a retry with the same key does not undo a later call', async (t) => {

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { FairQueue } from '../../../../src/protocols/tryton/fair-queue.js'
+import { FairQueue } from '../../../src/runtime/fair-queue.js'
 
 const never = (): AbortSignal => new AbortController().signal
 

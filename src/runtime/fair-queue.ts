@@ -1,7 +1,7 @@
-// A queue that limits how many session checks run at the same time, in total and for each client or database.
+// A queue that limits how many tasks run at the same time, in total and for each group, such as a client or database.
 
-import { BusError } from '../../shared/errors.js'
-import { SharedLimit } from '../../shared/quota.js'
+import { BusError } from '../shared/errors.js'
+import { SharedLimit } from '../shared/quota.js'
 
 /**
  * A pool of slots for tasks. A group of tasks, such as those of one client, gets another slot only while it holds fewer
