@@ -2,7 +2,7 @@
 // the effects that it returns. The engine routes each input to the replicated log (the mesh, an observer's log or
 // JetStream) and to presence. Given the same inputs, times and random numbers, it always returns the same effects.
 
-import { displaced, type Refusal } from '../shared/errors.js'
+import { displaced, overUserQuota, type Refusal } from '../shared/errors.js'
 import type { Quota } from '../shared/quota.js'
 import { outdated, stopping } from './admission.js'
 import { Channel } from './channels/channel.js'
@@ -174,7 +174,8 @@ export class Engine {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
-    this.#leases = new Leases(options, (tenant, name) => this.#log.storeOf(tenant)?.channels.find(tenant, name))
+    const find = (tenant: string, name: string) => this.#log.storeOf(tenant)?.channels.find(tenant, name)
+    this.#leases = new Leases(options, find, (...change) => this.#rooms.charge(...change, this.#ownPublishes))
     this.#rooms = new Rooms(options, this.#results, this.#leases, (tenant) => this.#log.announces?.(tenant) ?? true)
     const onPresence: PresenceListener = (channel, isKept) => {
       if (channel.tenant === occupancyTenant) return this.occupancy?.changed(channel, this.#results.nowMs)
@@ -275,7 +276,8 @@ export class Engine {
         this.#tick(nowMs)
         break
       case 'drain':
-        this.#publishOccupancy(nowMs, true)
+        // This is the last chance to write the heartbeat `stopped`, because a draining log refuses all publishes.
+        this.#publishOccupancy(nowMs)
         if (!log.draining) log.drain()
         log.draining = true
         for (const { subscribers } of log.stores) subscribers.end(input.share)
@@ -313,6 +315,8 @@ export class Engine {
     const tenant = messages[0]?.tenant ?? ''
     if (!isLeaseTenant(tenant)) return principal === undefined ? undefined : this.#reserve(tenant, messages, principal)
     if (this.#leases.mayBeOutdated(this.#results.nowMs)) return outdated
+    if (this.#ownPublishes.isOverBudget(principal)) return overUserQuota('too many presence changes: retry later')
+    for (const { channel } of messages) this.#rooms.charge(principal, tenant, channel, this.#ownPublishes)
     const updates = messages.filter(({ channel }) => splitPresenceName(channel)[3] === 'update')
     const replicas = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
     return this.#reserve(tenant, [...messages, ...replicas], principal)
@@ -367,6 +371,7 @@ export class Engine {
     this.#log.tick()
     const isDue = nowMs >= this.#sweptMs + sweepMs
     if (isDue) this.#sweptMs = nowMs
+    if (isDue) this.#ownPublishes.repay()
     if (isDue || this.#usage.eviction.isBehind) this.#sweep(nowMs, isDue)
     for (const { subscribers } of this.#log.stores) subscribers.expire(nowMs)
     if (isDue && (this.ready || this.#log.isStarting)) this.#publishPresence(nowMs)
@@ -394,11 +399,11 @@ export class Engine {
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
   }
 
-  #publishOccupancy(nowMs: number, isLast = false): void {
+  #publishOccupancy(nowMs: number): void {
     this.occupancy?.table.sweep(nowMs)
     // A node that expects its cluster writes nothing, so that it can join without merging two logs.
     if (!this.occupancy || !this.#log.serves || this.#log.expectsCluster) return
-    this.occupancy.report(nowMs, this.#ownPublishes, isLast)
+    this.occupancy.report(nowMs, this.#ownPublishes)
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
   }
 

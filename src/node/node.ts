@@ -329,6 +329,10 @@ export class NodeRuntime implements NodeHandle {
     this.#isDraining = true
     this.monitor.stop()
     for (const bridge of this.#bridges) bridge.close()
+    // Without the heartbeat `stopped`, the other processes would take this stop for a crash, and report absent users as
+    // `unknown` for a minute. It must be stored before the input `drain`, after which the log refuses any retry.
+    if (this.occupancy) this.occupancy.isStopping = true
+    await waitUntil(() => this.occupancy?.mayLeave ?? true, leftMs() / 2)
     await endSubscribers(this.#engine?.waiting ?? 0, (input) => this.step(input), leftMs() / 2)
     await waitUntil(() => this.#loop.publishing === 0, leftMs())
     this.step({ type: 'leave' })

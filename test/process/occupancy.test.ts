@@ -6,11 +6,13 @@ import { WebSocket } from 'ws'
 import { readApiKey } from '../../src/auth/api-keys.js'
 import { askNode } from '../../src/client/ask-node.js'
 import type { OccupancyTable } from '../../src/core/occupancy/table.js'
-import { trackingLimits } from '../../src/core/occupancy/tracker.js'
+import { type OccupancyTracker, trackingLimits } from '../../src/core/occupancy/tracker.js'
 import { signToken } from '../../src/index.js'
+import type { NodeRuntime } from '../../src/node/node.js'
 import { occupancyLimits } from '../../src/protocols/native/occupancy.js'
 import { freePort, host } from '../support/free-port.js'
-import { startWays } from '../support/kinds-of-nodes.js'
+import { secrets, startWays } from '../support/kinds-of-nodes.js'
+import { startProcess } from '../support/node-processes.js'
 import {
   backendClaims,
   clientOf,
@@ -20,7 +22,7 @@ import {
   untilUserIs,
   watchAll,
 } from '../support/occupancy.js'
-import { agreed, embed, secret, startNode, startNodes } from '../support/test-nodes.js'
+import { agreed, embed, graceful, secret, startNode, startNodes } from '../support/test-nodes.js'
 import { until, waitLimitMs } from '../support/until.js'
 
 tap.jobs = 4
@@ -81,6 +83,32 @@ test('a reload, a move, a pause between polls and a rolling restart cause no eve
     events.filter((event) => /^-\w+$/.test(event)),
     ['-last', '-slow'],
   )
+})
+
+test('the last heartbeat of a member, an observer and each worker says that it has stopped', async (t) => {
+  const own = { ...options, ...graceful }
+  const [survivor, member] = (await startNodes(t, 2, own)) as [NodeRuntime, NodeRuntime]
+  const table = survivor.occupancy?.table as OccupancyTable
+  const [apply, heartbeats] = [table.apply.bind(table), new Map<string, string | undefined>()]
+  table.apply = (channel, nowMs) => {
+    const tail = channel.ring.at(0)?.tail
+    if (tail?.startsWith('"') && !channel.name.startsWith(survivor.id)) heartbeats.set(channel.name, tail)
+    apply(channel, nowMs)
+  }
+  const observer = await startNode(t, { ...own, observe: [survivor.address] })
+  const flags = ['--join', survivor.address, '--workers', '2', '--auth', 'jwt', '--drain-timeout', '60']
+  const workers = await startProcess(t, [...flags, '--track-users', '--track-channels', 'feed:*'], secrets)
+  await until('all processes report', () => heartbeats.size === 5)
+  // The first attempt is lost, as when a view change or a NATS election refuses it.
+  for (const { occupancy } of [member, observer]) {
+    const tracker = occupancy as OccupancyTracker
+    tracker.report = () => {
+      if (tracker.isStopping) Reflect.deleteProperty(tracker, 'report')
+    }
+  }
+  await Promise.all([member.close(), observer.close(), workers.stop()])
+  await until('the survivor is alone', () => survivor.status().view.members.length === 1)
+  t.strictSame([...heartbeats.values()], Array(5).fill('"stopped"'))
 })
 
 test('after a stop of all nodes, a watcher emits exactly the changes that it has missed', async (t) => {

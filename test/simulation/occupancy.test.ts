@@ -4,6 +4,8 @@ import { occupancyTenant } from '../../src/core/channels/names.js'
 import { bucketCount } from '../../src/core/occupancy/table.js'
 import { type OccupancyTracker, trackingLimits } from '../../src/core/occupancy/tracker.js'
 import type { CoreOptions } from '../../src/core/options.js'
+import { writeBudget } from '../../src/core/presence/own-publishes.js'
+import { compare } from '../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
 
 const tracking = { trackUsers: true, trackChannels: ['feed:*'] }
@@ -129,6 +131,8 @@ test('after a crash, absent names are unknown until the timeout, and nobody coun
 test('a graceful restart makes only the users of that node unknown, and only if they stay away', (t) => {
   const { net, a, c } = start()
   enter(c, 'ann')
+  // With a short drain timeout, the node does not wait for its last heartbeat.
+  trackerOf(c).isStopping = true
   net.step(c, { type: 'drain' })
   net.step(c, { type: 'leave' })
   net.until(() => c.engine.hasLeft)
@@ -141,6 +145,68 @@ test('a graceful restart makes only the users of that node unknown, and only if 
   t.equal(ask(next, 'ann', 'bo', 'feed:1'), '1 0 1')
   net.pass(6000)
   t.equal(ask(next, 'ann', 'bo'), '? 0')
+  t.end()
+})
+
+/** Stops these nodes together, each in the order of `NodeRuntime.close`. */
+const stop = (...nodes: SimulatedNode[]): void => {
+  const left = new Set<SimulatedNode>()
+  for (const node of nodes) trackerOf(node).isStopping = true
+  nodes[0]?.net.until(() => {
+    for (const node of nodes.filter((each) => each.up && trackerOf(each).mayLeave)) {
+      if (!left.has(node)) for (const type of ['drain', 'leave'] as const) node.net.step(node, { type })
+      left.add(node)
+      if (node.engine.hasLeft) node.net.kill(node)
+    }
+    return nodes.every(({ up }) => !up)
+  })
+}
+
+for (const names of ['ab', 'abc'])
+  for (const delayMs of [0, 30, 200])
+    test(`rolling restarts of ${names.length} members, with a delay of ${delayMs} ms, leave nobody unknown`, (t) => {
+      const net = new SimulatedNetwork()
+      const members = net.start([...names], tracking)
+      let observer = net.observe('o', members, tracking)
+      net.pass(35_000)
+      net.delay = () => delayMs
+      const answers = new Set<string>()
+      for (const pauseMs of [0, 0, 1, 70, 130, 249, 410, 750, 999]) {
+        for (const [i, old] of members.entries()) {
+          net.pass(pauseMs)
+          // An observer may stop while the member that it follows stops, too.
+          stop(old, ...(i === 0 ? [observer] : []))
+          const other = members.at(i - 1) as SimulatedNode
+          enter(other, 'ann')
+          members[i] = join(other, old.name)
+          if (i === 0) observer = net.observe('o', members, tracking)
+          else net.offer(observer, members[i])
+        }
+        enter(observer, 'ann')
+        net.pass(4000)
+        for (const node of [...members, observer]) answers.add(ask(node, 'ann', 'bo').replace(/^[1-9]\d*/, 'online'))
+      }
+      t.strictSame([...answers], ['online 0'])
+      t.end()
+    })
+
+test('a node that stops during a view change waits for its last heartbeat', (t) => {
+  const { net, a, b, c } = start()
+  net.delay = () => 100
+  const next = net.add('d', { ...tracking, founder: false })
+  net.link(b, next)
+  net.until(() => c.state === 'frozen')
+  stop(c)
+  net.pass(5000)
+  t.equal(ask(a, 'bo'), '0')
+  t.end()
+})
+
+test('a node that has never reported may leave immediately', (t) => {
+  const net = new SimulatedNetwork()
+  const node = net.add('a', { ...tracking, quorum: 2 })
+  net.pass(5000)
+  t.ok(trackerOf(node).mayLeave)
   t.end()
 })
 
@@ -268,5 +334,81 @@ test('the names of a process are limited by its memory, and one tenant cannot ta
   t.throws(() => enter(a, 'ann'), { code: 'overloaded' })
   t.doesNotThrow(() => enter(a, 'ann', ['feed:1'], 'shop'))
   t.doesNotThrow(() => trackerOf(a).enter('main', ['feed:1']), 'a name that is tracked already needs no memory')
+  t.end()
+})
+
+/** Returns a cluster in which `a` tracks 59,000 channels, and some of those, each in a different lease. */
+const startCrowded = () => {
+  const cluster = start()
+  const all = feeds(59_000)
+  trackerOf(cluster.a).enter('main', all)
+  cluster.net.pass(3000)
+  return { ...cluster, scattered: all.filter((_, i) => i % trackingLimits.shardNames === 0) }
+}
+
+test('a user who keeps changing a name in every lease delays only its own changes', (t) => {
+  const { net, a, b, scattered } = startCrowded()
+  const before = b.status.counters['committed'] ?? 0
+  const answers = new Set<string>()
+  for (let i = 0; i < 10; i++) {
+    let leaves = enter(a, 'eve', scattered)
+    const leavesShop = enter(a, `ann${i}`, [`feed:${1000 * i + 1}`], 'shop')
+    enter(a, `bo${i}`, [`feed:${3200 * i + 1}`])
+    for (const passed of [1, 2]) {
+      net.pass(250)
+      leaves()
+      net.pass(250)
+      if (passed === 1) leaves = enter(a, 'eve', scattered)
+    }
+    const inShop = trackerOf(b).table.count('users:shop', `ann${i}`)
+    answers.add(`${ask(b, `bo${i}`, `feed:${3200 * i + 1}`, 'nobody')} ${inShop}`)
+    leavesShop()
+  }
+  t.strictSame([...answers], ['1 2 0 1'])
+  // A full lease costs more than three units. Each lease is also renewed at most once in these ten seconds.
+  const allowed = (writeBudget.burst + 40 * writeBudget.perSweep) / 3 + scattered.length + 100
+  compare(t, (b.status.counters['committed'] ?? 0) - before, '<', allowed)
+  net.pass(16_000)
+  t.strictSame(new Set(ask(b, ...scattered).split(' ')), new Set(['1']), 'its own names are correct after a renewal')
+  t.end()
+})
+
+test('a user who is over budget cannot delay another user of the same name, nor make that user pay', (t) => {
+  const { net, a, b, scattered } = startCrowded()
+  const [taken, shared] = scattered.slice(-2) as [string, string]
+  const polls = scattered.slice(-900, -2)
+  let endPoll = enter(a, 'cy', polls)
+  net.pass(16_000)
+  enter(a, 'eve', scattered.slice(0, 900))
+  const leaves = enter(a, 'eve', [taken])
+  const before = b.status.counters['committed'] ?? 0
+  net.pass(250)
+  // Eve uses up what she regains on other names first.
+  enter(a, 'eve', scattered.slice(0, 900))
+  leaves()
+  enter(a, 'ann', [taken])
+  enter(a, 'eve', [shared])
+  enter(a, 'bo', [shared])
+  // A long poll that is repeated between two reports changes nothing.
+  endPoll(true)
+  endPoll = enter(a, 'cy', polls)
+  net.pass(750)
+  t.equal(ask(b, taken, shared), '2 3')
+  compare(t, (b.status.counters['committed'] ?? 0) - before, '<', writeBudget.burst / 2)
+  t.end()
+})
+
+test('a change for which nobody pays is written within a renewal period, also into an empty lease', (t) => {
+  const { net, a, b } = start()
+  const names = feeds(trackingLimits.shardNames * writeBudget.burst)
+  trackerOf(a).leave(trackerOf(a).enter('main', names), false)
+  const kept = trackerOf(a).enter('main', feeds(names.length / 2, 'kept'))
+  net.pass(15_000)
+  const scattered = kept.filter((_, i) => i % trackingLimits.shardNames === 0).map(({ name }) => name)
+  enter(a, 'eve', [...scattered, 'feed:new'])
+  net.pass(1000)
+  t.equal(ask(b, 'feed:new'), '0')
+  net.pass(15_000)
+  t.equal(ask(b, 'feed:new'), '1')
   t.end()
 })

@@ -14,6 +14,8 @@ const digestsMax = 16
 interface Reporter {
   heartbeat: Heartbeat
   heartbeatMs: number
+  /** True if the last heartbeat shows that the cluster had kept running until then. */
+  vouches?: boolean
   /** The highest count that is believed of this process. It is lower once the process has stopped or is silent. */
   countMax: number
   /** The unexpired leases of this process, by the name of their channel. */
@@ -65,7 +67,7 @@ export class OccupancyTable {
 
   /** True if the table is up to date, and clients have had time to reconnect since the cluster's last outage. */
   isSettled(nowMs: number): boolean {
-    const vouches = (each: Reporter): boolean => each.heartbeat === 'settled' && !this.#isSilent(each, nowMs)
+    const vouches = (each: Reporter): boolean => each.vouches === true && !this.#isSilent(each, nowMs)
     return this.isCurrent(nowMs) && [...this.#reporters.values()].some(vouches)
   }
 
@@ -98,8 +100,10 @@ export class OccupancyTable {
       const heartbeat: Heartbeat = JSON.parse(tail)
       // After a process has missed heartbeats, its next one may be a retry from before an outage. That heartbeat does
       // not prove that the cluster has kept running.
-      const isOutdated = heartbeat === 'settled' && known && this.#isSilent(reporter, record.acceptedAtMs)
-      Object.assign(reporter, { heartbeat: isOutdated ? 'running' : heartbeat, heartbeatMs: record.acceptedAtMs })
+      const isOutdated = known && this.#isSilent(reporter, record.acceptedAtMs)
+      // A settled process that stops still vouches for a moment, because its successor may have only just started.
+      const vouches = !isOutdated && (heartbeat === 'stopped' ? reporter.vouches : heartbeat === 'settled')
+      Object.assign(reporter, { heartbeat, vouches, heartbeatMs: record.acceptedAtMs })
       this.#assess(reporter, nowMs)
     }
     if (known?.tail === tail) {

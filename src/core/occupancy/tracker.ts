@@ -28,9 +28,11 @@ export interface TrackedName {
   readonly scope: Scope
   readonly name: string
   subscribers: number
-  /** The count in the name's lease. Both are undefined until the name has been reported. */
+  /** The count at the latest report, and the name's lease. Both are undefined until the name's first report. */
   count: number | undefined
   lease: Lease | undefined
+  /** The count with which the lease was last written. */
+  written?: number | undefined
   /** The last subscriber's departure. Its principal is charged for the name until the grace period ends. */
   departure: { isExpected: boolean; readonly principal: string | undefined; ms?: number } | undefined
 }
@@ -46,12 +48,16 @@ interface Lease extends Writer {
 export class OccupancyTracker {
   readonly table: OccupancyTable
   readonly tracksUsers: boolean
+  /** Set when the process accepts no more clients. All further heartbeats then say `stopped`. */
+  isStopping = false
+  /** True if the process may end without seeming to crash: it has never reported, or the log has stored `stopped`. */
+  mayLeave = true
   readonly #globs: readonly Glob[]
   readonly #times: OccupancyTimes
   readonly #quota: Quota<never>
   readonly #names = new Map<string, TrackedName>()
-  /** The names whose count may change at the next report. */
-  readonly #changing = new Set<TrackedName>()
+  /** The names whose count may change at the next report, each with the users who have entered or left it since. */
+  readonly #changing = new Map<TrackedName, (string | undefined)[]>()
   readonly #leases = new Map<string, Lease>()
   /** The leases that have capacity for another name. */
   readonly #unfilled = new Set<Lease>()
@@ -101,7 +107,7 @@ export class OccupancyTracker {
       this.#quota.add(tenant, 0, tracked.departure?.principal, -1)
       tracked.departure = undefined
       tracked.subscribers++
-      this.#changing.add(tracked)
+      this.#touch(tracked, principal)
       return tracked
     })
   }
@@ -128,8 +134,12 @@ export class OccupancyTracker {
     for (const tracked of names) {
       if (--tracked.subscribers === 0) tracked.departure = { isExpected, principal }
       else this.#quota.add(tracked.tenant, 0, principal, -1)
-      this.#changing.add(tracked)
+      this.#touch(tracked, principal)
     }
+  }
+
+  #touch(tracked: TrackedName, principal: string | undefined): void {
+    if (!this.#changing.get(tracked)?.push(principal)) this.#changing.set(tracked, [principal])
   }
 
   /** Called when the log has stored or dropped a lease of any process. */
@@ -138,18 +148,21 @@ export class OccupancyTracker {
     // An earlier write whose outcome was unknown may have overtaken the latest one.
     const [own, record] = [this.#leases.get(channel.name), channel.ring.at(0)]
     if (own && record && record.tail !== own.tail) this.#queue.add(own)
+    if (own === this.#heartbeat) this.mayLeave = record?.tail === '"stopped"'
   }
 
-  /** Writes the leases that have changed or are due. With `isLast`, it also says that this process stops. */
-  report(nowMs: number, out: OwnPublishes, isLast = false): void {
+  /** Writes the leases that have changed or are due. */
+  report(nowMs: number, out: OwnPublishes): void {
     const { heartbeatMs, renewMs, ttlMs } = this.#times
-    const heartbeat = isLast ? 'stopped' : this.#assess(nowMs)
-    for (const tracked of this.#changing) this.#update(tracked, nowMs)
+    const heartbeat = this.isStopping ? 'stopped' : this.#assess(nowMs)
+    for (const [tracked, principals] of this.#changing) this.#update(tracked, principals, nowMs, out)
     for (const lease of this.#leases.values())
       if (!lease.isWriting && (lease.dueMs <= nowMs || lease.hasFailed)) this.#queue.add(lease)
-    if (isLast) this.#queue.add(this.#heartbeat)
+    if (!this.isStopping) this.mayLeave = false
+    else if (!this.mayLeave) this.#queue.add(this.#heartbeat)
     const ready = [...this.#queue].filter(({ isWriting }) => !isWriting).slice(0, trackingLimits.leasesPerReport)
-    for (const lease of isLast ? this.#queue : ready) {
+    for (const lease of ready) {
+      for (const tracked of lease.names) tracked.written = tracked.count
       const shard: Shard = [...lease.names].map(({ scope, name, count = 0 }) => [scope, name, count])
       const isHeartbeat = lease === this.#heartbeat
       lease.tail = Buffer.from(JSON.stringify(isHeartbeat ? heartbeat : shard)).toString('latin1')
@@ -173,10 +186,12 @@ export class OccupancyTracker {
     return nowMs >= this.#settledMs && !this.isObserver ? 'settled' : 'running'
   }
 
-  #update(tracked: TrackedName, nowMs: number): void {
+  #update(tracked: TrackedName, principals: (string | undefined)[], nowMs: number, out: OwnPublishes): void {
     const count = this.#countOf(tracked, nowMs)
     if (count === undefined || count > 0) this.#changing.delete(tracked)
-    if (count === tracked.count) return
+    if (count === tracked.count && principals.length === 0) return
+    // Without a new subscriber or departure, the count has changed because a grace period has ended.
+    const causes = principals.length > 0 ? principals.splice(0) : [tracked.departure?.principal]
     const lease = tracked.lease ?? this.#unfilled.values().next().value ?? this.#addLease()
     Object.assign(tracked, { count, lease })
     if (count !== undefined) lease.names.add(tracked)
@@ -187,6 +202,13 @@ export class OccupancyTracker {
     }
     if (lease.names.size < trackingLimits.shardNames) this.#unfilled.add(lease)
     else this.#unfilled.delete(lease)
+    if (count === tracked.written || this.#queue.has(lease)) return
+    // Any of the users may pay for the write, so a user who is over budget cannot delay the change of another. A change
+    // for which nobody pays is written with the next change or renewal of its lease.
+    const paying = causes.findIndex((principal) => !out.isOverBudget(principal))
+    lease.dueMs = Math.min(lease.dueMs, nowMs + this.#times.renewMs)
+    if (paying < 0) return
+    out.charge(causes[paying], lease.names.size, lease.tail.length)
     this.#queue.add(lease)
   }
 

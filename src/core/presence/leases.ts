@@ -14,6 +14,8 @@ import { readState } from './states.js'
 
 /** A lease is renewed when less than this fraction of its lifetime is left. */
 const renewedBelow = 0.75
+/** A user who is over its write budget changes a lease only when less than this fraction of its lifetime is left. */
+const changedBelow = 0.25
 
 /**
  * If this much time passes between two checks, the node assumes that its process was paused. After a pause or a
@@ -31,6 +33,8 @@ interface LocalSession extends Writer {
   readonly tenant: string
   readonly name: string
   entry: string
+  /** Who is charged for changes of the lease: the user of the latest subscriber. */
+  principal?: string | undefined
   readonly subscribers: Set<Subscriber>
   /**
    * The latest client event for which the presence lease has not been updated yet:
@@ -62,6 +66,8 @@ export class Leases {
   constructor(
     private readonly options: CoreOptions,
     private readonly find: (tenant: string, name: string) => Channel | undefined,
+    /** Charges a user for the member list that a changed lease causes. */
+    private readonly chargeRoom: (principal: string | undefined, tenant: string, name: string) => void,
   ) {}
 
   /**
@@ -132,6 +138,7 @@ export class Leases {
     this.#bySubscriber.set(subscriber, localSessions)
     for (const localSession of localSessions) {
       localSession.subscribers.add(subscriber)
+      localSession.principal = subscriber.principal
       this.#note(localSession, 'asked')
     }
   }
@@ -184,7 +191,7 @@ export class Leases {
 
   #check(localSession: LocalSession, nowMs: number, out: OwnPublishes): void {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
-    const { tenant, name, subscribers } = localSession
+    const { tenant, name, subscribers, principal } = localSession
     const news = localSession.news === 'shortened' && localSession.hasFailed ? 'closed' : localSession.news
     // Remove the subscribers whose polls have received a response. Unlike a disconnect, a completed poll causes no
     // `cancel` input that would remove the subscriber.
@@ -193,6 +200,13 @@ export class Leases {
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
     const write = (ttlMs: number): void =>
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
+    // Joins, disconnects and new entries are charged. If the user is over budget, the change waits until the lease is
+    // about to expire, so a user who keeps reconnecting causes no writes at all.
+    if (news === 'closed' || leftMs <= 0 || lease?.tail !== localSession.entry) {
+      if (out.isOverBudget(principal) && leftMs > presenceTimeoutMs * changedBelow) return
+      out.charge(principal)
+      this.chargeRoom(principal, tenant, name)
+    }
     localSession.news = undefined
     if (this.mayBeOutdated(nowMs)) {
       if (subscribers.size === 0) this.#localSessions.delete(localSession.key)

@@ -1,4 +1,5 @@
-// Batches the messages that the core publishes itself for presence: leases and lists of members.
+// Batches the messages that the core publishes itself, which are leases and lists of members, and accounts for the
+// users who cause them.
 import { sizeOf } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
 import { OwnPublisher } from '../results.js'
@@ -7,6 +8,16 @@ import type { Publish } from '../step.js'
 /** The limits of one batch. JetStream stores a batch as one NATS message, whose size is limited. */
 const messagesMax = 500
 const bytesMax = 2 ** 18
+
+/**
+ * The write budget of one user at one process, in units of one presence lease.
+ * - `entries`, `bytes`: this many names or presence records, and this many bytes, cost one more unit.
+ * - `perSweep`: what a user regains four times a second.
+ * - `burst`: the debt at which a user is over budget.
+ * - `chargeMax`: the highest cost of one change, so that a member of one huge room stays within its budget.
+ * - `debtMax`: the highest debt, which takes a minute to repay.
+ */
+export const writeBudget = { entries: 16, bytes: 4096, perSweep: 64, burst: 1000, chargeMax: 100, debtMax: 15_000 }
 
 interface OwnBatch {
   readonly messages: NewMessage[]
@@ -28,10 +39,33 @@ export interface Writer {
 /**
  * Collects the presence messages (leases and member lists) of one engine step, and publishes them in batches. If a
  * batch fails, each lease or room in it is written again at its next check.
+ *
+ * A change that is cheap to request can make every process rewrite and read a large record. So the process that accepts
+ * the change charges that work to the user. While a user is over budget, its changes are delayed or refused. Periodic
+ * renewals are free, because quotas already limit what a user holds.
  */
 export class OwnPublishes {
   readonly #open = new Map<string, OwnBatch>()
   #batches: OwnBatch[] = []
+  readonly #debts = new Map<string | undefined, number>()
+
+  isOverBudget(principal: string | undefined): boolean {
+    return (this.#debts.get(principal) ?? 0) >= writeBudget.burst
+  }
+
+  /** Charges a user for one write that covers this many entries and bytes. A client without a principal is trusted. */
+  charge(principal: string | undefined, entries = 0, bytes = 0): void {
+    const cost = Math.min(1 + entries / writeBudget.entries + bytes / writeBudget.bytes, writeBudget.chargeMax)
+    const debt = Math.min((this.#debts.get(principal) ?? 0) + cost, writeBudget.debtMax)
+    if (principal !== undefined) this.#debts.set(principal, debt)
+  }
+
+  /** Reduces all debts. It is called once in each sweep. */
+  repay(): void {
+    for (const [principal, debt] of this.#debts)
+      if (debt > writeBudget.perSweep) this.#debts.set(principal, debt - writeBudget.perSweep)
+      else this.#debts.delete(principal)
+  }
 
   add(writer: Writer, message: NewMessage): void {
     const bytes = sizeOf(message)

@@ -45,6 +45,8 @@ interface RoomState extends Writer {
   /** The earliest time at which the room's published list may be out of date, so that the room must be checked. */
   dueMs: number
   listedMs: number
+  /** When this node last charged a user for a change of the room. */
+  chargedMs?: number
   /** A list that was published at or before this time must be published again, even if nothing has changed. */
   staleMs: number
 }
@@ -94,7 +96,7 @@ export class Rooms {
 
   constructor(
     private readonly options: CoreOptions,
-    private readonly results: Pick<Results, 'contain'>,
+    private readonly results: Pick<Results, 'contain' | 'nowMs'>,
     private readonly leases: Pick<Leases, 'hasLeft'>,
     /**
      * True if this node is the announcer, the node that publishes member lists, for this tenant. Only on JetStream does
@@ -138,6 +140,17 @@ export class Rooms {
     else room.records.delete(channel)
     if (room.list || room.records.size > 0) this.#rooms.set(key, room)
     else this.#rooms.delete(key)
+  }
+
+  /**
+   * Charges a user who changes a presence record for the check and the new list that the announcer will need. Further
+   * changes within `listPauseMs` are free, because they share a list.
+   */
+  charge(principal: string | undefined, tenant: string, channel: string, out: OwnPublishes): void {
+    const room = this.#rooms.get(`${publicTenantOf(tenant)}\0${splitPresenceName(channel)[0]}`)
+    if (!room || this.results.nowMs < (room.chargedMs ?? never) + listPauseMs) return
+    room.chargedMs = this.results.nowMs
+    out.charge(principal, room.records.size, room.list?.ring.at(0)?.size)
   }
 
   /**

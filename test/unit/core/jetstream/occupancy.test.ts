@@ -41,3 +41,24 @@ for (const electionMs of [3000, 6000, 13_000])
     t.ok(showsNobody(a), 'it goes offline when it leaves')
     t.end()
   })
+
+for (const fate of ['done', 'lost', 'unanswered'] as const)
+  test(`a node that stops leaves nobody unknown, if the fate of its next two writes is "${fate}"`, (t) => {
+    const cluster = new SimulatedCluster()
+    const options = { trackUsers: true }
+    const a = cluster.start('a', options)
+    cluster.pass(35_000)
+    for (let offsetMs = 0; offsetMs < 1000; offsetMs += 100) {
+      const b = cluster.start('b', options)
+      cluster.pass(3000 + offsetMs)
+      b.fates.push(fate, fate)
+      cluster.pass(100)
+      trackerOf(b).isStopping = true
+      for (let i = 0; i < 40 && !trackerOf(b).mayLeave; i++) cluster.pass(100)
+      for (const type of ['drain', 'leave'] as const) b.hear({ type })
+      cluster.kill(b)
+    }
+    cluster.pass(3000)
+    t.ok(trackerOf(a).table.isCertain(a.now.ms))
+    t.end()
+  })

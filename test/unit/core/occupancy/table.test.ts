@@ -29,3 +29,17 @@ test('a node that stops after it has missed heartbeats does not make occupancy u
   t.ok(table.isCertain(2 * times.silenceMs))
   t.end()
 })
+
+test('a node that stops vouches for the cluster for a moment, but only if it was settled', (t) => {
+  const isSettled = (before: Heartbeat, nowMs: number): boolean => {
+    const table = new OccupancyTable('a', times)
+    receive(table, 'b', before, 0)
+    receive(table, 'b', 'stopped', 0)
+    receive(table, 'a', 'running', nowMs)
+    return table.isSettled(nowMs)
+  }
+  t.ok(isSettled('settled', times.silenceMs - 1))
+  t.notOk(isSettled('settled', times.silenceMs))
+  t.notOk(isSettled('running', 0))
+  t.end()
+})

@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { isLeaseTenant, joinPresenceName, splitPresenceName } from '../../../../src/core/channels/names.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { Leases } from '../../../../src/core/presence/leases.js'
-import { OwnPublishes } from '../../../../src/core/presence/own-publishes.js'
+import { OwnPublishes, writeBudget } from '../../../../src/core/presence/own-publishes.js'
 import type { OwnPublisher } from '../../../../src/core/results.js'
 import type { Poll, Subscriber } from '../../../../src/core/step.js'
 import { compare } from '../../../support/compare.js'
@@ -141,7 +141,11 @@ test('a disconnect never makes a lease longer', (t) => {
 })
 
 test('a disconnect shortens a lease whose publish has an unknown outcome, and gives up when the lease ends', (t) => {
-  const leases = new Leases(coreDefaults, () => undefined)
+  const leases = new Leases(
+    coreDefaults,
+    () => undefined,
+    () => {},
+  )
   /** Returns the lifetimes of the leases that are written at this time. None of them is confirmed. */
   const writtenAt = (nowMs: number) => {
     const out = new OwnPublishes()
@@ -341,5 +345,109 @@ test('a disconnect shortens a lease only once, so that another node can keep the
   node.pass(260)
   node.publish(leaseOf('ann', 60_000))
   t.equal(leastDuring(node, 30_000), 1)
+  t.end()
+})
+
+const roomsOf = (count: number): string[] => Array.from({ length: count }, (_, i) => `${room}${i}`)
+
+/** Opens a stream on which Eve joins these rooms. */
+const enterAll = (node: SingleNode, rooms: readonly string[], info = 0): Subscriber => {
+  const memberships = rooms.map((name) => ({ ...membership('eve', name), entry: JSON.stringify({ id: 'eve', info }) }))
+  return node.poll('now', rooms, { subscriber: { principal: 'eve' }, isStream: true, memberships }).subscriber
+}
+
+/** The units that a user may spend in this many seconds. */
+const budgetFor = (seconds: number): number => writeBudget.burst + 4 * seconds * writeBudget.perSweep
+
+for (const change of ['reconnects', 'changes its info'])
+  test(`a user who ${change} all the time causes only as many leases as it pays for`, (t) => {
+    const [node, ann] = withAnn()
+    const rooms = roomsOf(500)
+    const writes = countWrites(node)
+    for (let i = 0; i < 12; i++) {
+      const subscriber = enterAll(node, rooms, change === 'reconnects' ? 0 : i)
+      node.pass(250)
+      node.step({ type: 'cancel', subscriber })
+      if (change === 'reconnects') node.pass(250)
+    }
+    // A paid disconnect allows a free renewal.
+    compare(t, writes['lease'] ?? 0, '<', change === 'reconnects' ? 2 * budgetFor(6) : budgetFor(3))
+    node.step({ type: 'cancel', subscriber: ann })
+    node.pass(12_000)
+    t.equal(listOf(node)?.count, 0, 'other users are not delayed')
+    t.end()
+  })
+
+/** Returns a node with rooms that each have 99 members with a large `info`. */
+const withFullRooms = (rooms: readonly string[]): SingleNode => {
+  const node = new SingleNode()
+  const entryOf = (id: number): string => JSON.stringify({ id: `${id}`, info: 'x'.repeat(500) })
+  for (const channel of rooms) {
+    const memberships = Array.from({ length: 99 }, (_, id) => ({ channel, id: `${id}`, entry: entryOf(id) }))
+    node.poll('now', [channel], { isStream: true, memberships })
+  }
+  node.pass(3000)
+  return node
+}
+
+test('a user pays for the lists that its states cause, and is refused while it is over budget', (t) => {
+  const rooms = roomsOf(60)
+  const node = withFullRooms(rooms)
+  const update = (id: string, name: string) => node.publish(stateOf(id, { at: node.ms }, name), { principal: id })
+  const writes = countWrites(node)
+  for (let i = 0; i < 6; i++, node.pass(1000)) for (const name of rooms) update('0', name)
+  // A list of 50 kB for 100 records costs more than 19 units.
+  compare(t, writes['list'] ?? 0, '<=', budgetFor(6) / 19)
+  t.match(rooms.map((name) => update('0', name)).at(-1), { code: 'too_many_requests', limit: 'user_quota' })
+  t.equal(update('1', `${room}0`)?.ok, true)
+  node.pass(1000)
+  t.equal(update('0', `${room}0`)?.ok, true, 'the debt is repaid')
+  t.end()
+})
+
+test('joins are charged for their lists', (t) => {
+  const rooms = roomsOf(60)
+  const node = withFullRooms(rooms)
+  enterAll(node, rooms)
+  node.pass(500)
+  t.match(node.publish(stateOf('eve', {}, rooms[0]), { principal: 'eve' }), { limit: 'user_quota' })
+  t.end()
+})
+
+test('a user who is over budget still joins, stays, and leaves within the timeout', (t) => {
+  t.capture(OwnPublishes.prototype, 'isOverBudget', () => true)
+  const node = new SingleNode()
+  const subscriber = enterAll(node, ['presence:other'])
+  enterAll(node, [room], 1)
+  node.pass(2500)
+  enterAll(node, [room], 2)
+  node.step({ type: 'cancel', subscriber })
+  t.equal(leastDuring(node, 58_000), 1)
+  t.strictSame(listOf(node)?.members, [{ id: 'eve', info: 2 }])
+  t.equal(listOf(node, 'presence:other')?.count, 0)
+  t.end()
+})
+
+test('a user who updates its state in one large room many times a second stays within its budget', (t) => {
+  const node = withFullRooms([room])
+  const outcomes = new Set<boolean | undefined>()
+  for (let n = 0; n < 200; n++, node.pass(20)) outcomes.add(node.publish(stateOf('0', { n }), { principal: '0' })?.ok)
+  t.strictSame([...outcomes], [true])
+  t.end()
+})
+
+test('the cost of one change and the debt of one user are limited, and a trusted client has no debt', (t) => {
+  const { burst, chargeMax, debtMax, perSweep } = writeBudget
+  const sweepsAfter = (changes: number, principal?: string): number => {
+    const out = new OwnPublishes()
+    for (let i = 0; i < changes; i++) out.charge(principal, 1e6, 1e9)
+    let sweeps = 0
+    for (; out.isOverBudget(principal); sweeps++) out.repay()
+    return sweeps
+  }
+  t.equal(sweepsAfter(burst / chargeMax - 1, 'eve'), 0)
+  t.equal(sweepsAfter(burst / chargeMax, 'eve'), 1)
+  t.equal(sweepsAfter(10_000, 'eve'), Math.ceil((debtMax - burst) / perSweep))
+  t.equal(sweepsAfter(10_000), 0)
   t.end()
 })
