@@ -78,27 +78,27 @@ const toMs = (seconds: number): number => Math.round(seconds * 1e6) / 1000
 const presenceTimeoutMsOf = (options: Options): number =>
   toMs(Math.min(options.presenceTimeout, options.retentionSeconds))
 
+/**
+ * Returns the options that have the name of one of these limits. Such an option sets that limit directly. The core's
+ * `name` and `url` are no limits: the node sets them when it knows its ports.
+ */
+const selectSameNames = <Part extends object>(options: Options, limits: Part) => {
+  const entries = Object.entries(options).filter(([name]) => name in limits && name !== 'name' && name !== 'url')
+  return Object.fromEntries(entries) as Pick<Options, keyof Options & keyof Part>
+}
+
 const coreLimitsFor = (options: Options): CoreOptions => ({
   ...coreDefaults,
-  quorum: options.quorum,
+  ...selectSameNames(options, coreDefaults),
   maxObserverLagMs: toMs(options.maxObserverLag),
   suspectTimeoutMs: toMs(options.suspectTimeout),
   deadNodeTimeoutMs: toMs(options.deadNodeTimeout),
   publishTimeoutMs: toMs(options.publishTimeout),
-  retentionCount: options.retentionCount,
-  channelRetention: options.channelRetention,
-  maxPresenceMembers: options.maxPresenceMembers,
   presenceTimeoutMs: presenceTimeoutMsOf(options),
   presenceGraceMs: toMs(options.presenceGrace),
-  trackChannels: options.trackChannels,
-  trackUsers: options.trackUsers,
   retentionMs: toMs(options.retentionSeconds),
   streamRetentionMs: toMs(options.jetstreamRetentionSeconds),
-  retentionBytes: options.retentionBytes,
-  maxMemory: options.maxMemory,
-  maxChannels: options.maxChannels,
   subscribersMax: Math.max(coreDefaults.subscribersMax, options.maxConnections),
-  maxTenantShare: options.maxTenantShare,
 })
 
 /**
@@ -124,26 +124,15 @@ export const accessSettingsFor = ({ auth, url, corsOrigin, allowHost, trustProxy
  */
 const httpLimitsFor = (options: Options): HttpOptions => ({
   ...httpDefaults,
+  ...selectSameNames(options, httpDefaults),
   ...accessSettingsFor(options),
-  maxMessageBytes: options.maxMessageBytes,
   jsonValues: httpDefaults.jsonValues * Math.ceil(options.maxMessageBytes / httpDefaults.maxMessageBytes),
-  maxBatchBytes: options.maxBatchBytes,
   frameBytes: options.maxBatchBytes,
   inboundBytes: Math.max(httpDefaults.inboundBytes, options.maxBatchBytes),
-  maxHeaderBytes: options.maxHeaderBytes,
-  maxUrlBytes: options.maxUrlBytes,
-  publishRate: options.publishRate,
-  publishBurst: options.publishBurst,
   longPollTimeoutMs: toMs(options.longPollTimeout),
   presenceTimeoutMs: presenceTimeoutMsOf(options),
   heartbeatIntervalMs: toMs(options.heartbeatInterval),
   keepAliveTimeoutMs: toMs(options.keepAliveTimeout),
-  maxStreamingConnections: options.maxStreamingConnections,
-  maxConnections: options.maxConnections,
-  maxConnectionsPerAddress: options.maxConnectionsPerAddress,
-  maxTenantShare: options.maxTenantShare,
-  standardSockets: options.standardSockets,
-  example: options.example,
 })
 
 export const limitsFor = (options: Options, overrides: LimitOverrides = {}): Limits => ({

@@ -80,6 +80,7 @@ test('an option sets its own limits and no others', (t) => {
     [{ corsOrigin: ['*'] }, { 'http.corsOrigins': ['*'] }],
     [{ allowHost: ['a'], url: 'https://b/c' }, { 'http.allowHost': ['a', 'b'] }],
     [{ trustProxy: ['10.0.0.1'] }, { 'http.trustProxy': ['10.0.0.1'] }],
+    [{ name: 'a' }, {}],
     [{ proxyHops: 2 }, { 'http.proxyHops': 2 }],
   ]
   for (const [given, limits] of cases) t.strictSame(changed(given), limits, Object.keys(given).join())
