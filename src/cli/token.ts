@@ -1,24 +1,18 @@
 // `carillon token`: signs a token on the command line, for trying out access control.
 import type { KeyObject } from 'node:crypto'
 import type { Command } from 'commander'
-import { signToken } from '../auth/sign-token.js'
+import { signToken, type TokenClaims } from '../auth/sign-token.js'
 import { privateKeyIn } from '../runtime/tls.js'
 import { createCommand, objectFrom, readGivenFile, secondsFrom } from './flags.js'
 import { CommandError, print, say } from './terminal.js'
 
-interface TokenFlags {
+interface TokenFlags extends Pick<TokenClaims, 'admin' | 'revoke' | 'occupancy' | 'patterns' | 'sender' | 'info'> {
   readonly secretFile?: string
   readonly keyFile?: string
   readonly keyId?: string
   readonly publish: readonly string[]
   readonly subscribe: readonly string[]
   readonly tenants?: readonly string[]
-  readonly admin?: true
-  readonly revoke?: true
-  readonly occupancy?: true
-  readonly patterns?: true
-  readonly sender?: true
-  readonly info?: object
   readonly user?: string
   readonly id?: string
   readonly issuer?: string
@@ -40,23 +34,12 @@ const keyFor = async ({ secretFile, keyFile }: TokenFlags): Promise<string | Key
 /** Prints a signed token for testing. Production systems sign tokens in their own backend. */
 const token = async (flags: TokenFlags): Promise<void> => {
   const key = await keyFor(flags)
-  const { publish, subscribe, tenants, admin, patterns, info, expires, user, issuer, audience, keyId } = flags
-  const claims = {
-    publish,
-    subscribe,
-    ...(tenants && { tenants: tenants.flatMap((list) => list.split(',')) }),
-    ...(admin && { admin }),
-    ...(flags.revoke && { revoke: true }),
-    ...(flags.occupancy && { occupancy: true }),
-    ...(patterns && { patterns }),
-    ...(info && { info }),
-    ...(flags.sender && { sender: true }),
-    ...(user !== undefined && { sub: user }),
-    jti: flags.id,
-    iss: issuer,
-    aud: audience,
-  }
-  if (publish.length + subscribe.length === 0 && !admin && !flags.revoke && !flags.occupancy)
+  const { publish, subscribe, admin, revoke, occupancy, patterns, info, sender, expires, keyId } = flags
+  const tenants = flags.tenants?.flatMap((list) => list.split(','))
+  const granted = { publish, subscribe, tenants, admin, revoke, occupancy, patterns, info, sender }
+  // The claims of flags that were not given are undefined, so the JSON of the token omits them.
+  const claims = { ...granted, sub: flags.user, jti: flags.id, iss: flags.issuer, aud: flags.audience } as TokenClaims
+  if (publish.length + subscribe.length === 0 && !admin && !revoke && !occupancy)
     say('carillon: this token has no permissions: add --publish, --subscribe, --revoke or --admin')
   await print(await signToken(claims, key, { expiresIn: expires, keyId }))
 }
