@@ -51,26 +51,19 @@ export type Code = keyof typeof errorTable
 
 export const errorRowOf = (code: Code): ErrorRow => errorTable[code]
 
-/** The name of a limit that was reached, as it appears in error responses and in the node's counters. */
+/**
+ * The name of a limit that was reached, as it appears in error responses and in the node's counters: a limit of the
+ * core (`refusalLimits`), or one of the client port.
+ */
 export type Limit =
+  | NonNullable<Refusal['limit']>
   | 'connections'
   | 'connections_per_address'
   | 'pipeline'
   | 'queue_delay'
-  | 'subscribers'
-  | 'subscriptions'
   | 'streaming_connections'
-  | 'channels'
-  | 'user_quota'
-  | 'memory'
-  | 'tenants'
-  | 'history'
-  | 'last_values'
-  | 'revocations'
   | 'publish_rate'
   | 'auth_connections'
-  | 'publish_queue'
-  | 'unacknowledged_bytes'
   | 'inbound_bytes'
   | 'request_memory'
   | 'outbound_total_bytes'
@@ -112,7 +105,7 @@ export const refusalLimits = [
   'history',
   'last_values',
   'revocations',
-] as const satisfies readonly (Limit | undefined)[]
+] as const
 
 /** The core's reason for refusing a request, with a text for the client. */
 export interface Refusal {
