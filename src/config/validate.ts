@@ -114,6 +114,14 @@ const createListRules = (item: string, holds: (item: string) => boolean, rule: s
   rule: () => `a list of ${rule}`,
 })
 
+/** Returns the rules for an option that is a number within a range. */
+const createNumberRules = (
+  placeholder: string,
+  parse: (text: string) => number,
+  holds: KindRules['holds'],
+  noun: string,
+): KindRules => ({ placeholder, parse, holds, rule: (spec) => `${noun} ${range(spec)}` })
+
 export const kinds: { readonly [Name in OptionKind]: KindRules } = {
   text: {
     placeholder: 'text',
@@ -132,24 +140,9 @@ export const kinds: { readonly [Name in OptionKind]: KindRules } = {
     holds: (value) => typeof value === 'boolean',
     rule: () => 'true or false',
   },
-  count: {
-    placeholder: 'number',
-    parse: parseNumber,
-    holds: isInteger,
-    rule: (spec) => `a whole number ${range(spec)}`,
-  },
-  bytes: {
-    placeholder: 'bytes',
-    parse: parseBytes,
-    holds: isInteger,
-    rule: (spec) => `a whole number of bytes ${range(spec)}`,
-  },
-  seconds: {
-    placeholder: 'seconds',
-    parse: parseSeconds,
-    holds: inRange,
-    rule: (spec) => `a number of seconds ${range(spec)}`,
-  },
+  count: createNumberRules('number', parseNumber, isInteger, 'a whole number'),
+  bytes: createNumberRules('bytes', parseBytes, isInteger, 'a whole number of bytes'),
+  seconds: createNumberRules('seconds', parseSeconds, inRange, 'a number of seconds'),
   processes: {
     placeholder: 'number|auto',
     parse: (text) => (text === 'auto' ? text : parseNumber(text)),
