@@ -220,6 +220,13 @@ export class JsonReader {
     if (this.#isAnyWide) this.#checkUtf8()
   }
 
+  /** Skips a value of any type, and returns its source text as `own` does. */
+  raw(): string {
+    const from = this.at
+    this.skip()
+    return this.own(from, this.at)
+  }
+
   /** Copies a range of the bytes into a latin1 string, which stays valid after the read buffer has been reused. */
   own(from: number, to: number): string {
     return this.bytes.toString('latin1', from, to)

@@ -18,11 +18,7 @@ export const memberReaders = {
   presence_session: interestReaders.presence_session,
   state: (reader: JsonReader) => readObjectText(reader, 'state'),
   state_version: (reader: JsonReader) => readInteger(reader, 'state_version', { min: 0, max: Number.MAX_SAFE_INTEGER }),
-  leave: (reader: JsonReader): true => {
-    const { at } = reader
-    reader.skip()
-    return reader.own(at, reader.at).trim() === 'true' || refuse('leave must be true')
-  },
+  leave: (reader: JsonReader): true => reader.raw().trim() === 'true' || refuse('leave must be true'),
 }
 
 export type MemberFields = {

@@ -54,9 +54,7 @@ export interface Interest {
 /** Reads a JSON object, and returns its source text without parsing it. */
 export const readObjectText = (reader: JsonReader, name: string): string => {
   if (reader.kind !== 'object') wrongType(reader, `${name} must be an object`)
-  const { at } = reader
-  reader.skip()
-  return Buffer.from(reader.own(at, reader.at), 'latin1').toString()
+  return Buffer.from(reader.raw(), 'latin1').toString()
 }
 
 export const interestReaders = {

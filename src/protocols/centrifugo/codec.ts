@@ -52,17 +52,13 @@ const optional =
   (reader: JsonReader): Value | undefined =>
     isNull(reader) ? undefined : read(reader)
 
-const readRaw = (reader: JsonReader): Buffer => {
-  const { at } = reader
-  reader.skip()
-  return Buffer.from(reader.own(at, reader.at), 'latin1')
-}
+const readRaw = (reader: JsonReader): Buffer => Buffer.from(reader.raw(), 'latin1')
 
 const text = (name: string) => optional((reader) => readString(reader, name))
 const integer = (name: string, max = 2 ** 32 - 1) => optional((reader) => readInteger(reader, name, { min: 0, max }))
 const boolean = (name: string) =>
   optional((reader) =>
-    reader.kind === 'boolean' ? readRaw(reader).includes('true') : wrongType(reader, `${name} must be true or false`),
+    reader.kind === 'boolean' ? reader.raw().includes('true') : wrongType(reader, `${name} must be true or false`),
   )
 
 const paramFields = new Fields<Params, undefined>({
