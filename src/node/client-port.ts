@@ -6,10 +6,8 @@ import { Admin, type AdminParts } from '../admin/routes.js'
 import { RetentionRules } from '../core/channels/retention.js'
 import { capacityMargin } from '../core/channels/usage.js'
 import { type CoreOptions, coreDefaults } from '../core/options.js'
-import type { Authenticator } from '../http/access/authenticator.js'
-import type { NodeHandle } from '../http/bus.js'
 import type { HttpOptions } from '../http/limits.js'
-import { HttpServer } from '../http/server.js'
+import { HttpServer, type HttpServerOptions } from '../http/server.js'
 import type { TransportCounts } from '../http/stream.js'
 import { centrifugoRoute } from '../protocols/centrifugo/route.js'
 import { occupancyRoutes } from '../protocols/native/occupancy.js'
@@ -20,14 +18,10 @@ import { resolveAddresses } from '../runtime/listening.js'
 import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
 
-export interface ClientPortOptions extends AdminParts {
-  readonly bus: NodeHandle
-  readonly options: HttpOptions
+export interface ClientPortOptions extends AdminParts, Omit<HttpServerOptions, 'privateCounters'> {
   /** The options of the node's core, which say how long each channel retains its messages. */
   readonly core?: CoreOptions
-  readonly authenticator?: Authenticator | undefined
   readonly adminListen?: Address | undefined
-  readonly tls?: Tls | undefined
   /** Enables the routes that concern the whole cluster, such as `/clients`. */
   readonly inspected?: Inspected
 }

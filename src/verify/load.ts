@@ -4,12 +4,14 @@ import type { Prng } from './prng.js'
 import { CheckedPublisher } from './publisher.js'
 import { CheckedSubscriber } from './subscriber.js'
 
-interface LoadOptions {
+export interface LoadOptions {
   readonly context: RunContext
   readonly random: Prng
+  /** Messages per second of all publishers together. */
   readonly rate: number
   readonly subscribers: number
   readonly publishers: number
+  /** Ends the run after this many messages. Tests use it to be independent of the machine's speed. */
   readonly messages?: number
 }
 

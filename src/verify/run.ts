@@ -12,13 +12,13 @@ import { judge, type Verdict } from './checker/verdict.js'
 import { attemptTimeoutMs, Recorder, type RunContext, sleep, UnavailableError, type VerifiedNode } from './context.js'
 import type { FaultyNetwork } from './fault-network.js'
 import { FaultInjector, type FaultKind } from './faults.js'
-import { RunClients } from './load.js'
+import { type LoadOptions, RunClients } from './load.js'
 import { Prng } from './prng.js'
 import { CheckedRoom } from './room.js'
 import { ViewMonitor } from './view-monitor.js'
 
 /** The options of one `carillon verify` test run. Times are in milliseconds. */
-export interface VerifyOptions {
+export interface VerifyOptions extends Omit<LoadOptions, 'context' | 'random'> {
   /**
    * The nodes to test: `targets` lists nodes that are already running, and `plans` describes nodes that the test itself
    * starts and stops. `areOwn` is true if the running nodes have no other users and retain all messages.
@@ -30,13 +30,7 @@ export interface VerifyOptions {
   readonly token?: string | undefined
   readonly seed: string
   readonly durationMs: number
-  /** Ends the run after this many messages. Tests use it to be independent of the machine's speed. */
-  readonly messages?: number
-  /** Messages per second of all publishers together. */
-  readonly rate: number
   readonly channels: number
-  readonly subscribers: number
-  readonly publishers: number
   /** Faults to inject. Only possible for nodes that this run started. */
   readonly faults: readonly FaultKind[]
   /** The value of `--quorum` with which the nodes run. */
