@@ -1,7 +1,7 @@
 // Access control for `--auth trytond=URL`: admits a client if trytond accepts the client's session. The HTTP layer
 // calls the authenticator for each request. Results are cached and checks are rate-limited, so that clients cannot
 // overload trytond through the nodes.
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import { LRUCache } from 'lru-cache'
 import { tokenNeeded, withOwnCookies } from '../../auth/bearer.js'
 import type { Authenticator, AuthRequest, Identity } from '../../http/access/authenticator.js'
@@ -153,9 +153,7 @@ export class TrytondAuthenticator implements Authenticator {
 /** Returns a short key under which the result of a session check is cached. The key contains no secret. */
 const createCacheKey = ({ database, credentials, address }: SessionQuestion): string => {
   const { login, user, key, carrier } = credentials
-  return createHash('sha256')
-    .update(JSON.stringify([database, login, user, key, carrier, address]))
-    .digest('base64')
+  return hash('sha256', JSON.stringify([database, login, user, key, carrier, address]), 'base64')
 }
 
 /**
