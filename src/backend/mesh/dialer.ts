@@ -170,8 +170,7 @@ export class Dialer {
    * Stops dialling a peer that is gone. An address of `--join` is still dialled, because another node may start there.
    */
   forget(peer: NodeId): void {
-    for (const target of this.#targets.values()) {
-      if (target.peer !== peer) continue
+    for (const target of this.#targetsOf(peer)) {
       if (target.seed) target.peer = undefined
       else this.#remove(target)
     }
