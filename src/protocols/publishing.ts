@@ -160,16 +160,8 @@ export interface Defaults {
   readonly producer?: { readonly dedupKey: DedupKey; number: number } | undefined
 }
 
-export interface PublishItem {
-  channel?: string | undefined
-  channels?: readonly string[] | undefined
-  message?: MessagePayload | undefined
-  /** The idempotency key. It takes precedence over a `message_id` inside the message. */
-  key?: string | undefined
-  traceparent?: string | undefined
-  /** The message's time to live, in seconds. */
-  ttl?: number | undefined
-}
+/** The fields of one message in a request. */
+export type PublishItem = ReturnType<typeof itemFields.read>
 
 const checkPublishable = (channel: string): string => {
   if (!isPresenceName(channel)) return channel
@@ -229,15 +221,17 @@ export const toNewMessage = (item: PublishItem, source: DedupKeySource, defaults
 export const itemReaders = {
   channel: (reader: JsonReader, { options }: DedupKeySource) => checkChannel(readString(reader, 'channel'), options),
   message: (reader: JsonReader, { options }: DedupKeySource) => readMessage(reader, options.maxMessageBytes),
+  /** The idempotency key. It takes precedence over a `message_id` inside the message. */
   key: (reader: JsonReader): string | undefined => readString(reader, 'key'),
   // An invalid `traceparent` field is ignored, as W3C Trace Context requires for the header.
   traceparent: (reader: JsonReader) => parseTraceparent(readStringOrNone(reader)),
   channels: (reader: JsonReader, { options }: DedupKeySource): readonly string[] | undefined =>
     readChannels(reader, options),
+  /** The message's time to live, in seconds. */
   ttl: readTtl,
 }
 
-export const itemFields = new Fields<Required<PublishItem>, DedupKeySource>(itemReaders)
+export const itemFields = new Fields(itemReaders)
 
 /**
  * Returns the value of the `Idempotency-Key` header, decoded as UTF-8 like a key in the body. node:http decodes headers

@@ -6,22 +6,7 @@ import { toByteString } from '../../json/latin1.js'
 import { JsonReader } from '../../json/reader.js'
 
 /** The parameters of all supported commands. Each command uses some of them. */
-export interface Params {
-  readonly token?: string | undefined
-  readonly channel?: string | undefined
-  /** The payload of a publish. */
-  readonly data?: Buffer | undefined
-  readonly recover?: boolean | undefined
-  readonly epoch?: string | undefined
-  readonly offset?: number | undefined
-  readonly join_leave?: boolean | undefined
-  /** A filter by tags. */
-  readonly tf?: Buffer | undefined
-  /** A set of bits that turn on features of a subscription. */
-  readonly flag?: number | undefined
-  /** The kind of a subscription or publish. Only 0, a stream of messages, is supported. */
-  readonly type?: number | undefined
-}
+export type Params = Readonly<ReturnType<typeof paramFields.read>>
 
 export const methods = [
   'connect',
@@ -61,16 +46,20 @@ const boolean = (name: string) =>
     reader.kind === 'boolean' ? reader.raw().includes('true') : wrongType(reader, `${name} must be true or false`),
   )
 
-const paramFields = new Fields<Params, undefined>({
+const paramFields = new Fields({
   token: text('token'),
   channel: text('channel'),
+  /** The payload of a publish. */
   data: optional(readRaw),
   recover: boolean('recover'),
   epoch: text('epoch'),
   offset: integer('offset', Number.MAX_SAFE_INTEGER),
   join_leave: boolean('join_leave'),
+  /** A filter by tags. */
   tf: optional(readRaw),
+  /** A set of bits that turn on features of a subscription. */
   flag: integer('flag'),
+  /** The kind of a subscription or publish. Only 0, a stream of messages, is supported. */
   type: integer('type'),
 })
 
