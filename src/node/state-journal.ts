@@ -2,7 +2,8 @@
 //
 //   header: magic and version | cluster's time of the last save | length of the file | wall-clock time of the last save
 //           | SHA-256 of the body and the fields before
-//   body:   name of the cluster | slices of values, encoded like records between nodes
+//   body:   fingerprint of the writer's options | name of the cluster
+//           | slices of values, encoded like records between nodes
 //
 // A save appends the values that have changed, syncs them, and then syncs a header that includes them. Bytes beyond the
 // header's length are thus the rest of an interrupted save, and any other difference is damage. The header lies within
@@ -16,11 +17,15 @@ import type { SavedState, SavedValue, SaveTime, Slices } from '../core/channels/
 import { coreDefaults } from '../core/options.js'
 import { BusError } from '../shared/errors.js'
 
-const magic = 'carillon state 2\n'
+const magic = 'carillon state 3\n'
 const offsets = { savedMs: 18, length: 24, wallMs: 30, digest: 36, body: 68 }
-/** The header of each version that can be read. Version 1 has no wall-clock time, so the cluster's time stands in. */
+/**
+ * The header of each version that can be read. Versions 1 and 2 have no fingerprint. Version 1 has no wall-clock time,
+ * so the cluster's time stands in.
+ */
 const layouts = new Map([
   [magic, offsets],
+  ['carillon state 2\n', offsets],
   ['carillon state 1\n', { ...offsets, wallMs: offsets.savedMs, digest: 32, body: 64 }],
 ])
 const integerBytes = 6
@@ -78,10 +83,11 @@ export class StateJournal<Result> {
    */
   load(file: Buffer): void {
     const { body, saved } = parseFile(file)
+    const fingerprint = file.toString('latin1', 0, magic.length) === magic ? body.text(file.length) : undefined
     const cluster = body.text(file.length)
     if (cluster !== this.cluster)
       refuse(`belongs to the cluster "${cluster}", not "${this.cluster}": correct --cluster or --state-file`)
-    this.state.load(readValues(body), saved)
+    this.state.load(readValues(body), saved, fingerprint === this.state.fingerprint)
   }
 
   /**
@@ -128,9 +134,9 @@ export class StateJournal<Result> {
     // The changes so far have no file to be appended to, and are part of the snapshot.
     if (!this.#current) this.state.changes()
     this.#next = { written: new Written(), slices: this.state.snapshot() }
-    const name = new BinaryWriter(0)
-    name.text(this.cluster)
-    yield this.#append('next', this.#next.written, name.bytes)
+    const writer = new BinaryWriter(0)
+    for (const text of [this.state.fingerprint, this.cluster]) writer.text(text)
+    yield this.#append('next', this.#next.written, writer.bytes)
   }
 
   /** Writes up to `count` slices of the snapshot. Returns true if none is left. */
@@ -150,7 +156,8 @@ export class StateJournal<Result> {
   }
 
   *#commit(file: FileName, { length, hash }: Written): Generator<Result> {
-    this.#savedMs = this.state.clockMs
+    // If the clock has jumped during this save, the values still have their former expiry, and would look expired.
+    this.#savedMs = Math.min(this.state.clockMs, this.#checkedMs + clockJumpMs)
     const header = Buffer.alloc(offsets.body)
     header.write(magic)
     header.writeUIntBE(this.#savedMs, offsets.savedMs, integerBytes)
@@ -163,12 +170,13 @@ export class StateJournal<Result> {
   }
 }
 
-const refuse = (reason: string): never => {
+/** `reason` continues "the state file ...". */
+export const refuse = (reason: string): never => {
   throw new BusError('bad_option', reason)
 }
 
 /** Returns the body of the file and the time of its last save. Throws BusError unless the file is intact. */
-const parseFile = (file: Buffer): { body: BinaryReader; saved: SaveTime } => {
+export const parseFile = (file: Buffer): { body: BinaryReader; saved: SaveTime } => {
   const remedy = 'restore it from a backup, or move it away so that the node copies the state from its cluster'
   const layout = layouts.get(file.toString('latin1', 0, magic.length))
   if (!layout || file.length < layout.body)

@@ -18,11 +18,14 @@ export type Slices = Generator<SavedValue[], undefined>
 export interface SavedState extends SaveTime {
   /** True once this node holds everything that its file held. Until then, nothing may be written to the file. */
   readonly isComplete: boolean
+  /** Identifies the options that decide which files this node refuses. */
+  readonly fingerprint: string
   /**
    * Takes the content of the file, before the engine's first step. A later value of a channel replaces an earlier one.
-   * `saved` is the time of the last save. Throws BusError if the node must not start with this file.
+   * `saved` is the time of the last save. `isOwn` is true if the writer of the file had the same `fingerprint`. Only
+   * otherwise does it throw BusError, if the node must not start with this file.
    */
-  load(values: Iterable<SavedValue>, saved: SaveTime): void
+  load(values: Iterable<SavedValue>, saved: SaveTime, isOwn: boolean): void
   /**
    * Returns all values in slices, which may be read after later steps. A value that changes meanwhile may be left out,
    * and is then among the next `changes`.

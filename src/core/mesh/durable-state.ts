@@ -53,6 +53,10 @@ export class DurableState implements SavedState {
     return this.#mesh.isCaughtUp && !this.isRestoring
   }
 
+  get fingerprint(): string {
+    return `${this.#mesh.options.maxMemory} ${this.#mesh.store.channels.rules.fingerprint}`
+  }
+
   get clockMs(): number {
     return Math.ceil(this.#mesh.lamport.at(this.#mesh.now.ms) / ticksPerMs)
   }
@@ -96,29 +100,34 @@ export class DurableState implements SavedState {
   }
 
   /**
-   * Queues the file's latest value of each channel for `restore`. Throws BusError if the values do not fit into memory,
-   * or if the file is so old that it could bring back a deleted value.
+   * Queues the file's latest value of each channel for `restore`. Unless the file was written with the same options,
+   * throws BusError if the values do not fit into memory, or if the file is so old that it could bring back a deleted
+   * value.
    */
-  load(values: Iterable<SavedValue>, saved: SaveTime): void {
+  load(values: Iterable<SavedValue>, saved: SaveTime, isOwn: boolean): void {
     const { store, options, lamport, now } = this.#mesh
+    const stoppedMs = now.wall - saved.wallMs
     const latest = new Map<string, SavedValue>()
     let bytes = 0
     for (const value of values) {
-      const key = `${value.tenant}\0${value.channel}`
-      const earlier = latest.get(key)
-      bytes += sizeOf(value) - (earlier ? sizeOf(earlier) : 0)
-      if (bytes > (options.maxMemory || bytes)) throw new BusError('bad_option', tooLarge)
-      latest.set(key, value)
-    }
-    const stoppedMs = now.wall - saved.wallMs
-    for (const { tenant, channel, lastValue } of latest.values()) {
-      // The value may have been deleted just after the last save, and the cluster remembers a deletion only for
-      // `lastsMs`. Normally the value has expired by then, too, but not if the operator has reduced the channel's age.
-      const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
-      if (lastsMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs)
-        throw new BusError('bad_option', tooOld(channel))
+      const { tenant, channel, lastValue } = value
       // New values must be ordered after the restored ones, even if the wall clock has gone back.
       lamport.witness(lastValue.original.time)
+      // The value may have been deleted just after the last save, and the cluster remembers a deletion only for
+      // `lastsMs`. Normally the value has expired by then, too, but not if it was accepted with a longer age.
+      const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
+      const isTooOld = lastsMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs
+      if (isTooOld && !isOwn) throw new BusError('bad_option', tooOld(channel))
+      // A file can have far more expired values than fit into memory. Without those that had expired by the last save,
+      // only channels remain that the writer held together, whatever the clock says now.
+      const isLive = !isTooOld && lastValue.untilMs > saved.clockMs
+      const key = `${tenant}\0${channel}`
+      const earlier = latest.get(key)
+      bytes += (isLive ? sizeOf(value) : 0) - (earlier ? sizeOf(earlier) : 0)
+      // The writer may have been over the limit itself, because a merge of partitions keeps all values.
+      if (bytes > (options.maxMemory || bytes) && !isOwn) throw new BusError('bad_option', tooLarge)
+      if (isLive) latest.set(key, value)
+      else latest.delete(key)
     }
     lamport.advanceClock(Math.floor(lamport.time / ticksPerMs), now.ms)
     this.#pending = [...latest.values()].reverse()

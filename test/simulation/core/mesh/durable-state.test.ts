@@ -1,3 +1,4 @@
+import { deepStrictEqual, ok } from 'node:assert'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'tap'
 import { toMessage } from '../../../../src/core/channels/revocations.js'
@@ -6,6 +7,8 @@ import { sliceValues } from '../../../../src/core/mesh/durable-state.js'
 import { compare } from '../../../support/compare.js'
 import { MemoryDisk } from '../../../support/memory-disk.js'
 import { fromRoot } from '../../../support/paths.js'
+import { fc } from '../../../support/seed.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message } from '../../../support/single-node.js'
 import { LastValueCluster } from '../../../unit/core/channels/last-value-cluster.js'
 import * as scenarios from '../../../unit/core/mesh/state-file-scenarios.js'
@@ -161,6 +164,123 @@ test('a file is restored beyond the quota, but not beyond the memory', (t) => {
   t.end()
 })
 
+test('a file is not too old for a node with the ages of its writer, which skips the values beyond those ages', (t) => {
+  const { cluster, net, file } = stoppedCluster(2)
+  const reduced = { channelRetention: ['v:0=newest:2h', 'v:1=newest:30d'] }
+  const writer = startFrom(cluster, 'a', file, reduced)
+  awaitReady(cluster)
+  const own = fileOf(writer)
+  net.kill(writer)
+  startFrom(cluster, 'a', own, reduced, 3 * hourMs)
+  awaitReady(cluster)
+  t.equal(cluster.read('a'), '1')
+  t.end()
+})
+
+test("no value expires because the cluster's clock jumps during the last save", (t) => {
+  const cluster = new LastValueCluster('a', { channelRetention: ['v:*=newest:1d'], retentionMs: 300_000 })
+  const [{ net }, a, disk] = [cluster, cluster.node('a'), new MemoryDisk()]
+  const journal = journalOf(a, disk)
+  Array.from(journal.save())
+  cluster.publish('a', message('v:1', 'old'))
+  const operations = journal.save()
+  operations.next()
+  const ahead = net.add('x', { ...cluster.options, founder: false }, 48 * hourMs)
+  net.until(() => ahead.engine.ready)
+  net.link(ahead, a)
+  net.until(() => ahead.view === 'ax' && a.view === 'ax')
+  net.pass(1000)
+  Array.from(operations)
+  for (const node of [a, ahead]) net.kill(node)
+  startFrom(cluster, 'b', disk.content)
+  awaitReady(cluster)
+  t.equal(cluster.read('b'), 'old')
+  t.end()
+})
+
+test('expired values do not count against the memory of a smaller node', (t) => {
+  const cluster = new LastValueCluster('x', { channelRetention: ['v:0=newest:30d', 'v:*=newest:1s'] })
+  const disk = new MemoryDisk()
+  const journal = journalOf(cluster.node('x'), disk)
+  cluster.publish('x', ...Array.from({ length: 100 }, (_, n) => message(`v:${n + 1}`, n)))
+  Array.from(journal.save())
+  cluster.net.pass(2000)
+  cluster.publish('x', message('v:0', 'live'))
+  Array.from(journal.save())
+  cluster.net.kill(cluster.node('x'))
+  startFrom(cluster, 'a', disk.content, { maxMemory: 50_000 })
+  awaitReady(cluster)
+  t.equal(cluster.read('a'), 'live')
+  t.end()
+})
+
+/** Up to 30 values at each side of a partition. Bursts with the same `group` and `kind` replace each other's values. */
+const burst = fc.record({
+  kind: fc.constantFrom('long', 'long', 'medium', 'short', 'short', 'ban'),
+  group: fc.nat(5),
+  count: fc.integer({ min: 1, max: 30 }),
+  bytes: fc.constantFrom(0, 600, 4000),
+  isDeletion: fc.constantFrom(false, false, false, true),
+  pauseMs: fc.constantFrom(0, 300, 1500),
+})
+
+const history = fc.record({
+  sides: fc.constantFrom(1, 1, 2, 6),
+  bursts: fc.array(burst, { maxLength: 16, size: 'max' }),
+  slackBytes: fc.constantFrom(0, 2 ** 20),
+  /** A negative duration means that the clock has gone back. */
+  stoppedMs: fc.constantFrom(0, 1000, 2 * hourMs, 1000 * hourMs, -1000, -24 * hourMs),
+})
+
+/** The last values and bans of a node, each with its content and expiry. */
+const valuesOf = ({ engine }: SimulatedNode) =>
+  [...(engine.durable?.snapshot() ?? [])].flat().map(({ channel, tail, lastValue: { untilMs } }) => ({
+    text: `${channel} ${tail}`,
+    untilMs,
+  }))
+
+test('a node starts with any file that a node with its options has written, and restores all that is live', (t) => {
+  const channelRetention = ['long*=newest:30d', 'medium*=newest:1h', 'short*=newest:1s']
+  const options = { channelRetention, maxMemory: 150_000, retentionMs: 200 }
+  fc.assert(
+    fc.property(history, ({ sides, bursts, slackBytes, stoppedMs }) => {
+      const net = new SimulatedNetwork()
+      const nodes = [...'abcdef'.slice(0, sides)].flatMap((name) => net.start([name], options))
+      const [writer] = nodes as [SimulatedNode]
+      const disk = new MemoryDisk()
+      const journal = journalOf(writer, disk, { slackBytes, slices: 1, idleMs: 0 })
+      for (const { kind, group, count, bytes, isDeletion, pauseMs } of bursts) {
+        for (const node of nodes)
+          for (let n = 0; n < count; n++) {
+            const name = `${kind}.${node.name}.${group}.${n}`
+            const value = message(name, `${net.ms}`.padEnd(bytes), isDeletion ? { ttlMs: 1 } : {})
+            // The node refuses what exceeds its quotas.
+            node.publish(kind === 'ban' ? toMessage({ ...ban, user: name, atMs: net.ms }) : value)
+          }
+        Array.from(journal.save())
+        net.pass(pauseMs)
+      }
+      for (const node of nodes) net.link(writer, node)
+      net.until(() => nodes.every(({ view, engine }) => view.length === sides && engine.ready))
+      net.pass(10)
+      Array.from(journal.save())
+      const held = valuesOf(writer)
+      for (const node of nodes) net.kill(node)
+
+      const reader = net.add('r', { ...options, bootstrapMs: 10 }, stoppedMs)
+      journalOf(reader, new MemoryDisk()).load(disk.content as Buffer)
+      net.until(() => reader.engine.ready)
+      const restored = new Set(valuesOf(reader).map(({ text }) => text))
+      const nowMs = net.now.wall + Math.max(0, stoppedMs)
+      const lost = held.filter(({ text, untilMs }) => untilMs > nowMs + 1 && !restored.has(text))
+      deepStrictEqual(lost, [])
+      ok(Number(reader.status.counters['committed']) <= held.length, 'it has loaded more than the writer held')
+    }),
+    { numRuns: 40 },
+  )
+  t.end()
+})
+
 test('any damage is found, and the rest of an interrupted save is ignored', (t) => {
   const { cluster, file } = stoppedCluster(2)
   const journal = journalOf(startFrom(cluster, 'a', Buffer.concat([file, Buffer.from('rest')])), new MemoryDisk())
@@ -226,7 +346,7 @@ test('large values are saved and restored one frame at a time', (t) => {
 
 // The file shares its encoding of values with the frames between nodes. If this test fails after a change to those,
 // keep a reader for this version of the file.
-for (const version of [1, 2])
+for (const version of [1, 2, 3])
   test(`a file of version ${version} is restored with every field`, (t) => {
     const cluster = new LastValueCluster('x')
     const path = fromRoot(`test/simulation/core/mesh/state-file-${version}.base64`)
