@@ -157,6 +157,7 @@ export const families: readonly Family[] = [
     help: 'Time from the acceptance of a message on any node until this node commits it, by the clocks of both nodes.' },
   measured('carillon_retained_messages', 'retained_messages', 'Retained messages.'),
   measured('carillon_retained_bytes', 'retained_bytes', 'Bytes of retained messages.'),
+  measured('carillon_record_table_bytes', 'record_table_bytes', 'Memory of the tables for message metadata, including free rows, which new messages use first.'),
   measured('carillon_unacknowledged_bytes', 'unacknowledged_bytes', 'Bytes of messages that some member has not confirmed yet.'),
   measured('carillon_publishes_waiting', 'publishing', 'Publishes without a response.'),
   measured('carillon_observers', 'observers', 'Observers that follow this node, directly or through others.'),

@@ -23,6 +23,7 @@ import type { MessageStore } from './delivery/message-store.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/lamport-order.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
+import { slabBytes } from './log/record-store.js'
 import { OccupancyTracker } from './occupancy/tracker.js'
 import type { CoreOptions } from './options.js'
 import type { NodeInfo } from './peer-messages.js'
@@ -440,6 +441,7 @@ export class Engine {
       channels: 0,
       retained_messages: 0,
       retained_bytes: 0,
+      record_table_bytes: 0,
       last_values_usage: 0,
       revocations_usage: this.revocations.quota.usageBelow(0),
     }
@@ -448,6 +450,7 @@ export class Engine {
       gauges.channels += channels.size
       gauges.retained_messages += channels.count
       gauges.retained_bytes += channels.bytes
+      gauges.record_table_bytes += channels.orderedLog.records.size * slabBytes
       gauges.last_values_usage = Math.max(gauges.last_values_usage, channels.lastValues.usage)
     }
     return gauges

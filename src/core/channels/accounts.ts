@@ -241,10 +241,10 @@ export class Accounts {
     if (previous) this.#countChannel(previous, channel, -1)
   }
 
-  #countChannel(account: Account, { tenant, name }: Channel, count: 1 | -1): void {
+  #countChannel(account: Account, { tenant, name, floorBytes }: Channel, count: 1 | -1): void {
     const { channels } = account.shares
     const isFirst = channels.amount === 0
-    channels.add(count * (costs.channel + name.length))
+    channels.add(count * (costs.channel + name.length + floorBytes))
     // An account exists as long as it has channels, even without messages. So the account's own overhead is charged
     // with its first channel, and released with its last channel.
     if (isFirst || channels.amount === costs.account) {

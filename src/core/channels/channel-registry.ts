@@ -11,7 +11,7 @@ import { type Channel, Pattern } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Glob } from './glob.js'
 import { isLeaseTenant, isPatternName, namesIn, plainName, splitPresenceName } from './names.js'
-import { costs, type Usage } from './usage.js'
+import { costs, includedFloors, type Usage } from './usage.js'
 
 /**
  * The work charged for removing a channel, for passing an eviction on to one matching pattern subscription, and for
@@ -139,6 +139,21 @@ export abstract class ChannelRegistry extends ChannelMap {
   protected addHeap(channel: Channel, bytes: number): void {
     channel.heapBytes += bytes
     this.usage.memory.add(channel.tenant, bytes, channel.principal)
+  }
+
+  /**
+   * Updates the charge for a channel's floors. A channel has a floor for each origin whose messages it has evicted, so
+   * after many restarts the floors of a long-lived channel take several times the memory of the channel itself.
+   */
+  protected chargeFloors(channel: Channel): void {
+    const { floors, floorBytes, publisher } = channel
+    const bytes = Math.max(0, floors.size - includedFloors) * costs.floor
+    if (bytes === floorBytes || channel.gone) return
+    // The publisher's account must release the amount that it was charged, so the channel leaves it for the change.
+    this.accounts.assign(channel, undefined)
+    channel.floorBytes = bytes
+    this.accounts.assign(channel, publisher)
+    this.addHeap(channel, bytes - floorBytes)
   }
 
   open(tenant: string, name: string): Channel {

@@ -157,6 +157,8 @@ export class Channel implements ChannelRef {
   /** The user whose request created this channel, and who is charged its `heapBytes`. See `Usage`. */
   principal: string | undefined
   heapBytes = 0
+  /** The part of `heapBytes` that is charged for floors, as of the last sweep. */
+  floorBytes = 0
   /** The publisher to whose account this channel is charged. See `Accounts`. */
   publisher: string | undefined
   /**

@@ -472,6 +472,7 @@ export class Channels extends ChannelRegistry {
       else channel.mergeFloors(atMs, into)
       channel.markOldValue(atMs - options.retentionMs, into)
       this.dropIfUnused(channel)
+      this.chargeFloors(channel)
     }
   }
 

@@ -13,7 +13,7 @@ import { Revocations } from './revocations.js'
 /**
  * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. The values were
  * measured with `test/measure/memory.test.ts`, except `message` and `attributes`, which are estimates. `subscriber`
- * includes the connection, and `channel` includes a margin for floors. `nameCharacter` is charged per character
+ * includes the connection, and `channel` includes `includedFloors` floors. `nameCharacter` is charged per character
  * of the channel names of a message that is on several channels.
  */
 export const costs = {
@@ -27,11 +27,14 @@ export const costs = {
   /** The heap memory, in bytes, of the link between a pattern subscription and one channel that it matches. */
   match: 50,
   origin: 110,
+  floor: 110,
   /**
    * The heap memory, in bytes, of the bookkeeping object that tracks one publisher's retained messages and channels.
    */
   account: 800,
 } as const
+
+export const includedFloors = 4
 
 /**
  * The fraction of `maxMemory` that retained messages may use before eviction starts. The fraction is fixed, so that

@@ -32,6 +32,8 @@ import {
 
 /** The maximum number of empty slabs (record tables) that are kept for reuse. */
 const spareMost = 4
+/** The memory of one slab, without its optional columns: 68 bytes in typed arrays and five pointers for each row. */
+export const slabBytes = 108 * slabCells
 
 /**
  * Templates for the initial contents of a slab's columns. Copying a template is several times faster than filling a new
@@ -41,10 +43,12 @@ const emptyColumn = Array.from({ length: slabCells }, () => undefined)
 const allFree = new Int16Array(slabCells).map((_, i) => slabCells - 1 - i)
 
 /**
- * A table of 1,024 records from one origin node, with one typed array for each field. If records were objects, the
- * garbage collector would have to copy and scan them. Typed arrays are not scanned, and need half the memory.
+ * A table of 1,024 records, with one typed array for each field. If records were objects, the garbage collector would
+ * have to copy and scan them. Typed arrays are not scanned, and need half the memory.
  */
 export class Slab {
+  /** The log to which each record belongs. Each node that accepts messages has its own log. */
+  readonly origins: (OriginLog | undefined)[] = emptyColumn.slice()
   readonly seqs = new Float64Array(slabCells)
   readonly times = new Float64Array(slabCells)
   readonly acceptedAtMs = new Float64Array(slabCells)
@@ -97,11 +101,7 @@ export class Slab {
   readonly #free = allFree.slice()
   #freeCount = slabCells
 
-  constructor(
-    /** The log to which all records in this table belong. Each node that accepts messages has its own log. */
-    public origin: OriginLog,
-    readonly number: number,
-  ) {}
+  constructor(readonly number: number) {}
 
   get isFull(): boolean {
     return this.#freeCount === 0
@@ -121,6 +121,7 @@ export class Slab {
   }
 
   give(index: number): void {
+    this.origins[index] = undefined
     this.seqs[index] = 0
     this.kept[index] = 0
     this.channelRefs[index] = undefined
@@ -137,10 +138,15 @@ export class Slab {
 /**
  * Allocates and frees cells, the table rows in which records are stored. Each cell has a unique number. A released cell
  * stays unchanged, and can still be read, until the current engine step ends.
+ *
+ * All origins share the slabs, and a slab is added only when all others are full. So there are never more slabs than
+ * the most records that the memory limits have admitted at one time. If each origin had its own slabs, the free rows
+ * between the long-lived records of a dead origin could never be used again.
  */
 export class RecordStore {
   readonly arena = new Arena((cell) => this.#of(cell))
   readonly #slabs: (Slab | undefined)[] = []
+  readonly #withSpace: Slab[] = []
   readonly #spare: Slab[] = []
   /** The ids of discarded record tables, kept so that new tables can reuse them. */
   readonly #numbers: number[] = []
@@ -169,19 +175,19 @@ export class RecordStore {
 
   /** Reserves a row of a record table for a new record in the log of the given node. */
   take(origin: OriginLog): Entry {
-    const { slabsWithSpace } = origin
-    const slab = slabsWithSpace.length > 0 ? (slabsWithSpace[slabsWithSpace.length - 1] as Slab) : this.#open(origin)
+    const withSpace = this.#withSpace
+    const slab = withSpace.length > 0 ? (withSpace[withSpace.length - 1] as Slab) : this.#open()
     const entry = new Entry(slab, slab.take())
+    slab.origins[entry.index] = origin
     this.count++
-    if (slab.isFull) slabsWithSpace.pop()
+    if (slab.isFull) withSpace.pop()
     return entry
   }
 
-  #open(origin: OriginLog): Slab {
-    const slab = this.#spare.pop() ?? new Slab(origin, this.#numbers.pop() ?? this.#slabs.length)
+  #open(): Slab {
+    const slab = this.#spare.pop() ?? new Slab(this.#numbers.pop() ?? this.#slabs.length)
     this.#slabs[slab.number] = slab
-    slab.origin = origin
-    origin.slabsWithSpace.push(slab)
+    this.#withSpace.push(slab)
     return slab
   }
 
@@ -200,11 +206,10 @@ export class RecordStore {
 
   #free(cell: number): void {
     const slab = this.#of(cell)
-    const { slabsWithSpace } = slab.origin
-    if (slab.isFull) slabsWithSpace.push(slab)
+    if (slab.isFull) this.#withSpace.push(slab)
     slab.give(indexOf(cell))
     if (!slab.isEmpty) return
-    slabsWithSpace.splice(slabsWithSpace.indexOf(slab), 1)
+    this.#withSpace.splice(this.#withSpace.indexOf(slab), 1)
     if (this.#spare.length < spareMost) this.#spare.push(slab)
     else {
       this.#slabs[slab.number] = undefined
@@ -258,7 +263,8 @@ export class Entry {
   }
 
   get origin(): OriginLog {
-    return this.slab.origin
+    // This is read so often that a check with `missing` costs the core 3 % of its throughput.
+    return this.slab.origins[this.index] as OriginLog
   }
 
   get seq(): number {
@@ -542,7 +548,7 @@ export class Entry {
     const { slab, index } = this
     return (
       slab.joined[index] === 1 &&
-      slab.origin === other.origin &&
+      slab.origins[index] === other.origins[at] &&
       slab.seqs[index] === (other.seqs[at] as number) + 1 &&
       slab.acceptedAtMs[index] === other.acceptedAtMs[at] &&
       slab.positionSources[index] === other.positionSources[at] &&
@@ -677,7 +683,6 @@ export class OriginLog {
   touchedMs = 0
   /** The sequence numbers of the records in this log that channels retain as last values. */
   readonly lastValueSeqs = new Set<number>()
-  readonly slabsWithSpace: Slab[] = []
   readonly #cells = new CellIndex()
   /** The sequence number at which each search of `oldest()` continues. */
   readonly #oldest = [1]
@@ -874,4 +879,4 @@ export class OriginLog {
   }
 }
 
-keepShapes(new Entry(new Slab(new OriginLog('' as NodeId, new RecordStore()), 0), 0), new Piece(Buffer.alloc(0), 0, 0))
+keepShapes(new Entry(new Slab(0), 0), new OriginLog('' as NodeId, new RecordStore()), new Piece(Buffer.alloc(0), 0, 0))

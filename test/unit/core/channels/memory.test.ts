@@ -2,15 +2,18 @@
 import { test } from 'tap'
 import { maintenanceLimits } from '../../../../src/core/channels/channel-registry.js'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
-import { costs } from '../../../../src/core/channels/usage.js'
+import { costs, includedFloors } from '../../../../src/core/channels/usage.js'
 import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
+import { slabCells } from '../../../../src/core/log/arena.js'
+import { slabBytes } from '../../../../src/core/log/record-store.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { SharedLimit } from '../../../../src/shared/quota.js'
 import { compare } from '../../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
-import { message, SingleNode } from '../../../support/single-node.js'
+import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 import { SimulatedCluster } from '../jetstream/simulated-cluster.js'
 import { leaveOf } from '../presence/scenarios.js'
+import { LastValueCluster } from './last-value-cluster.js'
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 
@@ -63,6 +66,52 @@ test('nothing is left of a user whose messages, polls and patterns have ended', 
     [],
   )
   t.equal(orderedLog.records.count, 0)
+  t.equal(node.gauge('memory_bytes'), 0)
+  t.end()
+})
+
+test('restarts of a busy peer with a few long-lived messages do not add tables of records', (t) => {
+  const cluster = new LastValueCluster('ab', { channelRetention: ['user=1000:1h'], retentionCount: 4 * slabCells })
+  const tables = range(3).map(() => {
+    cluster.publish('b', ...range(2 * slabCells).map((n) => message(n % 500 === 0 ? 'user' : 'busy', n)))
+    cluster.restart('b', 'a')
+    cluster.net.pass(1500)
+    return cluster.node('a').gauge('record_table_bytes') / slabBytes
+  })
+  t.equal(cluster.node('a').texts('user').length, 15)
+  t.strictSame(tables, [3, 3, 3])
+  t.end()
+})
+
+test('the floors that restarts add to a channel are charged to its publisher, until they are gone', (t) => {
+  const cluster = new LastValueCluster('ab', { channelRetention: ['user=1:5s', 'other=1:5s'] })
+  const { usage } = cluster.node('a').engine.channels[0] ?? missing()
+  const charges = range(includedFloors + 2).map(() => {
+    cluster.publish('b', message('user', 1), message('user', 2))
+    cluster.restart('b', 'a')
+    cluster.net.pass(300)
+    const channel = cluster.node('a').engine.channels[0]?.find('main', 'user')
+    return [channel?.floors.size, (channel?.heapBytes ?? 0) - costs.channel - 'user'.length]
+  })
+  const floors = range(includedFloors + 2).map((n) => n + 1)
+  t.strictSame(
+    charges,
+    floors.map((count) => [count, Math.max(0, count - includedFloors) * costs.floor]),
+  )
+  t.equal(usage.eviction.channels.amount, usage.memory.used, 'eviction knows whose memory it is')
+  cluster.net.pass(20_000)
+  t.strictSame([cluster.node('a').gauge('memory_bytes'), usage.eviction.channels.amount], [0, 0])
+  t.end()
+})
+
+test('a channel that is removed with all its floors is released only once', (t) => {
+  const node = new SingleNode({ retentionMs: 1000 })
+  const channels = node.engine.channels[0] ?? missing()
+  for (const n of range(includedFloors + 1))
+    channels.raise(channels.orderedLog.add(nodeId(n)), { tenant: 'main', channel: 'a', seq: 1 }, node.ms)
+  channels.sweep(node.ms)
+  t.equal(node.gauge('memory_bytes'), costs.channel + 1 + costs.account + costs.floor)
+  channels.sweep(node.ms + 4000)
   t.equal(node.gauge('memory_bytes'), 0)
   t.end()
 })
