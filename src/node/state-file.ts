@@ -1,6 +1,6 @@
 // The file of `--state-file` on a real disk: locks and reads it at the start, and saves to it once a second.
 // `state-journal.ts` defines its content, and `core/mesh/durable-state.ts` decides what is saved and restored.
-import { type FileHandle, open, readFile, readlink, realpath, rename, rm } from 'node:fs/promises'
+import { type FileHandle, open, readFile, readlink, realpath, rename, rm, stat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { SavedState } from '../core/channels/saved-state.js'
@@ -8,14 +8,15 @@ import { messageOf } from '../runtime/error-message.js'
 import { lockFile } from '../runtime/file-lock.js'
 import { BusError } from '../shared/errors.js'
 import type { Report } from '../shared/report.js'
-import { type Disk, StateJournal } from './state-journal.js'
+import { type Disk, parseFile, refuse, StateJournal } from './state-journal.js'
 
 /**
  * - `intervalMs`: the time between two saves.
  * - `waitMs`: how long a revocation waits for the disk. It is shorter than the time for which other nodes wait for the
  *   reply of this node.
+ * - `fileBytes`: the largest file that Node.js reads. The file is rewritten instead of growing beyond it.
  */
-export const saveLimits = { intervalMs: 1000, waitMs: 2500 }
+export const saveLimits = { intervalMs: 1000, waitMs: 2500, fileBytes: 2 ** 31 - 1 }
 
 export class StateFile {
   /** Why the last save failed, with the remedy. Undefined if it succeeded. */
@@ -33,20 +34,44 @@ export class StateFile {
     private readonly report: (report: Report) => void,
   ) {}
 
-  /** Locks and reads the file, if it exists. Throws BusError. */
+  /**
+   * Locks and reads the file, if it exists. Throws BusError if it cannot be read, or if saving can never work here.
+   * Saving may work later on a disk that is full or failing, so the node starts then, even without the lock.
+   */
   async open(): Promise<void> {
     try {
       // Follow a symbolic link, which would otherwise evade the lock and be replaced by the first rewrite.
       this.path = await followLinks(this.path)
-      this.#unlock = await lockFile(this.path)
-      this.#content = await readFile(this.path).catch((error) =>
-        error.code === 'ENOENT' ? undefined : Promise.reject(error),
-      )
+      if ((await stat(this.path).catch(() => {}))?.isFile() === false) refuse(notAFile)
+      await this.#lock().catch(ignore(temporary))
+      this.#content = await readFile(this.path).catch(ignore(/ENOENT/))
+      // Another program's file must not be touched. An empty one is probably a mount point, which is the better error.
+      if (this.#content?.length) parseFile(this.#content)
+      if (this.#unlock) await this.#trySaving().catch(ignore(temporary)).finally(this.#removeNext)
     } catch (error) {
-      this.#refuse(`cannot be opened (${messageOf(error)}): its folder must exist, and be writable for this user`)
+      this.#refuse(explain(error, 'used'))
     }
-    if (!this.#unlock) this.#refuse('is in use by another node: give each node its own --state-file')
   }
+
+  async #lock(): Promise<void> {
+    this.#unlock ??=
+      (await lockFile(this.path)) ?? refuse('is in use by another node: give each node its own --state-file')
+  }
+
+  /**
+   * Performs the operations of a save, without changing the content of the file. Only a real rename shows whether the
+   * file can be replaced. Windows is exempt from that, because a virus scanner can make a single rename fail there.
+   */
+  async #trySaving(): Promise<void> {
+    const disk = diskAt(this.path)
+    await disk.create()
+    await disk.write('next', this.#content ?? Buffer.alloc(1), 0)
+    await disk.sync('next')
+    if (this.#content && process.platform !== 'win32') await disk.rename()
+  }
+
+  /** Frees the space of an incomplete file. Without the lock, that file may belong to another node. */
+  readonly #removeNext = () => this.#unlock && rm(`${this.path}.tmp`, { force: true }).catch(() => {})
 
   /** Passes the content of the file to the engine, before its first step, and starts saving. Throws BusError. */
   start(state: SavedState, cluster: string): void {
@@ -88,6 +113,7 @@ export class StateFile {
     const journal = this.#journal
     if (!journal) return false
     try {
+      await this.#lock()
       const operations = journal.save()
       let step = operations.next()
       for (; !step.done; step = operations.next()) await step.value
@@ -97,10 +123,10 @@ export class StateFile {
       return step.value
     } catch (error) {
       journal.reset()
-      const reason = `it cannot save ${this.path} (${messageOf(error)}): free some disk space, or repair the disk`
+      const reason = `its state file ${this.path} ${explain(error, 'saved')}`
       if (!this.failure) this.report({ event: 'state_not_saved', detail: { reason } })
       this.failure = reason
-      await rm(`${this.path}.tmp`, { force: true }).catch(() => {})
+      await this.#removeNext()
       return false
     }
   }
@@ -109,6 +135,37 @@ export class StateFile {
     throw new BusError('bad_option', `the state file ${this.path} ${reason}`)
   }
 }
+
+const notAFile = 'is a folder or a device: mount a folder, and let --state-file name a file in it'
+
+// The following patterns match the text of `describe`. Node.js has no name for EDQUOT, which is -122 on Linux.
+/** The errors of a disk that is full or failing, or of a lost network volume. */
+const temporary = /ENOSPC|EDQUOT|-122|EFBIG|EIO|ESTALE|ENOTCONN|ETIMEDOUT|EHOSTDOWN/
+/** The cause and remedy of each error. The first match applies. */
+const remedies: readonly (readonly [RegExp, string])[] = [
+  // FAT, SMB, and the shared folders of virtual machines, such as vboxsf, 9p and virtiofs.
+  [/listen EPERM|EINVAL|ENOTSUP|ENOSYS/, 'its file system lacks Unix sockets for the lock, or fsync: use a local disk'],
+  [/rename EBUSY/, 'the file is a mount point, and cannot be replaced: mount its folder instead'],
+  [/EROFS/, 'its file system is read-only: mount a writable volume at its folder'],
+  [/EACCES|EPERM/, 'this user lacks permission: make it the owner of the folder and its content (chown -R, fsGroup)'],
+  [/ENOENT/, 'the file or its folder does not exist: create the folder'],
+  [/EISDIR|ENOTDIR|ELOOP|ENAMETOOLONG/, 'the path is invalid, or something is in its way: move that, or correct it'],
+  [/ENOSPC|EDQUOT|-122/, 'the disk is full, or the disk quota is used up: free some space, or enlarge the volume'],
+  [/EFBIG|EMFILE|ENFILE/, 'the process has reached a resource limit: raise it (ulimit)'],
+  [/FILE_TOO_LARGE/, 'a node reads at most 2 GiB: move it away so that the node copies the state from its cluster'],
+]
+
+const describe = ({ syscall, code, errno }: NodeJS.ErrnoException): string => `${syscall} ${code} ${errno}`
+
+/** Returns the cause and the remedy of an error, as a text that continues "the state file ...". */
+const explain = (error: unknown, verb: 'used' | 'saved'): string => {
+  if (error instanceof BusError) return error.message
+  const remedy = remedies.find(([pattern]) => pattern.test(describe(error as Error)))?.[1]
+  return `cannot be ${verb} (${messageOf(error)}): ${remedy ?? 'the disk is failing: repair it, or mount it again'}`
+}
+
+/** Returns a handler for `catch` that ignores these errors, and throws all others. */
+const ignore = (errors: RegExp) => (error: Error) => (errors.test(describe(error)) ? undefined : Promise.reject(error))
 
 /** Like `realpath`, but the file that a link points to need not exist yet. */
 const followLinks = (path: string): Promise<string> =>
@@ -128,14 +185,16 @@ const diskAt = (current: string): Disk<Promise<unknown>> => {
     create: () => rm(paths.next, { force: true }).then(() => withFile(paths.next, 'wx')),
     write: (file, bytes, at) =>
       withFile(paths[file], 'r+', async (handle) => {
+        if (at + bytes.length > saveLimits.fileBytes) refuse('would exceed 2 GiB: store fewer last values')
         for (let done = 0; done < bytes.length; )
           done += (await handle.write(bytes, done, bytes.length - done, at + done)).bytesWritten
       }),
     sync: (file) => withFile(paths[file], 'r+', (handle) => handle.sync()),
     rename: async () => {
       await rename(paths.next, current)
-      // The new name is durable only once its folder is synced, which Windows neither needs nor allows.
-      if (process.platform !== 'win32') await withFile(dirname(current), 'r', (handle) => handle.sync())
+      // The new name is durable only once its folder is synced. Windows, SMB and many FUSE file systems do not support
+      // that, which PostgreSQL ignores, too.
+      await withFile(dirname(current), 'r', (folder) => folder.sync().catch(ignore(/EPERM|EISDIR|EINVAL|ENOTSUP/)))
     },
   }
 }

@@ -25,17 +25,22 @@ export const lockFile = async (file: string): Promise<(() => Promise<void>) | un
   // The path of a socket is limited to about 100 bytes. Linux has a short name for any open folder.
   const folder = process.platform === 'linux' ? `/proc/self/fd/${handle.fd}` : `${file}.lock`
   const own = randomBytes(6).toString('hex')
-  await listen(join(folder, own)).catch((error) => unlock().then(() => Promise.reject(error)))
-  for (const other of await readdir(folder)) {
+  const fail = (error: unknown): Promise<never> => unlock().then(() => Promise.reject(error))
+  const listening = listen(join(folder, own))
+  // Test the others even if that fails. On a full disk, the caller must still learn that the file is locked.
+  await listening.catch(() => {})
+  for (const other of await readdir(folder).catch(fail)) {
     if (other === own) continue
-    if (await isListening(join(folder, other))) return unlock().then(() => undefined)
-    await rm(join(folder, other), { force: true })
+    if (await isListening(join(folder, other)).catch(fail)) return unlock().then(() => undefined)
+    await rm(join(folder, other), { force: true }).catch(fail)
   }
-  return unlock
+  return listening.then(() => unlock, fail)
 }
 
+/** Throws if this user may not connect, because the socket may then just as well be left from a dead process. */
 const isListening = (path: string): Promise<boolean> => {
   const socket = connect(path)
-  const isAlive = ({ code = '' }: NodeJS.ErrnoException): boolean => !['ECONNREFUSED', 'ENOENT'].includes(code)
+  const isAlive = (error: NodeJS.ErrnoException) =>
+    error.code === 'EACCES' ? Promise.reject(error) : !['ECONNREFUSED', 'ENOENT'].includes(error.code ?? '')
   return once(socket, 'connect').then(() => Boolean(socket.destroy()), isAlive)
 }

@@ -1,8 +1,12 @@
 // `--state-file` on a real disk, with nodes in this process. Signals and commands are in test/process.
-import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
-import { open } from 'node:fs/promises'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import files, { open } from 'node:fs/promises'
+import { syncBuiltinESMExports } from 'node:module'
+import { Server } from 'node:net'
+import { constants } from 'node:os'
 import { join } from 'node:path'
 import { type Test, test } from 'tap'
+import { saveLimits } from '../../../src/node/state-file.js'
 import { lockFile } from '../../../src/runtime/file-lock.js'
 import { ask } from '../../support/request.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
@@ -46,11 +50,14 @@ test('a file that cannot be used stops the start, and stays as it is', async (t)
   await t.rejects(start(t, stateFile, { cluster: 'other' }), /belongs to the cluster "carillon", not "other"/)
   t.strictSame(readFileSync(stateFile), content)
   writeFileSync(stateFile, content.subarray(0, -1))
+  const { ino } = statSync(stateFile)
   await t.rejects(embed(t, { stateFile }), { code: 'bad_option', message: /state file .*state is damaged/ })
-  t.strictSame(readFileSync(stateFile), content.subarray(0, -1))
+  t.strictSame([readFileSync(stateFile), statSync(stateFile).ino], [content.subarray(0, -1), ino])
+  await t.rejects(start(t, folder), /is a folder or a device: mount a folder/)
+  await t.rejects(start(t, join(stateFile, 'state')), /ENOTDIR.*the path is invalid/)
   symlinkSync(join('no', 'state'), join(folder, 'dangling'))
-  await t.rejects(start(t, join(folder, 'dangling')), /no.state cannot be opened/)
-  await t.rejects(start(t, join(folder, 'no', 'state')), /cannot be opened .*ENOENT.*folder must exist/)
+  await t.rejects(start(t, join(folder, 'dangling')), /no.state cannot be used/)
+  await t.rejects(start(t, join(folder, 'no', 'state')), /cannot be used .*ENOENT.*create the folder/)
   writeFileSync(stateFile, content)
   await t.resolves(start(t, stateFile, { secret: 'b'.repeat(32) }), 'another secret does not make another cluster')
 })
@@ -80,7 +87,7 @@ test('a failing disk is reported once, the node keeps serving, and saves again l
     [await node.stateFile?.flush(waitLimitMs), await node.stateFile?.flush(waitLimitMs), await failing()],
     [false, false, '1'],
   )
-  t.match(node.status(), { ready: true, warnings: [/cannot save .*EISDIR.*free some disk space/] })
+  t.match(node.status(), { ready: true, warnings: [/state cannot be saved .*EISDIR.*something is in its way/] })
   t.throws(() => statSync(`${stateFile}.tmp`), 'the incomplete file takes no space')
   rmSync(stateFile, { recursive: true })
   await until('the node saves by itself', () => node.status().warnings === undefined)
@@ -90,6 +97,148 @@ test('a failing disk is reported once, the node keeps serving, and saves again l
     reports().map(({ args }) => args[0].event),
     ['state_not_saved', 'state_saved'],
   )
+})
+
+type Call = 'mkdir' | 'listen' | 'readFile' | 'write' | 'fsync' | 'fsync of a folder' | 'rename'
+type Code = keyof typeof constants.errno | 'ERR_FS_FILE_TOO_LARGE'
+
+/** Makes a call of the file system fail, until the test ends or the returned function is called. */
+const inject = async (t: Test, call: Call, code: Code): Promise<() => void> => {
+  const errno = -(constants.errno[code as keyof typeof constants.errno] ?? 0)
+  const name = code === 'EDQUOT' ? 'UNKNOWN' : code
+  const error = Object.assign(new Error(`${name}, ${call}`), { code: name, errno, syscall: call.split(' ')[0] })
+  const handle = await open(process.execPath)
+  await handle.close()
+  const handles = Object.getPrototypeOf(handle)
+  const { sync } = handles
+  const { listen } = Server.prototype
+  const replace = (target: object, changed: object): (() => void) => {
+    const before = Object.fromEntries(Object.keys(changed).map((key) => [key, Reflect.get(target, key)]))
+    const assign = (methods: object): void => {
+      Object.assign(target, methods)
+      syncBuiltinESMExports()
+    }
+    assign(changed)
+    t.teardown(() => assign(before))
+    return () => assign(before)
+  }
+  if (call === 'listen')
+    return replace(Server.prototype, {
+      listen(this: Server, ...args: [{ path?: string }]) {
+        if (!args[0]?.path) return listen.apply(this, args)
+        process.nextTick(() => this.emit('error', error))
+        return this
+      },
+    })
+  if (call.startsWith('fsync'))
+    return replace(handles, {
+      async sync(this: typeof handle) {
+        return (await this.stat()).isFile() === (call === 'fsync') ? Promise.reject(error) : sync.call(this)
+      },
+    })
+  return replace(call === 'write' ? handles : files, { [call]: () => Promise.reject(error) })
+}
+
+/** Returns the path of a state file that has the value `v:1`. */
+const savedFile = async (t: Test): Promise<string> => {
+  const stateFile = join(scratchFolder(), 'state')
+  const node = await start(t, stateFile)
+  await publish(node, 'v:1', { text: 'saved' })
+  await node.close()
+  return stateFile
+}
+
+const copyOf = (stateFile: string): string => {
+  const copy = join(scratchFolder(), 'state')
+  writeFileSync(copy, readFileSync(stateFile))
+  return copy
+}
+
+// test/interop/packaging/mounts.test.ts has the cases that a real mount can produce.
+test('a location where saving can never work stops the start, with its cause and remedy', async (t) => {
+  const saved = await savedFile(t)
+  const cases: readonly (readonly [Call, Code, RegExp])[] = [
+    ['listen', 'EPERM', /lacks Unix sockets.*use a local disk/],
+    ['listen', 'ENOTSUP', /lacks Unix sockets/],
+    ['listen', 'EINVAL', /lacks Unix sockets/],
+    ['listen', 'ENOSYS', /lacks Unix sockets/],
+    ['fsync', 'EINVAL', /or fsync: use a local disk/],
+    ['listen', 'EACCES', /lacks permission.*chown/],
+    ['rename', 'EPERM', /lacks permission/],
+    ['rename', 'EBUSY', /mount its folder instead/],
+    ['mkdir', 'EROFS', /read-only: mount a writable volume/],
+    ['mkdir', 'EMFILE', /ulimit/],
+    // A node that started without its file would admit banned users, and then overwrite their bans.
+    ['readFile', 'EIO', /the disk is failing/],
+    ['readFile', 'ERR_FS_FILE_TOO_LARGE', /at most 2 GiB: move it away/],
+  ]
+  for (const [call, code, message] of cases) {
+    const stateFile = copyOf(saved)
+    const repair = await inject(t, call, code)
+    await t.rejects(start(t, stateFile), { code: 'bad_option', message }, `${call} ${code}`)
+    repair()
+    t.strictSame(readFileSync(stateFile), readFileSync(saved))
+    t.notOk(existsSync(`${stateFile}.tmp`))
+  }
+})
+
+test('a node starts on a full or failing disk, names the cause, and saves once the disk works', async (t) => {
+  const saved = await savedFile(t)
+  const cases: readonly (readonly [Call, Code, RegExp])[] = [
+    ['mkdir', 'ENOSPC', /the disk is full/],
+    ['listen', 'EDQUOT', /quota is used up/],
+    ['write', 'ENOSPC', /the disk is full/],
+    ['write', 'EFBIG', /ulimit/],
+    ['fsync', 'EIO', /the disk is failing/],
+    ['fsync of a folder', 'EIO', /the disk is failing/],
+    ['rename', 'ESTALE', /mount it again/],
+  ]
+  for (const [call, code, message] of cases) {
+    const stateFile = copyOf(saved)
+    const repair = await inject(t, call, code)
+    const node = await start(t, stateFile)
+    await publish(node, 'v:2', { text: 'later' })
+    t.equal(await node.stateFile?.flush(waitLimitMs), false, `${call} ${code}`)
+    t.match(node.status().warnings, [message])
+    repair()
+    t.ok(await node.stateFile?.flush(waitLimitMs))
+    t.match(readFileSync(stateFile, 'latin1'), /saved.*later/s)
+    t.equal(await lockFile(stateFile), undefined, 'the node holds the lock')
+    await node.close()
+  }
+})
+
+test('a node that could not create its lock leaves the files of another node alone', async (t) => {
+  const stateFile = await savedFile(t)
+  const content = readFileSync(stateFile)
+  const unlock = await lockFile(stateFile)
+  t.teardown(() => unlock?.())
+  writeFileSync(`${stateFile}.tmp`, 'foreign')
+  await inject(t, 'listen', 'ENOSPC')
+  await t.rejects(start(t, stateFile), /in use by another node/)
+  const repair = await inject(t, 'mkdir', 'EIO')
+  const node = await start(t, stateFile)
+  repair()
+  t.equal(await node.stateFile?.flush(waitLimitMs), false)
+  t.match(node.status().warnings, [/in use by another node/])
+  t.strictSame([readFileSync(stateFile), readFileSync(`${stateFile}.tmp`, 'utf8')], [content, 'foreign'])
+})
+
+test('a file system that cannot sync a folder is good enough', async (t) => {
+  await inject(t, 'fsync of a folder', 'EINVAL')
+  const node = await start(t, await savedFile(t))
+  t.ok(await node.stateFile?.flush(waitLimitMs))
+})
+
+test('a node writes no file that is too large to be read again', async (t) => {
+  const stateFile = await savedFile(t)
+  t.intercept(saveLimits, 'fileBytes', { value: 2000 })
+  const node = await start(t, stateFile)
+  await publish(node, 'v:2', { text: 'x'.repeat(2000) })
+  t.equal(await node.stateFile?.flush(waitLimitMs), false)
+  t.match(node.status().warnings, [/would exceed 2 GiB: store fewer last values/])
+  await node.close()
+  await t.resolves(start(t, stateFile))
 })
 
 test('a flush waits for fsync, but not for a disk that hangs', async (t) => {
