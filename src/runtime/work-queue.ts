@@ -195,6 +195,11 @@ export class WorkQueue {
     return this.now() - this.#acceptingSinceMs >= this.options.shedding.floodMs
   }
 
+  /** True while queued work is skipped, so that the port accepts connections faster. See `accepted`. */
+  get isAccepting(): boolean {
+    return this.#skippedTurns > 0
+  }
+
   /** True if the queue has shed a request within the last `overloadMs`. */
   get #isOverloaded(): boolean {
     return this.now() < this.#overloadedUntilMs

@@ -3,9 +3,10 @@
 import { spawn } from 'node:child_process'
 import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
+import { chmodSync } from 'node:fs'
 import { connect } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { connect as connectTls } from 'node:tls'
+import { connect as connectTls, createSecureContext } from 'node:tls'
 import { fileURLToPath } from 'node:url'
 import { type Test, test } from 'tap'
 import { signToken } from '../../src/auth/sign-token.js'
@@ -44,6 +45,7 @@ const transports: readonly ((token: string, headers: string[]) => readonly [stri
   ],
 ]
 
+const secureContext = createSecureContext()
 let users = 0
 
 /** Connects a new user, with cookies as a browser has them. Resolves with undefined, or with what went wrong. */
@@ -54,7 +56,7 @@ const subscribe = async (url: string): Promise<string | undefined> => {
   const [head, success, frames] = transports[n % transports.length]?.(token, headers) ?? ['', '']
   const { hostname: host, port, protocol } = new URL(url)
   const raw = connect({ host, port: Number(port), localAddress: `127.1.${(n >> 7) % 256}.${1 + (n % 128)}` })
-  const socket = protocol === 'https:' ? connectTls({ socket: raw, rejectUnauthorized: false }) : raw
+  const socket = protocol === 'https:' ? connectTls({ socket: raw, secureContext, rejectUnauthorized: false }) : raw
   const timer = setTimeout(() => socket.destroy(), attemptTimeoutMs)
   let text = ''
   socket.once('data', () => frames && socket.write(frames))
@@ -78,6 +80,8 @@ const offer = async <Result>(perSecond: number, work: () => Promise<Result>): Pr
 
 const underAttack = async (t: Test, way: 'directly' | 'over TLS' | 'behind nginx', titles: readonly string[]) => {
   const site = Site.bare(t)
+  // The workers of nginx run as another user, and store large bodies here.
+  chmodSync(site.folder, 0o755)
   const keyFile = site.write('jwt.pem', publicKey.export({ type: 'spki', format: 'pem' }).toString())
   const { cert, key } = new Authority(site.folder, 'ca').issue('node')
   const own = {
@@ -95,6 +99,7 @@ const underAttack = async (t: Test, way: 'directly' | 'over TLS' | 'behind nginx
   t.teardown(() => backend.close())
   await backend.measureCapacity(2)
   const capacity = await backend.measureCapacity(3)
+  if (capacity === 0) throw new Error(`the backend gets only the statuses ${[...backend.statuses.keys()]}`)
   t.comment(`the capacity is ${Math.round(capacity)} batches a second`)
   for (const title of titles) {
     const script = fileURLToPath(new URL('./anonymous-attacker.js', import.meta.url))

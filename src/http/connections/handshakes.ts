@@ -7,6 +7,7 @@ import { missing } from '../../shared/missing.js'
 import { addressKey } from '../access/client-address.js'
 import type { BusContext } from '../bus-request.js'
 import { shedding } from '../errors.js'
+import { anonymousAccount } from './charges.js'
 
 /**
  * An accepted connection that has not finished its TLS handshake. Either `secured` or `abandoned` is called later, but
@@ -23,9 +24,9 @@ export interface TlsHandshake {
 type Waiting = Pick<TlsHandshake, 'socket' | 'address'> & { readonly queuedMs: number }
 
 /**
- * The pace of TLS handshakes. An event-loop iteration starts one handshake for every `everyMs` milliseconds that the
- * previous iteration took, but at most `turnMax` handshakes. This gives handshakes about half of a busy node's CPU
- * time.
+ * The pace of TLS handshakes. An event-loop iteration starts one handshake for every `everyMs` milliseconds of other
+ * work since the previous handshakes, but at most `turnMax`. On a slow CPU, it uses twice their measured time instead of
+ * `everyMs`. This gives handshakes about half of a busy node's CPU time, including their second round trip.
  */
 export const handshakePace = { everyMs: 2, turnMax: 8 }
 
@@ -44,11 +45,13 @@ export class Handshakes {
   /** The waiting handshakes, by client address. */
   readonly #waiting = new Rotation<Waiting>()
   #scheduledMs = 0
+  /** How long the first round trip of the latest handshakes took. */
+  #costMs = 0
 
   /** A client has `headerTimeoutMs` to begin its handshake, and the same time again to finish it. */
   constructor(
     tls: Tls,
-    private readonly context: Pick<BusContext, 'options' | 'counters'>,
+    private readonly context: Pick<BusContext, 'options' | 'counters' | 'workQueue'>,
   ) {
     const handshakeTimeout = context.options.headerTimeoutMs
     this.#server = createServer({ ...clientPort(tls), handshakeTimeout, ALPNProtocols: ['http/1.1'] })
@@ -122,13 +125,25 @@ export class Handshakes {
    */
   readonly #next = (): void => {
     const nowMs = performance.now()
-    const { targetMs, delayMaxMs } = this.context.options.shedding
-    let left = Math.min(handshakePace.turnMax, Math.max(1, (nowMs - this.#scheduledMs) / handshakePace.everyMs))
-    while (left >= 1 && this.#waiting.length > 0) {
-      const waitedMs = nowMs - (this.#waiting.first ?? missing()).queuedMs
-      if (this.#start(this.#waiting.take(waitedMs >= targetMs && waitedMs < delayMaxMs) ?? missing())) left--
+    const { options, workQueue } = this.context
+    const { targetMs, delayMaxMs } = options.shedding
+    const everyMs = Math.max(handshakePace.everyMs, 2 * this.#costMs)
+    const count = Math.min(handshakePace.turnMax, Math.max(1, Math.floor((nowMs - this.#scheduledMs) / everyMs)))
+    let started = 0
+    // Accepting goes first. Otherwise the backlog would build up in the kernel, where addresses cannot take turns.
+    while (started < count && this.#waiting.length > 0 && !workQueue.isAccepting) {
+      const { queuedMs, address } = this.#waiting.first ?? missing()
+      const isLifo = nowMs - queuedMs >= targetMs && nowMs - queuedMs < delayMaxMs
+      if (this.#start(this.#waiting.take(isLifo) ?? missing())) started++
+      // Shed only one connection of a throttled address in each turn. It would reconnect faster than the port accepts.
+      else if (workQueue.ledger.isThrottled(anonymousAccount(addressKey(address)))) break
     }
-    if (this.#waiting.length > 0) this.#schedule()
+    if (this.#waiting.length > 0) setImmediate(this.#next)
+    // node:tls does the work of a handshake in the next tick.
+    process.nextTick(() => {
+      this.#scheduledMs = performance.now()
+      if (started > 0) this.#costMs = (this.#scheduledMs - nowMs) / started
+    })
   }
 
   /** Starts a handshake and returns true, unless its client has gone or it has waited too long. */

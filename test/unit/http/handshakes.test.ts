@@ -4,10 +4,11 @@ import { PassThrough } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Server } from 'node:tls'
 import { type Test, test } from 'tap'
+import { anonymousAccount } from '../../../src/http/connections/charges.js'
 import { Handshakes, handshakePace } from '../../../src/http/connections/handshakes.js'
 import { Counters } from '../../../src/http/counters.js'
 import { httpDefaults } from '../../../src/http/limits.js'
-import { sheddingDefaults } from '../../../src/runtime/work-queue.js'
+import { sheddingDefaults, WorkQueue } from '../../../src/runtime/work-queue.js'
 import { stopClock } from '../../support/clock.js'
 import { compare } from '../../support/compare.js'
 import { until } from '../../support/until.js'
@@ -18,7 +19,8 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
   t.capture(Server.prototype, 'emit', (event, socket) => event === 'connection' && started.push(socket.remoteAddress))
   const options = { ...httpDefaults, headerTimeoutMs: timeoutMs }
   const counters = new Counters(0, ({ detail }) => timedOut.push(String(detail?.address)))
-  const handshakes = new Handshakes({ cert: '', key: '' }, { options, counters })
+  const workQueue = new WorkQueue(options)
+  const handshakes = new Handshakes({ cert: '', key: '' }, { options, counters, workQueue })
   let remotePort = 0
   const connect = (address: string): Socket => {
     const ends = { remoteAddress: address, remotePort: ++remotePort }
@@ -26,7 +28,7 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
     handshakes.add({ socket, address, secured: () => {}, abandoned: () => {} })
     return socket
   }
-  return { started, timedOut, connect, counters }
+  return { started, timedOut, connect, counters, workQueue }
 }
 
 test('one handshake begins in each turn, and addresses take turns', async (t) => {
@@ -67,6 +69,55 @@ test('no handshake is started for a client that has disconnected, or has waited 
   t.strictSame(started, ['127.0.0.4'])
   t.ok(late.destroyed)
   t.equal(counters.limits.get('queue_delay'), 1)
+})
+
+test('handshakes wait while the port is accepting connections, but not for ever', async (t) => {
+  stopClock(t)
+  const { started, connect, workQueue } = setUp(t)
+  workQueue.accepted()
+  connect('127.0.0.2').write('hello')
+  let turns = 0
+  for (; started.length === 0; turns++) {
+    workQueue.accepted()
+    await nextTurn()
+  }
+  t.equal(turns, sheddingDefaults.skippedTurnsMax + 1)
+})
+
+test('on a slow CPU, handshakes still take only their share of a turn', async (t) => {
+  const clock = stopClock(t)
+  const { connect } = setUp(t)
+  const costMs = 5
+  let started = 0
+  t.capture(Server.prototype, 'emit', () => {
+    process.nextTick(() => Object.assign(clock, { ms: clock.ms + costMs }))
+    return ++started > 0
+  })
+  const sockets = Array.from({ length: 20 }, () => connect('127.0.0.2'))
+  for (const socket of sockets) socket.write('hello')
+  while (started === 0) await nextTurn()
+  const counts: number[] = []
+  for (const othersMs of [0, 0, 4 * costMs]) {
+    const before = started
+    clock.ms += othersMs
+    await nextTurn()
+    counts.push(started - before)
+  }
+  t.strictSame(counts, [1, 1, 2])
+  for (const socket of sockets) socket.destroy()
+})
+
+test('the late handshakes of a throttled address are shed one in each turn', async (t) => {
+  const clock = stopClock(t)
+  const { connect, workQueue } = setUp(t)
+  const sockets = Array.from({ length: 3 }, () => connect('127.0.0.2'))
+  await Promise.all(sockets.map((socket) => socket.write('hello') && once(socket, 'readable')))
+  clock.ms += sheddingDefaults.delayMaxMs
+  workQueue.charge(anonymousAccount('127.0.0.2'), 2 * sheddingDefaults.throttleMs)
+  for (const count of [1, 2, 3]) {
+    await nextTurn()
+    t.equal(sockets.filter(({ destroyed }) => destroyed).length, count)
+  }
 })
 
 test('a silent connection is closed after the time limit', async (t) => {
