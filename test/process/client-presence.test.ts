@@ -4,7 +4,7 @@ import { type AddressInfo, connect as connectTcp, createServer, type Socket } fr
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
-import { feedLimits } from '../../src/client/core/feed.js'
+import { feedLimits } from '../../src/client/core/feed-liveness.js'
 import { type Client, connect, type PresenceOptions, type SubscriptionStatus } from '../../src/client/index.js'
 import { freePort, host } from '../support/free-port.js'
 import { clientAt, startWays } from '../support/kinds-of-nodes.js'

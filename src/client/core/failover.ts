@@ -76,6 +76,8 @@ export class Failover {
    * not cleared when another server succeeds.
    */
   readonly #retryAfterMs = new Map<string, number>()
+  /** When a connection that has worked since the last failure counts as steady. See `connected`. */
+  #steadyFromMs = Number.POSITIVE_INFINITY
   #hasRenewed = false
   #refusals = 0
   #pageReturns = 0
@@ -130,20 +132,46 @@ export class Failover {
 
   /** Records that a node has served a request. */
   worked(server: string): void {
-    this.network.pool.worked(server)
-    this.network.budgetMs -= retryBudget.perSuccess * retryBudget.refillMs
+    this.connected(server, 0)
+    this.disconnected()
+  }
+
+  /**
+   * Records that a node has accepted a connection. The back-off is reset only if the connection lasts for `steadyMs`.
+   * Otherwise a node that accepts connections and then fails immediately would be retried without a pause.
+   */
+  connected(server: string, steadyMs: number): void {
+    const { network } = this
+    network.pool.worked(server)
+    network.budgetMs -= retryBudget.perSuccess * retryBudget.refillMs
     this.tokens.wasAccepted = true
-    this.reset()
+    this.#forgetFailures()
+    this.#steadyFromMs = Math.min(this.#steadyFromMs, network.now.ms + steadyMs)
+  }
+
+  get isSteady(): boolean {
+    return this.network.now.ms >= this.#steadyFromMs
+  }
+
+  /** Records the end of a connection, and resets the back-off if the connection was steady. */
+  disconnected(): void {
+    if (this.isSteady) this.rounds = 0
+    this.#steadyFromMs = Number.POSITIVE_INFINITY
   }
 
   /** Clears the recorded failures and resets the back-off. */
   reset(): void {
     this.rounds = 0
+    this.#forgetFailures()
+  }
+
+  #forgetFailures(): void {
     this.isOverloaded = false
     this.#refusals = 0
-    this.#tried.clear()
-    this.#failures.clear()
     this.#hasRenewed = false
+    // `clear` allocates a new table even if the old one is empty, and this runs with every step of an idle client.
+    if (this.#tried.size > 0) this.#tried.clear()
+    if (this.#failures.size > 0) this.#failures.clear()
   }
 
   /**

@@ -7,6 +7,7 @@ import { Failover } from './failover.js'
 import { type Failure, type HttpReply, parseErrorFrame, parseErrorReply, parseJson, tooFast } from './failure.js'
 import { FeedConnection } from './feed-connection.js'
 import { FeedEntry, type FeedSubscriber, isMember } from './feed-entry.js'
+import { FeedLiveness, feedLimits } from './feed-liveness.js'
 import type { Network } from './network.js'
 import type { Tokens } from './tokens.js'
 import { TransportChoice } from './transport-choice.js'
@@ -16,22 +17,6 @@ import { TransportChoice } from './transport-choice.js'
  * `frozen`: the browser has suspended the tab in the background.
  */
 export type PageState = 'active' | 'frozen' | 'left'
-
-export const feedLimits = {
-  /**
-   * Once a connection has worked for this long, the back-off is reset, so that the client reconnects promptly if the
-   * connection fails later.
-   */
-  steadyMs: 1000,
-  /** The largest factor by which timeouts are extended on a slow link. See `Network.timeoutMultiplier`. */
-  timeoutMultiplierMax: 16,
-  /** When `Feed.check` replaces a silent WebSocket. */
-  socketChecksMs: [1500],
-  /** The same for SSE and long polling. The first replacement may reuse another dead connection of the browser. */
-  requestChecksMs: [1000, 2000],
-  /** A frame must be this recent to pass a check. Earlier frames may have been buffered while the page was frozen. */
-  freshMs: 700,
-}
 
 /**
  * Serves all subscriptions over one connection. Each subscription is always requested from the cursor of the last event
@@ -46,24 +31,13 @@ export class Feed {
   readonly #entries = new Map<FeedSubscriber, FeedEntry>()
   readonly #failover: Failover
   readonly #transport: TransportChoice
+  readonly #liveness: FeedLiveness
   #connection: FeedConnection | undefined
   /**
    * The server to reconnect to, if the previous connection ended without a failure. Undefined if the client must choose
    * a server afresh.
    */
   #server: string | undefined
-  /**
-   * The time at which the connection counts as stable, so that the reconnect back-off may be reset. It is `steadyMs`
-   * after the client first reconnected successfully following a failure.
-   */
-  #steadyFromMs = Number.POSITIVE_INFINITY
-  /** When bytes last arrived on the connection, for any subscription. */
-  #heardMs = Number.NEGATIVE_INFINITY
-  /** Since when every frame has arrived within half of the connection's timeout. */
-  #promptSinceMs = 0
-  /** The times at which `check` replaces the connection, unless the connection has proved to be alive. */
-  #checksMs: number[] = []
-  #checkedMs = 0
   /**
    * The time at which the client must next recompute which subscriptions to request from the node. Until then, it only
    * passes incoming messages on.
@@ -91,6 +65,7 @@ export class Feed {
   ) {
     this.#failover = new Failover(network, tokens)
     this.#transport = new TransportChoice(network)
+    this.#liveness = new FeedLiveness(network)
   }
 
   get isEmpty(): boolean {
@@ -152,20 +127,10 @@ export class Feed {
     this.review()
   }
 
-  /**
-   * Ends the back-off, and tests the connection, because the device may have slept or changed its network. Only a
-   * WebSocket can be probed. Another connection is replaced unless it happens to receive something.
-   */
+  /** Ends the back-off, and tests the connection, because the device may have slept or changed its network. */
   check(): void {
-    const { network } = this
-    const connection = this.#connection
-    network.pageReturns++
-    // A running check that has received nothing yet covers this signal, too.
-    if (!connection || (this.#checksMs.length > 0 && this.#heardMs <= this.#checkedMs)) return
-    this.#checkedMs = network.now.ms
-    const delays = connection.transport === 'ws' ? feedLimits.socketChecksMs : feedLimits.requestChecksMs
-    this.#checksMs = delays.map((ms) => network.now.ms + ms)
-    connection.probe()
+    this.network.pageReturns++
+    if (this.#connection) this.#liveness.beginCheck(this.#connection)
   }
 
   /**
@@ -176,7 +141,7 @@ export class Feed {
     if (this.#connection?.server !== server) return
     // Keep the subscriptions' connection open if a separate HTTP request to the node timed out while messages are still
     // arriving. The node is evidently alive; on a slow link, the request was merely delayed by the message traffic.
-    if (failure?.isTimeout && this.#heardMs > this.network.now.ms - feedLimits.steadyMs) return
+    if (failure?.isTimeout && this.#liveness.receivedMs > this.network.now.ms - feedLimits.steadyMs) return
     if (failure) this.#failOver(this.#connection, failure)
     else this.#move(server)
   }
@@ -200,11 +165,7 @@ export class Feed {
       this.#failover.reset()
       return
     }
-    while (this.#checksMs[0] && network.isDue(this.#checksMs[0])) {
-      if (this.#heardMs > this.#checksMs[0] - feedLimits.freshMs) this.#checksMs = []
-      else this.#disconnect(this.server)
-      this.#checksMs.shift()
-    }
+    if (this.#liveness.failsCheck()) this.#disconnect(this.server)
     if (this.#transport.upgrade()) {
       this.#disconnect(this.#server)
       // The client is about to try its preferred transport again. Make each subscription report its `connected` status
@@ -268,7 +229,7 @@ export class Feed {
         this.review()
       },
       progress: () => {
-        this.#heardMs = network.now.ms
+        this.#liveness.receivedMs = network.now.ms
         for (const entry of wanted)
           entry.connectByMs = Math.max(entry.connectByMs, network.now.ms + network.options.attemptTimeoutMs)
       },
@@ -301,7 +262,7 @@ export class Feed {
 
   #receive(connection: FeedConnection, texts: readonly string[]): void {
     const fed = new Set<FeedEntry>()
-    this.#heard(connection)
+    this.#liveness.received(connection)
     for (const received of texts) {
       if (this.#connection !== connection) break
       const text = expandFrame(received, (subscription) => connection.entries.get(subscription)?.previous)
@@ -310,29 +271,13 @@ export class Feed {
       if (!frame) this.#failed(connection, { reason: 'the response is not from a node', inDoubt: true })
       else if (frame.error && frame.subscription === undefined) this.#endedByNode(connection, frame)
       else if (frame.type === 'ping' || frame.type === 'nodes') this.#pinged(connection, frame)
-      else if (frame.type === 'unsubscribed') this.#checksMs = []
+      else if (frame.type === 'unsubscribed') this.#liveness.passCheck()
       else if (entry && !entry.isRemoved) {
         if (frame.error) this.#refused(connection, entry, parseErrorFrame(frame))
         else if (this.#feed(connection, entry, frame, text)) fed.add(entry)
       }
     }
     for (const { subscriber } of fed) this.network.notify(() => subscriber.received())
-  }
-
-  /** Notes that frames have arrived, and shortens extended timeouts once half of them has long been enough. */
-  #heard(connection: FeedConnection): void {
-    const { limitMs } = connection.exchange
-    const nowMs = this.network.now.ms
-    if (nowMs - this.#heardMs > limitMs / 2) this.#promptSinceMs = nowMs
-    this.#heardMs = nowMs
-    if (nowMs - this.#promptSinceMs > limitMs) this.#shortenTimeouts(connection)
-  }
-
-  #shortenTimeouts(connection: FeedConnection): void {
-    if (this.network.timeoutMultiplier === 1) return
-    this.#promptSinceMs = this.#heardMs
-    this.network.timeoutMultiplier /= 2
-    connection.limitSilence()
   }
 
   #pinged(connection: FeedConnection, frame: Frame): void {
@@ -361,7 +306,7 @@ export class Feed {
       connection.drop(entry)
       return false
     }
-    if (frame.type === 'heartbeat') this.#shortenTimeouts(connection)
+    if (frame.type === 'heartbeat') this.#liveness.shortenTimeouts(connection)
     entry.take(frame, text, cursor, transport)
     if (!connection.isLive) this.#worked(connection)
     if (entry.state === 'pending' || entry.server === undefined) {
@@ -374,15 +319,9 @@ export class Feed {
   }
 
   #worked(connection: FeedConnection): void {
-    const { rounds } = this.#failover
     connection.isLive = true
-    if (connection.transport !== 'poll') this.#checksMs = []
-    this.#failover.worked(connection.server)
-    // Keep the back-off at its previous level, although `Failover.worked` has just reset it. The back-off should be
-    // reset only after the connection has lasted a while. Otherwise a node that accepts connections and then fails
-    // immediately would be retried without a pause.
-    this.#failover.rounds = rounds
-    this.#steadyFromMs = Math.min(this.#steadyFromMs, this.network.now.ms + feedLimits.steadyMs)
+    if (connection.transport !== 'poll') this.#liveness.passCheck()
+    this.#failover.connected(connection.server, feedLimits.steadyMs)
     this.#refusal = undefined
     this.#transport.worked()
   }
@@ -434,9 +373,8 @@ export class Feed {
       // has the client lost access.
       if (failure.code === 'unauthorized') this.tokens.refuse(connection.token)
       this.#disconnect(connection.server)
-    } else if (!failure.isRefusal && connection.endsRoutinely && this.network.now.ms >= this.#steadyFromMs) {
-      this.#steadyFromMs = Number.POSITIVE_INFINITY
-      this.#failover.rounds = 0
+    } else if (!failure.isRefusal && connection.endsRoutinely && this.#failover.isSteady) {
+      this.#failover.disconnected()
       this.#disconnect(connection.server)
     } else this.#failOver(connection, failure)
   }
@@ -459,10 +397,8 @@ export class Feed {
     const carried = [...connection.entries.values()]
     this.#disconnect(undefined)
     this.#transport.restore()
-    if (network.now.ms >= this.#steadyFromMs) failover.rounds = 0
-    this.#steadyFromMs = Number.POSITIVE_INFINITY
-    if (failure.isTimeout && connection.isLive && connection.transport === 'ws')
-      network.timeoutMultiplier = Math.min(feedLimits.timeoutMultiplierMax, 2 * network.timeoutMultiplier)
+    failover.disconnected()
+    if (failure.isTimeout && connection.isLive && connection.transport === 'ws') this.#liveness.extendTimeouts()
     const refusal = failover.failed(connection, failure)
     // A ban ends the subscriptions even with a token function, because no token can help until the ban is lifted.
     if (refusal && (failure.banned || !(refusal.status === 401 && tokens.canRenew))) {

@@ -1,7 +1,7 @@
 // `checkConnection()` with a real node, as an app on a phone calls it.
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
-import { feedLimits } from '../../../src/client/core/feed.js'
+import { feedLimits } from '../../../src/client/core/feed-liveness.js'
 import { connect } from '../../../src/client/index.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { publish, startNode } from '../../support/test-nodes.js'
