@@ -121,9 +121,12 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
 /** Returns the baseline's result that was measured with the same settings. Throws if there is no such result. */
 export const findBaseline = ({ results }: BenchReport, settings: Settings): BenchResult => {
   const listDifferences = ({ settings: saved }: BenchResult): readonly string[] =>
-    (Object.keys(settings) as (keyof Settings)[])
+    (Object.keys({ ...saved, ...settings }) as (keyof Settings)[])
       .filter((name) => `${saved[name]}` !== `${settings[name]}`)
-      .map((name) => `${kebab(name)} was ${`${saved[name] ?? ''}` || 'none'} and is ${`${settings[name]}` || 'none'}`)
+      .map(
+        (name) =>
+          `${kebab(name)} was ${`${saved[name] ?? ''}` || 'none'} and is ${`${settings[name] ?? ''}` || 'none'}`,
+      )
   const closest = results.reduce((a, b) => (listDifferences(b).length < listDifferences(a).length ? b : a))
   const differences = listDifferences(closest).join('; ')
   if (differences !== '')

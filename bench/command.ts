@@ -144,6 +144,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     transport: workload === 'catch-up' ? 'poll' : (flags.transport ?? 'ws'),
     tokens: flags.tokens ?? hasSecret,
     keys,
+    ...(flags.linger && { linger: flags.linger }),
     subscribers,
     channels,
     publishers: isVisiting ? usual.publishers : (flags.publishers ?? usual.publishers),
@@ -349,6 +350,7 @@ export const command = (): Command =>
     .option('--tokens', 'give each subscriber a token (default; with --server, requires CARILLON_JWT_SECRET)')
     .option('--no-tokens', 'measure without tokens')
     .option('--keys', 'give each message an idempotency key')
+    .option('--linger <ms>', 'how long publishers may wait to fill a batch (default: 0)', numberFrom(0, 1000, false))
     .option('--generators <number>', 'load generators (default: half the cores, at most 4)', numberFrom(1, 64, true))
     .optionsGroup('New nodes:')
     .addOption(

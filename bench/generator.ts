@@ -63,6 +63,7 @@ const fail = (error: unknown): void => send({ error: messageOf(error) })
 const createTally = (offer: Offer) => ({
   offer,
   counts: { published: 0, delivered: 0, wasCapped: false, endedAt: 0, course: upTo(slices).fill(0) },
+  stalls: upTo(slices).fill(0),
   timeline: createTimeline(),
   replicas: new Set<number>(),
   latency: histogram(),
@@ -107,6 +108,7 @@ class LoadGenerator implements Calls {
 
   async prepare(job: Job): Promise<void> {
     this.#job = job
+    this.#watchStalls()
     const { urls, observers, through, publishers, generators, index } = job
     const isMine = (client: number): boolean => client % generators === index
     const members = urls.slice(0, urls.length - observers)
@@ -179,10 +181,10 @@ class LoadGenerator implements Calls {
     await this.#waitUntil(() => listReconnects().every(Number.isFinite), limits.waitLimitMs)
     for (const { check } of this.#subscribers) check.countMissing(published)
     for (const { check } of this.#subscribers) check.excuse(failed)
-    const { counts, timeline, replicas, latency, acknowledgement, cpu } = this.#tally
+    const { counts, stalls, timeline, replicas, latency, acknowledgement, cpu } = this.#tally
     const { user, system } = process.cpuUsage(cpu)
     const times = { latency: pack(latency), acknowledgement: pack(acknowledgement), reconnectMs: listReconnects() }
-    return { ...counts, ...times, timeline, replicas, cpuMs: (user + system) / 1000, faults: this.#faults }
+    return { ...counts, ...times, stalls, timeline, replicas, cpuMs: (user + system) / 1000, faults: this.#faults }
   }
 
   get #isVisiting(): boolean {
@@ -209,8 +211,8 @@ class LoadGenerator implements Calls {
    * repeatable.
    */
   #createClient(servers: readonly string[], token: string | undefined): Client {
-    const { tenant, transport } = this.#job
-    const options = { servers, tenant, token: token || undefined, onError: fail }
+    const { tenant, transport, linger: lingerMs } = this.#job
+    const options = { servers, tenant, lingerMs, token: token || undefined, onError: fail }
     return new Client({ ...options, transport: transport === 'bus' ? 'poll' : transport }, this.#open, servers[0])
   }
 
@@ -239,15 +241,12 @@ class LoadGenerator implements Calls {
    * overload is only counted; any other failure is thrown.
    */
   async #publish(plannedAt: number): Promise<void> {
-    const { prefix, channels, publishers, subscribers, size, keys } = this.#job
     const lane = this.#lanes[this.#operations++ % this.#lanes.length] ?? 0
     const n = (this.#published[lane] ?? 0) + 1
     this.#published[lane] = n
-    const message = createMessage([lane, n, plannedAt], size)
-    const options = keys ? { key: `${prefix}${lane}-${n}` } : {}
     this.#note('offered')
     try {
-      const result = await this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
+      const result = await this.#send(lane, n, plannedAt)
       if (result) this.#tally.replicas.add(result.replicas)
     } catch (error) {
       const { code } = error as CarillonError
@@ -260,8 +259,16 @@ class LoadGenerator implements Calls {
     this.#note('confirmed')
     this.#tally.counts.published++
     record(this.#tally.acknowledgement, clock() - plannedAt)
-    if (subscribers === 0) this.#countLatency(plannedAt)
+    if (this.#job.subscribers === 0) this.#countLatency(plannedAt)
     else this.#note(clock() - plannedAt > this.#job.maxP99 ? 'slow' : 'timely', plannedAt)
+  }
+
+  /** A function of its own, so that the message does not stay in memory while its confirmation is awaited. */
+  #send(lane: number, n: number, plannedAt: number) {
+    const { prefix, channels, publishers, size, keys } = this.#job
+    const message = createMessage([lane, n, plannedAt], size)
+    const options = keys ? { key: `${prefix}${lane}-${n}` } : {}
+    return this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
   }
 
   async #publishHistory(): Promise<void> {
@@ -299,13 +306,33 @@ class LoadGenerator implements Calls {
   }
 
   #countLatency(plannedAt: number, endedAt = clock()): void {
-    const { offer, counts, latency } = this.#tally
+    const { counts, latency } = this.#tally
     counts.endedAt = endedAt
     const ms = counts.endedAt - plannedAt
-    const slice = Math.min(slices - 1, Math.floor(((plannedAt - offer.startAt) / 1000 / offer.seconds) * slices))
+    const slice = this.#findSlice(plannedAt)
     record(latency, ms)
     this.#note(ms > this.#job.maxP99 ? 'slow' : 'timely', plannedAt)
     if (ms > (counts.course[slice] ?? ms)) counts.course[slice] = ms
+  }
+
+  #findSlice(at: number): number {
+    const { startAt, seconds } = this.#tally.offer
+    return Math.min(slices - 1, Math.floor(((at - startAt) / 1000 / seconds) * slices))
+  }
+
+  /**
+   * Records the times for which this process has blocked its own event loop, as in a garbage collection. Only CPU time
+   * counts, so waiting for a core does not.
+   */
+  #watchStalls(): void {
+    let last = { at: clock(), cpu: process.cpuUsage() }
+    setInterval(() => {
+      const { user, system } = process.cpuUsage(last.cpu)
+      const ms = Math.min(clock() - last.at - checkMs, (user + system) / 1000)
+      const [{ stalls }, slice] = [this.#tally, this.#findSlice(last.at)]
+      if (ms >= checkMs && slice >= 0) stalls[slice] = (stalls[slice] ?? 0) + ms
+      last = { at: clock(), cpu: process.cpuUsage() }
+    }, checkMs)
   }
 
   /**

@@ -48,6 +48,8 @@ export interface Counts {
    * operation belongs to the interval in which it was scheduled to start.
    */
   readonly course: number[]
+  /** For each of those intervals, the milliseconds of the stalls that began in it, and that the generator has caused. */
+  readonly stalls: readonly number[]
   /**
    * Serialized histograms of the latency from a message's planned start time to its delivery, and to its
    * acknowledgement.

@@ -41,6 +41,8 @@ export interface Settings {
   readonly tokens: boolean
   /** True if each message has an idempotency key. */
   readonly keys: boolean
+  /** The publishers' `lingerMs`. Absent if they do not linger. */
+  readonly linger?: number
   readonly subscribers: number
   readonly channels: number
   readonly publishers: number

@@ -60,11 +60,11 @@ const hasUnlistedNodes = ({ server }: Settings, steps: readonly Step[]): boolean
 /** Describes the machine, the nodes and the load, so that a reader can repeat the benchmark. */
 export const describeSetup = (settings: Settings, { machine, variables }: BenchReport): Table => {
   const { server, nodes, observers, workers, subscribers, publishers, channels, through, generators } = settings
-  const { transport, size, tenant, tokens, keys, duration, warmup, maxP99 } = settings
+  const { transport, size, tenant, tokens, keys, linger, duration, warmup, maxP99 } = settings
   const environment = variables.length > 0 ? `, with ${variables.join(', ')} from the environment` : ''
   const own = `${nodes} started for this benchmark, ${formatCount(workers, 'worker')} each, ${formatCount(observers, 'observer')}`
   const reading = `in tenant ${tenant}, transport ${transport}, ${tokens ? 'with' : 'without'} tokens`
-  const messages = `${size}-byte messages${keys ? ' with idempotency keys' : ''}`
+  const messages = `${size}-byte messages${keys ? ' with idempotency keys' : ''}${linger ? `, linger ${linger} ms` : ''}`
   const timing = `${duration} s each, ${warmup} s warm-up, p99 limit ${maxP99} ms`
   return [
     ['Machine', describeMachine(machine)],

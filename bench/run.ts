@@ -12,7 +12,14 @@ import { median, mergeTimes, type Percentiles } from './histogram.js'
 import { clock, type DeliveryFaults, noFaults, sumFaults } from './message.js'
 import { countEvents, judgeOverload, type OverloadResult } from './overload.js'
 import { chooseFirstRate, listChannels, type Settings, sum, upTo } from './plan.js'
-import { hasGrowingBacklog, isOnePause, type Overload, searchLimits, searchRate } from './search.js'
+import {
+  hasGrowingBacklog,
+  isOnePause,
+  isStalledByGenerator,
+  type Overload,
+  searchLimits,
+  searchRate,
+} from './search.js'
 import { type NodeUsage, readProcess, readUsage } from './usage.js'
 
 export interface Run {
@@ -75,7 +82,7 @@ export interface Step {
   readonly nodes: readonly NodeLoad[]
   /** Why the cluster failed to sustain this load step's request rate, or undefined if it kept up. */
   readonly overload: Overload | undefined
-  /** The process or machine whose CPU was saturated, if any. */
+  /** The process or machine whose CPU was saturated, or the load generator if its own pauses were too long. */
   readonly bottleneck: string | undefined
   /**
    * The CPU usage, in cores, of other programs that competed with the benchmark's own nodes, or 0 if it was
@@ -241,6 +248,7 @@ export class Runner {
     if (capacity) this.#overload = judgeOverload(timelines, capacity, rate, seconds / 2)
     const times = counts.flatMap(({ reconnectMs }) => reconnectMs).toSorted((a, b) => a - b)
     const generatorCores = counts.map(({ cpuMs }) => cpuMs / elapsedMs)
+    const isStalled = overload === 'p99 too high' && isStalledByGenerator(counts, settings.maxP99)
     return {
       rate,
       published: (total('published') * 1000) / elapsedMs,
@@ -253,7 +261,7 @@ export class Runner {
       generatorShare: total('cpuMs') / (total('cpuMs') + nodesMs),
       nodes,
       overload,
-      ...judgeUtilization({ cores: availableParallelism(), machineBusy, generatorCores, nodes }, settings),
+      ...judgeUtilization({ cores: availableParallelism(), machineBusy, generatorCores, isStalled, nodes }, settings),
       wasCapped: counts.some(({ wasCapped }) => wasCapped),
       replicas: [...new Set(counts.flatMap(({ replicas }) => [...replicas]))],
       killMs: kill && kill.at - startAt,
@@ -332,6 +340,8 @@ interface Utilization {
   readonly machineBusy: number
   /** The CPU usage of each load generator process, in cores. */
   readonly generatorCores: readonly number[]
+  /** True if the pauses of a load generator have broken the latency limit. */
+  readonly isStalled?: boolean
   readonly nodes: readonly Pick<NodeLoad, 'url' | 'cores'>[]
 }
 
@@ -340,7 +350,7 @@ interface Utilization {
  * them.
  */
 export const judgeUtilization = (
-  { cores, machineBusy, generatorCores, nodes }: Utilization,
+  { cores, machineBusy, generatorCores, isStalled, nodes }: Utilization,
   { server, workers }: Pick<Settings, 'server' | 'workers'>,
 ): Pick<Step, 'bottleneck' | 'otherCores'> => {
   const ownCores = sum(generatorCores) + (server.length > 0 ? 0 : sum(nodes.map((node) => node.cores || 0)))
@@ -349,11 +359,12 @@ export const judgeUtilization = (
   const isMachineFull = usedCores >= cores * saturation || (isGeneratorFull && cores - usedCores < saturation)
   const fullNode = nodes.find((node) => node.cores >= saturation * Math.max(1, workers))
   let bottleneck = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
-  if (isGeneratorFull) bottleneck = 'the load generator: use more --generators'
-  // Nodes given with `--server` may run on another machine. For them, other programs on this machine disturb the
-  // benchmark only if they slow down a load generator.
-  if (isMachineFull && (server.length === 0 || isGeneratorFull))
-    bottleneck = `this machine's ${formatCount(cores, 'core')}`
+  // Nodes given with `--server` may run on another machine, which is not busy just because this one is.
+  if (isMachineFull && server.length === 0) bottleneck = `this machine's ${formatCount(cores, 'core')}`
+  if (isGeneratorFull || isStalled) {
+    const advice = isMachineFull ? ', not the nodes: run it on another machine' : ': use more --generators'
+    bottleneck = `the load generator's own ${isGeneratorFull ? 'CPU time' : 'pauses'}${advice}`
+  }
   // The CPU time of unrelated programs is computed as the machine's total minus the benchmark's own usage. Compute it
   // only if the usage of every node is known. Otherwise a crashed node, or an external node on this machine, would be
   // mistaken for an unrelated program.

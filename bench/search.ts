@@ -53,6 +53,19 @@ export const isOnePause = (course: readonly number[], limitMs: number): boolean 
 }
 
 /**
+ * True if a load generator's own stalls explain the latency above `limitMs`, in most of the intervals that exceed it. A
+ * message may also be delayed by a stall that began just before or after the interval in which it was due.
+ */
+export const isStalledByGenerator = (
+  generators: readonly { readonly course: readonly number[]; readonly stalls: readonly number[] }[],
+  limitMs: number,
+): boolean => {
+  const near = (i: number) => Math.max(...generators.flatMap(({ stalls }) => stalls.slice(Math.max(0, i - 1), i + 2)))
+  const rests = generators.flatMap(({ course }) => course.flatMap((ms, i) => (ms > limitMs ? ms - near(i) : [])))
+  return rests.filter((ms) => ms <= limitMs).length > rests.length / 2
+}
+
+/**
  * Resolves with the highest rate for which `keepsUp` succeeds, or with 0 if there is none.
  *
  * A successful step proves that the cluster sustains its rate, but a step may fail merely because the machine paused

@@ -2,7 +2,7 @@
 // to the text format when `/metrics` is requested. The reference page is generated from the table `families`. No label
 // takes a value that a client can choose, so the number of series is bounded.
 import { createRequire } from 'node:module'
-import type { Histogram, Registry } from 'prom-client'
+import type { Gauge, Histogram, Registry } from 'prom-client'
 import type { HistogramData, Status } from '../core/status.js'
 
 export interface Numbers {
@@ -205,6 +205,9 @@ export const families: readonly Family[] = [
 
 const processMaxAgeMs = 5000
 
+/** How often the lag of the event loop is sampled. The default of 10 ms would take a third of an idle node's CPU time. */
+export const lagSampleMs = 200
+
 /** Serves `/metrics`, by formatting the node's current counters on each request. */
 export class Metrics {
   /**
@@ -254,7 +257,13 @@ export class Metrics {
     if (this.#process) return this.#process
     const { Registry, collectDefaultMetrics } = library()
     this.#process = new Registry()
-    collectDefaultMetrics({ register: this.#process })
+    collectDefaultMetrics({ register: this.#process, eventLoopMonitoringPrecision: lagSampleMs })
+    // Node.js reports the whole time between two samples as the lag, so the interval itself must be subtracted.
+    for (const kind of ['min', 'max', 'mean', 'p50', 'p90', 'p99']) {
+      const gauge = this.#process.getSingleMetric(`nodejs_eventloop_lag_${kind}_seconds`) as Gauge
+      const set = gauge.set.bind(gauge) as (seconds: number) => void
+      gauge.set = (_labels: unknown, seconds?: number) => set(Math.max(0, Number(seconds) - lagSampleMs / 1000))
+    }
     // Prometheus reserves the suffix `_total` for counters. These gauges are only sums of the gauges without the
     // suffix.
     for (const kind of ['handles', 'requests', 'resources'])

@@ -234,7 +234,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       this.#checkPage()
       signal?.throwIfAborted()
       checkOptions('publish', options, knownOptions.publish)
-      const publish: PublishCall = { channel, json: json(), options, presence, resolve, reject }
+      const publish = new Publish(channel, json(), options, presence, resolve, reject)
       cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
       signal?.addEventListener('abort', cancel)
       this.#step({ type: 'publish', publish })
@@ -553,6 +553,18 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
 /** The API that a network client and an embedded node have in common. Code that accepts a `Bus` works with both. */
 export type Bus<Channels extends object = AnyChannels> = Omit<Client<Channels>, 'servers'>
+
+/** A class rather than a literal, for the reason given at `QueuedMessage`. */
+class Publish implements PublishCall {
+  constructor(
+    readonly channel: Names<string>,
+    readonly json: string,
+    readonly options: PublishOptions,
+    readonly presence: PublishCall['presence'],
+    readonly resolve: PublishCall['resolve'],
+    readonly reject: PublishCall['reject'],
+  ) {}
+}
 
 const checkNames = (what: string, given: unknown): readonly string[] => {
   const all: readonly unknown[] = Array.isArray(given) ? given : [given]

@@ -119,7 +119,10 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     options.signal?.addEventListener('abort', this.#abort)
     if (options.signal?.aborted) this.#abort()
     else void this.#start(interest)
-    if (handler) void this.#handle(handler)
+    if (!handler) return
+    this.#hasHandler = true
+    this.#isRead = true
+    this.#wake = () => this.#handle(handler)
   }
 
   /**
@@ -230,34 +233,37 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   }
 
   /**
-   * Passes each event to the application's handler. This method bypasses the async iterator, which would cost several
-   * promises per event.
+   * Passes the waiting events to the application's handler. It bypasses the async iterator, so that a synchronous
+   * handler costs no promise.
    */
-  async #handle(handler: Handler<Events>): Promise<void> {
-    this.#hasHandler = true
-    this.#isRead = true
-    while (await this.#waitForMore()) {
-      for (let event = this.#take(); event; event = this.#take()) {
-        try {
-          const result = this.#call(handler, event)
-          if (result !== undefined) await result
-        } catch (cause) {
-          this.#report('handler_failed', 'the handler failed, and the subscription continues', cause)
-        }
-        this.#processed()
+  #handle(handler: Handler<Events>): void {
+    if (this.#isProcessing) return
+    for (let event = this.#take(); event; event = this.#take()) {
+      const pending = this.#call(handler, event)
+      if (pending) {
+        void pending.then(() => this.#processed()).then(this.#wake)
+        return
       }
+      this.#processed()
     }
-    await this.close()
+    if (this.#state === 'failed') void this.close()
   }
 
-  #call(handler: Handler<Events>, event: Events): unknown {
+  /** Calls the handler and reports its errors. Returns a promise, which never rejects, if the handler is not done yet. */
+  #call(handler: Handler<Events>, event: Events): Promise<unknown> | undefined {
     this.#isInHandler = true
     try {
-      return handler(event)
+      const result = handler(event) as Partial<PromiseLike<unknown>> | undefined
+      return result?.then && Promise.resolve(result).catch(this.#reportFailure)
+    } catch (cause) {
+      return void this.#reportFailure(cause)
     } finally {
       this.#isInHandler = false
     }
   }
+
+  readonly #reportFailure = (cause: unknown): void =>
+    this.#report('handler_failed', 'the handler failed, and the subscription continues', cause)
 
   #processed(): void {
     const wasFull = this.#backlog.isFull

@@ -90,21 +90,41 @@ export const parseFrame = (text: string): Frame | undefined => {
   return (typeof frame?.type === 'string' || frame?.error) && typeof cursor === 'string' ? frame : undefined
 }
 
+/** The start of a compact frame: the number of its subscription, and the changes to the previous id. */
+const compactStart = /^(?:\{")?(\d+) ([^ "]+)(?: |":\{)/
+
 /**
  * Turns a compact frame of a stream or a poll into the plain frame that it stands for, and returns any other text
- * unchanged. `previousOf` returns the channel and id of a subscription's previous message. docs/reference/http-api.md
- * defines the format.
+ * unchanged. `subscriptions` has the channel and id of each subscription's previous message.
+ * docs/reference/http-api.md defines the format.
  */
 export const expandFrame = (
   text: string,
-  previousOf: (subscription: number) => readonly string[] | undefined,
-): string =>
-  text.replace(/^(?:\{")?(\d+) ([^ "]+)(?: |":\{)/, (_, subscription: string, changes: string) => {
-    const [channel = '', id = ''] = previousOf(Number(subscription)) ?? []
-    const ends = changes.split('.')
-    const parts = id.split('.').map((part, i) => part.slice(0, part.length - (ends[i] ?? '').length) + ends[i])
-    return `{"type":"message","subscription":${subscription},"channel":${JSON.stringify(channel)},"message":{"message_id":"${parts.join('.')}",`
-  })
+  subscriptions: ReadonlyMap<number, { readonly lastChannel: string; readonly lastId: string }>,
+): string => {
+  const match = compactStart.exec(text)
+  if (!match) return text
+  const [start, number, changes = ''] = match
+  const { lastChannel = '', lastId = '' } = subscriptions.get(Number(number)) ?? {}
+  const message = `{"message_id":"${applyChanges(lastId, changes)}",${text.slice(start.length)}`
+  return `{"type":"message","subscription":${number},"channel":${JSON.stringify(lastChannel)},"message":${message}`
+}
+
+/** Replaces the end of each dot-separated part of an id with the same part of `changes`. */
+const applyChanges = (id: string, changes: string): string => {
+  let result = ''
+  for (let at = 0, changeAt = 0; changeAt <= changes.length; ) {
+    const end = findPartEnd(id, at)
+    const changeEnd = findPartEnd(changes, changeAt)
+    result += id.slice(at, end - (changeEnd - changeAt)) + changes.slice(changeAt, changeEnd)
+    at = end
+    changeAt = changeEnd
+  }
+  return result
+}
+
+/** Returns the index after the next dot, as if the text ended with one. */
+const findPartEnd = (text: string, from: number): number => text.indexOf('.', from) + 1 || text.length + 1
 
 /**
  * Converts a frame to a message or gap event, or returns undefined for other frames. If the frame's raw `text` is

@@ -104,7 +104,8 @@ export class FeedEntry {
   /** True once the subscription has ended. Frames that still arrive for it are ignored. */
   isRemoved = false
   /** The channel and id of the last message, which the next compact frame refers to. */
-  previous: readonly string[] | undefined
+  lastChannel = ''
+  lastId = ''
 
   constructor(
     private readonly network: Network,
@@ -153,7 +154,10 @@ export class FeedEntry {
     const { backlog, withText } = this.subscriber
     const isPresent = showsPresent(frame, transport, backlog.end)
     const event = createEvent(frame, withText ? text : undefined) ?? (isPresent && this.awaitsState && noState)
-    if (frame.channel) this.previous = [frame.channel, cursor]
+    if (frame.channel) {
+      this.lastChannel = frame.channel
+      this.lastId = cursor
+    }
     if (isPresent) backlog.reachPresent()
     if (event) this.awaitsState = false
     if (event) backlog.add(event, cursor, text.length)

@@ -260,24 +260,30 @@ export class Feed {
     else this.#disconnect(connection.server)
   }
 
-  #receive(connection: FeedConnection, texts: readonly string[]): void {
+  /** Returns true if all frames were ordinary messages, which change no deadline and nothing that is requested. */
+  #receive(connection: FeedConnection, texts: readonly string[]): boolean {
     const fed = new Set<FeedEntry>()
+    const { limitMs } = connection.exchange
+    let messages = 0
     this.#liveness.received(connection)
     for (const received of texts) {
       if (this.#connection !== connection) break
-      const text = expandFrame(received, (subscription) => connection.entries.get(subscription)?.previous)
+      const text = expandFrame(received, connection.entries)
       const frame = parseFrame(text)
       const entry = connection.entries.get(frame?.subscription ?? -1)
       if (!frame) this.#failed(connection, { reason: 'the response is not from a node', inDoubt: true })
       else if (frame.error && frame.subscription === undefined) this.#endedByNode(connection, frame)
       else if (frame.type === 'ping' || frame.type === 'nodes') this.#pinged(connection, frame)
       else if (frame.type === 'unsubscribed') this.#liveness.passCheck()
-      else if (entry && !entry.isRemoved) {
-        if (frame.error) this.#refused(connection, entry, parseErrorFrame(frame))
-        else if (this.#feed(connection, entry, frame, text)) fed.add(entry)
+      else if (!entry || entry.isRemoved) continue
+      else if (frame.error) this.#refused(connection, entry, parseErrorFrame(frame))
+      else if (this.#feed(connection, entry, frame, text)) {
+        fed.add(entry)
+        if (frame.type === 'message') messages++
       }
     }
     for (const { subscriber } of fed) this.network.notify(() => subscriber.received())
+    return messages === texts.length && connection.exchange.limitMs === limitMs && this.#reviewMs > this.network.now.ms
   }
 
   #pinged(connection: FeedConnection, frame: Frame): void {

@@ -72,7 +72,7 @@ export class ClientMachine {
     this.#network = network
     this.#tokens = new Tokens(network)
     this.#feed = new Feed(network, this.#tokens)
-    this.#outbox = new Outbox(network, this.#tokens, createId, onPublishRetry)
+    this.#outbox = new Outbox(network, this.#tokens, createId, onPublishRetry, options.lingerMs)
     this.#presenceOutbox = new Outbox(network, this.#tokens, createId, () => {})
     this.#discovery = new Discovery(network, this.#tokens, this.#feed)
   }
@@ -89,17 +89,26 @@ export class ClientMachine {
 
   step(input: ClientInput, now: ClientTime): readonly ClientEffect[] {
     const network = this.#network
-    network.now = now
-    network.effects = []
-    if ('io' in input) network.receive(input)
-    else if (input.type === 'token') this.#tokens.received(input.call, input.token)
-    else if (input.type === 'tokenFailed') this.#tokens.failed(input.call, input.error)
-    else if (input.type !== 'tick') return this.#takeFromUser(input)
-    this.#evaluate()
-    return network.effects
+    network.now.ms = now.ms
+    network.now.wall = now.wall
+    this.#take(input)
+    return network.effects.splice(0)
   }
 
-  #takeFromUser(input: UserInput): readonly ClientEffect[] {
+  #take(input: ClientInput): void {
+    if ('io' in input) {
+      // Most inputs are ordinary messages, after which there is nothing to evaluate.
+      if (this.#network.receive(input)) return
+    } else if (input.type === 'token') this.#tokens.received(input.call, input.token)
+    else if (input.type === 'tokenFailed') this.#tokens.failed(input.call, input.error)
+    else if (input.type !== 'tick') {
+      this.#takeFromUser(input)
+      return
+    }
+    this.#evaluate()
+  }
+
+  #takeFromUser(input: UserInput): void {
     const network = this.#network
     if (input.type === 'subscribe') this.#feed.add(input.subscriber)
     else if (input.type === 'unsubscribe') this.#feed.remove(input.subscriber)
@@ -117,7 +126,6 @@ export class ClientMachine {
       this.#discovery.close()
     }
     network.wakeAt = network.now.ms
-    return network.effects
   }
 
   #evaluate(): void {

@@ -55,8 +55,8 @@ export interface ClientTime {
   /** Monotonic time in milliseconds. */
   readonly ms: number
   /**
-   * Wall-clock time in milliseconds. It is used to compute when a token expires, and to detect that the process may
-   * have been restored from a snapshot.
+   * Wall-clock time in milliseconds. It is used to compute when a token expires, to detect that the process may have
+   * been restored from a snapshot, and to make lingering publishers send together.
    */
   readonly wall: number
 }
@@ -78,7 +78,8 @@ export interface ExchangeListener {
   answered?(reply: HttpReply): void
   opened?(): void
   progress?(): void
-  frames?(texts: readonly string[]): void
+  /** Returns true if the frames were routine: they have changed nothing that the client would have to act on. */
+  frames?(texts: readonly string[]): boolean
   failed(failure: Failure): void
 }
 
@@ -118,8 +119,9 @@ export const retryBudget = { burst: 3, refillMs: 2000, perSuccess: 0.1 }
  * in the current step, the known nodes, and the open requests and sockets.
  */
 export class Network {
-  now: ClientTime = { ms: 0, wall: 0 }
-  effects: ClientEffect[] = []
+  /** Both are changed in place. A new object for each step would survive a garbage collection in every idle client. */
+  readonly now = { ms: 0, wall: 0 }
+  readonly effects: ClientEffect[] = []
   /**
    * The time at which the client's state machine must run again: the earliest of its pending deadlines, as collected by
    * `isDue`.
@@ -237,20 +239,22 @@ export class Network {
     if (exchange && this.#open.delete(exchange.io)) this.effects.push({ type: 'abort', io: exchange.io })
   }
 
-  receive(input: NetworkInput): void {
+  /** Passes an input to its listener. Returns true if it was routine. See `ExchangeListener.frames`. */
+  receive(input: NetworkInput): boolean {
     const exchange = this.#open.get(input.io)
-    if (!exchange) return
+    if (!exchange) return false
     const { listener } = exchange
     exchange.sinceMs = this.now.ms
+    if (input.type === 'frames') return listener.frames?.(input.texts) ?? false
     if (input.type === 'opened') listener.opened?.()
     else if (input.type === 'progress') listener.progress?.()
-    else if (input.type === 'frames') listener.frames?.(input.texts)
     else {
       this.abort(exchange)
       if (input.type === 'failed') listener.failed(input.failure)
       else if (input.reply.status < 300 && listener.answered) listener.answered(input.reply)
       else listener.failed(parseErrorReply(exchange.path, input.reply))
     }
+    return false
   }
 
   /**

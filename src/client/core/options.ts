@@ -48,6 +48,12 @@ export interface ConnectOptions {
   readonly attemptTimeoutMs?: number | undefined
   /** The total time for which a publish is retried, across all nodes, before it is rejected. Default: 30 s. */
   readonly publishTimeoutMs?: number | undefined
+  /**
+   * How long a publish may wait for further messages to fill its batch, like `linger.ms` in Kafka. An isolated message
+   * is still sent immediately. Publishers with the same value send at the same moments of the wall clock, which saves
+   * the nodes CPU time. Default: 0.
+   */
+  readonly lingerMs?: number | undefined
   /** How long a long poll waits for messages. Default: 25 s. */
   readonly pollTimeoutMs?: number | undefined
   /** The client reconnects if it receives nothing on a WebSocket or SSE connection for this long. Default: 40 s. */
@@ -82,6 +88,7 @@ const defaults = {
   discover: true,
   attemptTimeoutMs: 5000,
   publishTimeoutMs: 30_000,
+  lingerMs: 0,
   pollTimeoutMs: 25_000,
   idleTimeoutMs: 40_000,
   pingIntervalMs: 10_000,

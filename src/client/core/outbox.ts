@@ -83,8 +83,11 @@ export interface PublishCall {
   reject(error: unknown): void
 }
 
-interface QueuedMessage {
-  readonly publish: PublishCall
+/**
+ * This and `Publish` in client.ts are classes, because V8 watches how long the objects of each literal live. After one
+ * backlog it would allocate them in the old generation, where they keep their payloads alive until a full collection.
+ */
+class QueuedMessage {
   /**
    * The message's idempotency key. It normally comes from the application. If the client switches to a new producer id
    * while the message is pending, the key is built from the old id and the message's sequence number, so that retries
@@ -93,26 +96,32 @@ interface QueuedMessage {
   key: string | undefined
   /** The message's sequence number under the current producer id. It is assigned when the message is first sent. */
   number: number | undefined
-  /**
-   * The message's pre-serialized JSON properties, except the idempotency key and the payload, as in
-   * `"channel":"a","message":`. The payload is appended when the request is built.
-   */
-  readonly text: string
-  /**
-   * The serialized options that apply to a whole request, such as `ack`. Only messages with identical options can share
-   * a request.
-   */
-  readonly terms: string
-  readonly endMs: number
   /** True if an earlier attempt may have stored the message. */
-  inDoubt: boolean
+  inDoubt = false
   /** True if a node refused the message as `forbidden`, and the client is trying once more with a newer token. */
-  hasRenewed: boolean
+  hasRenewed = false
   /**
    * True if this message is being retried under a new producer id, because a clone of this process (restored from a
    * snapshot) had already used its old producer id and sequence number. Only one such retry is made.
    */
-  isRenumbered?: true
+  isRenumbered: true | undefined
+
+  constructor(
+    readonly publish: PublishCall,
+    /**
+     * The message's pre-serialized JSON properties, except the idempotency key and the payload, as in
+     * `"channel":"a","message":`. The payload is appended when the request is built.
+     */
+    readonly text: string,
+    /**
+     * The serialized options that apply to a whole request, such as `ack`. Only messages with identical options can
+     * share a request.
+     */
+    readonly terms: string,
+    readonly endMs: number,
+  ) {
+    this.key = publish.options.key
+  }
 }
 
 /**
@@ -200,6 +209,8 @@ export class Outbox {
   /** The earliest time at which the publish queue is next scanned for timed-out messages. */
   #firstEndMs = Number.POSITIVE_INFINITY
   #hasReported = false
+  /** The end of the `lingerMs` interval of the wall clock in which the last request was sent. */
+  #lingerEndMs = 0
   /**
    * The wall-clock time of the latest publish. The monotonic clock is unsuitable, because it may not advance between a
    * snapshot of the process and its restore.
@@ -211,6 +222,7 @@ export class Outbox {
     tokens: Tokens,
     private readonly createId: () => string,
     private readonly onRetry: (reason: string) => void,
+    private readonly lingerMs = 0,
   ) {
     this.#failover = new Failover(network, tokens)
   }
@@ -222,7 +234,7 @@ export class Outbox {
   add(publish: PublishCall): void {
     const { network } = this
     const { channel, options } = publish
-    const { key, traceparent, ttlMs, ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = options
+    const { traceparent, ttlMs, ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = options
     if (this.#items.size >= outboxLimits.queueCount || this.#size >= outboxLimits.queueSize) {
       network.notify(() =>
         publish.reject(new CarillonError('queue_full', 'too many messages are waiting to be published')),
@@ -247,7 +259,7 @@ export class Outbox {
     const text = `${target}${more},"${field}":`
     const terms = (ack ?? minReplicas) === undefined ? '' : toMembers({ ack, min_replicas: minReplicas })
     const endMs = network.now.ms + timeoutMs
-    this.#items.set(publish, { publish, key, number: undefined, text, terms, endMs, inDoubt: false, hasRenewed: false })
+    this.#items.set(publish, new QueuedMessage(publish, text, terms, endMs))
     this.#size += text.length + publish.json.length
     this.#firstEndMs = Math.min(this.#firstEndMs, endMs)
   }
@@ -278,7 +290,7 @@ export class Outbox {
       return
     }
     network.isDue(this.#firstEndMs)
-    const attempt = this.#requests.length > 0 ? undefined : failover.next()
+    const attempt = this.#requests.length > 0 || this.#lingers() ? undefined : failover.next()
     if (attempt) this.#send(attempt, this.#nextBatch(0))
     const [first, second] = this.#requests
     // Pipeline a second request only if the last message of the first request has a sequence number, because the node
@@ -286,6 +298,18 @@ export class Outbox {
     if (!first || second || !this.#mayOverlap || first.batch.at(-1)?.number === undefined) return
     const batch = this.#items.size - first.open.size < first.batch.length ? [] : this.#nextBatch(first.open.size)
     if (this.#isFull(batch, first) && batch[0]?.key === undefined) this.#send(first.attempt, batch, first)
+  }
+
+  /**
+   * True if the next request should wait for more messages. At most one request is sent in each interval of `lingerMs`,
+   * unless a batch is full, or a message would lose more than half of its remaining time. The intervals are those of
+   * the wall clock, so that the requests of all publishers arrive together, and share a round of replication.
+   */
+  #lingers(): boolean {
+    const { network } = this
+    const isFull = this.#items.size >= this.#batchCount || this.#size >= outboxLimits.batchSize
+    const isUrgent = this.#firstEndMs - this.#lingerEndMs < this.#lingerEndMs - network.now.ms
+    return !isFull && !isUrgent && !network.isDue(this.#lingerEndMs)
   }
 
   /** True if no further message could be added to this batch, so that there is no reason to delay sending it. */
@@ -307,9 +331,10 @@ export class Outbox {
       parts.push(start, item.text, item.publish.json, '}')
     }
     const [sequence, ackedBelow] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
+    const { wall, ms } = network.now
+    if (this.lingerMs > 0) this.#lingerEndMs = ms + this.lingerMs - (wall % this.lingerMs)
     // Mix the wall-clock time and the monotonic time into the random producer id. Processes restored from one snapshot
     // may generate identical random numbers, so randomness alone would not make the id unique.
-    const { wall, ms } = network.now
     if (sequence !== undefined) producer.id ||= `${this.createId()}-${Math.floor(wall)}-${Math.floor((ms % 1) * 1e6)}`
     const numbering =
       sequence === undefined ? '' : toMembers({ producer: producer.id, sequence, acked_below: ackedBelow })

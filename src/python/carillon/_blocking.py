@@ -43,12 +43,14 @@ class Client(BaseClient):
         call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
         return call.read_results(self._run(call)) if call else []
 
-    def publish_queue(self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None) -> PublishQueue:
+    def publish_queue(self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None,
+                      linger: float = 0) -> PublishQueue:
         """Return a queue that publishes in order without waiting for each confirmation, as for an LLM response.
 
         Create one for each stream of messages. The arguments are those of publish(), and `timeout` applies to each batch.
+        A message may wait up to `linger` seconds for others to fill its batch. An isolated one is sent immediately.
         """
-        return PublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps)
+        return PublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps, linger)
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> Subscription:

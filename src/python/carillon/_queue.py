@@ -3,6 +3,7 @@ from __future__ import annotations
 
 import contextvars
 import threading
+import time
 from typing import Any, Callable, List, Optional, Tuple, Union
 
 from ._base import BatchItem, Names
@@ -12,6 +13,7 @@ from ._json import Dumps, Encoded, encode
 # counts once for each of its channels, as it does in a node's limit for a batch.
 _QUEUED_MESSAGES = 100
 _QUEUED_BYTES = 256 * 1024
+_LINGER_MAX = 60
 
 Queued = Tuple[Union[str, List[str]], Encoded, Optional[str]]
 
@@ -24,9 +26,16 @@ def copy_item(channel: Names, message: object, key: str | None, dumps: Dumps) ->
 class Batch:
     """The messages that wait for the next request."""
 
-    def __init__(self) -> None:
+    def __init__(self, linger: float) -> None:
+        if not 0 <= linger <= _LINGER_MAX:
+            raise ValueError(f'linger must be from 0 to {_LINGER_MAX} seconds')
         self._items: list[BatchItem] = []
         self._count = self._size = 0
+        self._linger, self._linger_end = linger, 0.0
+
+    def linger_left(self) -> float:
+        """Return the seconds for which the batch may still wait for more messages."""
+        return max(0, self._linger_end - time.monotonic()) if self._items else 0
 
     def _totals_with(self, item: Queued) -> tuple[int, int]:
         channel, data, _ = item
@@ -46,6 +55,9 @@ class Batch:
         self._count, self._size = self._totals_with(item)
 
     def take(self) -> list[BatchItem]:
+        if self._items and self._linger:
+            # The next batch waits for the next multiple of `linger` on the wall clock, so all publishers send together.
+            self._linger_end = time.monotonic() + self._linger - time.time() % self._linger
         items, self._items, self._count, self._size = self._items, [], 0, 0
         return items
 
@@ -56,9 +68,11 @@ class PublishQueue:
     After the first failed request, the queue sends nothing more, and every call raises that request's error.
     """
 
-    def __init__(self, publish_batch: Callable[[list[BatchItem]], Any], dumps: Dumps) -> None:
-        self._publish_batch, self._dumps, self._batch = publish_batch, dumps, Batch()
+    def __init__(self, publish_batch: Callable[[list[BatchItem]], Any], dumps: Dumps, linger: float) -> None:
+        self._publish_batch, self._dumps, self._batch = publish_batch, dumps, Batch(linger)
         self._changed, self._is_sending = threading.Condition(), False
+        # The number of calls that wait for the queue. While there is one, lingering could not fill the batch any further.
+        self._waiting = 0
         self._error: BaseException | None = None
 
     def publish(self, channel: Names, message: object, key: str | None = None) -> None:
@@ -81,13 +95,20 @@ class PublishQueue:
             self._wait_for(lambda: not self._is_sending)
 
     def _wait_for(self, is_ready: Callable[[], bool]) -> None:
-        self._changed.wait_for(is_ready)
+        if not is_ready():
+            self._waiting += 1
+            try:
+                self._changed.notify_all()
+                self._changed.wait_for(is_ready)
+            finally:
+                self._waiting -= 1
         if self._error:
             raise self._error
 
     def _send(self) -> None:
         while True:
             with self._changed:
+                self._changed.wait_for(lambda: self._waiting, self._batch.linger_left())
                 items, context = self._batch.take(), self._batch.context
                 self._is_sending = bool(items) and not self._error
                 self._changed.notify_all()

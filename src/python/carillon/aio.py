@@ -49,9 +49,10 @@ class AsyncClient(BaseClient):
         loop_state = await self._get_loop_state()
         return call.read_results(await loop_state.run(call, loop_state.publish_turns)) if call else []
 
-    def publish_queue(self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None) -> AsyncPublishQueue:
+    def publish_queue(self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None,
+                      linger: float = 0) -> AsyncPublishQueue:
         """Return a queue for the running event loop, like Client.publish_queue(). Use it with `async with`."""
-        return AsyncPublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps)
+        return AsyncPublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps, linger)
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> AsyncSubscription:
@@ -132,8 +133,10 @@ class AsyncClient(BaseClient):
 class AsyncPublishQueue:
     """Publishes messages in order, from a background task. Its methods and errors are those of `carillon.PublishQueue`."""
 
-    def __init__(self, publish_batch: Callable[[list[BatchItem]], Awaitable[object]], dumps: Dumps) -> None:
-        self._publish_batch, self._dumps, self._batch = publish_batch, dumps, Batch()
+    def __init__(self, publish_batch: Callable[[list[BatchItem]], Awaitable[object]], dumps: Dumps, linger: float) -> None:
+        self._publish_batch, self._dumps, self._batch = publish_batch, dumps, Batch(linger)
+        # Set while a call waits for the queue. Lingering could then not fill the batch any further.
+        self._is_awaited = asyncio.Event()
         # The lock is fair, so calls that wait for a full queue keep their order.
         self._turn = asyncio.Lock()
         # The task ends when the queue is empty. A task that has failed is never replaced, and so keeps the first error.
@@ -143,17 +146,29 @@ class AsyncPublishQueue:
         item = copy_item(channel, message, key, self._dumps)
         async with self._turn:
             if self._sender.done() or not self._batch.fits(item):
-                await asyncio.shield(self._sender)
+                await self._drain()
             self._batch.add(item)
             if self._sender.done():
                 self._sender = asyncio.create_task(self._send())
 
     async def flush(self) -> None:
         async with self._turn:
+            await self._drain()
+
+    async def _drain(self) -> None:
+        self._is_awaited.set()
+        try:
             await asyncio.shield(self._sender)
+        finally:
+            self._is_awaited.clear()
 
     async def _send(self) -> None:
-        while items := self._batch.take():
+        while True:
+            if seconds := self._batch.linger_left():
+                with contextlib.suppress(asyncio.TimeoutError):
+                    await asyncio.wait_for(self._is_awaited.wait(), seconds)
+            if not (items := self._batch.take()):
+                return
             await self._batch.context.run(lambda: asyncio.ensure_future(self._publish_batch(items)))
 
     async def __aenter__(self) -> AsyncPublishQueue:

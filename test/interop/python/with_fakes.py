@@ -483,6 +483,33 @@ class Queues(unittest.TestCase):
         last = self.server.requests[-1]
         self.assertEqual((last['min_replicas'], last['messages'][0]['ttl'], last['messages'][0]['key']), (2, 7, 'last'))
 
+    @mock.patch('time.time', return_value=600.0)
+    def test_a_queue_lingers_except_for_an_isolated_message_a_full_batch_and_flush(self, _):
+        def count_when(requests):
+            while len(server.requests) < requests:
+                time.sleep(0.01)
+            return [len(each['messages']) for each in server.requests]
+
+        server = Server(STORED)
+        queue = connect(server, attempt_timeout=60).publish_queue(linger=60)
+        queue.publish('a', {})
+        self.assertEqual(count_when(1), [1])
+        for _ in range(102):
+            queue.publish('a', {})
+            time.sleep(0.001)
+        self.assertEqual(count_when(2), [1, 100])
+        queue.flush()
+        self.assertEqual(count_when(3), [1, 100, 2])
+
+    def test_a_lingering_batch_leaves_at_the_next_multiple_on_the_wall_clock(self):
+        batch = carillon._queue.Batch(20)
+        with mock.patch('time.time', return_value=105.0), mock.patch('time.monotonic', return_value=7.0):
+            for left in 0, 15:
+                batch.add(('a', '{}', None))
+                self.assertEqual(batch.linger_left(), left)
+                batch.take()
+        self.assertRaises(ValueError, carillon._queue.Batch, 61)
+
     def test_nothing_is_sent_after_the_first_error(self):
         queue = self.hold_first_request(*error(400, 'bad_channel'))
         for _ in range(100):

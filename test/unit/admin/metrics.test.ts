@@ -1,7 +1,8 @@
 // The metrics that a node exports, and the dashboard and alerts that use them.
+import perfHooks from 'node:perf_hooks'
 import { test } from 'tap'
 import { parse } from 'yaml'
-import { families, Metrics, type Snapshot } from '../../../src/admin/metrics.js'
+import { families, lagSampleMs, Metrics, type Snapshot } from '../../../src/admin/metrics.js'
 import { Histogram } from '../../../src/core/results.js'
 import type { Status } from '../../../src/core/status.js'
 import { readText } from '../../support/paths.js'
@@ -189,4 +190,15 @@ test('a majority is not a quorum if --quorum requires more nodes', async (t) => 
   const read = (quorum: number) => new Metrics(() => ({ ...snapshot, status: { ...snapshot.status, quorum } })).text()
   t.equal(numberAt(await read(2), 'carillon_has_quorum'), 1)
   t.equal(numberAt(await read(3), 'carillon_has_quorum'), 0)
+})
+
+test('the event loop is sampled rarely, and the interval does not count as lag', async (t) => {
+  const nanoseconds = (lagSampleMs + 250) * 1e6
+  const histogram = { enable() {}, reset() {}, min: 0, max: 0, mean: 0, stddev: 0, percentile: () => nanoseconds }
+  const monitors = t.capture(perfHooks, 'monitorEventLoopDelay', () => histogram)
+  const metrics = JSON.parse(await new Metrics(() => t.fail() as never).ofProcess('main'))
+  const read = (kind: string): number =>
+    metrics.find(({ name }: { name: string }) => name === `nodejs_eventloop_lag_${kind}_seconds`).values[0].value
+  t.match(monitors(), [{ args: [{ resolution: lagSampleMs }] }])
+  t.strictSame([read('min'), read('p99').toFixed(3)], [0, '0.250'])
 })

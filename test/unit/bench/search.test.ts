@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { createMessage, type Mark, noFaults, SequenceCheck, scanMarks } from '../../../bench/message.js'
 import { upTo } from '../../../bench/plan.js'
 import { judgeUtilization } from '../../../bench/run.js'
-import { hasGrowingBacklog, isOnePause, searchLimits, searchRate } from '../../../bench/search.js'
+import { hasGrowingBacklog, isOnePause, isStalledByGenerator, searchLimits, searchRate } from '../../../bench/search.js'
 
 const search = async (capacity: number, first: number) => {
   const tried: number[] = []
@@ -78,17 +78,30 @@ test('the bottleneck is the machine or process that had no CPU time left', (t) =
     )
   }
   const find = (...figures: Parameters<typeof judge>): string | undefined => judge(...figures).bottleneck
-  t.equal(find(2, 1.9, 0.95, 0.95), "this machine's 2 cores")
-  t.equal(find(2, 1.4, 0.95, 0.45), "this machine's 2 cores", 'a further generator would find no free core')
+  const elsewhere = "the load generator's own CPU time, not the nodes: run it on another machine"
+  t.equal(find(2, 1.9, 0.6, 0.95), "this machine's 2 cores")
+  t.equal(find(2, 1.9, 0.95, 0.95), elsewhere)
+  t.equal(find(2, 1.4, 0.95, 0.45), elsewhere, 'a further generator would find no free core')
   t.strictSame(
     [judge(2, 2, 0.5, 0.5), judge(2, 2, 0.9, 1), judge(8, 4, 0.5, 0.5)].map(({ otherCores }) => otherCores),
     [1, 0, 0],
   )
   t.equal(judge(2, 2, 0.5, Number.NaN).otherCores, 0, 'a node without figures is not another program')
-  t.equal(find(8, 1.5, 0.95, 0.5), 'the load generator: use more --generators')
+  t.equal(find(8, 1.5, 0.95, 0.5), "the load generator's own CPU time: use more --generators")
   t.equal(find(8, 1.5, 0.5, 0.95), 'the CPU of the node at a:1')
   t.equal(find(2, 0.7, 0.7, 0.95, ['http://a:1']), 'the CPU of the node at a:1', 'a given node may be elsewhere')
   t.equal(find(8, 1, 0.5, 0.5), undefined)
+  t.end()
+})
+
+test('the generator is blamed if its own pauses explain the latency, even on a busy machine', (t) => {
+  const course = [10, 80, 10, 10, 90, 10, 10, 200]
+  const explains = (...stalls: number[]): boolean => isStalledByGenerator([{ course, stalls }], 50)
+  t.ok(explains(0, 40, 0, 0, 0, 45, 0, 0))
+  t.notOk(explains(0, 20, 0, 0, 0, 45, 0, 0), 'a pause that is too short')
+  t.notOk(explains(0, 40, 0, 0, 0, 0, 45, 0), 'a pause at another time')
+  const load = { cores: 2, machineBusy: 1, generatorCores: [0.6], nodes: [], isStalled: true }
+  t.match(judgeUtilization(load, { server: [], workers: 0 }).bottleneck, "the load generator's own pauses")
   t.end()
 })
 

@@ -1,6 +1,7 @@
 // Which subscriptions a client requests, what it makes of their frames, and what it does when a node refuses one.
 import { test } from 'tap'
 import { Backlog, backlogSizes } from '../../../src/client/core/backlog.js'
+import { Feed } from '../../../src/client/core/feed.js'
 import { a, b, errorFrame, messageFrame, pauseMs, Script } from './script.js'
 import { errorReply } from './world.js'
 
@@ -255,5 +256,18 @@ test('when a search has found no subscription at fault, new ones are requested t
   for (const _ of [1, 2]) script.last.accept()
   script.together(() => [...'34'].map((name) => script.subscribe(name)))
   t.strictSame(script.last.channels, [...'1234'])
+  t.end()
+})
+
+test('ordinary messages cause no evaluation, but one that fills the backlog does, and so does any other frame', (t) => {
+  const script = new Script()
+  script.subscribe('news', { backlog: new Backlog('now', 3) })
+  const socket = script.last.accept()
+  const evaluations = t.capture(Feed.prototype, 'evaluate', Feed.prototype.evaluate)
+  const countFor = (...frames: readonly object[]): number => socket.send(...frames) && evaluations().length
+  t.equal(countFor(messageFrame(0, 'c1')), 0)
+  t.equal(countFor(messageFrame(0, 'c2'), { type: 'ping' }), 1)
+  t.equal(countFor(messageFrame(0, 'c3')), 1)
+  t.match(socket.sent.at(-1), { type: 'unsubscribe' })
   t.end()
 })

@@ -127,7 +127,8 @@ const play = (prng: Prng, stopStep: number): number => {
   // With small requests, one is often sent while another is in progress.
   outboxLimits.batchCount = prng.pick([1, 2, 1000])
   const transport = prng.pick(['auto', 'auto', 'ws', 'sse', 'poll'] as const)
-  const world = new World({ transport, token: () => '', discover: prng.chance(0.5) }, `${prng.next()}`)
+  const lingerMs = prng.pick([0, 0, 20, 500])
+  const world = new World({ transport, lingerMs, token: () => '', discover: prng.chance(0.5) }, `${prng.next()}`)
   Object.assign(world, {
     tokenSeconds: prng.pick([3, 3, 20, 3600]),
     skewMs: prng.pick([0, 0, -1e7, 1e7]),

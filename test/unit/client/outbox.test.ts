@@ -308,3 +308,50 @@ test('the refusal of a message names the invalid value, and valid values are acc
   t.equal(encodeMessage({ none: null }), '{"none":null}')
   t.end()
 })
+
+test('a lingering publisher sends an isolated message immediately, and others at multiples of lingerMs', (t) => {
+  const script = new Script({ lingerMs: 20 })
+  script.run(105)
+  publishAll(script, 'a')
+  t.strictSame(inFlight(script), ['a'])
+  script.last.confirm()
+  for (const [letters, waitMs] of [
+    ['bc', 5],
+    ['de', 10],
+  ] as const) {
+    for (const letter of letters) {
+      script.run(5)
+      publishAll(script, letter)
+    }
+    t.strictSame([script.awaitRetry(), inFlight(script)], [waitMs, [letters]])
+    script.last.confirm()
+  }
+  t.equal(script.machine.wakeAt, Number.POSITIVE_INFINITY)
+  script.run(20)
+  publishAll(script, 'f')
+  t.strictSame(inFlight(script), ['f'])
+  t.end()
+})
+
+test('a full batch, a message with little time and a presence request do not linger', (t) => {
+  setLimits(t, { batchCount: 3, batchSize: 1000 })
+  const presence = { field: 'leave', member: 'ann', presence_session: 's' } as const
+  const cases: readonly [(script: Script) => unknown, number][] = [
+    [(script) => publishAll(script, 'bc'), 0],
+    [(script) => publishAll(script, 'bcd'), 1],
+    [(script) => publishAll(script, 'b', 1000), 1],
+    [(script) => script.publish('b', { timeoutMs: 40 }), 0],
+    [(script) => script.publish('b', { timeoutMs: 39 }), 1],
+    [(script) => script.publish('b', {}, { presence }), 1],
+  ]
+  for (const [act, requests] of cases) {
+    const script = new Script({ lingerMs: 20 })
+    for (const more of [{}, { presence }]) {
+      script.publish('a', {}, more)
+      script.last.confirm()
+    }
+    act(script)
+    t.equal(script.openCalls.length, requests, String(act))
+  }
+  t.end()
+})

@@ -1,6 +1,7 @@
 // What an application sees of a client and its subscriptions: handlers, loops, stores, signals and closing.
 import { getEventListeners } from 'node:events'
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
+import { promiseHooks } from 'node:v8'
 import { test } from 'tap'
 import type { Subscription } from '../../../src/client/index.js'
 import { deferred } from '../../../src/client/subscription.js'
@@ -223,4 +224,16 @@ test('in a page, a path names its host, and the client follows the life of the p
   t.equal(await fire('pageshow'), 'subscribe')
   await bus.close()
   t.strictSame(getEventListeners(page, 'pagehide'), [])
+})
+
+test('a synchronous handler costs no promise, whatever it returns', async (t) => {
+  const { bus, send } = openOffline(t)
+  const counts: number[] = []
+  let promises = 0
+  bus.subscribe('a', () => counts.push(promises))
+  await send(message('c1'))
+  const stop = promiseHooks.onInit(() => promises++)
+  t.teardown(() => void stop())
+  await send(message('c2'), message('c3'), message('c4'))
+  t.equal(counts[3], counts[1])
 })

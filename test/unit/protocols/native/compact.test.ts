@@ -39,8 +39,10 @@ const randomDelivery = (prng: Prng): Delivery => {
 test('random compact frames expand to the same bytes as plain ones', (t) => {
   const [prng, plain, compact] = [new Prng('compact'), createFrames(false), createFrames(true)]
   const subscribe = (number = prng.below(2)) => ({
+    number,
     formats: [plain, compact].map((frames) => frames.createFormat(number)),
-    previous: [] as string[],
+    lastChannel: '',
+    lastId: '',
   })
   const subscribers = Array.from({ length: 5 }, () => subscribe())
   let expanded = 0
@@ -53,9 +55,9 @@ test('random compact frames expand to the same bytes as plain ones', (t) => {
         .map((format) => (isHeartbeat ? format.heartbeat('c', true) : format.answer(delivery, 'at')))
         .map((body) => Buffer.from(body.toString(), 'latin1').toString().split('\0').slice(0, -1))
       const texts = sent.map((frame) => {
-        const text = expandFrame(frame, () => each.previous)
+        const text = expandFrame(frame, new Map([[each.number, each]]))
         const { channel, message } = JSON.parse(text)
-        if (message) each.previous = [channel, message.message_id]
+        if (message) Object.assign(each, { lastChannel: channel, lastId: message.message_id })
         expanded += Number(text !== frame)
         return text
       })
