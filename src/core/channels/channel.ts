@@ -11,6 +11,7 @@ import type { Cursor } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
 import type { ChannelRef, Entry, MergedFloor, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../step.js'
+import { binarySearch } from './binary-search.js'
 import { Glob } from './glob.js'
 import { plainName } from './names.js'
 import type { Retention } from './retention.js'
@@ -92,15 +93,7 @@ export class Ring {
    * for all later records.
    */
   search(below: (entry: Entry) => boolean): number {
-    let low = 0
-    let high = this.length
-    while (low < high) {
-      const middle = (low + high) >> 1
-      const entry = this.at(middle)
-      if (entry !== undefined && below(entry)) low = middle + 1
-      else high = middle
-    }
-    return low
+    return binarySearch(this.length, (index) => below(this.at(index) ?? missing()))
   }
 }
 

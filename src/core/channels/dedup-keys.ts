@@ -15,6 +15,7 @@
 //    key the Lamport time up to which it has committed the log.
 // 2. When the record is committed, every node looks for a dedup record with a later Lamport time (`admit`). This check
 //    depends only on the log and not on a node's clock, so all nodes reach the same decision.
+
 import { ackedNumber, keyConflict, type Refusal } from '../../shared/errors.js'
 import { missing } from '../../shared/missing.js'
 import { formatId, idBefore } from '../log/cursor.js'
@@ -22,6 +23,7 @@ import { precedes } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Block, DedupKey, NewMessage } from '../log/record.js'
 import { type Entry, lastOf, type OriginLog, type Run } from '../log/record-store.js'
+import { binarySearch } from './binary-search.js'
 import type { DedupAccount, DedupQuota, DedupRecords } from './dedup-quota.js'
 import type { Eviction } from './eviction.js'
 
@@ -363,14 +365,7 @@ export class DedupKeys {
 
   /** Returns the index of the first dedup record in `cells` whose producer sequence number is at least `number`. */
   #search(cells: readonly number[], number: number): number {
-    let low = 0
-    let high = cells.length
-    while (low < high) {
-      const middle = (low + high) >> 1
-      if (this.#entry(cells[middle]).number < number) low = middle + 1
-      else high = middle
-    }
-    return low
+    return binarySearch(cells.length, (index) => this.#entry(cells[index]).number < number)
   }
 
   #entry(cell: number | undefined): Entry {

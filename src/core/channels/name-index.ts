@@ -1,4 +1,5 @@
 // A sorted index of channel names, in which a pattern finds all names that begin with its prefix.
+import { binarySearch } from './binary-search.js'
 
 interface HasName {
   readonly name: string
@@ -8,16 +9,8 @@ interface HasName {
 const blockMax = 256
 
 /** A binary search: returns the index of the first item whose name does not sort before `name`. */
-const search = <Item>(items: readonly Item[], name: string, nameOf: (item: Item) => string): number => {
-  let low = 0
-  let high = items.length
-  while (low < high) {
-    const middle = (low + high) >> 1
-    if (nameOf(items[middle] as Item) < name) low = middle + 1
-    else high = middle
-  }
-  return low
-}
+const search = <Item>(items: readonly Item[], name: string, nameOf: (item: Item) => string): number =>
+  binarySearch(items.length, (index) => nameOf(items[index] as Item) < name)
 
 const ownName = ({ name }: HasName): string => name
 const lastName = (block: readonly HasName[]): string => block[block.length - 1]?.name ?? ''
