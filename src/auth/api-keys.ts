@@ -3,7 +3,7 @@
 import { hash, timingSafeEqual } from 'node:crypto'
 import { allTenants, type Revocations } from '../core/channels/revocations.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
-import { BusError } from '../shared/errors.js'
+import { refuseOption } from '../shared/errors.js'
 import { insufficient, invalidToken, readBearer, refusing } from './bearer.js'
 import { Permissions, type RawClaims, TokenPermissions } from './permissions.js'
 import type { Secrets } from './secrets.js'
@@ -35,10 +35,6 @@ const switches = ['patterns', 'occupancy', 'revoke', 'admin']
  */
 const hiddenSetting = /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke|occupancy)\b/
 
-const refuse = (rule: string): never => {
-  throw new BusError('bad_option', rule)
-}
-
 const parseClaims = (settings: readonly string[]): RawClaims => {
   const claims: { [name: string]: unknown } = {}
   for (const setting of settings) {
@@ -46,9 +42,9 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
     const isList = (lists as readonly string[]).includes(name)
     const isKnown = value === undefined ? switches.includes(name) : value !== '' && (isList || name === 'name')
     if (!isKnown)
-      refuse(`may have only ${lists.join('=LIST, ')}=LIST, ${switches.join(', ')} and name=TEXT after the key`)
-    if (hiddenSetting.test(setting)) refuse(`has another setting inside ${name}: separate settings by spaces`)
-    if (claims[name] !== undefined) refuse(`names ${name} twice`)
+      refuseOption(`may have only ${lists.join('=LIST, ')}=LIST, ${switches.join(', ')} and name=TEXT after the key`)
+    if (hiddenSetting.test(setting)) refuseOption(`has another setting inside ${name}: separate settings by spaces`)
+    if (claims[name] !== undefined) refuseOption(`names ${name} twice`)
     claims[name] = isList ? value?.split(',') : (value ?? true)
   }
   return claims

@@ -1,5 +1,5 @@
 // Parses the list of revoked tokens, and checks tokens against it.
-import { BusError } from '../shared/errors.js'
+import { refuseOption } from '../shared/errors.js'
 
 /** Claims that identify a token for revocation. */
 export interface RevocableClaims {
@@ -77,16 +77,15 @@ export class RevokedTokens {
  * because it may have been truncated by accident, which would make revoked tokens valid again.
  */
 export const readRevokedTokens = (text: string, file: string): RevokedTokens => {
-  if (text.trim() === '')
-    throw new BusError('bad_option', `${file} is empty: if no token is revoked, write "# none" into it`)
+  if (text.trim() === '') refuseOption(`${file} is empty: if no token is revoked, write "# none" into it`)
   const revoked = new RevokedTokens()
   for (const [i, line] of text.split(/\r\n?|\n/).entries()) {
     const rule = line.trim()
     const location = `line ${i + 1} of ${file}`
     if (/^sub\s+"?api-key(?:[:"\s]|$)/.test(rule))
-      throw new BusError('bad_option', `${location} names an API key: remove the key from --api-key-file instead`)
+      refuseOption(`${location} names an API key: remove the key from --api-key-file instead`)
     if (rule === '' || rule.startsWith('#') || revoked.add(rule)) continue
-    throw new BusError('bad_option', `${location} must be ${forms}. ${syntax}`)
+    refuseOption(`${location} must be ${forms}. ${syntax}`)
   }
   return revoked
 }

@@ -8,7 +8,7 @@ import { readSecrets } from '../config/secrets.js'
 import { resolveOptions } from '../config/validate.js'
 import { loadPg } from '../protocols/tryton/index.js'
 import { parseAddress } from '../runtime/address.js'
-import { BusError } from '../shared/errors.js'
+import { refuseOption } from '../shared/errors.js'
 import { type NodeParts, NodeRuntime, type ProcessRole } from './node.js'
 
 /**
@@ -51,10 +51,7 @@ const workerBackend =
 export const startWith = async (options: Options, { overrides, ...parts }: GivenParts): Promise<NodeRuntime> => {
   // Bun replaces the `ws` package by an implementation that reorders the frames between nodes.
   if (process.versions['bun'])
-    throw new BusError(
-      'bad_option',
-      'a node cannot run on Bun: start it with Node.js, and connect with carillon/client',
-    )
+    refuseOption('a node cannot run on Bun: start it with Node.js, and connect with carillon/client')
   if (options.trytonListen.length > 0) await loadPg()
   const limits = limitsFor(options, overrides ?? JSON.parse(process.env[limitsVariable] || '{}'))
   const createBackend = await backendFor(options, limits, parts.role)

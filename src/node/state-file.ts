@@ -6,9 +6,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { SavedState } from '../core/channels/saved-state.js'
 import { messageOf } from '../runtime/error-message.js'
 import { lockFile } from '../runtime/file-lock.js'
-import { BusError } from '../shared/errors.js'
+import { BusError, refuseOption } from '../shared/errors.js'
 import type { Report } from '../shared/report.js'
-import { type Disk, parseFile, refuse, StateJournal } from './state-journal.js'
+import { type Disk, parseFile, StateJournal } from './state-journal.js'
 
 /**
  * - `intervalMs`: the time between two saves.
@@ -42,7 +42,7 @@ export class StateFile {
     try {
       // Follow a symbolic link, which would otherwise evade the lock and be replaced by the first rewrite.
       this.path = await followLinks(this.path)
-      if ((await stat(this.path).catch(() => {}))?.isFile() === false) refuse(notAFile)
+      if ((await stat(this.path).catch(() => {}))?.isFile() === false) refuseOption(notAFile)
       await this.#lock().catch(ignore(temporary))
       this.#content = await readFile(this.path).catch(ignore(/ENOENT/))
       // Another program's file must not be touched. An empty one is probably a mount point, which is the better error.
@@ -55,7 +55,7 @@ export class StateFile {
 
   async #lock(): Promise<void> {
     this.#unlock ??=
-      (await lockFile(this.path)) ?? refuse('is in use by another node: give each node its own --state-file')
+      (await lockFile(this.path)) ?? refuseOption('is in use by another node: give each node its own --state-file')
   }
 
   /**
@@ -185,7 +185,7 @@ const diskAt = (current: string): Disk<Promise<unknown>> => {
     create: () => rm(paths.next, { force: true }).then(() => withFile(paths.next, 'wx')),
     write: (file, bytes, at) =>
       withFile(paths[file], 'r+', async (handle) => {
-        if (at + bytes.length > saveLimits.fileBytes) refuse('would exceed 2 GiB: store fewer last values')
+        if (at + bytes.length > saveLimits.fileBytes) refuseOption('would exceed 2 GiB: store fewer last values')
         for (let done = 0; done < bytes.length; )
           done += (await handle.write(bytes, done, bytes.length - done, at + done)).bytesWritten
       }),

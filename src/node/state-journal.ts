@@ -15,7 +15,7 @@ import { BinaryReader, BinaryWriter } from '../backend/wire/binary.js'
 import { packRecords, parseRecords } from '../backend/wire/records.js'
 import type { SavedState, SavedValue, SaveTime, Slices } from '../core/channels/saved-state.js'
 import { coreDefaults } from '../core/options.js'
-import { BusError } from '../shared/errors.js'
+import { refuseOption } from '../shared/errors.js'
 
 const magic = 'carillon state 3\n'
 const offsets = { savedMs: 18, length: 24, wallMs: 30, digest: 36, body: 68 }
@@ -86,7 +86,7 @@ export class StateJournal<Result> {
     const fingerprint = file.toString('latin1', 0, magic.length) === magic ? body.text(file.length) : undefined
     const cluster = body.text(file.length)
     if (cluster !== this.cluster)
-      refuse(`belongs to the cluster "${cluster}", not "${this.cluster}": correct --cluster or --state-file`)
+      refuseOption(`belongs to the cluster "${cluster}", not "${this.cluster}": correct --cluster or --state-file`)
     this.state.load(readValues(body), saved, fingerprint === this.state.fingerprint)
   }
 
@@ -170,21 +170,19 @@ export class StateJournal<Result> {
   }
 }
 
-/** `reason` continues "the state file ...". */
-export const refuse = (reason: string): never => {
-  throw new BusError('bad_option', reason)
-}
-
-/** Returns the body of the file and the time of its last save. Throws BusError unless the file is intact. */
+/**
+ * Returns the body of the file and the time of its last save. Unless the file is intact, throws BusError, whose message
+ * continues "the state file ...".
+ */
 export const parseFile = (file: Buffer): { body: BinaryReader; saved: SaveTime } => {
   const remedy = 'restore it from a backup, or move it away so that the node copies the state from its cluster'
   const layout = layouts.get(file.toString('latin1', 0, magic.length))
   if (!layout || file.length < layout.body)
-    return refuse(`is damaged, or is not a state file of this version of Carillon: ${remedy}`)
+    return refuseOption(`is damaged, or is not a state file of this version of Carillon: ${remedy}`)
   const integerAt = (offset: number): number => file.readUIntBE(offset, integerBytes)
   const body = file.subarray(layout.body, integerAt(layout.length))
   const digest = createHash('sha256').update(body).update(file.subarray(0, layout.digest)).digest()
-  if (!digest.equals(file.subarray(layout.digest, layout.body))) refuse(`is damaged: ${remedy}`)
+  if (!digest.equals(file.subarray(layout.digest, layout.body))) refuseOption(`is damaged: ${remedy}`)
   return {
     body: new BinaryReader(body),
     saved: { clockMs: integerAt(layout.savedMs), wallMs: integerAt(layout.wallMs) },

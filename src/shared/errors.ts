@@ -186,6 +186,11 @@ export class BusError extends Error {
   }
 }
 
+/** Throws BusError `bad_option`, for an option, or a file that it names, with which a node must not run. */
+export const refuseOption = (message: string): never => {
+  throw new BusError('bad_option', message)
+}
+
 /**
  * A hint that is appended to the error text when a node-wide limit is hit. It explains why a client can be refused
  * before the whole limit is used.
