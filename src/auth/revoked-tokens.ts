@@ -1,4 +1,5 @@
 // Parses the list of revoked tokens, and checks tokens against it.
+import { parseJson } from '../client/core/failure.js'
 import { refuseOption } from '../shared/errors.js'
 
 /** Claims that identify a token for revocation. */
@@ -27,13 +28,8 @@ const rulePattern = new RegExp(
 )
 
 /** Removes the quotes from a value by parsing it as a JSON string. Returns undefined if the quoted value is invalid. */
-const unquoted = (value: string): string | undefined => {
-  try {
-    return value.startsWith('"') ? JSON.parse(value) : value
-  } catch {
-    return undefined
-  }
-}
+const unquoted = (value: string): string | undefined =>
+  value.startsWith('"') ? (parseJson(value) as string | undefined) : value
 
 /** Converts an ISO 8601 time with a time zone to seconds since 1970. Returns undefined for any other text. */
 export const parseTime = (text: string): number | undefined => {
