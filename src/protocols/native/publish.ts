@@ -1,10 +1,11 @@
 // Parses a publish request of the native API, which holds one message or a batch. A member of a presence room may send
 // a state update or a leave instead of a message: see ../member-updates.ts.
+
 import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, namesIn } from '../../core/channels/names.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
-import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
+import { Fields, readInteger, readString, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { BusError, type MessageError } from '../../shared/errors.js'
 import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '../member-updates.js'
@@ -20,6 +21,7 @@ import {
   readMinReplicas,
   toNewMessage,
 } from '../publishing.js'
+import { readList } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
 const nativeReaders = { ...itemReaders, ...memberReaders }
@@ -41,18 +43,17 @@ const toMessage = (item: BatchItem, source: DedupKeySource, defaults: Defaults):
 
 const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchItem[] => {
   const { messagesPerRequest } = source.options
-  if (reader.kind !== 'array') wrongType(reader, 'messages must be a list')
-  const items: BatchItem[] = []
   const read = (): BatchItem => nativeItemFields.read(reader, 'each of messages', source)
   const skip = (error: unknown): BatchItem => {
     if (!(error instanceof BusError)) throw error
     reader.skip()
     return error
   }
-  for (reader.open(); reader.nextItem(); ) {
-    if (items.length === messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
-    items.push(reader.attempt(read, skip))
-  }
+  const items = readList(reader, 'messages', (index) =>
+    index < messagesPerRequest
+      ? reader.attempt(read, skip)
+      : refuse(`at most ${messagesPerRequest} messages at a time`),
+  )
   return items.length > 0 ? items : refuse('messages must hold at least one message')
 }
 
