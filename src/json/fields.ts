@@ -95,6 +95,13 @@ export const readInteger = (reader: JsonReader, name: string, { min, max }: { mi
   return refuse(`${name} must be a whole number from ${min} to ${max}`)
 }
 
+/** Reads a string, or a whole number of 0 or more. */
+export const readStringOrInteger = (reader: JsonReader, name: string): string | number => {
+  if (reader.kind === 'string') return reader.string()
+  if (reader.kind !== 'number') wrongType(reader, `${name} must be a string or an integer`)
+  return readInteger(reader, name, { min: 0, max: Number.MAX_SAFE_INTEGER })
+}
+
 export const readSeconds = (reader: JsonReader, name: string): number => {
   const value = reader.kind === 'number' ? reader.number() : Number.NaN
   if (!Number.isFinite(value) || value < 0) refuse(`${name} must be a number of seconds, 0 or more`)

@@ -8,7 +8,7 @@ import type { HttpRequest, Route } from '../../http/request.js'
 import { promisesToResume, type StreamEnd, type Streams } from '../../http/stream.js'
 import { encodeFrame, encodeFrameHead } from '../../http/websocket/frames.js'
 import { asksForWebSocket, checkUpgrade, formatUpgrade, upgrade } from '../../http/websocket/upgrade.js'
-import { Fields, readInteger, readString, refuse, wrongType } from '../../json/fields.js'
+import { Fields, readString, readStringOrInteger, refuse } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
 import { JsonReader } from '../../json/reader.js'
 import { type Code, errorRowOf, errorTable } from '../../shared/errors.js'
@@ -32,12 +32,8 @@ const idMax = 256
 type RequestId = string | number
 
 const readRequestId = (reader: JsonReader): RequestId => {
-  if (reader.kind === 'string') {
-    const id = reader.string()
-    return id.length <= idMax ? id : refuse(`an id is at most ${idMax} characters`)
-  }
-  if (reader.kind !== 'number') wrongType(reader, 'id must be a string or an integer')
-  return readInteger(reader, 'id', { min: 0, max: Number.MAX_SAFE_INTEGER })
+  const id = readStringOrInteger(reader, 'id')
+  return typeof id === 'number' || id.length <= idMax ? id : refuse(`an id is at most ${idMax} characters`)
 }
 
 const types = ['subscribe', 'unsubscribe', 'publish', 'authenticate'] as const

@@ -4,7 +4,15 @@ import type { HttpOptions } from '../../http/limits.js'
 import { PollOfOne } from '../../http/long-poll.js'
 import { checkChannel } from '../../http/names.js'
 import type { Route } from '../../http/request.js'
-import { Fields, isNull, readInteger, readString, readStringOrNone, refuse, wrongType } from '../../json/fields.js'
+import {
+  Fields,
+  isNull,
+  readInteger,
+  readString,
+  readStringOrInteger,
+  readStringOrNone,
+  refuse,
+} from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
 import { createDedupKeySource, headerKey, publishedOne, readMinReplicas, toNewMessage } from '../publishing.js'
@@ -52,11 +60,7 @@ const readSpan = (reader: JsonReader, name: string): string => {
 /**
  * Reads the id of a user or client as a string. It may be given as a number, because Tryton's user ids are integers.
  */
-const readId = (reader: JsonReader, name: string): string => {
-  if (reader.kind === 'string') return reader.string()
-  if (reader.kind !== 'number') wrongType(reader, `${name} must be a string or an integer`)
-  return String(readInteger(reader, name, { min: 0, max: Number.MAX_SAFE_INTEGER }))
-}
+const readId = (reader: JsonReader, name: string): string => String(readStringOrInteger(reader, name))
 
 /** The fields of a notification request. `null` counts as missing, because Python clients send it for absent values. */
 export const notifyFields = new Fields({
