@@ -3,6 +3,7 @@
 import { readInteger, readString, refuse } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
 import { BusError } from '../shared/errors.js'
+import type { HttpOptions } from './limits.js'
 
 /**
  * Matches the characters that names must not contain: control characters and lone surrogates. UTF-8 encodes every lone
@@ -20,10 +21,7 @@ export const fits = (text: string, bytesMax: number): boolean => {
 }
 
 /** Maximum length of names, in bytes. */
-export interface NameLimits {
-  readonly channelBytes: number
-  readonly keyBytes: number
-}
+export type NameLimits = Pick<HttpOptions, 'channelBytes' | 'keyBytes'>
 
 export const checkChannel = (name: string, { channelBytes }: NameLimits): string => {
   if (fits(name, channelBytes)) return name

@@ -1,15 +1,10 @@
 // Finds the address of the real client behind trusted proxies, for limits and for the log.
+
 import type { IncomingHttpHeaders } from 'node:http'
 import { isIPv6 } from 'node:net'
 import { bareAddress, Networks } from '../../runtime/address.js'
 import type { HttpOptions } from '../limits.js'
-
-/** The socket address and the headers of a request, from which the client's real address is derived. */
-export interface Origin {
-  readonly headers: IncomingHttpHeaders
-  /** The remote address of the socket. Behind a proxy, it is the proxy's address. */
-  readonly address: string
-}
+import type { AuthRequest } from './authenticator.js'
 
 /** The proxies whose `X-Forwarded-For` is trusted. The options give either their addresses or their number. */
 export class TrustedProxies {
@@ -34,7 +29,7 @@ export class TrustedProxies {
    * address from which it got the request to `X-Forwarded-For`. The list is read from its end, because only the entries
    * added by trusted proxies cannot be forged.
    */
-  clientOf({ headers, address }: Origin): string {
+  clientOf({ headers, address }: Pick<AuthRequest, 'headers' | 'address'>): string {
     const own = bareAddress(address)
     const forwarded = headers['x-forwarded-for']
     if (forwarded === undefined || !this.has(own)) return own

@@ -1,8 +1,10 @@
 // Turns the position that a Centrifugo SDK remembers into the messages that it has missed. README.md has the design.
 // This file does no I/O: `recover` yields the reads that it needs, so the simulator runs the same code as a node.
+
 import { hash } from 'node:crypto'
 import { identifyMessage, originMarks, parseCursor } from '../../core/log/cursor.js'
 import type { DeliveredMessage, Delivery, From } from '../../core/step.js'
+import type { HttpOptions } from '../../http/limits.js'
 import { parseFrom } from '../../http/stream.js'
 
 /**
@@ -16,10 +18,7 @@ export interface StreamPosition {
 }
 
 /** The most that one subscribe reply may carry, in messages and in bytes of their payloads and ids. */
-export interface RecoveryLimits {
-  readonly recoveryMessages: number
-  readonly recoveryBytes: number
-}
+export type RecoveryLimits = Pick<HttpOptions, 'recoveryMessages' | 'recoveryBytes'>
 
 /** A request for one page of the channel. */
 export interface Read {
