@@ -37,6 +37,8 @@ interface ReplicationProgress {
   rerouted: boolean
 }
 
+type SendBatch = (to: readonly NodeId[], batch: RecordBatch) => void
+
 const retryMostMs = 1000
 /** The maximum number of records in one frame. */
 const recordsMax = 2000
@@ -125,7 +127,7 @@ export class Replicator {
    * Sends this node's new records and its acknowledgements (`ackVector`) by calling `send` for each frame. Members that
    * need the same records share a frame.
    */
-  flush(ackVector: readonly number[], nowMs: number, send: (to: readonly NodeId[], batch: RecordBatch) => void): void {
+  flush(ackVector: readonly number[], nowMs: number, send: SendBatch): void {
     if (nowMs < this.nextMs) return
     this.#owesAckVector = false
     this.#flushedMs = nowMs
@@ -218,11 +220,7 @@ export class Replicator {
   /**
    * Retransmits to each member the first frame of the records that it has not acknowledged, with exponential back-off.
    */
-  retransmit(
-    ackVector: readonly number[],
-    nowMs: number,
-    send: (to: readonly NodeId[], batch: RecordBatch) => void,
-  ): void {
+  retransmit(ackVector: readonly number[], nowMs: number, send: SendBatch): void {
     for (const member of this.#members) {
       if (member.confirmed >= member.sent) {
         member.stillMs = nowMs
