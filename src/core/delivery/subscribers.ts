@@ -86,11 +86,12 @@ export class Subscribers {
     try {
       this.#poll(poll)
     } catch (error) {
-      this.#fail(error, [poll.subscriber])
+      this.#fail(error, [poll])
     }
   }
 
-  #fail(error: unknown, subscribers: readonly Subscriber[]): void {
+  #fail(error: unknown, affected: readonly (Poll | WaitingSubscription)[]): void {
+    const subscribers = affected.map(({ subscriber }) => subscriber)
     for (const subscriber of subscribers) this.cancel(subscriber)
     this.#results.contain(error, subscribers)
   }
@@ -293,8 +294,7 @@ export class Subscribers {
       try {
         this.#deliver(audience, waking)
       } catch (error) {
-        const subscribers = audience.subscriptions.map(({ subscriber }) => subscriber)
-        this.#fail(error, subscribers)
+        this.#fail(error, audience.subscriptions)
       }
     if (waking.deferred.length > 0) this.#defer(waking)
   }
@@ -317,10 +317,7 @@ export class Subscribers {
         else if (subscription.isStream) results.push([subscription.subscriber], delivery)
         else if (this.#takes(subscription, delivery)) results.answer([subscription.subscriber], delivery)
     } catch (error) {
-      this.#fail(
-        error,
-        channel.subscribers.map(({ subscriber }) => subscriber),
-      )
+      this.#fail(error, channel.subscribers)
     }
     return true
   }
