@@ -244,11 +244,8 @@ export class ViewChange {
     if (this.roster.nodes.some(({ id }) => detector.isGone(id, this.#nowMs))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
     if (this.#nowMs - this.#installedMs <= restMs) return false
-    return (
-      tombstones.expired(detector, ids, ids, this.#nowMs).length +
-        tombstones.retiring(detector, ids, ids, this.#nowMs).length >
-      0
-    )
+    if (tombstones.expired(detector, ids, ids, this.#nowMs).length > 0) return true
+    return tombstones.retiring(detector, ids, ids, this.#nowMs).length > 0
   }
 
   /**
@@ -274,15 +271,9 @@ export class ViewChange {
     this.#attempts++
     this.#ballot = Math.max(this.#ballot, this.promised.ballot, this.view.id.ballot) + 1
     const id = { ballot: this.#ballot, proposer: mesh.self }
-    const guests = [...mesh.detector.all()].filter(
-      (peer) => members.includes(peer.id) && !isMate(peer, this.view, mesh.self),
-    )
-    const proposal = new Proposal(
-      id,
-      members,
-      guests.map((peer) => peer.id),
-      this.#nowMs,
-    )
+    const isGuest = (peer: PeerState): boolean => members.includes(peer.id) && !isMate(peer, this.view, mesh.self)
+    const guests = [...mesh.detector.all()].filter(isGuest).map((peer) => peer.id)
+    const proposal = new Proposal(id, members, guests, this.#nowMs)
     mesh.results.report('view_proposed', { view: id.ballot, members })
     this.#promise(id, members)
     this.#proposal = proposal
