@@ -75,6 +75,12 @@ export const checkUserSub = (claims: RawClaims): void => {
 
 const quoted = (channel: string): string => JSON.stringify(channel)
 
+/** How an error message names a missing permission, where that differs from the name of the permission. */
+const actions: Partial<Record<Permission, string>> = {
+  connect: 'subscribe',
+  occupancy: 'see occupancy: grant it "occupancy"',
+}
+
 /** What one token or API key permits. */
 export class Permissions implements Identity {
   readonly publish: Patterns
@@ -118,15 +124,8 @@ export class Permissions implements Identity {
    * Returns this object if so, and throws BusError `forbidden` otherwise.
    */
   admit({ permission, tenant }: AuthRequest): this {
-    if (!this.#has(permission)) {
-      const action =
-        permission === 'connect'
-          ? 'subscribe'
-          : permission === 'occupancy'
-            ? 'see occupancy: grant it "occupancy"'
-            : permission
-      throw refusing(this, insufficient(`the token has no permission to ${action}`))
-    }
+    if (!this.#has(permission))
+      throw refusing(this, insufficient(`the token has no permission to ${actions[permission] ?? permission}`))
     // An admin may revoke in every tenant. For others, only the pattern `*` matches the name `*` of all tenants.
     const isForAllTenants = permission === 'admin' || (permission === 'revoke' && this.isAdmin)
     if (!isForAllTenants && !this.tenants.allow(tenant))

@@ -83,11 +83,8 @@ export class ResponseStream implements StreamTransport, ConnectionHandler {
    */
   checkClient(): void {
     const { presenceTimeoutMs, heartbeatIntervalMs } = this.request.context.options
-    if (
-      this.stream.probedMs === undefined ||
-      performance.now() - this.#sinceMs + heartbeatIntervalMs < 2 * presenceTimeoutMs
-    )
-      return
+    const isDue = performance.now() - this.#sinceMs + heartbeatIntervalMs >= 2 * presenceTimeoutMs
+    if (this.stream.probedMs === undefined || !isDue) return
     this.end(createErrorResponse('timeout', 'the SSE connection of a room member is closed periodically: reconnect'))
   }
 

@@ -61,11 +61,8 @@ export const isLeaseTenant = (tenant: string): boolean => tenant.endsWith('\u000
 export const describeTenant = (tenant: string): string => {
   if (isValueTenant(tenant)) return `${describeTenant(tenant.slice(0, -1))} (last values)`
   if (tenant === revocationTenant) return '(revocations)'
-  return tenant === occupancyTenant
-    ? '(occupancy)'
-    : isLeaseTenant(tenant)
-      ? `${publicTenantOf(tenant)} (presence)`
-      : tenant
+  if (tenant === occupancyTenant) return '(occupancy)'
+  return isLeaseTenant(tenant) ? `${publicTenantOf(tenant)} (presence)` : tenant
 }
 
 /** Returns the name under which JetStream has the stream with a tenant's saved last values. */
