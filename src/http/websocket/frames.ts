@@ -213,7 +213,7 @@ export class FrameReader implements ConnectionHandler {
   read(bytes: Buffer, at: number, size: number): number {
     const plainBytes = this.#link ? undefined : this.#readPlain(bytes.subarray(at, size))
     const end = plainBytes === undefined ? this.#feed(bytes, at, size) : at + plainBytes
-    this.#count()
+    this.charge()
     return end
   }
 
@@ -269,7 +269,7 @@ export class FrameReader implements ConnectionHandler {
       // which resets `#waitingBytes` to 0.
       if (this.#waitingBytes > 0) this.#handle(data, isBinary, isLate)
       this.#waitingBytes = 0
-      this.#count()
+      this.charge()
       connection.resume()
     }
     // Process the queued message even if the socket has closed meanwhile, because a client may close its socket without
@@ -288,16 +288,8 @@ export class FrameReader implements ConnectionHandler {
   #finish(): void {
     if (this.#busyBytes === undefined) return
     this.#busyBytes = undefined
-    this.#count()
+    this.charge()
     this.request.connection.resume()
-  }
-
-  /**
-   * Charges the client's memory quota for the bytes of a response that the listener is building, in place of those of
-   * the previous call. The charge ends when the listener has handled the current message.
-   */
-  charge(responseBytes: number): void {
-    this.#count(responseBytes)
   }
 
   /** Releases the charged memory. Later charges go to the client's identity at that time, such as its user. */
@@ -306,8 +298,12 @@ export class FrameReader implements ConnectionHandler {
     this.#hold = undefined
   }
 
-  /** Charges the client's memory quota for a message that is incomplete, queued, or being handled. */
-  #count(responseBytes = 0): void {
+  /**
+   * Charges the client's memory quota for a message that is incomplete, queued, or being handled. The listener passes
+   * the bytes of a response that it is building, in place of those of the previous call. That charge ends when the
+   * listener has handled the current message.
+   */
+  charge(responseBytes = 0): void {
     const { request } = this
     const busyBytes = Math.max(0, (this.#busyBytes ?? 0) + responseBytes - freeBusyBytes)
     const bytes = this.#keptBytes + this.#waitingBytes + busyBytes
