@@ -9,7 +9,6 @@ import { overloaded, type Refusal } from '../../shared/errors.js'
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
 import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
-import { RetentionRules } from '../channels/retention.js'
 import { onChannels } from '../delivery/delivery-builder.js'
 import type { ReadPosition } from '../delivery/read-position.js'
 import { listed } from '../delivery/unread.js'
@@ -563,7 +562,6 @@ class Findings {
    * channels for which the read returns just the newest messages.
    */
   readonly #newest = new Map<string, Found[]>()
-  readonly #rules: RetentionRules
 
   constructor(
     private readonly poll: Poll,
@@ -572,7 +570,6 @@ class Findings {
   ) {
     this.wanted = new Map(poll.channels.map((name) => [name, 0]))
     this.bytesMax = poll.bytes ?? tenant.context.options.deliveryBytes
-    this.#rules = new RetentionRules(tenant.context.options)
   }
 
   get size(): number {
@@ -581,7 +578,7 @@ class Findings {
 
   /** Returns how many of a channel's newest messages the read should return, or 0 if it should return all messages. */
   #countOf(name: string): number {
-    return this.#rules.of(this.tenant.name, name).isState ? 1 : this.last
+    return this.tenant.log.store.channels.rules.of(this.tenant.name, name).isState ? 1 : this.last
   }
 
   /**
@@ -634,7 +631,7 @@ class Findings {
   endWindow(isEarliest: boolean): void {
     for (const [name, before] of this.wanted) {
       const count = before + (this.#newest.get(name)?.length ?? 0)
-      const { isState, lastsMs } = this.#rules.of(this.tenant.name, name)
+      const { isState, lastsMs } = this.tenant.log.store.channels.rules.of(this.tenant.name, name)
       if (isEarliest || lastsMs || (isState && this.#newest.has(name)) || count >= this.last) this.wanted.delete(name)
       else this.wanted.set(name, count)
     }
