@@ -330,10 +330,7 @@ export const onChannels = (message: DeliveredMessage, channels: readonly string[
 }
 
 const oldest = (channels: readonly Channel[]): Entry | undefined =>
-  channels
-    .map(({ ring }) => ring.at(0))
-    .filter((entry) => entry !== undefined)
-    .sort(byOrderPosition)[0]
+  channels.flatMap(({ ring }) => ring.at(0) ?? []).sort(byOrderPosition)[0]
 
 /**
  * True if this message's id equals the end of the log, so that the delivery can reuse the id as its cursor instead of
