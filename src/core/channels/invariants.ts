@@ -62,10 +62,7 @@ const auditChannel = ({ ring, floors, name }: Channel): string[] => {
   for (let i = 0; i < ring.length; i++) {
     const entry = ring.at(i)
     if (!entry?.kept || !entry.origin.at(entry.seq)?.is(entry)) broken.push(`I9: ${name} has a foreign record at ${i}`)
-  }
-  for (let i = 1; i < ring.length; i++) {
-    const last = ring.at(i - 1)
-    const entry = ring.at(i)
+    const last = i > 0 ? ring.at(i - 1) : undefined
     if (last && entry && !precedes(last, entry)) broken.push(`I9: ${name} is not in order at ${i}`)
   }
   return broken
