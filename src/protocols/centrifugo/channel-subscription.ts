@@ -109,7 +109,7 @@ export class ChannelSubscription extends Subscription {
   answer(delivery: Delivery): Output {
     if (delivery.gap) return this.#resubscribe(lost, 'insufficient state')
     const { encoder, streams } = this.owner
-    const { frames, offset } = encoder.encodePublications(delivery)
+    const { frames, offset } = encoder.publications.of(delivery)
     this.#offset = offset
     this.#renewMs = streams.nowMs + Math.floor(this.retention.ageMs * renewalShare)
     return frames

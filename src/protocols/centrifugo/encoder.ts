@@ -1,6 +1,8 @@
 // Builds the WebSocket frames of one encoding. A delivery that goes to many subscribers is encoded only once.
+
 import { LRUCache } from 'lru-cache'
 import type { DeliveredMessage, Delivery } from '../../core/step.js'
+import { LastResult } from '../../http/response.js'
 import { encodeFrame } from '../../http/websocket/frames.js'
 import { type Output, RopeBuilder } from '../../runtime/rope.js'
 import type { Codec } from './codec.js'
@@ -46,7 +48,11 @@ const toJsonBytes = (value: unknown): Buffer | undefined =>
   value === undefined ? undefined : Buffer.from(JSON.stringify(value))
 
 export class Encoder {
-  #publications: { readonly delivery: Delivery; readonly frames: Output; readonly offset: number } | undefined
+  /** The pushes for the messages of a delivery, and the offset of the last one. */
+  readonly publications = new LastResult(({ messages }: Delivery) => {
+    const pushes = messages.map((message) => ({ push: { channel: message.channel, pub: toPublication(message) } }))
+    return { frames: this.encode(pushes), offset: pushes.at(-1)?.push.pub.offset ?? 0 }
+  })
   #changes: { readonly key: readonly unknown[]; readonly frames: Output } | undefined
   readonly #lists = new LRUCache<string, MemberList>({ maxSize: cachedListBytes })
 
@@ -57,16 +63,6 @@ export class Encoder {
     const builder = new RopeBuilder()
     for (const reply of replies) builder.add(encodeFrame(this.codec.encode(reply), this.codec.isBinary))
     return builder.end()
-  }
-
-  /** Returns the pushes for the messages of a delivery, and the offset of the last one. */
-  encodePublications(delivery: Delivery): { readonly frames: Output; readonly offset: number } {
-    if (this.#publications?.delivery === delivery) return this.#publications
-    const pushes = delivery.messages.map((message) => ({
-      push: { channel: message.channel, pub: toPublication(message) },
-    }))
-    this.#publications = { delivery, frames: this.encode(pushes), offset: pushes.at(-1)?.push.pub.offset ?? 0 }
-    return this.#publications
   }
 
   /** Parses a message of a presence channel. */
