@@ -40,15 +40,10 @@ export class MessageStore {
 
   constructor(readonly context: MessageStoreOptions) {
     const { orderedLog } = this
-    this.channels = new Channels(
-      orderedLog,
-      context.options,
-      context.usage,
-      context.results.counters,
-      context.onPresence,
-    )
+    const { options, usage, results, onPresence } = context
+    this.channels = new Channels(orderedLog, options, usage, results.counters, onPresence)
     this.subscribers = new Subscribers({ ...context, orderedLog, channels: this.channels })
-    orderedLog.records.onFailure = (error) => context.results.contain(error)
+    orderedLog.records.onFailure = (error) => results.contain(error)
   }
 
   /**
