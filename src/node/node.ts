@@ -173,7 +173,7 @@ export class NodeRuntime implements NodeHandle {
   }
 
   get ready(): boolean {
-    return !this.hasFailed && this.#engine?.ready === true
+    return !this.draining && this.#engine?.ready === true
   }
 
   /** True if the node can take requests. A worker cannot while its main process is not ready. */

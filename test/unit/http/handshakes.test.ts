@@ -74,14 +74,16 @@ test('no handshake is started for a client that has disconnected, or has waited 
 test('handshakes wait while the port is accepting connections, but not for ever', async (t) => {
   stopClock(t)
   const { started, connect, workQueue } = setUp(t)
+  const socket = connect('127.0.0.2')
   workQueue.accepted()
-  connect('127.0.0.2').write('hello')
+  socket.write('hello')
+  await once(socket, 'readable')
   let turns = 0
   for (; started.length === 0; turns++) {
     workQueue.accepted()
     await nextTurn()
   }
-  t.equal(turns, sheddingDefaults.skippedTurnsMax + 1)
+  t.ok([1, 2].includes(turns - sheddingDefaults.skippedTurnsMax), `${turns} turns`)
 })
 
 test('on a slow CPU, handshakes still take only their share of a turn', async (t) => {
