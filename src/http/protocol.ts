@@ -212,7 +212,9 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    */
   #throttle(request: HttpRequest, begin?: () => void): boolean {
     const { connection } = this
-    if (!(connection.charges.isOfProxy || begin) || !connection.mustWait) return false
+    const { workQueue } = request.context
+    if (!(connection.charges.isOfProxy || begin) || !connection.charges.isThrottled || workQueue.isThrottledTurn)
+      return false
     // A request that is refused anyway does not wait.
     if (request.priority === 'shed' || connection.limit || !connection.holdHeap(chargedHeadBytes(request.head)))
       return false
@@ -224,7 +226,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     }
     connection.pause()
     const shedding = { isAbandoned: false, shed: () => resume('shed') }
-    request.context.workQueue.deferThrottled(() => resume(request.priority), connection.charges.account, shedding)
+    workQueue.deferThrottled(() => resume(request.priority), connection.charges.account, shedding)
     return true
   }
 

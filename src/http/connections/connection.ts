@@ -40,7 +40,7 @@ export interface ConnectionHandler {
   drained?(): void
   expire?(): void
   /** The request in progress on this connection, so that the node can say which client a problem concerns. */
-  readonly request?: { readonly concerned: Concerned; readonly answered: boolean } | undefined
+  readonly request?: Readonly<{ concerned: Concerned; answered: boolean; missingBytes: number }> | undefined
   /** Called when the connection has ended. Nothing more is read or written after it. */
   closed(): void
 }
@@ -140,7 +140,7 @@ export class Connection implements Sheddable {
     while (at < size && !this.ended) {
       if (!this.protocol.request) this.charges.beginRequest()
       const isBlocked = this.#pauses > 0 || this.protocol.isBusy || this.socket.writableNeedDrain
-      if (isBlocked || (at > 0 && workQueue.isTurnOver()) || this.mustWait) {
+      if (isBlocked || (at > 0 && workQueue.isTurnOver()) || (this.#isThrottled && !workQueue.isThrottledTurn)) {
         const rest = bytes.subarray(at, size)
         this.#held = isShared ? Buffer.from(rest) : rest
         if (!isBlocked) this.proceed()
@@ -153,15 +153,13 @@ export class Connection implements Sheddable {
 
   /**
    * True if the input belongs to a throttled client. Once a proxy has its response, it may send the request of another
-   * client, which must not wait behind the rest of the body.
+   * client, which must not wait behind the rest of the body. A request without a valid token may be refused at any
+   * moment, so its body never waits either. Its head has waited instead.
    */
   get #isThrottled(): boolean {
-    return this.charges.isThrottled && !(this.charges.isOfProxy && this.protocol.request?.answered)
-  }
-
-  /** True if the client is throttled, and it is not its turn. */
-  get mustWait(): boolean {
-    return this.#isThrottled && !this.all.workQueue.isThrottledTurn
+    const { charges } = this
+    const request = charges.isOfProxy ? this.protocol.request : undefined
+    return charges.isThrottled && !(request?.answered || (charges.isAnonymous && request?.missingBytes))
   }
 
   /** Schedules the waiting input to be handled. A handler calls this when it may be able to take input again. */

@@ -32,15 +32,17 @@ const centrifugo = (...headers: readonly string[]): string => upgrade('/main/con
 const setUp = (t: Test, options: Partial<HttpOptions> = {}) => {
   /** Who has had a token checked, in order: the user, or else the address. */
   const checked: string[] = []
-  const auth = { isAsync: false, ms: checkMs }
+  const auth = { isAsync: false, ms: checkMs, answer: Promise.resolve() }
   const admit = ({ headers, clientAddress, known }: AuthRequest): Identity | Promise<Identity> => {
     if (known) return known
     const user = headers.authorization?.split(' ')[1]
     port.clock.ms += auth.ms
     checked.push(user ?? clientAddress)
-    if (!user) throw tokenNeeded()
-    const identity = { ...anonymous, user, principal: user }
-    return auth.isAsync ? Promise.resolve(identity) : identity
+    const decide = (): Identity => {
+      if (!user) throw tokenNeeded()
+      return { ...anonymous, user, principal: user }
+    }
+    return auth.isAsync ? auth.answer.then(decide) : decide()
   }
   const port = openPort(t, { trustProxy: [proxy], ...options }, { admit, validMs: Number.POSITIVE_INFINITY })
   const { workQueue } = port.server.context
@@ -195,6 +197,28 @@ test("the rest of a throttled client's body does not delay the next client on a 
   const socket = await connect(proxy).send(publish(from(hostile)).slice(0, -1))
   deliver(socket, `}${publish(from(other), as('ann'))}`)
   t.equal(bus.publishes.length, 1)
+})
+
+test("nor does a body whose request is refused asynchronously cost the proxy's next client its connection", async (t) => {
+  const { connect, deliver, settle, throttle, auth, clock } = setUp(t)
+  throttle()
+  auth.isAsync = true
+  const socket = deliver(connect(proxy), publish(from(hostile)).slice(0, -1))
+  let answer = (): void => {}
+  auth.answer = new Promise((resolve) => {
+    answer = resolve
+  })
+  await settle()
+  clock.ms++
+  deliver(socket, '}')
+  answer()
+  // Let the refusal be written, but give the work queue no turn.
+  for (let i = 0; i < 10; i++) await Promise.resolve()
+  t.strictSame(socket.statuses, [401])
+  deliver(socket, publish(from(other), as('ann')))
+  clock.ms += delayMaxMs
+  await settle()
+  t.strictSame([socket.state, socket.statuses], ['open', [401, 200]])
 })
 
 test('a node that is embedded in a program throttles, too', async (t) => {
