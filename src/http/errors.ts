@@ -103,6 +103,12 @@ export const shedding = createErrorResponse(
   },
 )
 
+/**
+ * How the shedding of a throttled address is counted. It is not an overload, or any client could make the node raise an
+ * alert and send new clients elsewhere.
+ */
+export const throttling: ErrorResponse = { ...shedding, limit: 'throttled' }
+
 export const requestMemoryFull = createErrorResponse('overloaded', 'the memory for requests is full', {
   limit: 'request_memory',
 })

@@ -387,7 +387,7 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     const { counters, publishRate, bus } = this.context
     if (refusal.message === hasExpired) this.expiry = refusal
     if (refusal.limit === 'queue_delay' || !bus.serves) this.connection.charges.waive()
-    counters.refuse(refusal, this.concerned)
+    counters.refuse(this.connection.charges.toCounted(refusal), this.concerned)
     const own = this.#target?.route.formatRefusal?.(this, refusal)
     if (own) {
       this.connection.breakOff(own)

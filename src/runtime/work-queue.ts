@@ -370,17 +370,18 @@ export class WorkQueue {
   /**
    * Runs the next queued task of a principal (a user or IP address), or rejects it if it has waited too long. During
    * overload, new connections are served newest first (adaptive LIFO), because the newest client is the furthest from
-   * its timeout.
+   * its timeout. So is the backlog of a throttled client, which says nothing about the load of the node.
    */
   #serve({ principal, tasks }: WorkAccount, nowMs: number): void {
     const oldest = tasks.first ?? missing()
     const ms = nowMs - oldest.queuedMs
-    if (ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs)
+    if (!this.isThrottledTurn && (ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs))
       this.#longestWait = { ms, untilMs: nowMs + this.options.shedding.windowMs }
-    const isNew = principal === ownWork.connections || (principal === ownWork.throttled && oldest.request !== undefined)
-    const task = tasks.take(isNew && this.#isOverloaded && !this.#isLate(oldest, nowMs)) ?? missing()
+    const isBacklog = this.isThrottledTurn && oldest.request !== undefined && ms >= this.options.shedding.targetMs
+    const isLifo = isBacklog || (principal === ownWork.connections && this.#isOverloaded)
+    const task = tasks.take(isLifo && !this.#isLate(oldest, nowMs)) ?? missing()
     if (this.#isLate(task, nowMs)) {
-      this.#overloadedUntilMs = nowMs + this.options.shedding.overloadMs
+      if (!this.isThrottledTurn) this.#overloadedUntilMs = nowMs + this.options.shedding.overloadMs
       task.request?.shed()
     } else task.work()
   }

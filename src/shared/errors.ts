@@ -61,6 +61,7 @@ export type Limit =
   | 'connections_per_address'
   | 'pipeline'
   | 'queue_delay'
+  | 'throttled'
   | 'streaming_connections'
   | 'publish_rate'
   | 'auth_connections'

@@ -7,6 +7,7 @@ import { performance } from 'node:perf_hooks'
 import type { WorkQueue } from '../../runtime/work-queue.js'
 import type { Quota, SharedLimit } from '../../shared/quota.js'
 import { addressKey } from '../access/client-address.js'
+import { type ErrorResponse, throttling } from '../errors.js'
 
 /** Estimates of the CPU time that Node.js and the kernel take, and that the node cannot measure, in milliseconds. */
 export const unmeasuredMs = { read: 0.01, connection: 0.1, tlsConnection: 1 }
@@ -56,6 +57,12 @@ export class Charges {
 
   get isThrottled(): boolean {
     return this.shared.workQueue.ledger.isThrottled(this.account)
+  }
+
+  /** Returns a refusal of this client as the node counts it. See `throttling`. */
+  toCounted(refusal: ErrorResponse): ErrorResponse {
+    const isThrottled = this.isAnonymous && (this.isThrottled || this.shared.workQueue.isThrottledTurn)
+    return isThrottled && refusal.limit === 'queue_delay' ? throttling : refusal
   }
 
   /** Charges further work to this user or address, and moves the connection's memory there. */

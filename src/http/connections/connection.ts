@@ -188,7 +188,8 @@ export class Connection implements Sheddable {
   /** Closes the connection under overload, without the cost of reading its request and responding. */
   shed(refusal = shedding): void {
     if (this.ended) return
-    this.all.counters.refuse(refusal, this.protocol.request?.concerned ?? { address: this.address, tenant: '' })
+    const concerned = this.protocol.request?.concerned ?? { address: this.address, tenant: '' }
+    this.all.counters.refuse(this.charges.toCounted(refusal), concerned)
     this.destroy()
   }
 

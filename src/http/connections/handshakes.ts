@@ -6,7 +6,7 @@ import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
 import { missing } from '../../shared/missing.js'
 import { addressKey } from '../access/client-address.js'
 import type { BusContext } from '../bus-request.js'
-import { shedding } from '../errors.js'
+import { shedding, throttling } from '../errors.js'
 import { anonymousAccount } from './charges.js'
 
 /**
@@ -134,9 +134,10 @@ export class Handshakes {
     while (started < count && this.#waiting.length > 0 && !workQueue.isAccepting) {
       const { queuedMs, address } = this.#waiting.first ?? missing()
       const isLifo = nowMs - queuedMs >= targetMs && nowMs - queuedMs < delayMaxMs
-      if (this.#start(this.#waiting.take(isLifo) ?? missing())) started++
+      const isThrottled = workQueue.ledger.isThrottled(anonymousAccount(addressKey(address)))
+      if (this.#start(this.#waiting.take(isLifo) ?? missing(), isThrottled)) started++
       // Shed only one connection of a throttled address in each turn. It would reconnect faster than the port accepts.
-      else if (workQueue.ledger.isThrottled(anonymousAccount(addressKey(address)))) break
+      else if (isThrottled) break
     }
     if (this.#waiting.length > 0) setImmediate(this.#next)
     // node:tls does the work of a handshake in the next tick.
@@ -147,11 +148,11 @@ export class Handshakes {
   }
 
   /** Starts a handshake and returns true, unless its client has gone or it has waited too long. */
-  #start({ socket, address, queuedMs }: Waiting): boolean {
+  #start({ socket, address, queuedMs }: Waiting, isThrottled: boolean): boolean {
     if (socket.destroyed) return false
     const isInTime = performance.now() - queuedMs < this.context.options.shedding.delayMaxMs
     if (isInTime) return this.#server.emit('connection', socket)
-    this.context.counters.refuse(shedding, { address, tenant: '' })
+    this.context.counters.refuse(isThrottled ? throttling : shedding, { address, tenant: '' })
     socket.destroy()
     return false
   }

@@ -111,7 +111,7 @@ test('on a slow CPU, handshakes still take only their share of a turn', async (t
 
 test('the late handshakes of a throttled address are shed one in each turn', async (t) => {
   const clock = stopClock(t)
-  const { connect, workQueue } = setUp(t)
+  const { connect, workQueue, counters } = setUp(t)
   const sockets = Array.from({ length: 3 }, () => connect('127.0.0.2'))
   await Promise.all(sockets.map((socket) => socket.write('hello') && once(socket, 'readable')))
   clock.ms += sheddingDefaults.delayMaxMs
@@ -120,6 +120,7 @@ test('the late handshakes of a throttled address are shed one in each turn', asy
     await nextTurn()
     t.equal(sockets.filter(({ destroyed }) => destroyed).length, count)
   }
+  t.strictSame([...counters.limits], [['throttled', 3]], 'which is not an overload')
 })
 
 test('a silent connection is closed after the time limit', async (t) => {

@@ -253,7 +253,29 @@ test('throttled requests that wait too long or are too many are shed; a proxy ge
     sockets.map(({ state, statuses }) => `${state} ${statuses}`),
     ['closed ', 'open 503', 'closed ', 'closed '],
   )
-  t.strictSame([checked, counters.limits.get('queue_delay')], [[], 4])
+  t.strictSame([checked, [...counters.limits]], [[], [['throttled', 4]]])
+})
+
+test('shedding a throttled client does not make the node count as overloaded', async (t) => {
+  const { connect, deliver, settle, workQueue, clock, counters, isThrottled } = setUp(t)
+  workQueue.charge(anonymousAccount(hostile), 2 * throttleMs)
+  const socket = deliver(connect(hostile), publish())
+  clock.ms += delayMaxMs
+  await settle()
+  t.strictSame([socket.state, isThrottled(hostile)], ['closed', false])
+  t.strictSame([counters.limits.has('queue_delay'), workQueue.delayMs], [false, 0])
+  workQueue.defer(() => {}, 'ann')
+  clock.ms += sheddingDefaults.targetMs
+  t.notOk(workQueue.rejects('ann'), "a user's short burst is still served")
+})
+
+test('of the backlog of a throttled address, the newest connection goes first', async (t) => {
+  const { connect, deliver, settle, throttle, clock, checked } = setUp(t)
+  throttle()
+  for (const user of ['ann', 'bob']) deliver(connect(hostile), publish(as(user)))
+  clock.ms += sheddingDefaults.targetMs
+  await settle()
+  t.strictSame(checked, ['bob', 'ann'])
 })
 
 test('a throttled connection is not read byte by byte while it waits', (t) => {
