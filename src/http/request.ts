@@ -196,6 +196,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
         checkPayload(this.head, this.context.options[bodyLimit])
         if (this.headers.expect && !this.head.isHttp10) this.connection.socket.write('HTTP/1.1 100 Continue\r\n\r\n')
       }
+      // Many clients send the body separately, and an embedding program always passes it on later.
+      if (bodyLimit && !this.connection.charges.isAnonymous) this.connection.charges.waive()
     } catch (error) {
       this.fail(error)
     }

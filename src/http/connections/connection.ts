@@ -51,8 +51,8 @@ export interface ConnectionHandler {
  */
 const heldMax = 4096
 
-/** A user's read of this many bytes is larger than any head. It is part of a body or of a backlog, and is not waste. */
-export const bulkBytes = 2 ** 15
+/** A user's read of this many bytes is part of a body or of a backlog, and is not waste. No read of TLS is larger. */
+const bulkBytes = 2 ** 14
 
 /**
  * How long a connection stays open after the last event of a stream, so that a proxy has time to forward that event.

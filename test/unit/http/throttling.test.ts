@@ -7,7 +7,6 @@ import { tokenNeeded } from '../../../src/auth/bearer.js'
 import { type AuthRequest, anonymous, type Identity } from '../../../src/http/access/authenticator.js'
 import { attach } from '../../../src/http/attach.js'
 import { anonymousAccount, readMaxMs, unmeasuredMs } from '../../../src/http/connections/charges.js'
-import { bulkBytes } from '../../../src/http/connections/connection.js'
 import type { HttpOptions } from '../../../src/http/limits.js'
 import { sheddingDefaults, throttledWeight } from '../../../src/runtime/work-queue.js'
 import { frame } from '../../support/raw-socket.js'
@@ -288,9 +287,10 @@ test('a throttled connection is not read byte by byte while it waits', (t) => {
 test('a user is throttled for frames that request nothing, but not for large bodies, and stays connected', async (t) => {
   const { connect, deliver, settle, workQueue, clock, bus } = setUp(t)
   const count = (2 * throttleMs) / unmeasuredMs.read
-  const body = Buffer.alloc(bulkBytes, ' ')
+  // A TLS socket passes on one record at a time.
+  const body = Buffer.alloc(16 * 1024, ' ')
   const upload = await connect(other).send(publish(as('ann')).replace(/Content-Length: \d+/, 'Content-Length: 8000000'))
-  workQueue.charge('ann', throttleMs - checkMs - 1)
+  workQueue.charge('ann', throttleMs - 1)
   times(200, () => deliver(upload, body))
   t.notOk(workQueue.ledger.isThrottled('ann'))
   const socket = await connect(other).send(upgrade('/main/bus/socket', as('bob')))
@@ -300,6 +300,14 @@ test('a user is throttled for frames that request nothing, but not for large bod
   clock.ms += delayMaxMs
   await settle()
   t.strictSame([bus.publishes.length, socket.state], [1, 'open'])
+})
+
+test('a user is not throttled for requests whose bodies arrive after their heads', async (t) => {
+  const { connect, workQueue, bus } = setUp(t)
+  const socket = connect(other)
+  const [head = '', body = ''] = publish(as('ann')).split(/(?<=\r\n\r\n)/)
+  for (let i = 0; i < many; i++) await socket.send(head, body)
+  t.strictSame([bus.publishes.length, workQueue.ledger.isThrottled('ann')], [many, false])
 })
 
 test('a crowd of addresses that are each too light to be throttled does not starve the queue', async (t) => {
