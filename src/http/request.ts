@@ -252,6 +252,8 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     this.#isAuthenticating = true
     const admitted = (): void => {
       this.#isAuthenticating = false
+      // After the response, a proxy may already be using the connection for another client.
+      if (this.answered) return
       this.assignConnection()
       this.#handleIfDue()
     }

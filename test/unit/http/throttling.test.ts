@@ -220,6 +220,22 @@ test("nor does a body whose request is refused asynchronously cost the proxy's n
   t.strictSame([socket.state, socket.statuses], ['open', [401, 200]])
 })
 
+test("a token that turns out valid after its response does not take over a proxy's connection", async (t) => {
+  const { connect, settle, auth, server } = setUp(t)
+  let answer = (): void => {}
+  auth.isAsync = true
+  auth.answer = new Promise((resolve) => {
+    answer = resolve
+  })
+  const socket = await connect(proxy).send(publish(from(hostile), as('bob')).replace('application/json', 'text/plain'))
+  auth.isAsync = false
+  await socket.send(upgrade('/main/bus/socket', from(other), as('ann')))
+  answer()
+  await settle()
+  const [connection] = server.connections
+  t.strictSame([socket.statuses, connection?.charges.principal], [[415, 101], 'ann'])
+})
+
 test('a node that is embedded in a program throttles, too', async (t) => {
   const { server, deliver, settle, checked } = setUp(t)
   const program = createServer()
