@@ -15,12 +15,11 @@ import { WriteBatch } from '../runtime/write-batch.js'
 import { BusError, type Limit } from '../shared/errors.js'
 import { AllowedHosts } from './access/allowed-hosts.js'
 import { type Authenticator, anonymous } from './access/authenticator.js'
-import { addressKey, TrustedProxies } from './access/client-address.js'
+import { TrustedProxies } from './access/client-address.js'
 import { Cors } from './access/cors.js'
 import { PublishRate } from './access/publish-rate.js'
 import type { NodeHandle } from './bus.js'
 import { Inbound } from './connections/body.js'
-import { anonymousAccount, unmeasuredMs } from './connections/charges.js'
 import { type Connection, Connections } from './connections/connection.js'
 import { Handshakes } from './connections/handshakes.js'
 import { Counters } from './counters.js'
@@ -174,7 +173,6 @@ export class HttpServer {
     const secured = (secure: Socket): void => void this.#open(secure, address, limit)
     const abandoned = (): void => {
       if (!limit) connections.release(address)
-      context.workQueue.charge(anonymousAccount(addressKey(address)), unmeasuredMs.tlsConnection)
     }
     handshakes.add({ socket, address, secured, abandoned })
     return undefined

@@ -7,7 +7,7 @@ import { missing } from '../../shared/missing.js'
 import { addressKey } from '../access/client-address.js'
 import type { BusContext } from '../bus-request.js'
 import { shedding, throttling } from '../errors.js'
-import { anonymousAccount } from './charges.js'
+import { anonymousAccount, unmeasuredMs } from './charges.js'
 
 /**
  * An accepted connection that has not finished its TLS handshake. Either `secured` or `abandoned` is called later, but
@@ -44,6 +44,8 @@ export class Handshakes {
   readonly #open = new Map<string, TlsHandshake>()
   /** The waiting handshakes, by client address. */
   readonly #waiting = new Rotation<Waiting>()
+  /** The connections that were shed through the node's fault. Their address is not charged for them. */
+  readonly #waived = new WeakSet<Socket>()
   #scheduledMs = 0
   /** How long the first round trip of the latest handshakes took. */
   #costMs = 0
@@ -64,7 +66,7 @@ export class Handshakes {
 
   add(handshake: TlsHandshake): void {
     const { socket, address } = handshake
-    const { counters, options } = this.context
+    const { counters, options, workQueue } = this.context
     const name = describeEndpoints(socket)
     const timer = setTimeout(() => {
       counters.cutOff('tls', address)
@@ -81,6 +83,7 @@ export class Handshakes {
       if (this.#open.get(name) !== handshake) return
       this.#open.delete(name)
       handshake.abandoned()
+      if (!this.#waived.has(socket)) workQueue.charge(anonymousAccount(addressKey(address)), unmeasuredMs.tlsConnection)
     })
     socket.once('readable', () => {
       // `readable` without data means that the client has closed the connection without sending anything.
@@ -153,6 +156,7 @@ export class Handshakes {
     const isInTime = performance.now() - queuedMs < this.context.options.shedding.delayMaxMs
     if (isInTime) return this.#server.emit('connection', socket)
     this.context.counters.refuse(isThrottled ? throttling : shedding, { address, tenant: '' })
+    if (!isThrottled) this.#waived.add(socket)
     socket.destroy()
     return false
   }

@@ -123,6 +123,18 @@ test('the late handshakes of a throttled address are shed one in each turn', asy
   t.strictSame([...counters.limits], [['throttled', 3]], 'which is not an overload')
 })
 
+test('an address is charged for the handshakes that it abandons, but not for those that the node sheds', async (t) => {
+  const clock = stopClock(t)
+  const { connect, workQueue } = setUp(t)
+  const open = (address: string) => Array.from({ length: 2 * sheddingDefaults.throttleMs }, () => connect(address))
+  const shed = open('127.0.0.2')
+  await Promise.all(shed.map((socket) => socket.write('hello') && once(socket, 'readable')))
+  clock.ms += sheddingDefaults.delayMaxMs
+  await Promise.all([...shed, ...open('127.0.0.3').map((socket) => socket.end())].map((each) => once(each, 'close')))
+  const isThrottled = (address: string): boolean => workQueue.ledger.isThrottled(anonymousAccount(address))
+  t.strictSame([isThrottled('127.0.0.2'), isThrottled('127.0.0.3')], [false, true])
+})
+
 test('a silent connection is closed after the time limit', async (t) => {
   const { started, timedOut, connect } = setUp(t, 1)
   const socket = connect('127.0.0.2')
