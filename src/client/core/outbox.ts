@@ -209,7 +209,10 @@ export class Outbox {
   /** The earliest time at which the publish queue is next scanned for timed-out messages. */
   #firstEndMs = Number.POSITIVE_INFINITY
   #hasReported = false
-  /** The end of the `lingerMs` interval of the wall clock in which the last request was sent. */
+  /**
+   * The end of the `lingerMs` interval of the wall clock in which the last request was sent. It is 0 if that request has
+   * left messages behind, because a message must not linger twice.
+   */
   #lingerEndMs = 0
   /**
    * The wall-clock time of the latest publish. The monotonic clock is unsuitable, because it may not advance between a
@@ -307,9 +310,15 @@ export class Outbox {
    */
   #lingers(): boolean {
     const { network } = this
-    const isFull = this.#items.size >= this.#batchCount || this.#size >= outboxLimits.batchSize
+    const isFull = this.#items.size >= this.#batchCount || this.#size >= this.#batchSize
     const isUrgent = this.#firstEndMs - this.#lingerEndMs < this.#lingerEndMs - network.now.ms
     return !isFull && !isUrgent && !network.isDue(this.#lingerEndMs)
+  }
+
+  /** The current limit on the size of a request, in characters. It is lower on a slow link. */
+  get #batchSize(): number {
+    const { provenSize, uploadRate } = this.network
+    return Math.min(outboxLimits.batchSize, Math.max(provenSize, uploadRate * outboxLimits.batchMs))
   }
 
   /** True if no further message could be added to this batch, so that there is no reason to delay sending it. */
@@ -332,7 +341,8 @@ export class Outbox {
     }
     const [sequence, ackedBelow] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
     const { wall, ms } = network.now
-    if (this.lingerMs > 0) this.#lingerEndMs = ms + this.lingerMs - (wall % this.lingerMs)
+    const leavesRest = batch.length + (previous?.open.size ?? 0) < this.#items.size
+    this.#lingerEndMs = this.lingerMs === 0 || leavesRest ? 0 : ms + this.lingerMs - (wall % this.lingerMs)
     // Mix the wall-clock time and the monotonic time into the random producer id. Processes restored from one snapshot
     // may generate identical random numbers, so randomness alone would not make the id unique.
     if (sequence !== undefined) producer.id ||= `${this.createId()}-${Math.floor(wall)}-${Math.floor((ms % 1) * 1e6)}`
@@ -380,8 +390,8 @@ export class Outbox {
    */
   #nextBatch(skip: number): readonly QueuedMessage[] {
     const batch: QueuedMessage[] = []
-    const { now, options, provenSize, uploadRate } = this.network
-    const sizeMax = Math.min(outboxLimits.batchSize, Math.max(provenSize, uploadRate * outboxLimits.batchMs))
+    const { now, options } = this.network
+    const sizeMax = this.#batchSize
     const isBehind = this.#failover.isOverloaded || this.#items.size > this.#batchCount || this.#size > sizeMax
     let size = 0
     let index = 0

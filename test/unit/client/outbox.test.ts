@@ -355,3 +355,26 @@ test('a full batch, a message with little time and a presence request do not lin
   }
   t.end()
 })
+
+test('messages that need several requests linger only once', (t) => {
+  const script = new Script({ lingerMs: 20 })
+  script.publish('a')
+  script.last.confirm()
+  for (const name of 'bcde') script.publish(name, 'bd'.includes(name) ? { ack: 'local' } : {})
+  t.equal(script.awaitRetry(), 20)
+  while (script.openCalls.length > 0) oldest(script).confirm()
+  t.equal(script.calls.flatMap(({ channels }) => channels).join(''), 'abcde')
+  script.publish('f')
+  t.equal(script.awaitRetry(), 20, 'the next message lingers again')
+  t.end()
+})
+
+test('a batch that is full for a slow link does not linger', (t) => {
+  const script = new Script({ lingerMs: 5000 })
+  script.publish('a')
+  script.run(1000)
+  script.last.confirm()
+  publishAll(script, 'bc', 30_000)
+  t.equal(inFlight(script)[0], 'b')
+  t.end()
+})
