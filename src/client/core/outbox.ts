@@ -211,7 +211,7 @@ export class Outbox {
   #hasReported = false
   /**
    * The end of the `lingerMs` interval of the wall clock in which the last request was sent. It is 0 if that request has
-   * left messages behind, because a message must not linger twice.
+   * failed or left messages behind, because a message must not linger twice.
    */
   #lingerEndMs = 0
   /**
@@ -431,6 +431,7 @@ export class Outbox {
 
   #end(request: PublishRequest, inDoubt: boolean): void {
     this.#mayOverlap = false
+    this.#lingerEndMs = 0
     this.#requests = this.#requests.filter((each) => each !== request)
     // Forget the request size that earlier uploads have shown to be safe, so that the next batches are smaller. This
     // request may have timed out because it was too large.

@@ -1,7 +1,7 @@
 // The requests in which a client publishes: their content, their size, their overlap, and the fate of each message.
 import { type Test, test } from 'tap'
 import { encodeMessage, outboxLimits } from '../../../src/client/core/outbox.js'
-import { a, type Call, notSent, Script } from './script.js'
+import { a, type Call, notSent, pauseMs, Script } from './script.js'
 import { errorReply } from './world.js'
 
 const setLimits = (t: Test, limits: Partial<typeof outboxLimits>): void => {
@@ -376,5 +376,13 @@ test('a batch that is full for a slow link does not linger', (t) => {
   script.last.confirm()
   publishAll(script, 'bc', 30_000)
   t.equal(inFlight(script)[0], 'b')
+  t.end()
+})
+
+test('a retry does not linger', (t) => {
+  const script = new Script({ lingerMs: 5000 })
+  script.publish('a')
+  script.last.fail(notSent)
+  t.equal(script.awaitRetry(), pauseMs)
   t.end()
 })
