@@ -122,7 +122,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     if (!handler) return
     this.#hasHandler = true
     this.#isRead = true
-    this.#wake = () => this.#handle(handler)
+    this.#wake = bindContext(() => this.#handle(handler))
   }
 
   /**
@@ -349,6 +349,16 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#ready.settle()
     this.#done.settle(this.#error)
   }
+}
+
+/**
+ * Binds `work` to the current stores of `AsyncLocalStorage`, where the runtime has them. Otherwise a handler would see
+ * the stores of whichever caller opened the shared connection. `versions` is checked first, because the Edge Runtime of
+ * Next.js has a `getBuiltinModule` that throws.
+ */
+const bindContext = (work: () => void): (() => void) => {
+  const { process: runtime } = globalThis
+  return (runtime?.versions?.node && runtime.getBuiltinModule?.('node:async_hooks')?.AsyncResource.bind(work)) || work
 }
 
 /**

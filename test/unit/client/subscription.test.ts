@@ -1,4 +1,5 @@
 // What an application sees of a client and its subscriptions: handlers, loops, stores, signals and closing.
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { getEventListeners } from 'node:events'
 import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promises'
 import { promiseHooks } from 'node:v8'
@@ -236,4 +237,14 @@ test('a synchronous handler costs no promise, whatever it returns', async (t) =>
   t.teardown(() => void stop())
   await send(message('c2'), message('c3'), message('c4'))
   t.equal(counts[3], counts[1])
+})
+
+test('a handler runs in the async context of its own subscribe call, not in that of the connection', async (t) => {
+  const { bus, send } = openOffline(t)
+  const user = new AsyncLocalStorage<string>()
+  t.teardown(() => user.disable())
+  const seen: unknown[] = []
+  user.run('ann', () => bus.subscribe('a', () => Promise.resolve(seen.push(user.getStore()))))
+  await user.run('bob', () => send(message('c1'), message('c2')))
+  t.strictSame(seen, ['ann', 'ann'])
 })
