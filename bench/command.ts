@@ -144,7 +144,8 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     transport: workload === 'catch-up' ? 'poll' : (flags.transport ?? 'ws'),
     tokens: flags.tokens ?? hasSecret,
     keys,
-    ...(flags.linger && { linger: flags.linger }),
+    // `catch-up` awaits each publish of its history, so lingering would only delay its start, by 1,000 intervals.
+    ...(flags.linger && !isVisiting && { linger: flags.linger }),
     subscribers,
     channels,
     publishers: isVisiting ? usual.publishers : (flags.publishers ?? usual.publishers),

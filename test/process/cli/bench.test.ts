@@ -35,6 +35,14 @@ test('every workload runs, with two generators, and claims only what it has read
   }
 })
 
+test('--linger applies only to workloads that measure publishes', async (t) => {
+  const { results } = await runBench(['app', 'catch-up', '--linger', '1', '--nodes', '1', '--rate', '4', ...brief])
+  t.strictSame(
+    results.map(({ settings }) => settings.linger),
+    [1, undefined],
+  )
+})
+
 test('a search shows its steps, and ends with one sentence', async (t) => {
   const page = join(t.testdir(), 'report.html')
   const load = ['--nodes', '1', '--subscribers', '200', '--duration', '0.5', '--warmup', '0.5', '--max-p99', '1000']
