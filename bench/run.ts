@@ -358,12 +358,14 @@ export const judgeUtilization = (
   const isGeneratorFull = Math.max(...generatorCores) >= saturation
   const isMachineFull = usedCores >= cores * saturation || (isGeneratorFull && cores - usedCores < saturation)
   const fullNode = nodes.find((node) => node.cores >= saturation * Math.max(1, workers))
-  let bottleneck = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
+  const nodeLimit = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
+  let bottleneck = nodeLimit
   // Nodes given with `--server` may run on another machine, which is not busy just because this one is.
   if (isMachineFull && server.length === 0) bottleneck = `this machine's ${formatCount(cores, 'core')}`
   if (isGeneratorFull || isStalled) {
-    const advice = isMachineFull ? ', not the nodes: run it on another machine' : ': use more --generators'
-    bottleneck = `the load generator's own ${isGeneratorFull ? 'CPU time' : 'pauses'}${advice}`
+    const advice = isMachineFull ? 'run the generator on another machine' : 'use more --generators'
+    const also = nodeLimit ? ` and ${nodeLimit}` : ''
+    bottleneck = `the load generator's own ${isGeneratorFull ? 'CPU time' : 'pauses'}${also}: ${advice}`
   }
   // The CPU time of unrelated programs is computed as the machine's total minus the benchmark's own usage. Compute it
   // only if the usage of every node is known. Otherwise a crashed node, or an external node on this machine, would be

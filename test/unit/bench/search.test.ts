@@ -78,9 +78,9 @@ test('the bottleneck is the machine or process that had no CPU time left', (t) =
     )
   }
   const find = (...figures: Parameters<typeof judge>): string | undefined => judge(...figures).bottleneck
-  const elsewhere = "the load generator's own CPU time, not the nodes: run it on another machine"
+  const elsewhere = "the load generator's own CPU time: run the generator on another machine"
   t.equal(find(2, 1.9, 0.6, 0.95), "this machine's 2 cores")
-  t.equal(find(2, 1.9, 0.95, 0.95), elsewhere)
+  t.equal(find(2, 1.9, 0.95, 0.95), elsewhere.replace(':', ' and the CPU of the node at a:1:'))
   t.equal(find(2, 1.4, 0.95, 0.45), elsewhere, 'a further generator would find no free core')
   t.strictSame(
     [judge(2, 2, 0.5, 0.5), judge(2, 2, 0.9, 1), judge(8, 4, 0.5, 0.5)].map(({ otherCores }) => otherCores),
