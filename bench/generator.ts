@@ -15,6 +15,7 @@ import { clock, createMessage, noFaults, SequenceCheck, scanMarks } from './mess
 import { createNetwork, type Trouble } from './network.js'
 import { createTimeline, intervals, type LoadEvent } from './overload.js'
 import { countLanes, historyLength, type Job, listChannels, listLanes, upTo, workloads } from './plan.js'
+import type { Stall } from './search.js'
 import {
   type BenchSubscriber,
   type BenchSubscription,
@@ -63,7 +64,7 @@ const fail = (error: unknown): void => send({ error: messageOf(error) })
 const createTally = (offer: Offer) => ({
   offer,
   counts: { published: 0, delivered: 0, wasCapped: false, endedAt: 0, course: upTo(slices).fill(0) },
-  stalls: upTo(slices).fill(0),
+  stalls: [] as Stall[],
   timeline: createTimeline(),
   replicas: new Set<number>(),
   latency: histogram(),
@@ -329,8 +330,7 @@ class LoadGenerator implements Calls {
     setInterval(() => {
       const { user, system } = process.cpuUsage(last.cpu)
       const ms = Math.min(clock() - last.at - checkMs, (user + system) / 1000)
-      const [{ stalls }, slice] = [this.#tally, this.#findSlice(last.at)]
-      if (ms >= checkMs && slice >= 0) stalls[slice] = (stalls[slice] ?? 0) + ms
+      if (ms >= checkMs) this.#tally.stalls.push({ slice: this.#findSlice(last.at), ms })
       last = { at: clock(), cpu: process.cpuUsage() }
     }, checkMs)
   }

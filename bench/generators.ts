@@ -7,6 +7,7 @@ import { SupervisedProcess } from '../src/runtime/supervised-process.js'
 import type { DeliveryFaults, FailedPublishes } from './message.js'
 import type { Timeline } from './overload.js'
 import type { Job } from './plan.js'
+import type { Stall } from './search.js'
 import type { NodeEvent } from './subscriber.js'
 
 /**
@@ -48,8 +49,7 @@ export interface Counts {
    * operation belongs to the interval in which it was scheduled to start.
    */
   readonly course: number[]
-  /** For each of those intervals, the milliseconds of the stalls that began in it, and that the generator has caused. */
-  readonly stalls: readonly number[]
+  readonly stalls: readonly Stall[]
   /**
    * Serialized histograms of the latency from a message's planned start time to its delivery, and to its
    * acknowledgement.

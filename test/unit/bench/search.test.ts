@@ -96,7 +96,12 @@ test('the bottleneck is the machine or process that had no CPU time left', (t) =
 
 test('the generator is blamed if its own pauses explain the latency, even on a busy machine', (t) => {
   const course = [10, 80, 10, 10, 90, 10, 10, 200]
-  const explains = (...stalls: number[]): boolean => isStalledByGenerator([{ course, stalls }], 50)
+  const explains = (...bySlice: (number | number[])[]): boolean => {
+    const stalls = bySlice.flatMap((each, slice) => [each].flat().map((ms) => ({ slice, ms })))
+    return isStalledByGenerator([{ course, stalls }], 50)
+  }
+  t.ok(explains(0, [15, 10, 15], 0, 0, [20, 20]), 'a message passes the generator twice')
+  t.notOk(explains(0, upTo(9).fill(10), 0, 0, upTo(9).fill(10)), 'many short pauses in the intervals of a long step')
   t.ok(explains(0, 40, 0, 0, 0, 45, 0, 0))
   t.notOk(explains(0, 20, 0, 0, 0, 45, 0, 0), 'a pause that is too short')
   t.notOk(explains(0, 40, 0, 0, 0, 0, 45, 0), 'a pause at another time')
