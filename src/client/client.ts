@@ -11,7 +11,7 @@ import type { SubscriptionInterest } from './core/feed-entry.js'
 import { type ClientInput, ClientMachine } from './core/machine.js'
 import type { ClientEffect } from './core/network.js'
 import { type ConnectOptions, checkOptions, withDefaults } from './core/options.js'
-import { checkJson, encodeMessage, type PublishCall, type Published, type PublishOptions } from './core/outbox.js'
+import { checkJson, encodeMessage, PublishCall, type Published, type PublishOptions } from './core/outbox.js'
 import type { Io, Open } from './io.js'
 import {
   type ChannelEvent,
@@ -234,7 +234,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       this.#checkPage()
       signal?.throwIfAborted()
       checkOptions('publish', options, knownOptions.publish)
-      const publish = new Publish(channel, json(), options, presence, resolve, reject)
+      const publish = new PublishCall(channel, json(), options, resolve, reject, presence)
       cancel = () => this.#step({ type: 'cancel', publish, reason: signal?.reason })
       signal?.addEventListener('abort', cancel)
       this.#step({ type: 'publish', publish })
@@ -553,18 +553,6 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
 /** The API that a network client and an embedded node have in common. Code that accepts a `Bus` works with both. */
 export type Bus<Channels extends object = AnyChannels> = Omit<Client<Channels>, 'servers'>
-
-/** A class rather than a literal, for the reason given at `QueuedMessage`. */
-class Publish implements PublishCall {
-  constructor(
-    readonly channel: Names<string>,
-    readonly json: string,
-    readonly options: PublishOptions,
-    readonly presence: PublishCall['presence'],
-    readonly resolve: PublishCall['resolve'],
-    readonly reject: PublishCall['reject'],
-  ) {}
-}
 
 const checkNames = (what: string, given: unknown): readonly string[] => {
   const all: readonly unknown[] = Array.isArray(given) ? given : [given]

@@ -62,29 +62,29 @@ export interface Published {
  */
 export type Receipt = Published & { readonly version?: number | undefined }
 
-export interface PublishCall {
-  readonly channel: string | readonly string[]
-  /** The message as JSON text. */
-  readonly json: string
-  /**
-   * The details of a presence request, if this publish is one: it updates a room member's state or leaves the room.
-   * `field` names the request property (`state` or `leave`) in which `json` is sent. Undefined for ordinary messages.
-   */
-  readonly presence?:
-    | {
-        readonly field: 'state' | 'leave'
-        readonly member: string
-        readonly presence_session: string
-        readonly state_version?: number | undefined
-      }
-    | undefined
-  readonly options: PublishOptions
-  resolve(receipt: Receipt): void
-  reject(error: unknown): void
+export class PublishCall {
+  constructor(
+    readonly channel: string | readonly string[],
+    /** The message as JSON text. */
+    readonly json: string,
+    readonly options: PublishOptions,
+    readonly resolve: (receipt: Receipt) => void,
+    readonly reject: (error: unknown) => void,
+    /**
+     * The details of a presence request, if this publish is one: it updates a room member's state or leaves the room.
+     * `field` names the request property (`state` or `leave`) in which `json` is sent. Undefined for ordinary messages.
+     */
+    readonly presence?: {
+      readonly field: 'state' | 'leave'
+      readonly member: string
+      readonly presence_session: string
+      readonly state_version?: number | undefined
+    },
+  ) {}
 }
 
 /**
- * This and `Publish` in client.ts are classes, because V8 watches how long the objects of each literal live. After one
+ * This and `PublishCall` are classes, because V8 watches how long the objects of each literal live. After one
  * backlog it would allocate them in the old generation, where they keep their payloads alive until a full collection.
  */
 class QueuedMessage {
