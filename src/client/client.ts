@@ -5,8 +5,9 @@
 // uses the same class over an in-process transport.
 
 import type { ApiRequest } from './core/api-call.js'
-import { type CarillonError, ClosedError } from './core/errors.js'
+import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent, Content, Gap, Message } from './core/event.js'
+import { messageOf } from './core/failure.js'
 import type { SubscriptionInterest } from './core/feed-entry.js'
 import { type ClientInput, ClientMachine } from './core/machine.js'
 import type { ClientEffect } from './core/network.js'
@@ -176,6 +177,13 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#owner = {
       step: (input) => this.#step(input),
       report: (error, onError, isHandled) => this.#report(error, onError, isHandled),
+      call: async (name, listener, onError) => {
+        try {
+          await listener()
+        } catch (cause) {
+          this.#report(new CarillonError('handler_failed', `${name} failed: ${messageOf(cause)}`, { cause }), onError)
+        }
+      },
       closeMs: Math.min(timerMaxMs, options.attemptTimeoutMs),
     }
     watchPage(this.#closed.signal, (input) => this.#step(input))

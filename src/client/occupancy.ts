@@ -1,7 +1,6 @@
 // The types of occupancy, and the watcher that `Client.watchChannels` and `Client.watchUsers` return. A node sends the
 // present names, not events. The watcher derives the events from the names that it knew, and so cannot miss a change.
-import { CarillonError } from './core/errors.js'
-import { messageOf } from './core/failure.js'
+import type { CarillonError } from './core/errors.js'
 import { deferred, type Owner, type SubscribeOptions } from './subscription.js'
 
 /** The names to look up: at most 1,000 in total. */
@@ -68,13 +67,8 @@ export const startWatcher = (
     for (const each of [ready, done]) each.settle(error)
     return Promise.resolve()
   }
-  const emit = async (name: string, isPresent: boolean): Promise<void> => {
-    try {
-      if (!stop.signal.aborted) await handler(name, isPresent)
-    } catch (cause) {
-      owner.report(new CarillonError('handler_failed', `the handler failed: ${messageOf(cause)}`, { cause }), onError)
-    }
-  }
+  const emit = (name: string, isPresent: boolean): Promise<void> =>
+    owner.call('the handler', () => stop.signal.aborted || handler(name, isPresent), onError)
   const apply = async ({ buckets, complete }: WatchPage): Promise<void> => {
     for (const { id, active, pending } of buckets) {
       const [names, listed] = [known.get(id) ?? new Set<string>(), new Set([...active, ...pending])]

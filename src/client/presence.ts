@@ -1,8 +1,7 @@
 // The `Presence` class, which `Client.presence` returns. It follows the member lists of one room and turns them into
 // join, leave and update events. It also tells the cluster when this client's own member changes its state or leaves.
-import { CarillonError, ClosedError } from './core/errors.js'
+import { ClosedError } from './core/errors.js'
 import type { BusEvent, Content } from './core/event.js'
-import { messageOf } from './core/failure.js'
 import { encodeMessage, type PublishOptions, type Receipt } from './core/outbox.js'
 import { deferred, type Handler, type Owner, type SubscribeOptions, type Subscription } from './subscription.js'
 
@@ -240,10 +239,6 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
    * subscription, and that would remove this client from the room.
    */
   #call<Value>(listener: ((value: Value) => unknown) | undefined, value: Value): void {
-    const call = async (): Promise<unknown> => this.#isClosed || (await listener?.(value))
-    call().catch((cause) => {
-      const error = new CarillonError('handler_failed', `a listener of presence failed: ${messageOf(cause)}`, { cause })
-      this.#owner.report(error, this.#options.onError)
-    })
+    if (!this.#isClosed) void this.#owner.call('a listener of presence', () => listener?.(value), this.#options.onError)
   }
 }

@@ -73,6 +73,8 @@ export interface Owner {
    * to the console, unless `isHandled` is true.
    */
   report(error: CarillonError, onError: SubscribeOptions['onError'], isHandled?: boolean): void
+  /** Calls and awaits a listener of the application, and reports its failure. Never rejects. */
+  call(name: string, listener: () => unknown, onError: SubscribeOptions['onError']): Promise<void>
   /** How many milliseconds `close` waits for the application to finish processing its current event. */
   readonly closeMs: number
 }
@@ -190,7 +192,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   #take(): Events | undefined {
     if (this.#state !== 'closed' && !this.#isCaughtUp && this.#backlog.isCaughtUp) {
       this.#isCaughtUp = true
-      this.#notify('onCaughtUp', () => this.#options.onCaughtUp?.())
+      void this.#owner.call('onCaughtUp', () => this.#options.onCaughtUp?.(), this.#options.onError)
     }
     const event = this.#state === 'closed' ? undefined : this.#backlog.next
     this.#isProcessing = event !== undefined
@@ -295,12 +297,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   }
 
   #tell(status: SubscriptionStatus): void {
-    this.#notify('onStatus', () => this.#options.onStatus?.(status))
-  }
-
-  #notify(name: string, listener: () => unknown): void {
-    const call = async (): Promise<unknown> => await listener()
-    call().catch((cause) => this.#report('handler_failed', `${name} failed`, cause))
+    void this.#owner.call('onStatus', () => this.#options.onStatus?.(status), this.#options.onError)
   }
 
   #report(code: string, what: string, cause: unknown): void {
