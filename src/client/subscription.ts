@@ -309,20 +309,16 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     const { store } = this.#options
     if (!store || this.#saving || this.#saved === undefined || this.#saved === this.cursor) return
     const { cursor } = this
-    const saved = (isSaved: boolean): void => {
-      this.#saving = undefined
-      if (isSaved) this.#saved = cursor
-      if (cursor !== this.cursor) this.#save()
-    }
     this.#saving = Promise.resolve()
-      .then(() => store.save(cursor))
-      .then(
-        () => saved(true),
-        (cause) => {
-          this.#report('store_failed', 'the cursor could not be saved', cause)
-          saved(false)
-        },
-      )
+      .then(async () => {
+        await store.save(cursor)
+        this.#saved = cursor
+      })
+      .catch((cause) => this.#report('store_failed', 'the cursor could not be saved', cause))
+      .then(() => {
+        this.#saving = undefined
+        if (cursor !== this.cursor) this.#save()
+      })
   }
 
   async #close(): Promise<void> {
