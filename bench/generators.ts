@@ -3,6 +3,7 @@
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { CommandError } from '../src/cli/terminal.js'
+import { deferred } from '../src/client/subscription.js'
 import { SupervisedProcess } from '../src/runtime/supervised-process.js'
 import type { DeliveryFaults, FailedPublishes } from './message.js'
 import type { Timeline } from './overload.js'
@@ -96,13 +97,10 @@ const program = join(createRequire(import.meta.url).resolve('carillon/package.js
 export class Generators {
   readonly #processes: readonly SupervisedProcess[]
   readonly #waiting: ((result: unknown) => void)[] = []
-  #fail: (failure: CommandError) => void = () => {}
-  readonly #failed = new Promise<never>((_, reject) => {
-    this.#fail = reject
-  })
+  /** Rejects at the first error of any generator, and never resolves. */
+  readonly #failure = deferred()
 
   constructor(count: number) {
-    this.#failed.catch(() => {})
     // Give the load generator a large V8 young generation. Garbage collections are then rarer, so most messages have
     // been acknowledged and can be freed before a collection would have to copy them.
     const args = ['--max-semi-space-size=64', ...process.execArgv, program]
@@ -110,10 +108,10 @@ export class Generators {
     this.#processes = Array.from({ length: count }, (_, i) => {
       const onMessage = (message: unknown): void => {
         const reply = message as GeneratorReply
-        if ('error' in reply) this.#fail(new CommandError(1, reply.error))
+        if ('error' in reply) this.#failure.settle(new CommandError(1, reply.error))
         else this.#waiting[i]?.(reply.result)
       }
-      const onCrash = (how: string): void => this.#fail(new CommandError(1, `a load generator exited ${how}`))
+      const onCrash = (how: string): void => this.#failure.settle(new CommandError(1, `a load generator exited ${how}`))
       return new SupervisedProcess(plan, { onMessage, onCrash })
     })
   }
@@ -133,7 +131,7 @@ export class Generators {
         this.#waiting[i] = resolve
       })
     })
-    return Promise.race([this.#failed, Promise.all(results) as Promise<ResultOf<Name>[]>])
+    return Promise.race([this.#failure.promise, Promise.all(results)]) as Promise<ResultOf<Name>[]>
   }
 
   async end(): Promise<void> {

@@ -6,6 +6,7 @@ import type { Client } from '../src/client/client.js'
 import type { NetworkInput } from '../src/client/core/network.js'
 import type { Io, Open } from '../src/client/io.js'
 import type { BusEvent, SubscriptionStatus } from '../src/client/public.js'
+import { deferred } from '../src/client/subscription.js'
 import { clock, type Mark, type SequenceCheck, scanMarks } from './message.js'
 import type { BenchTransport } from './plan.js'
 
@@ -82,9 +83,9 @@ const pollSeconds = 20
  */
 export class MinimalSubscriber implements BenchSubscriber {
   readonly check: SequenceCheck
-  readonly ready: Promise<void>
+  readonly #ready = deferred()
+  readonly ready = this.#ready.promise
   readonly subscribed: NodeEvent[] = []
-  #onReady = (): void => {}
   /**
    * False until the subscriber has caught up at its current node. Until then, polls use a timeout of 0, so that the
    * moment of catching up can be measured.
@@ -101,9 +102,6 @@ export class MinimalSubscriber implements BenchSubscriber {
   ) {
     this.check = subscription.check
     this.#cursor = route.from
-    this.ready = new Promise((resolve) => {
-      this.#onReady = resolve
-    })
     this.#connect()
   }
 
@@ -176,7 +174,7 @@ export class MinimalSubscriber implements BenchSubscriber {
     else if (!this.#isReady && cursor !== undefined && !tail.includes('"more":true')) {
       this.#isReady = true
       this.subscribed.push({ server: this.#server, at: arrivedAt })
-      this.#onReady()
+      this.#ready.settle()
     }
   }
 }
