@@ -98,6 +98,10 @@ const isOpenObserver = ({ observes, wantsClients }: PoolNode): boolean => observ
 export class Pool {
   readonly #nodes = new Map<string, PoolNode>()
   readonly #random: () => number
+  /**
+   * The client's current node. Staying with one node for as long as it works keeps connections open and published
+   * messages in order.
+   */
   #home: string | undefined
   /** The id of the cluster to which the discovered nodes belong. */
   #cluster: string | undefined
@@ -118,14 +122,6 @@ export class Pool {
   /** URLs of the nodes that the client may use. */
   get urls(): readonly string[] {
     return [...this.#nodes.values()].filter(({ proven }) => proven).map(({ url }) => url)
-  }
-
-  /**
-   * The client's current node. Staying with one node for as long as it works keeps connections open and published
-   * messages in order.
-   */
-  get home(): string | undefined {
-    return this.#home
   }
 
   /** The number of known nodes, including discovered nodes that have not responded to this client yet. */

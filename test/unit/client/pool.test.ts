@@ -42,7 +42,6 @@ test('a node that has failed is avoided for a while, and there is always a node 
   const pool = new Pool([`${a}/`, b], () => 0)
   t.equal(pool.pick(0), a)
   pool.failed(a, 0)
-  t.equal(pool.home, undefined)
   t.equal(pool.pick(0), b)
   pool.failed(b, 0, 5000)
   t.equal(pool.pick(0), a, 'the first whose turn comes')
