@@ -120,13 +120,11 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
 
 /** Returns the baseline's result that was measured with the same settings. Throws if there is no such result. */
 export const findBaseline = ({ results }: BenchReport, settings: Settings): BenchResult => {
+  const format = (value: unknown): string => `${value ?? ''}` || 'none'
   const listDifferences = ({ settings: saved }: BenchResult): readonly string[] =>
     (Object.keys({ ...saved, ...settings }) as (keyof Settings)[])
       .filter((name) => `${saved[name]}` !== `${settings[name]}`)
-      .map(
-        (name) =>
-          `${kebab(name)} was ${`${saved[name] ?? ''}` || 'none'} and is ${`${settings[name] ?? ''}` || 'none'}`,
-      )
+      .map((name) => `${kebab(name)} was ${format(saved[name])} and is ${format(settings[name])}`)
   const closest = results.reduce((a, b) => (listDifferences(b).length < listDifferences(a).length ? b : a))
   const differences = listDifferences(closest).join('; ')
   if (differences !== '')
