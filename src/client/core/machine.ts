@@ -91,21 +91,15 @@ export class ClientMachine {
     const network = this.#network
     network.now.ms = now.ms
     network.now.wall = now.wall
-    this.#take(input)
-    return network.effects.splice(0)
-  }
-
-  #take(input: ClientInput): void {
     if ('io' in input) {
       // Most inputs are ordinary messages, after which there is nothing to evaluate.
-      if (this.#network.receive(input)) return
-    } else if (input.type === 'token') this.#tokens.received(input.call, input.token)
-    else if (input.type === 'tokenFailed') this.#tokens.failed(input.call, input.error)
-    else if (input.type !== 'tick') {
-      this.#takeFromUser(input)
-      return
-    }
-    this.#evaluate()
+      if (!network.receive(input)) this.#evaluate()
+    } else if (input.type === 'tick' || 'call' in input) {
+      if (input.type === 'token') this.#tokens.received(input.call, input.token)
+      else if (input.type === 'tokenFailed') this.#tokens.failed(input.call, input.error)
+      this.#evaluate()
+    } else this.#takeFromUser(input)
+    return network.effects.splice(0)
   }
 
   #takeFromUser(input: UserInput): void {
