@@ -107,22 +107,14 @@ const confirmationMs = 8000
 /** How long a poll of a watcher waits for a change. A hung node goes unnoticed for at least as long. */
 const watchMs = 5000
 
+/** The options that `presence` passes on to its subscription. */
+const sharedOptions = ['signal', 'connectTimeoutMs', 'onStatus', 'onError']
+
 const knownOptions = {
   publish: ['key', 'traceparent', 'ack', 'minReplicas', 'ttlMs', 'timeoutMs', 'signal'],
-  subscribe: ['from', 'store', 'signal', 'backlog', 'text', 'connectTimeoutMs', 'onStatus', 'onCaughtUp', 'onError'],
+  subscribe: ['from', 'store', 'backlog', 'text', 'onCaughtUp', ...sharedOptions],
   history: ['from', 'text', 'connectTimeoutMs', 'signal'],
-  presence: [
-    'member',
-    'info',
-    'onJoin',
-    'onLeave',
-    'onUpdate',
-    'onChange',
-    'signal',
-    'connectTimeoutMs',
-    'onStatus',
-    'onError',
-  ],
+  presence: ['member', 'info', 'onJoin', 'onLeave', 'onUpdate', 'onChange', ...sharedOptions],
   selection: ['channels', 'patterns'],
 }
 
