@@ -9,13 +9,20 @@ import { messageOf } from '../src/client/core/failure.js'
 import type { Open } from '../src/client/io.js'
 import { optionNames } from '../src/config/options.js'
 import { kebab, toVariableName } from '../src/config/sources.js'
-import { type Calls, type Counts, type GeneratorReply, type Ledger, type Offer, slices } from './generators.js'
+import {
+  type Calls,
+  type Counts,
+  type GeneratorReply,
+  type Ledger,
+  type Offer,
+  type Stall,
+  slices,
+} from './generators.js'
 import { histogram, pack, record } from './histogram.js'
 import { clock, createMessage, noFaults, SequenceCheck, scanMarks } from './message.js'
 import { createNetwork, type Trouble } from './network.js'
 import { createTimeline, intervals, type LoadEvent } from './overload.js'
 import { countLanes, historyLength, type Job, listChannels, listLanes, upTo, workloads } from './plan.js'
-import type { Stall } from './search.js'
 import {
   type BenchSubscriber,
   type BenchSubscription,

@@ -7,8 +7,7 @@ import { deferred } from '../src/client/subscription.js'
 import { SupervisedProcess } from '../src/runtime/supervised-process.js'
 import type { DeliveryFaults, FailedPublishes } from './message.js'
 import type { Timeline } from './overload.js'
-import type { Job } from './plan.js'
-import type { Stall } from './search.js'
+import { type Job, sum } from './plan.js'
 import type { NodeEvent } from './subscriber.js'
 
 /**
@@ -63,6 +62,21 @@ export interface Counts {
 }
 
 export const slices = 50
+
+/** A time for which a load generator has blocked its own event loop. `slice` is the interval in which it began. */
+export type Stall = { readonly slice: number; readonly ms: number }
+
+/**
+ * True if a load generator's own stalls explain the latency above `limitMs`, in most of the intervals that exceed it. A
+ * message may also be delayed by a stall that began just before or after the interval in which it was due. Only the two
+ * longest stalls count, one for the publish and one for the delivery, because the intervals of a long step last seconds.
+ */
+export const isStalledByGenerator = (all: readonly Pick<Counts, 'course' | 'stalls'>[], limitMs: number): boolean => {
+  const stalls = all.flatMap((each) => each.stalls).toSorted((a, b) => b.ms - a.ms)
+  const near = (i: number) => sum(stalls.flatMap(({ slice, ms }) => (Math.abs(slice - i) <= 1 ? ms : [])).slice(0, 2))
+  const rests = all.flatMap(({ course }) => course.flatMap((ms, i) => (ms > limitMs ? ms - near(i) : [])))
+  return rests.filter((ms) => ms <= limitMs).length > rests.length / 2
+}
 
 /** The remote procedures that `carillon bench` calls in each generator process. */
 export interface Calls {

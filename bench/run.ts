@@ -7,19 +7,12 @@ import { availableParallelism, cpus } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { formatCount } from '../src/admin/page/format.js'
 import type { LocalCluster } from '../src/node/local-cluster.js'
-import { type Counts, Generators, type Ledger, slices } from './generators.js'
+import { type Counts, Generators, isStalledByGenerator, type Ledger, slices } from './generators.js'
 import { median, mergeTimes, type Percentiles } from './histogram.js'
 import { clock, type DeliveryFaults, noFaults, sumFaults } from './message.js'
 import { countEvents, judgeOverload, type OverloadResult } from './overload.js'
 import { chooseFirstRate, listChannels, type Settings, sum, upTo } from './plan.js'
-import {
-  hasGrowingBacklog,
-  isOnePause,
-  isStalledByGenerator,
-  type Overload,
-  searchLimits,
-  searchRate,
-} from './search.js'
+import { hasGrowingBacklog, isOnePause, type Overload, searchLimits, searchRate } from './search.js'
 import { type NodeUsage, readProcess, readUsage } from './usage.js'
 
 export interface Run {

@@ -52,27 +52,6 @@ export const isOnePause = (course: readonly number[], limitMs: number): boolean 
   return isHigh.includes(true) && isHigh.lastIndexOf(true) - isHigh.indexOf(true) < course.length / 5
 }
 
-/** A time for which a load generator has blocked its own event loop. `slice` is the interval in which it began. */
-export type Stall = { readonly slice: number; readonly ms: number }
-
-/**
- * True if a load generator's own stalls explain the latency above `limitMs`, in most of the intervals that exceed it. A
- * message may also be delayed by a stall that began just before or after the interval in which it was due. Only the two
- * longest stalls count, one for the publish and one for the delivery, because the intervals of a long step last seconds.
- */
-export const isStalledByGenerator = (
-  generators: readonly { readonly course: readonly number[]; readonly stalls: readonly Stall[] }[],
-  limitMs: number,
-): boolean => {
-  const stalls = generators.flatMap((each) => each.stalls).toSorted((a, b) => b.ms - a.ms)
-  const near = (i: number): number => {
-    const [first, second] = stalls.filter(({ slice }) => Math.abs(slice - i) <= 1)
-    return (first?.ms ?? 0) + (second?.ms ?? 0)
-  }
-  const rests = generators.flatMap(({ course }) => course.flatMap((ms, i) => (ms > limitMs ? ms - near(i) : [])))
-  return rests.filter((ms) => ms <= limitMs).length > rests.length / 2
-}
-
 /**
  * Resolves with the highest rate for which `keepsUp` succeeds, or with 0 if there is none.
  *

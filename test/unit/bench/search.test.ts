@@ -1,9 +1,10 @@
 // The decisions of a benchmark that need no node: the search, the backlog, the bottleneck and the check of deliveries.
 import { test } from 'tap'
+import { isStalledByGenerator } from '../../../bench/generators.js'
 import { createMessage, type Mark, noFaults, SequenceCheck, scanMarks } from '../../../bench/message.js'
 import { upTo } from '../../../bench/plan.js'
 import { judgeUtilization } from '../../../bench/run.js'
-import { hasGrowingBacklog, isOnePause, isStalledByGenerator, searchLimits, searchRate } from '../../../bench/search.js'
+import { hasGrowingBacklog, isOnePause, searchLimits, searchRate } from '../../../bench/search.js'
 
 const search = async (capacity: number, first: number) => {
   const tried: number[] = []
