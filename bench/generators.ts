@@ -69,7 +69,7 @@ export type Stall = { readonly slice: number; readonly ms: number }
 /**
  * True if a load generator's own stalls explain the latency above `limitMs`, in most of the intervals that exceed it. A
  * message may also be delayed by a stall that began just before or after the interval in which it was due. Only the two
- * longest stalls count, one for the publish and one for the delivery, because the intervals of a long step last seconds.
+ * longest stalls count, one for the publish and one for the delivery, because a long step has long intervals.
  */
 export const isStalledByGenerator = (all: readonly Pick<Counts, 'course' | 'stalls'>[], limitMs: number): boolean => {
   const stalls = all.flatMap((each) => each.stalls).toSorted((a, b) => b.ms - a.ms)

@@ -210,8 +210,8 @@ export class Outbox {
   #firstEndMs = Number.POSITIVE_INFINITY
   #hasReported = false
   /**
-   * The end of the `lingerMs` interval of the wall clock in which the last request was sent. It is 0 if that request has
-   * failed or left messages behind, because a message must not linger twice.
+   * The end of the `lingerMs` interval of the wall clock in which the last request was sent. It is 0 if that request
+   * has failed or left messages behind, because a message must not linger twice.
    */
   #lingerEndMs = 0
   /**
