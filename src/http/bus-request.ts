@@ -129,10 +129,8 @@ export abstract class BusRequest implements ResultHandler {
 
   /** Runs `work` immediately and returns true, or returns false if the node is busy and the work must be queued. */
   tryNow(work: () => void): boolean {
-    const { charges } = this.connection
     this.assignConnection()
-    if (!charges.isAnonymous) charges.waive()
-    return this.context.workQueue.tryNow(this.principal, work)
+    return this.connection.charges.tryNow(work)
   }
 
   /**

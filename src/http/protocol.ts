@@ -320,6 +320,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   /** Refuses a request whose end cannot be found, and reads nothing more from this connection. */
   #breakOff(refusal: ErrorResponse): void {
     this.request ??= new HttpRequest(this.context.requests, this, this.#parser?.head ?? unreadableHead)
+    this.request.assignConnection()
     this.#dropParser()
     this.connection.pause()
     this.request.breakOff(refusal)

@@ -402,7 +402,10 @@ export class HttpRequest extends BusRequest implements PendingWrite, Sheddable {
     const { hasAuthMismatch = false, isFull = false } = bus.health ?? {}
     this.#isLast ||= refusal.status === 503 && (hasAuthMismatch || isFull)
     const reply = this.#buildResponse(refusal.status, [...json, ...refusal.headers], refusal.body)
-    const pauseMs = holdMs || publishRate.pauseMs(refusal, this.connection.address)
+    // A user is known only after its request has been read, so a throttled user is slowed by delaying the refusal.
+    const { charges, address } = this.connection
+    const isDelayed = charges.isThrottled && !charges.isAnonymous && refusal.status < 500
+    const pauseMs = holdMs || (isDelayed ? this.context.options.shedding.holdMs : publishRate.pauseMs(refusal, address))
     this.abandon()
     this.reply = reply
     if (pauseMs > 0) setTimeout(() => this.write(performance.now()), pauseMs).unref()

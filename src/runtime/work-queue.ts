@@ -159,8 +159,8 @@ export class WorkQueue {
    * in between.
    */
   #pausedMs = 0
-  /** The time that clients have wasted outside the queue since then. */
-  #wastedMs = 0
+  /** The time that reading clients' input has taken outside the queue since then. */
+  #inputMs = 0
   #hasAccepted = false
   /** True if queued work must run in the next event-loop turn, even if connections are waiting to be accepted. */
   #mustServe = false
@@ -229,14 +229,18 @@ export class WorkQueue {
   /**
    * Runs `work` immediately and returns true, if there is time left in this turn of the event loop. The time is charged
    * to the principal (a user or IP address). If the result is false, the caller must queue the work with `defer`.
+   * `readMs` is the time that reading the request has taken, which is charged in both cases.
    */
-  tryNow(principal: string, work: Work): boolean {
+  tryNow(principal: string, work: Work, readMs = 0): boolean {
+    const account = this.isBusy ? this.#accounts.get(principal) : undefined
+    if (this.#running === undefined) this.#inputMs += readMs
+    if (account && principal !== this.#running) account.debtMs += readMs
     if (principal === this.#running) work()
-    else if (this.#spentMs >= immediateMs || (this.isBusy && this.#accounts.has(principal))) return false
+    else if (this.#spentMs >= immediateMs || account) return false
     else {
       const startMs = this.now()
       work()
-      this.#spentMs += this.now() - startMs
+      this.#spentMs += this.now() - startMs + readMs
       // Schedule a callback to reset the time budget for unqueued requests only when that budget is used up. Resetting
       // it in every turn of the event loop would cost a lightly loaded node an extra callback each time.
       if (this.#spentMs >= immediateMs) setImmediate(this.#refill)
@@ -267,7 +271,7 @@ export class WorkQueue {
   /** Records that a client has wasted CPU time. */
   charge(client: string, ms: number): void {
     this.ledger.charge(client, ms)
-    if (this.#running === undefined) this.#wastedMs += ms
+    if (this.#running === undefined) this.#inputMs += ms
   }
 
   /** True while the input of a throttled client may be read. */
@@ -284,7 +288,7 @@ export class WorkQueue {
   #schedule(): void {
     if (this.#immediate) return
     this.#pausedMs = this.now()
-    this.#wastedMs = 0
+    this.#inputMs = 0
     this.#immediate = setImmediate(this.#run)
   }
 
@@ -412,9 +416,9 @@ export class WorkQueue {
     this.#acceptingSinceMs = hasAccepted ? Math.min(this.#acceptingSinceMs, nowMs) : Number.POSITIVE_INFINITY
     const subscribers = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
     const isServingFlood = subscribers >= shedding.floodWaiting && this.isFlooded
-    // Wasted time extends the limit, or a crowd of clients that are each too light to be throttled would starve the
-    // queue. Reading their input is only half of what they cost.
-    const sliceMaxMs = stretchMax * turnMs + 2 * this.#wastedMs
+    // The time for reading input extends the limit, or a crowd of clients that are each too light to be throttled
+    // would starve the queue. Reading their input is only half of what they cost.
+    const sliceMaxMs = stretchMax * turnMs + 2 * this.#inputMs
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, sliceMaxMs)
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
@@ -434,7 +438,7 @@ export class WorkQueue {
     } finally {
       this.#untilMs = undefined
       this.#pausedMs = nowMs
-      this.#wastedMs = 0
+      this.#inputMs = 0
     }
     if (this.isBusy || hasAccepted) return
     clearImmediate(this.#immediate)

@@ -74,6 +74,11 @@ export const attacks: { readonly [title: string]: Attack } = {
   'eight forged cookies in each request': { connections: 500, first: () => poll(cookies()), next: 'repeat' },
   'pipelined requests': { connections: 150, first: () => publish, next: 'flood', more: publish.repeat(50) },
   'large heads': { connections: 2000, first: () => poll(...manyHeaders), next: 'repeat' },
+  'too many headers': {
+    connections: 2000,
+    first: () => poll(...manyHeaders.map((each) => `${each}\r\nY: 1`)),
+    next: 'repeat',
+  },
   'large bodies': {
     connections: 100,
     first: () => request('POST /main/bus/publish', [], 'x'.repeat(1_000_000)),

@@ -12,6 +12,12 @@ import { type ErrorResponse, throttling } from '../errors.js'
 /** Estimates of the CPU time that Node.js and the kernel take, and that the node cannot measure, in milliseconds. */
 export const unmeasuredMs = { read: 0.01, connection: 0.1, tlsConnection: 1 }
 
+/**
+ * A user's connection pays for this many connections of its address that show no token. A client opens some by itself,
+ * for its probes of the other nodes and for CORS preflights, so a large NAT would otherwise be throttled.
+ */
+export const companionConnections = 16
+
 /** The most that one read is charged. A longer time is due to garbage collection or a pause, and not to the client. */
 export const readMaxMs = 10
 
@@ -36,6 +42,9 @@ export class Charges {
   /** What the current request has been charged while it was anonymous. It moves to the user once that is known. */
   #owedMs = 0
   #isWaived = false
+  /** When the current read began. Undefined once its time has been passed to the work queue. */
+  #readStartMs: number | undefined
+  #hasHadUser = false
   #bytes = 0
   #isClosed = false
   /** The principal before the head of a request has been read. */
@@ -46,6 +55,8 @@ export class Charges {
     private readonly shared: SharedCharges,
     /** The port of the other end, if that is a trusted proxy. */
     readonly proxyPort: number | undefined,
+    /** What it costs to open and close the connection. */
+    private readonly connectionMs: number,
   ) {
     this.#unknown = proxyPort === undefined ? addressKey(connection.address) : `${connection.address} ${proxyPort}`
     this.assign(this.#unknown, false)
@@ -70,6 +81,10 @@ export class Charges {
     const isAnonymous = !isAuthenticated && this.shared.hasAccessControl
     if (this.#isClosed || (principal === this.principal && isAnonymous === this.isAnonymous)) return
     if (isAnonymous) this.#owedMs = 0
+    else if (this.isAnonymous && !this.#hasHadUser) {
+      this.shared.workQueue.ledger.charge(this.account, -companionConnections * this.connectionMs)
+      this.#hasHadUser = true
+    }
     this.#book(-1)
     this.principal = principal
     this.isAnonymous = isAnonymous
@@ -94,11 +109,24 @@ export class Charges {
   meter(work: () => void): void {
     const startMs = performance.now()
     this.#isWaived = false
+    this.#readStartMs = startMs
     work()
+    this.#readStartMs = undefined
     if (this.#isWaived) return
     const ms = Math.min(performance.now() - startMs, readMaxMs) + unmeasuredMs.read
     this.shared.workQueue.charge(this.account, ms)
     if (this.isAnonymous) this.#owedMs += ms
+  }
+
+  /**
+   * Runs a request's work like `WorkQueue.tryNow`. A user's request is not waste, so the time for reading it and for
+   * checking its token counts towards the user's share of the queue instead.
+   */
+  tryNow(work: () => void): boolean {
+    const readMs = this.#readStartMs === undefined ? 0 : performance.now() - this.#readStartMs
+    this.#readStartMs = undefined
+    if (!this.isAnonymous) this.waive()
+    return this.shared.workQueue.tryNow(this.principal, work, Math.min(readMs, readMaxMs))
   }
 
   /**
@@ -132,9 +160,9 @@ export class Charges {
     requestMemory.holdings[sign > 0 ? 'hold' : 'release'](this.account, this)
   }
 
-  /** Releases everything. A connection that ends without a user is charged `ms` for having been opened and closed. */
-  close(ms: number): void {
-    if (this.isAnonymous && !this.#isWaived) this.shared.workQueue.charge(this.account, ms)
+  /** Releases everything. A connection that ends without a user is charged for having been opened and closed. */
+  close(): void {
+    if (this.isAnonymous && !this.#isWaived) this.shared.workQueue.charge(this.account, this.connectionMs)
     this.#owedMs = 0
     this.#book(-1)
     this.#isClosed = true

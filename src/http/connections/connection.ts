@@ -96,7 +96,8 @@ export class Connection implements Sheddable {
     private readonly all: Connections,
     createProtocol: (connection: Connection) => ConnectionHandler,
   ) {
-    this.charges = new Charges(this, all, all.proxies.has(address) ? (socket.remotePort ?? 0) : undefined)
+    const connectionMs = 'encrypted' in socket ? unmeasuredMs.tlsConnection : unmeasuredMs.connection
+    this.charges = new Charges(this, all, all.proxies.has(address) ? (socket.remotePort ?? 0) : undefined, connectionMs)
     this.protocol = createProtocol(this)
   }
 
@@ -351,7 +352,7 @@ export class Connection implements Sheddable {
     this.#held = undefined
     this.protocol.closed()
     this.countUnsent(0)
-    this.charges.close('encrypted' in this.socket ? unmeasuredMs.tlsConnection : unmeasuredMs.connection)
+    this.charges.close()
   }
 }
 

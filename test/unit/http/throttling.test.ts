@@ -6,9 +6,15 @@ import { type Test, test } from 'tap'
 import { tokenNeeded } from '../../../src/auth/bearer.js'
 import { type AuthRequest, anonymous, type Identity } from '../../../src/http/access/authenticator.js'
 import { attach } from '../../../src/http/attach.js'
-import { anonymousAccount, readMaxMs, unmeasuredMs } from '../../../src/http/connections/charges.js'
+import {
+  anonymousAccount,
+  companionConnections,
+  readMaxMs,
+  unmeasuredMs,
+} from '../../../src/http/connections/charges.js'
 import type { HttpOptions } from '../../../src/http/limits.js'
 import { sheddingDefaults, throttledWeight } from '../../../src/runtime/work-queue.js'
+import { holdTimeouts } from '../../support/clock.js'
 import { frame } from '../../support/raw-socket.js'
 import { get, MemorySocket, openPort, poll, post, publish, rest } from './in-memory.js'
 
@@ -388,4 +394,56 @@ test('behind a proxy, the limit of connections per address applies until a token
   for (let i = 0; i < 3; i++) statuses.push(await statusOf(upgrade('/main/bus/socket', from(hostile), as(`user-${i}`))))
   for (let i = 0; i < 3; i++) statuses.push(await statusOf(centrifugo(from(hostile))))
   t.strictSame([...statuses, await statusOf(centrifugo(from(other)))], [101, 101, 101, 101, 101, 503, 101])
+})
+
+test("the probes and preflights of a NAT's users do not throttle it, but a flood beside them does", async (t) => {
+  const { connect, settle, isThrottled, auth } = setUp(t)
+  auth.ms = 0
+  for (const [address, companions] of [
+    [other, companionConnections],
+    [hostile, 3 * companionConnections],
+  ] as const)
+    for (let user = 0; user < 70; user++) {
+      for (const socket of times(companions, () => connect(address))) socket.destroy()
+      await connect(address).send(publish(as(`user-${user}`)))
+    }
+  await settle()
+  t.strictSame([isThrottled(other), isThrottled(hostile)], [false, true])
+})
+
+test("the time for checking a valid token counts towards its user's share", async (t) => {
+  const { connect, deliver, settle, workQueue, clock, bus } = setUp(t)
+  const sockets = times(10, () => connect(hostile))
+  await rest()
+  let doneMs = 0
+  const work = (): void => {
+    clock.ms++
+    doneMs++
+  }
+  const doneAt: number[] = []
+  bus.onStep = () => doneAt.push(doneMs)
+  times(100, () => workQueue.defer(work, 'ann'))
+  for (const socket of sockets) deliver(socket, publish(as('bob')))
+  await nextTurn()
+  t.equal(doneMs, sockets.length * checkMs, 'the queue gets as much time as reading has taken')
+  await settle()
+  t.ok(Number(doneAt[1]) >= (sockets.length - 2) * checkMs, `bob is served after ${doneAt} ms for ann`)
+})
+
+test("a throttled user's refusals are held back, also on a new connection", async (t) => {
+  const { connect, throttle } = setUp(t)
+  const release = holdTimeouts(t, (ms) => ms === sheddingDefaults.holdMs)
+  throttle('bob')
+  const send = (user: string) => connect(proxy).send(publish(from(other), as(user)).replace('json', 'xml'))
+  const [bob, ann] = [await send('bob'), await send('ann')]
+  t.strictSame([bob.statuses, ann.statuses], [[], [415]])
+  release()
+  t.strictSame(bob.statuses, [415])
+})
+
+test('behind a proxy, a head that exceeds a limit is charged to the forwarded address', async (t) => {
+  const { connect, workQueue, isThrottled } = setUp(t, { maxUrlBytes: 10 })
+  workQueue.charge(anonymousAccount(hostile), throttleMs)
+  t.strictSame((await connect(proxy).send(get(`/${'x'.repeat(20)}`, from(hostile)))).statuses, [431])
+  t.ok(isThrottled(hostile))
 })
