@@ -117,7 +117,9 @@ export class Generators {
   constructor(count: number) {
     // Give the load generator a large V8 young generation. Garbage collections are then rarer, so most messages have
     // been acknowledged and can be freed before a collection would have to copy them.
-    const args = ['--max-semi-space-size=64', ...process.execArgv, program]
+    // Also turn off pretenuring. The library avoids it for publishes, but a thousand clients in one heap still teach V8
+    // to allocate some short-lived objects in the old generation, which makes each collection three times as long.
+    const args = ['--max-semi-space-size=64', '--no-allocation-site-pretenuring', ...process.execArgv, program]
     const plan = { name: 'generator', command: process.execPath, args, env: process.env }
     this.#processes = Array.from({ length: count }, (_, i) => {
       const onMessage = (message: unknown): void => {
