@@ -196,14 +196,10 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    * `#queueSubscriber`). If the client has disconnected, the request is dropped without being parsed.
    */
   shed(): void {
-    const { connection } = this
-    if (this.isAbandoned) {
-      connection.charges.waive()
-      connection.shed()
-    } else {
-      this.#priority = 'shed'
-      connection.resumeNow()
-    }
+    this.#priority = 'shed'
+    this.connection.charges.waive()
+    if (this.isAbandoned) this.connection.shed()
+    else this.connection.resumeNow()
   }
 
   /**
@@ -218,10 +214,15 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     // A request that is refused anyway does not wait.
     if (request.priority === 'shed' || connection.limit || !connection.holdHeap(chargedHeadBytes(request.head)))
       return false
+    // The body is read afterwards, unless there is none.
+    const beginLate = (): void => {
+      request.begin()
+      if (request.missingBytes === 0) request.receive(noBytes, 0, 0)
+    }
     const resume = (priority: HttpRequest['priority']): void => {
       request.priority = priority
       if (connection.isAbandoned) connection.shed()
-      else connection.charges.meter(begin ?? (() => beginLate(request)))
+      else connection.charges.meter(begin ?? beginLate)
       connection.resume()
     }
     connection.pause()
@@ -353,10 +354,4 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     this.#dropParser()
     this.request?.abandon()
   }
-}
-
-/** Begins a request that has waited. Its body is read afterwards, unless it has none. */
-const beginLate = (request: HttpRequest): void => {
-  request.begin()
-  if (request.missingBytes === 0) request.receive(noBytes, 0, 0)
 }

@@ -171,10 +171,7 @@ export class HttpServer {
     if (limit) connections.addExcess(socket, address, limit)
     if (!handshakes) return this.#open(socket, address, limit)
     const secured = (secure: Socket): void => void this.#open(secure, address, limit)
-    const abandoned = (): void => {
-      if (!limit) connections.release(address)
-    }
-    handshakes.add({ socket, address, secured, abandoned })
+    handshakes.add({ socket, address, secured, abandoned: () => limit ?? connections.release(address) })
     return undefined
   }
 

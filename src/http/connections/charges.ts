@@ -7,7 +7,7 @@ import { performance } from 'node:perf_hooks'
 import type { WorkQueue } from '../../runtime/work-queue.js'
 import type { Quota, SharedLimit } from '../../shared/quota.js'
 import { addressKey } from '../access/client-address.js'
-import { type ErrorResponse, throttling } from '../errors.js'
+import { type ErrorResponse, requestMemoryFull, throttling } from '../errors.js'
 
 /** Estimates of the CPU time that Node.js and the kernel take, and that the node cannot measure, in milliseconds. */
 export const unmeasuredMs = { read: 0.01, connection: 0.1, tlsConnection: 1 }
@@ -35,6 +35,7 @@ export interface SharedCharges {
 }
 
 export class Charges {
+  readonly isOfProxy: boolean
   /** The user or address that sent the latest request. See `BusRequest.principal`. */
   principal = ''
   isAnonymous = false
@@ -44,26 +45,25 @@ export class Charges {
   #isWaived = false
   /** When the current read began. Undefined once its time has been passed to the work queue. */
   #readStartMs: number | undefined
-  #hasHadUser = false
+  /** What the address is refunded when the connection gets its first user. See `companionConnections`. */
+  #creditMs: number
   #bytes = 0
   #isClosed = false
   /** The principal before the head of a request has been read. */
   readonly #unknown: string
 
   constructor(
-    readonly connection: { readonly address: string; evict(): void },
+    readonly connection: { readonly address: string; shed(refusal: ErrorResponse): void },
     private readonly shared: SharedCharges,
     /** The port of the other end, if that is a trusted proxy. */
-    readonly proxyPort: number | undefined,
+    proxyPort: number | undefined,
     /** What it costs to open and close the connection. */
     private readonly connectionMs: number,
   ) {
-    this.#unknown = proxyPort === undefined ? addressKey(connection.address) : `${connection.address} ${proxyPort}`
+    this.isOfProxy = proxyPort !== undefined
+    this.#unknown = this.isOfProxy ? `${connection.address} ${proxyPort}` : addressKey(connection.address)
+    this.#creditMs = companionConnections * connectionMs
     this.assign(this.#unknown, false)
-  }
-
-  get isOfProxy(): boolean {
-    return this.proxyPort !== undefined
   }
 
   get isThrottled(): boolean {
@@ -80,10 +80,10 @@ export class Charges {
   assign(principal: string, isAuthenticated: boolean): void {
     const isAnonymous = !isAuthenticated && this.shared.hasAccessControl
     if (this.#isClosed || (principal === this.principal && isAnonymous === this.isAnonymous)) return
-    if (isAnonymous) this.#owedMs = 0
-    else if (this.isAnonymous && !this.#hasHadUser) {
-      this.shared.workQueue.ledger.charge(this.account, -companionConnections * this.connectionMs)
-      this.#hasHadUser = true
+    if (this.isAnonymous && !isAnonymous && this.#owedMs + this.#creditMs > 0) {
+      this.shared.workQueue.ledger.charge(this.account, -this.#owedMs - this.#creditMs)
+      this.shared.workQueue.ledger.charge(principal, this.#owedMs)
+      this.#creditMs = 0
     }
     this.#book(-1)
     this.principal = principal
@@ -93,10 +93,13 @@ export class Charges {
     this.#owedMs = 0
   }
 
+  /** Adds the connection and its memory to the usage of its account, or removes them. */
   #book(sign: 1 | -1): void {
-    if (this.#owedMs > 0) this.shared.workQueue.ledger.charge(this.account, sign * this.#owedMs)
-    this.#bookMemory(sign)
-    if (this.isOfProxy && this.isAnonymous) this.shared.forwarded.add(this.account, sign)
+    const { requestMemory, forwarded } = this.shared
+    if (this.isOfProxy && this.isAnonymous) forwarded.add(this.account, sign)
+    if (this.#bytes === 0) return
+    requestMemory.add(this.account, sign * this.#bytes, this.account)
+    requestMemory.holdings[sign > 0 ? 'hold' : 'release'](this.account, this)
   }
 
   /** Called before the first input of each request. A proxy may send it for another client than the previous one. */
@@ -146,24 +149,16 @@ export class Charges {
     const more = bytes - this.#bytes
     if (more === 0 || this.#isClosed) return true
     if (more > 0 && !requestMemory.admits(this.account, more, this.account)) return false
-    this.#bookMemory(-1)
+    this.#book(-1)
     this.#bytes = bytes
-    this.#bookMemory(1)
-    for (const other of requestMemory.takeBack()) other.connection.evict()
+    this.#book(1)
+    for (const other of requestMemory.takeBack()) other.connection.shed(requestMemoryFull)
     return true
-  }
-
-  #bookMemory(sign: 1 | -1): void {
-    if (this.#bytes === 0) return
-    const { requestMemory } = this.shared
-    requestMemory.add(this.account, sign * this.#bytes, this.account)
-    requestMemory.holdings[sign > 0 ? 'hold' : 'release'](this.account, this)
   }
 
   /** Releases everything. A connection that ends without a user is charged for having been opened and closed. */
   close(): void {
     if (this.isAnonymous && !this.#isWaived) this.shared.workQueue.charge(this.account, this.connectionMs)
-    this.#owedMs = 0
     this.#book(-1)
     this.#isClosed = true
   }

@@ -132,7 +132,7 @@ export class Connection implements Sheddable {
       work()
       if (size >= bulkBytes && !charges.isAnonymous) charges.waive()
     })
-    if (!this.holdHeap(this.#heapBytes)) this.evict()
+    if (!this.holdHeap(this.#heapBytes)) this.shed(requestMemoryFull)
   }
 
   #read(bytes: Buffer, size: number, isShared: boolean): void {
@@ -192,11 +192,6 @@ export class Connection implements Sheddable {
     const concerned = this.protocol.request?.concerned ?? { address: this.address, tenant: '' }
     this.all.counters.refuse(this.charges.toCounted(refusal), concerned)
     this.destroy()
-  }
-
-  /** Closes the connection because its client uses too much of the memory for requests. */
-  evict(): void {
-    this.shed(requestMemoryFull)
   }
 
   /** The limit that this connection exceeds. Behind a trusted proxy, the limit per address applies until a valid token. */

@@ -161,3 +161,19 @@ test('values that JSON cannot carry unchanged are refused', (t) => {
     t.throws(() => checkJson(text), { code: 'bad_message' })
   t.end()
 })
+
+test('with and without lingerMs, messages arrive once and in order while nodes fail', (t) => {
+  for (const lingerMs of [0, 20, 300]) {
+    const world = new World({ lingerMs })
+    const consumer = world.subscribe(['a'], { from: 'earliest' })
+    for (const n of numbers(600)) {
+      if (n % 100 === 0)
+        for (const [i, server] of servers.entries()) world.set(server, (n / 100) % 3 === i ? 'mute' : 'up')
+      world.publish('a', n)
+      world.run(15)
+    }
+    world.run(120_000)
+    t.strictSame(consumer.numbers, numbers(600), `${lingerMs} ms`)
+  }
+  t.end()
+})
