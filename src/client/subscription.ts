@@ -344,13 +344,18 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   }
 }
 
+type NodeRuntime = {
+  readonly versions?: { readonly node?: string }
+  getBuiltinModule?(id: string): { readonly AsyncResource: { bind(work: () => void): () => void } } | undefined
+}
+
 /**
  * Binds `work` to the current stores of `AsyncLocalStorage`, where the runtime has them. Otherwise a handler would see
  * the stores of whichever caller opened the shared connection. `versions` is checked first, because the Edge Runtime of
  * Next.js has a `getBuiltinModule` that throws.
  */
 const bindContext = (work: () => void): (() => void) => {
-  const { process: runtime } = globalThis
+  const { process: runtime } = globalThis as { readonly process?: NodeRuntime }
   return (runtime?.versions?.node && runtime.getBuiltinModule?.('node:async_hooks')?.AsyncResource.bind(work)) || work
 }
 

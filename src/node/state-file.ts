@@ -40,9 +40,9 @@ export class StateFile {
    */
   async open(): Promise<void> {
     try {
+      if (this.path.endsWith('/') || (await stat(this.path).catch(() => {}))?.isFile() === false) refuseOption(notAFile)
       // Follow a symbolic link, which would otherwise evade the lock and be replaced by the first rewrite.
       this.path = await followLinks(this.path)
-      if ((await stat(this.path).catch(() => {}))?.isFile() === false) refuseOption(notAFile)
       await this.#lock().catch(ignore(temporary))
       this.#content = await readFile(this.path).catch(ignore(/ENOENT/))
       // Another program's file must not be touched. An empty one is probably a mount point, which is the better error.
@@ -136,7 +136,7 @@ export class StateFile {
   }
 }
 
-const notAFile = 'is a folder or a device: mount a folder, and let --state-file name a file in it'
+const notAFile = 'is a folder or a device: let --state-file name a file in a folder, and mount only the folder'
 
 // The following patterns match the text of `describe`. Node.js has no name for EDQUOT, which is -122 on Linux.
 /** The errors of a disk that is full or failing, or of a lost network volume. */
