@@ -447,3 +447,58 @@ test('behind a proxy, a head that exceeds a limit is charged to the forwarded ad
   t.strictSame((await connect(proxy).send(get(`/${'x'.repeat(20)}`, from(hostile)))).statuses, [431])
   t.ok(isThrottled(hostile))
 })
+
+test('a waiting subscriber is not charged yet, but large anonymous input and a throttled address always are', async (t) => {
+  const { connect, deliver, settle, throttle, workQueue, bus } = setUp(t)
+  throttle()
+  const charges = t.capture(workQueue, 'charge')
+  deliver(connect(other), poll(as('ann')))
+  t.equal(charges().length, 0)
+  deliver(connect(other), post('/main/bus/publish', { text: 'x'.repeat(50_000) }))
+  t.equal(charges().length, 1)
+  await settle()
+  bus.ready = false
+  deliver(connect(hostile), publish())
+  charges()
+  await settle()
+  t.not(charges().length, 0)
+})
+
+test('only the first user of a connection pays for other connections of its address', async (t) => {
+  const { connect, workQueue } = setUp(t)
+  const charges = t.capture(workQueue.ledger, 'charge')
+  await connect(other).send(publish(as('ann')), publish(as('ann')))
+  t.equal(charges().filter(({ args }) => Number(args[1]) < 0).length, 1)
+})
+
+test('a connection that has closed is assigned to nobody', async (t) => {
+  const { connect, server } = setUp(t)
+  const socket = await connect(proxy).send(centrifugo(from(hostile)))
+  const [connection] = server.connections
+  socket.destroy()
+  await rest()
+  connection?.charges.assign('ann', true)
+  t.equal(server.connections.forwarded.used, 0)
+})
+
+test('a throttled client takes no place among new subscribers, and cannot slow down accepting', async (t) => {
+  const { connect, deliver, settle, throttle, workQueue } = setUp(t)
+  throttle()
+  const [subscribers, abandoned] = [t.capture(workQueue, 'deferConnection'), t.capture(workQueue, 'abandoned')]
+  const socket = deliver(connect(hostile), poll())
+  deliver(connect(proxy), get('/livez', from(hostile))).emit('end')
+  await settle()
+  t.strictSame([socket.statuses, subscribers().length, abandoned().length], [[401], 0, 0])
+})
+
+test('behind a proxy, a request that is shed or over the limit does not wait for a turn as well', async (t) => {
+  const { connect, deliver, settle, throttle, workQueue, clock } = setUp(t, { maxConnectionsPerAddress: 1 })
+  throttle()
+  const waiting = t.capture(workQueue, 'deferThrottled')
+  const late = deliver(connect(proxy), poll(from(hostile)))
+  setImmediate(() => Object.assign(clock, { ms: clock.ms + delayMaxMs }))
+  await settle()
+  const excess = deliver(connect(proxy), publish(from(hostile)))
+  await settle()
+  t.strictSame([late.statuses, excess.statuses, waiting().length], [[503], [503], 0])
+})
