@@ -56,6 +56,8 @@ type StartFunction = (given: Partial<Options>) => Promise<NodeRuntime>
 interface RunningNode {
   readonly node: NodeRuntime
   readonly workers?: Workers
+  /** Resolves when this worker, or all workers of this node, accept clients. */
+  readonly started?: Promise<unknown> | undefined
 }
 
 /**
@@ -70,14 +72,14 @@ const markingFlag = '--incremental-marking-soft-trigger=80'
 const create = async (flags: StartFlags, make: StartFunction): Promise<RunningNode> => {
   setFlagsFromString(markingFlag)
   try {
-    if (flags.asWorker) return { node: await startWorker() }
+    if (flags.asWorker) return await startWorker()
     const given = givenOptions(flags, process.env)
     if (!given.workers) return { node: await make(given) }
     const { Workers, workerCount } = await import('../node/workers.js')
     const count = workerCount(given.workers)
     if (count === 0) return { node: await startNode(given) }
     const workers = await Workers.start(given, count)
-    return { node: workers.node, workers }
+    return { node: workers.node, workers, started: workers.started }
   } catch (error) {
     throw asFailure(error)
   }
@@ -127,12 +129,12 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
   const first = await Promise.race([starting, ended])
   // A signal arrived before the node had started. No client has been served yet, so exit without draining.
   if (typeof first === 'number') process.exit(first)
-  const { node, workers } = first
+  const { node, workers, started } = first
   // Forward an HTTP request to stop a node to the parent process, which manages the nodes. Wait briefly first: the node
   // to be stopped may be this one, and it must still send its HTTP response.
   const askForStop = (name: string): void => void setTimeout(() => process.send?.({ stop: name }), responseMs)
   if (tethered && flags.trial) node.http.admin.stopNode = askForStop
-  void Promise.resolve(workers?.started).then(() => process.connected && process.send?.('up'))
+  void Promise.resolve(started).then(() => process.connected && process.send?.('up'))
   const failed = Promise.race([node.failed, ...(workers ? [workers.failed] : [])]).then((why) => {
     say(`carillon: ${why}`)
     return 1

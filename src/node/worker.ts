@@ -204,13 +204,15 @@ class MainProcess implements Siblings {
   }
 }
 
-/** Starts a worker with the configuration that the main process sends. Resolves when the worker accepts clients. */
-export const startWorker = async (): Promise<NodeRuntime> => {
+/**
+ * Starts a worker with the configuration that the main process sends. `started` resolves when it accepts clients. It
+ * takes part in the cluster before that, so it must already be stopped gracefully.
+ */
+export const startWorker = async (): Promise<{ node: NodeRuntime; started: Promise<void> }> => {
   send({ configuration: 'wanted' })
   const [configuration] = (await once(process, 'message')) as [WorkerConfiguration]
   const main = new MainProcess()
   const parts = { role: configuration.role, siblings: main, onChange: () => main.report() }
   const node = await startNode(configuration.options, { ...parts, secrets: await loadSecrets(configuration) })
-  await new Promise<void>((resolve) => main.follow(node, resolve))
-  return node
+  return { node, started: new Promise((resolve) => main.follow(node, resolve)) }
 }
