@@ -1,5 +1,6 @@
 // A client port spreads its work over turns of the event loop.
 import { test } from 'tap'
+import { stopClock } from '../../support/clock.js'
 import { compare } from '../../support/compare.js'
 import { codeOf, type RawConnection } from '../../support/raw-connection.js'
 import { TestServer } from '../../support/test-server.js'
@@ -17,6 +18,8 @@ const allGood = async (connection: RawConnection, count: number): Promise<boolea
 }
 
 test('many pipelined requests for node:http are deferred and keep their order', async (t) => {
+  // The queue gets as much time as reading the first request has taken, which must not depend on the machine.
+  stopClock(t)
   const server = await TestServer.set(t, { turnMs: 0 })
   let turn = 0
   const turns: number[] = []
