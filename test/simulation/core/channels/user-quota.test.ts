@@ -180,8 +180,14 @@ test('a principal at its limit on rooms can still leave them, but its leaves and
   const rooms = range(maintenanceLimits.count).map(String)
   join(node, 'eve', rooms)
   const leaves = (batch: number) => rooms.map((room) => leaveOf('eve', `s${batch}`, `presence:${room}`))
-  for (const batch of range(3)) t.equal(node.publish(leaves(batch), { principal: 'eve' })?.ok, true)
-  t.match(node.publish(stateOf('eve', {}), { principal: 'eve' }), { code: 'too_many_requests' })
+  for (const batch of range(3)) {
+    t.equal(node.publish(leaves(batch), { principal: 'eve' })?.ok, true)
+    // Let the write budget recover, which limits the rate and would otherwise refuse first.
+    node.pass(10_000)
+  }
+  const refusal = node.publish(stateOf('eve', {}), { principal: 'eve' })
+  t.match(refusal, { code: 'too_many_requests' })
+  t.notMatch(refusal, { reason: 'too many presence changes' })
   t.equal(node.publish(stateOf('bo', {}), { principal: 'bo' })?.ok, true)
   t.end()
 })
