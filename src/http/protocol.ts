@@ -8,8 +8,9 @@ import type { IncomingMessage, Server } from 'node:http'
 import { performance } from 'node:perf_hooks'
 import type { Sheddable } from '../runtime/work-queue.js'
 import type { Identity } from './access/authenticator.js'
-import { isForwarded } from './access/client-address.js'
+import { addressKey, isForwarded } from './access/client-address.js'
 import { isUnready } from './bus.js'
+import { anonymousAccount } from './connections/charges.js'
 import type { Connection, ConnectionHandler } from './connections/connection.js'
 import { createErrorResponse, type ErrorResponse, toErrorResponse } from './errors.js'
 import type { FastPath, KnownHead } from './fast-path.js'
@@ -36,9 +37,6 @@ export interface ProtocolContext {
  * assumed to be a proxy's pooled connection, and no longer counts as polling.
  */
 const nextPollMs = 500
-
-/** How many bytes of a new connection are searched for the path of its request. */
-const pathMax = 1024
 
 /** A placeholder for a request head that could not be parsed, so that the error can be sent like any other response. */
 const unreadableHead: RequestHead = {
@@ -171,20 +169,33 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   /**
    * If this is the first request of a new subscriber, puts it into the work queue and returns true. Only the path is
    * parsed before that, so a reconnect storm costs little, and health checks and publishes do not wait behind it.
+   * A proxy's new connection also waits if it is for a throttled client, because parsing a large head is expensive.
    */
   #queueSubscriber(bytes: Buffer, at: number, size: number): boolean {
-    const { router, workQueue } = this.context.requests
+    const { connection } = this
+    const { router, workQueue, options } = this.context.requests
     if (workQueue.isThrottledTurn) return false
-    const path = /^[A-Z]+ ([^ ?]+)[ ?]/.exec(bytes.toString('latin1', at, Math.min(size, at + pathMax)))?.[1] ?? ''
-    const permission = router.findBelowTenant(path)?.permission
-    if (permission !== 'subscribe' && permission !== 'connect') return false
+    const text = bytes.toString('latin1', at, Math.min(size, at + options.maxHeaderBytes))
+    const permission = router.findBelowTenant(/^[A-Z]+ ([^ ?]+)[ ?]/.exec(text)?.[1] ?? '')?.permission
+    const account = connection.charges.isOfProxy ? this.#guessAccount(text) : ''
+    if (permission !== 'subscribe' && permission !== 'connect' && !workQueue.ledger.isThrottled(account)) return false
     this.#isNew = false
-    this.connection.pause()
-    this.connection.charges.waive()
+    connection.pause()
+    connection.charges.waive()
+    const resume = (): void => connection.resumeNow()
+    const serve = () =>
+      workQueue.ledger.isThrottled(account) ? workQueue.deferThrottled(resume, account, this) : resume()
     // Wait one event-loop iteration before queueing the request. Only by then can the node see that the client has
     // already disconnected, and avoid serving it.
-    setImmediate(() => workQueue.deferConnection(() => this.connection.resumeNow(), this))
+    setImmediate(() => workQueue.deferConnection(serve, this))
     return true
+  }
+
+  /** Finds the forwarded address in an unparsed head. The head may be incomplete, so nobody is charged on this basis. */
+  #guessAccount(text: string): string {
+    const forwarded = text.split('\r\n\r\n', 1)[0]?.match(/(?<=\nx-forwarded-for:).*/gi) ?? undefined
+    const origin = { address: this.connection.address, headers: { 'x-forwarded-for': forwarded } }
+    return anonymousAccount(addressKey(this.context.requests.trustedProxies.clientOf(origin)))
   }
 
   get isAbandoned(): boolean {

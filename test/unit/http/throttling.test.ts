@@ -62,7 +62,10 @@ const setUp = (t: Test, options: Partial<HttpOptions> = {}) => {
   }
   const isThrottled = (address: string): boolean => workQueue.ledger.isThrottled(anonymousAccount(address))
   const throttle = (account = anonymousAccount(hostile)): void => workQueue.charge(account, 100 * throttleMs)
-  return { ...port, workQueue, auth, checked, deliver, settle, isThrottled, throttle }
+  /** Returns a connection that the proxy has used before. Its next head is parsed before its client is known. */
+  const reuse = async (): Promise<MemorySocket> =>
+    Object.assign(await port.connect(proxy).send(get('/livez')), { text: '' })
+  return { ...port, reuse, workQueue, auth, checked, deliver, settle, isThrottled, throttle }
 }
 
 const times = <Item>(count: number, create: (i: number) => Item): Item[] =>
@@ -263,9 +266,10 @@ test('a node that is embedded in a program throttles, too', async (t) => {
 
 test('throttled requests that wait too long or are too many are shed; a proxy gets a response', async (t) => {
   const shedding = { ...sheddingDefaults, throttledMax: 3 }
-  const { connect, deliver, settle, throttle, clock, checked, counters } = setUp(t, { shedding })
+  const { connect, reuse, deliver, settle, throttle, clock, checked, counters } = setUp(t, { shedding })
+  const sockets = [connect(hostile), await reuse(), await reuse(), connect(hostile)]
   throttle()
-  const sockets = [hostile, proxy, proxy, hostile].map((address) => deliver(connect(address), publish(from(hostile))))
+  for (const socket of sockets) deliver(socket, publish(from(hostile)))
   t.equal(sockets[3]?.state, 'closed')
   sockets[2]?.emit('end')
   clock.ms += delayMaxMs
@@ -373,7 +377,8 @@ test('the memory of a head moves to its user, and the heaviest client is evicted
 })
 
 test('input that waits without a token counts as memory, also a head behind a proxy', async (t) => {
-  const { connect, deliver, throttle, counters } = setUp(t, { requestMemoryBytes: 10_000 })
+  const { connect, reuse, deliver, throttle, counters } = setUp(t, { requestMemoryBytes: 10_000 })
+  const shared = [await reuse(), await reuse()]
   throttle()
   const large = post('/main/bus/publish', { text: 'x'.repeat(9000) })
   t.strictSame(
@@ -381,7 +386,7 @@ test('input that waits without a token counts as memory, also a head behind a pr
     ['open', 'closed'],
   )
   const head = get('/livez', from(hostile), cookie)
-  const [, refused] = times(2, () => deliver(connect(proxy), head))
+  const [, refused] = shared.map((socket) => deliver(socket, head))
   await rest()
   t.match(refused?.text, 'request_memory')
   t.equal(counters.limits.get('request_memory'), 3)
@@ -482,23 +487,37 @@ test('a connection that has closed is assigned to nobody', async (t) => {
 })
 
 test('a throttled client takes no place among new subscribers, and cannot slow down accepting', async (t) => {
-  const { connect, deliver, settle, throttle, workQueue } = setUp(t)
+  const { connect, reuse, deliver, settle, throttle, workQueue } = setUp(t)
+  const shared = await reuse()
   throttle()
   const [subscribers, abandoned] = [t.capture(workQueue, 'deferConnection'), t.capture(workQueue, 'abandoned')]
   const socket = deliver(connect(hostile), poll())
-  deliver(connect(proxy), get('/livez', from(hostile))).emit('end')
+  deliver(shared, get('/livez', from(hostile))).emit('end')
   await settle()
   t.strictSame([socket.statuses, subscribers().length, abandoned().length], [[401], 0, 0])
 })
 
 test('behind a proxy, a request that is shed or over the limit does not wait for a turn as well', async (t) => {
-  const { connect, deliver, settle, throttle, workQueue, clock } = setUp(t, { maxConnectionsPerAddress: 1 })
+  const { connect, reuse, deliver, settle, throttle, workQueue, clock } = setUp(t, { maxConnectionsPerAddress: 1 })
+  const shared = await reuse()
   throttle()
   const waiting = t.capture(workQueue, 'deferThrottled')
   const late = deliver(connect(proxy), poll(from(hostile)))
   setImmediate(() => Object.assign(clock, { ms: clock.ms + delayMaxMs }))
   await settle()
-  const excess = deliver(connect(proxy), publish(from(hostile)))
+  const excess = deliver(shared, publish(from(hostile)))
   await settle()
   t.strictSame([late.statuses, excess.statuses, waiting().length], [[503], [503], 0])
+})
+
+test("a proxy's new connection for a throttled client waits before its head is parsed", async (t) => {
+  const { connect, deliver, throttle, settle, server } = setUp(t, { headersMax: 5 })
+  throttle()
+  const parsed: string[] = []
+  t.capture(server.context.counters, 'refuse', (_, { address }) => parsed.push(address))
+  const many = times(5, (i) => `X-${i}: 1`)
+  for (const request of [poll, publish, poll]) deliver(connect(proxy), request(from(other), from(hostile), ...many))
+  deliver(connect(proxy), poll(from(other), ...many))
+  await settle()
+  t.strictSame(parsed, [other, hostile, hostile, hostile])
 })
