@@ -170,10 +170,8 @@ export interface RecordBatch {
  * View change, step 1: the proposer asks the nodes in `members` (sorted by id) to stop accepting publishes, and to
  * report which records they hold.
  */
-export interface Propose {
+export interface Propose extends View {
   readonly type: 'propose'
-  readonly id: ViewId
-  readonly members: readonly NodeId[]
 }
 
 /**
@@ -250,10 +248,8 @@ export interface ClosedLog {
  * View change, step 3: the proposer announces which records every member must hold before the view begins (`target`),
  * and from which members to fetch them.
  */
-export interface Sync {
+export interface Sync extends View {
   readonly type: 'sync'
-  readonly id: ViewId
-  readonly members: readonly NodeId[]
   readonly target: readonly LogEnd[]
   /**
    * For each node's log that the view change must synchronize (`target`), a member from which the required records can

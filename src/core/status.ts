@@ -1,4 +1,5 @@
 // What a node reports about itself and its cluster: the data types behind `/cluster` and the metrics.
+import type { StreamDescription } from './jetstream-messages.js'
 import type { NodeId } from './log/node-id.js'
 import type { KnownMember, NodeInfo, ObserverState } from './peer-messages.js'
 import type { DialRefusal } from './step.js'
@@ -53,11 +54,8 @@ export interface Status {
   readonly node_internals?: boolean
 }
 
-export interface WorkerStatus {
-  readonly id: NodeId
-  readonly name: string
+export interface WorkerStatus extends Pick<Status, 'id' | 'name' | 'ready'> {
   readonly pid: number
-  readonly ready: boolean
   readonly connections: number
   /** The number of messages that this worker has delivered to its clients. */
   readonly delivered: number
@@ -85,7 +83,11 @@ export interface StreamsStatus {
   readonly streams: readonly StreamStatus[]
 }
 
-export interface StreamStatus {
+/**
+ * The inherited fields describe the stream when it was last checked: its first and last sequence numbers, its size in
+ * messages and in bytes, and its number of replicas.
+ */
+export interface StreamStatus extends Pick<StreamDescription, 'first' | 'last' | 'messages' | 'bytes' | 'replicas'> {
   readonly tenant: string
   readonly stream: string
   /**
@@ -98,15 +100,6 @@ export interface StreamStatus {
    * election of the stream's leader, and for some seconds afterwards.
    */
   readonly steady: boolean
-  /**
-   * This and the next four fields describe the stream when it was last checked: its first and last sequence numbers,
-   * its size in messages and in bytes, and its number of replicas.
-   */
-  readonly first: number
-  readonly last: number
-  readonly messages: number
-  readonly bytes: number
-  readonly replicas: number
   /** The sequence number of the last message that this node has read from the stream. */
   readonly committed: number
   /** The number of messages in the stream that this node has not read yet. */

@@ -1,18 +1,13 @@
 // One authenticated WebSocket to a peer: it sends and decodes frames, and notices when the connection has gone silent.
 import type { Duplex } from 'node:stream'
 import type { RawData, WebSocket } from 'ws'
-import type { NodeId } from '../../core/log/node-id.js'
-import type { LinkMessage } from '../../core/peer-messages.js'
+import type { KnownMember, LinkMessage } from '../../core/peer-messages.js'
 import { decode } from '../wire/codec.js'
 import { badFrame, closeCodes, PeerError } from '../wire/peer-error.js'
 import type { PeerOptions } from './limits.js'
 
 /** What the handshake has established about the peer of a link. */
-export interface PeerInfo {
-  readonly id: NodeId
-  readonly name: string
-  /** The `host:port` at which the peer can be dialled. */
-  readonly address: string
+export interface PeerInfo extends Pick<KnownMember, 'id' | 'name' | 'address'> {
   readonly dialled: boolean
   /** True if the peer is an observer: it copies messages and serves clients, but is not a cluster member. */
   readonly observes: boolean

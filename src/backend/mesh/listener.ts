@@ -43,10 +43,7 @@ export interface PeerListenerEvents {
   refused(from: string, reason: string, code: number): void
 }
 
-interface Handshaking {
-  readonly raw: Socket
-  readonly from: string
-  readonly sinceMs: number
+interface Handshaking extends Pick<UnauthenticatedPeer, 'raw' | 'from' | 'sinceMs'> {
   readonly timer: NodeJS.Timeout
   refuse(refusal: PeerError): void
 }
