@@ -56,7 +56,7 @@ type StartFunction = (given: Partial<Options>) => Promise<NodeRuntime>
 interface RunningNode {
   readonly node: NodeRuntime
   readonly workers?: Workers
-  /** Resolves when this worker, or all workers of this node, accept clients. */
+  /** In a worker, resolves when it accepts clients. In a main process, resolves when all its workers do. */
   readonly started?: Promise<unknown> | undefined
 }
 

@@ -1,6 +1,6 @@
 // Remembers how much CPU time each client has recently wasted, so that the heaviest clients can be throttled.
 
-/** A balance below this many milliseconds is forgotten, so the ledger holds little more than the last second's clients. */
+/** An account is deleted once its balance has decayed below this many milliseconds, which bounds the ledger's memory. */
 const forgetMs = 1
 
 /** A balance in milliseconds for each account, which decays exponentially. */

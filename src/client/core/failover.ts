@@ -153,7 +153,7 @@ export class Failover {
     return this.network.now.ms >= this.#steadyFromMs
   }
 
-  /** Records the end of a connection, and resets the back-off if the connection was steady. */
+  /** Records the end of a connection, and resets the back-off if it lasted for the `steadyMs` given to `connected`. */
   disconnected(): void {
     if (this.isSteady) this.rounds = 0
     this.#steadyFromMs = Number.POSITIVE_INFINITY

@@ -118,8 +118,8 @@ export class DurableState implements SavedState {
       const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
       const isTooOld = lastsMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs
       if (isTooOld && !isOwn) throw new BusError('bad_option', tooOld(channel))
-      // A file can have far more expired values than fit into memory. Without those that had expired by the last save,
-      // only channels remain that the writer held together, whatever the clock says now.
+      // A file can have far more expired values than fit into memory, so skip those that had expired by the last save.
+      // The writer held all remaining values in memory at that moment, so they fit, even if the clock has gone back.
       const isLive = !isTooOld && lastValue.untilMs > saved.clockMs
       const key = `${tenant}\0${channel}`
       const earlier = latest.get(key)

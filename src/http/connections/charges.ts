@@ -21,7 +21,7 @@ export const companionConnections = 16
 /** The most that one read is charged. A longer time is due to garbage collection or a pause, and not to the client. */
 export const readMaxMs = 10
 
-/** Returns the account of the anonymous clients at an address. Its tokens without a user have an account of their own. */
+/** Returns the account of an address's clients without a token. Valid tokens without `sub` use the plain address. */
 export const anonymousAccount = (address: string): string => `\0${address}`
 
 /** What the connections of a port share. */
@@ -108,7 +108,10 @@ export class Charges {
     if (this.isOfProxy) this.assign(this.#unknown, false)
   }
 
-  /** Runs work on the connection's input, and charges its time to whoever the client has turned out to be. */
+  /**
+   * Runs `work`, which reads the connection's input, and charges its duration to the connection's account. The account
+   * is chosen afterwards, because `work` may authenticate the client or find its forwarded address.
+   */
   meter(work: () => void): void {
     const startMs = performance.now()
     this.#isWaived = false

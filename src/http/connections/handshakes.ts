@@ -44,7 +44,7 @@ export class Handshakes {
   readonly #open = new Map<string, TlsHandshake>()
   /** The waiting handshakes, by client address. */
   readonly #waiting = new Rotation<Waiting>()
-  /** The connections that were shed through the node's fault. Their address is not charged for them. */
+  /** The connections that were closed because the node was overloaded. Their address is not charged for them. */
   readonly #waived = new WeakSet<Socket>()
   #scheduledMs = 0
   /** How long the first round trip of the latest handshakes took. */

@@ -521,3 +521,15 @@ test("a proxy's new connection for a throttled client waits before its head is p
   await settle()
   t.strictSame(parsed, [other, hostile, hostile, hostile])
 })
+
+test('after a refused connect, the further commands of a Centrifugo client are not run', async (t) => {
+  const { connect, deliver, settle, bus } = setUp(t)
+  const socket = await connect(hostile).send(centrifugo())
+  // The stub takes the word after `Bearer` as the user, so a token that begins with a space is invalid.
+  const subscribe = '{"id":2,"subscribe":{"channel":"a"}}'
+  for (const text of [`{"id":1,"connect":{"token":" x"}}\n${subscribe}`, subscribe]) deliver(socket, frame(1, text))
+  await settle()
+  t.match(socket.text, '"id":1,"error"')
+  t.notMatch(socket.text, '"id":2')
+  t.strictSame(bus.polls, [])
+})
