@@ -75,10 +75,10 @@ export const findFault = (request: IncomingMessage, { headersMax, maxUrlBytes }:
 
 export const notHttp = 'this is not HTTP/1.1'
 
-const toBusError = ({ code }: NodeJS.ErrnoException, { maxHeaderBytes }: HttpOptions): BusError => {
+const toBusError = ({ code }: NodeJS.ErrnoException, { maxHeaderBytes, headersMax }: HttpOptions): BusError => {
   if (code === 'HPE_HEADER_OVERFLOW') {
     const message = `the request line and the headers are longer than ${maxHeaderBytes} bytes (--max-header-bytes)`
-    return new BusError('headers_too_large', `${message}. ${manyChannelsAdvice}`)
+    return new BusError('headers_too_large', `${message} or ${headersMax} lines. ${manyChannelsAdvice}`)
   }
   if (code === 'HPE_CHUNK_EXTENSIONS_OVERFLOW') return new BusError('too_large', 'the chunk extensions are too long')
   return new BusError('bad_request', notHttp)
@@ -158,8 +158,8 @@ export const createParserServer = (options: HttpOptions): Server => {
     requireHostHeader: false,
     insecureHTTPParser: false,
   })
-  // Let node:http keep one header more than our limit. It silently drops headers beyond its maximum, so without the
-  // extra one `findFault` could not detect a request with too many headers.
+  // Let node:http keep one header more than our limit. Node.js 20 silently drops headers beyond the maximum, so without
+  // the extra one `findFault` could not detect a request with too many. Later releases report an overflow instead.
   server.maxHeadersCount = options.headersMax + 1
   const parsed = (request: IncomingMessage): void => {
     const parser = request.socket as Duplex as RequestParser

@@ -511,13 +511,12 @@ test('behind a proxy, a request that is shed or over the limit does not wait for
 })
 
 test("a proxy's new connection for a throttled client waits before its head is parsed", async (t) => {
-  const { connect, deliver, throttle, settle, server } = setUp(t, { headersMax: 5 })
+  const { connect, deliver, throttle, settle, server } = setUp(t, { maxUrlBytes: 5 })
   throttle()
   const parsed: string[] = []
   t.capture(server.context.counters, 'refuse', (_, { address }) => parsed.push(address))
-  const many = times(5, (i) => `X-${i}: 1`)
-  for (const request of [poll, publish, poll]) deliver(connect(proxy), request(from(other), from(hostile), ...many))
-  deliver(connect(proxy), poll(from(other), ...many))
+  for (const request of [poll, publish, poll]) deliver(connect(proxy), request(from(other), from(hostile)))
+  deliver(connect(proxy), poll(from(other)))
   await settle()
   t.strictSame(parsed, [other, hostile, hostile, hostile])
 })
