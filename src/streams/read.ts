@@ -1,0 +1,141 @@
+// The reading end of a resumable stream: a subscription from the channel's first message, and a timer that tells a
+// silent writer from a dead one.
+import type { Bus, BusEvent, Subscription, SubscriptionStatus } from '../client/public.js'
+import { type Chunk, Sequence, StreamError, type StreamMessage } from './format.js'
+
+export interface ReadOptions {
+  /** How long to wait for the stream's first message, in milliseconds. Default: 30 s. */
+  readonly startTimeoutMs?: number | undefined
+  /** Stops reading, and fails the stream with the signal's reason. The writer goes on. */
+  readonly signal?: AbortSignal | undefined
+}
+
+export const readerLimits = {
+  /**
+   * After this long without a message, the writer counts as dead. That is five heartbeats, and leaves it time to fail
+   * over from a node that hangs.
+   */
+  silenceMs: 25_000,
+  /** How often a reader checks for silence. */
+  checkMs: 1000,
+}
+
+type StreamEvent = BusEvent<StreamMessage>
+
+/** The stream calls `pull` only when its queue is empty, so an error never discards chunks that came before it. */
+class Source {
+  readonly #sequence = new Sequence()
+  /** Ends the subscription. Its reason is what a waiting `pull` throws. */
+  readonly #stopped = new AbortController()
+  #subscription: Subscription<StreamEvent> | undefined
+  #events: AsyncIterator<StreamEvent> | undefined
+  #timer: ReturnType<typeof setInterval> | undefined
+  /**
+   * When the current silence began, or Infinity while the application is not waiting. Time without a connection does
+   * not count, because the writer may have had none either.
+   */
+  #heardMs = Number.POSITIVE_INFINITY
+  #isOffline = false
+  #isProbing = false
+
+  constructor(
+    private readonly bus: Bus,
+    private readonly channel: string,
+    private readonly startTimeoutMs: number,
+    signal: AbortSignal | undefined,
+  ) {
+    signal?.addEventListener('abort', () => this.cancel(signal.reason), { signal: this.#stopped.signal })
+    if (signal?.aborted) this.cancel(signal.reason)
+  }
+
+  async pull(controller: { enqueue(chunk: Chunk): void; close(): void }): Promise<void> {
+    const { signal } = this.#stopped
+    const sequence = this.#sequence
+    let chunks: readonly Chunk[] | undefined
+    signal.throwIfAborted()
+    this.#events ??= this.#subscribe()
+    this.#heardMs = performance.now()
+    while (!chunks?.length && !sequence.outcome) {
+      const { done, value: event } = await this.#events.next()
+      signal.throwIfAborted()
+      if (done) throw Object.assign(new Error('the client is closed'), { code: 'closed' })
+      chunks = event.type === 'gap' ? void sequence.takeGap(event.reason) : sequence.take(event.message)
+      if (chunks) this.#heardMs = performance.now()
+    }
+    this.#heardMs = Number.POSITIVE_INFINITY
+    for (const chunk of chunks ?? []) controller.enqueue(chunk)
+    if (!sequence.outcome) return
+    this.cancel(sequence.outcome === 'done' ? undefined : new StreamError(sequence.outcome, this.channel))
+    if (sequence.outcome === 'done') controller.close()
+    else if (!chunks?.length) signal.throwIfAborted()
+  }
+
+  cancel(reason: unknown): void {
+    this.#stopped.abort(reason)
+  }
+
+  /** Subscribes at the first read, so that a stream that nobody reads holds nothing. */
+  #subscribe(): AsyncIterator<StreamEvent> {
+    this.#subscription = this.bus.subscribe<StreamMessage>(this.channel, {
+      from: 'earliest',
+      signal: this.#stopped.signal,
+      connectTimeoutMs: this.startTimeoutMs,
+      onStatus: (status) => this.#changed(status),
+      onError: () => {},
+    })
+    this.#timer = setInterval(() => void this.#check(), Math.min(readerLimits.checkMs, this.startTimeoutMs))
+    return this.#subscription[Symbol.asyncIterator]()
+  }
+
+  #changed({ type }: SubscriptionStatus): void {
+    if (type === 'ended') clearInterval(this.#timer)
+    if (this.#isOffline) this.#heardMs = Math.max(this.#heardMs, performance.now())
+    this.#isOffline = type === 'waiting'
+  }
+
+  /**
+   * Fails the stream if its writer has been silent for too long. The silence may be that of this reader's node or
+   * network, so a node must first confirm that there is no newer message.
+   */
+  async #check(): Promise<void> {
+    const sequence = this.#sequence
+    const heardMs = this.#heardMs
+    const limitMs = sequence.hasBegun ? readerLimits.silenceMs : this.startTimeoutMs
+    if (this.#isProbing || this.#isOffline || performance.now() - heardMs < limitMs) return
+    this.#isProbing = true
+    const options = { from: this.#subscription?.cursor, signal: this.#stopped.signal }
+    const newer = await this.bus.history(this.channel, options).catch(() => undefined)
+    this.#isProbing = false
+    if (newer?.messages.length === 0 && this.#heardMs === heardMs && !this.#isOffline)
+      this.cancel(new StreamError(sequence.silence, this.channel))
+  }
+}
+
+/**
+ * Reads the stream on `channel` from its start, whenever it began. The result yields every chunk once and then ends,
+ * or it fails: with `StreamError` if the stream cannot be completed, or with the error of its subscription. It
+ * survives the loss of a node, and waits while the client is offline.
+ *
+ * Cancelling the result, as by leaving a loop, stops only this reader. Requires the permission to subscribe to
+ * `channel`.
+ */
+export const readStream = <Item extends Chunk = string>(
+  bus: Bus,
+  channel: string,
+  { startTimeoutMs = 30_000, signal }: ReadOptions = {},
+): ReadableStream<Item> & AsyncIterable<Item> => {
+  if (typeof channel !== 'string') throw new TypeError('channel must be a name')
+  if (!(startTimeoutMs > 0)) throw new TypeError('startTimeoutMs must be above 0')
+  const stream = new ReadableStream<Item>(new Source(bus, channel, startTimeoutMs, signal), { highWaterMark: 0 })
+  // Safari's streams cannot be iterated.
+  return Object.assign(stream, Symbol.asyncIterator in stream ? {} : { [Symbol.asyncIterator]: () => iterate(stream) })
+}
+
+async function* iterate<Item>(stream: ReadableStream<Item>): AsyncGenerator<Item> {
+  const reader = stream.getReader()
+  try {
+    for (let next = await reader.read(); !next.done; next = await reader.read()) yield next.value
+  } finally {
+    await reader.cancel()
+  }
+}

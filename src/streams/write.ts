@@ -1,0 +1,186 @@
+// The writing end of a resumable stream. It merges chunks into numbered messages, and publishes them without waiting
+// for confirmations. The client keeps them in order, and retries them at other nodes.
+import type { Bus } from '../client/public.js'
+import { type Chunk, cancelPrefix, type StreamMessage } from './format.js'
+import { PendingChunks } from './pending.js'
+import { type Writer, WriterGroup } from './writer-group.js'
+
+export interface WriteOptions {
+  /** How long chunks are gathered into one message, in milliseconds, from 1 to 1,000. Default: 100. */
+  readonly mergeMs?: number | undefined
+  /**
+   * If false, the writer does not learn of `cancelStream`, and needs no permission to subscribe. Readers are still
+   * told. Default: true.
+   */
+  readonly cancellable?: boolean | undefined
+}
+
+/** The result of `writeStream`. */
+export interface StreamWriter<Item extends Chunk = Chunk> extends WritableStream<Item> {
+  /** Aborts when the stream is cancelled or fails, with the error as its reason. Pass it to the model call. */
+  readonly signal: AbortSignal
+  /** Like `abort`, but also works while a pipe has locked the stream. Readers get the code `stream_aborted`. */
+  fail(reason?: unknown): void
+}
+
+export const writerLimits = {
+  /**
+   * The most text in one message, in UTF-16 code units. A write waits while this much is unsent. 5,000 streams with
+   * `unconfirmedMax` such messages fit into the client's publish queue.
+   */
+  messageSize: 8192,
+  /** The most messages of one stream that await their confirmation. Further chunks are merged meanwhile. */
+  unconfirmedMax: 2,
+  /** A writer that has sent nothing for this long sends a message without chunks, to show that it is alive. */
+  heartbeatMs: 5000,
+  mergeMaxMs: 1000,
+  /** How long a writer that subscribes late can still find a cancellation. */
+  cancellationMs: 60_000,
+}
+
+class Sink implements Writer {
+  readonly aborter = new AbortController()
+  readonly #id = [...crypto.getRandomValues(new Uint32Array(2))].map((part) => part.toString(36)).join('')
+  readonly #pending = new PendingChunks()
+  #seq = 0
+  #unconfirmed = 0
+  #sentMs = performance.now()
+  #hasSentChunk = false
+  #hasEnded = false
+  #isStored = false
+  #wake = (): void => {}
+
+  constructor(
+    private readonly bus: Bus,
+    readonly channel: string,
+    private readonly group: WriterGroup,
+  ) {}
+
+  start(controller: { error(reason: unknown): void }): void {
+    const { signal } = this.aborter
+    signal.addEventListener('abort', () => controller.error(signal.reason))
+    this.group.add(this)
+  }
+
+  write(chunk: Chunk): Promise<void> | undefined {
+    try {
+      this.#pending.add(chunk)
+    } catch (error) {
+      this.fail(error)
+      throw error
+    }
+    if (this.#pending.size >= writerLimits.messageSize) return this.#sendFullMessages()
+    if (!this.#hasSentChunk && this.#pending.size > 0 && this.#maySend) this.#send()
+    return undefined
+  }
+
+  async close(): Promise<void> {
+    this.#send('done')
+    // A missing permission must also fail a stream that is over before the node has refused its subscription.
+    await this.group.tried
+    await this.#until(() => this.#unconfirmed === 0)
+    this.group.remove(this)
+    this.#isStored = true
+  }
+
+  /** Resolves when every message is stored or has failed, so that a serverless function may end. */
+  async abort(reason: unknown): Promise<void> {
+    this.fail(reason)
+    while (this.#unconfirmed > 0) await this.#changed()
+  }
+
+  tick(nowMs: number): void {
+    const isDue = this.#pending.size > 0 || nowMs - this.#sentMs >= writerLimits.heartbeatMs
+    if (isDue && this.#maySend) this.#send()
+  }
+
+  fail(reason: unknown): void {
+    if (this.#isStored || this.aborter.signal.aborted) return
+    // The reason stays here, because it may hold details that readers must not see.
+    this.#send('aborted')
+    this.group.remove(this)
+    this.aborter.abort(reason)
+    this.#wake()
+  }
+
+  get #maySend(): boolean {
+    return this.#unconfirmed < writerLimits.unconfirmedMax
+  }
+
+  async #sendFullMessages(): Promise<void> {
+    while (this.#pending.size >= writerLimits.messageSize) {
+      await this.#until(() => this.#maySend)
+      this.#send()
+    }
+  }
+
+  /** Resolves when the condition holds. Rejects when the stream fails. */
+  async #until(holds: () => boolean): Promise<void> {
+    const { signal } = this.aborter
+    while (!signal.aborted && !holds()) await this.#changed()
+    signal.throwIfAborted()
+  }
+
+  #changed(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#wake = resolve
+    })
+  }
+
+  #send(end?: StreamMessage['end']): void {
+    if (this.#hasEnded) return
+    const chunks = this.#pending.take(writerLimits.messageSize)
+    const fields = `${chunks && `,"chunks":[${chunks}]`}${end ? `,"end":"${end}"` : ''}`
+    this.#hasSentChunk ||= chunks !== ''
+    this.#hasEnded = end !== undefined
+    this.#sentMs = performance.now()
+    this.#unconfirmed++
+    this.bus
+      .publishText(this.channel, `{"writer":"${this.#id}","seq":${this.#seq++}${fields}}`)
+      .then(this.#settled, (error) => {
+        this.fail(error)
+        this.#settled()
+      })
+  }
+
+  readonly #settled = (): void => {
+    this.#unconfirmed--
+    this.#wake()
+  }
+}
+
+/**
+ * Opens a stream of strings or JSON objects on `channel`, which must be new. Any number of readers can read it from its
+ * start with `readStream`, while it is written and for as long as it is retained.
+ *
+ * The first chunk is sent immediately, and later ones are merged. `close` resolves when everything is stored. The
+ * stream must be closed or aborted, as `pipeTo` does, because it sends heartbeats until then. It fails with
+ * `StreamError` (`stream_cancelled`), or with the error of a publish.
+ *
+ * Requires the permission to publish to `channel`, and to subscribe to the pattern `cancel:*`.
+ */
+export const writeStream = <Item extends Chunk = Chunk>(
+  bus: Bus,
+  channel: string,
+  { mergeMs = 100, cancellable = true }: WriteOptions = {},
+): StreamWriter<Item> => {
+  if (typeof channel !== 'string') throw new TypeError('channel must be a name')
+  if (!(mergeMs >= 1 && mergeMs <= writerLimits.mergeMaxMs))
+    throw new TypeError(`mergeMs must be from 1 to ${writerLimits.mergeMaxMs}`)
+  const sink = new Sink(bus, channel, WriterGroup.of(bus, mergeMs, cancellable))
+  const fail = (reason?: unknown): void => sink.fail(reason)
+  return Object.assign(new WritableStream<Item>(sink), { signal: sink.aborter.signal, fail })
+}
+
+/**
+ * Cancels the stream on `channel`, from any process. Its writer's `signal` aborts, and its readers get the code
+ * `stream_cancelled` after the chunks so far. A stream that has ended is not affected. Rejects like `publish`, and is
+ * safe to retry. Requires the permission to publish to `channel` and to `cancel:<channel>`.
+ */
+export const cancelStream = async (bus: Bus, channel: string): Promise<void> => {
+  const message: StreamMessage = { cancel: true }
+  await Promise.all([
+    bus.publish(channel, message),
+    bus.publish(`${cancelPrefix}${channel}`, message, { ttlMs: writerLimits.cancellationMs }),
+  ])
+}

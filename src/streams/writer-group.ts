@@ -1,0 +1,86 @@
+// What the open streams of one client share: one timer, so that their messages leave in one request, and one
+// subscription, through which they learn of cancellations. Both exist only while a stream is open.
+import type { Bus, BusEvent, CarillonError, SubscriptionStatus } from '../client/public.js'
+import { cancelPrefix, StreamError } from './format.js'
+
+export interface Writer {
+  readonly channel: string
+  /** Called every `mergeMs`. */
+  tick(nowMs: number): void
+  fail(reason: unknown): void
+}
+
+/** How many cancellations are remembered for streams that begin after their cancellation has arrived. */
+export const earlyCancellationsMax = 1000
+
+const groupsByClient = new WeakMap<Bus, Map<string, WriterGroup>>()
+
+/** The open streams of one client that have the same options. */
+export class WriterGroup {
+  /** Resolves once a node has accepted or refused the subscription, or the first attempt has failed. */
+  readonly tried: Promise<void> | undefined
+  readonly #writers = new Set<Writer>()
+  readonly #cancelled = new Set<string>()
+  readonly #closed = new AbortController()
+
+  /** Returns the client's group with these options. The caller must `add` a writer to it. */
+  static of(bus: Bus, mergeMs: number, isCancellable: boolean): WriterGroup {
+    const groups = groupsByClient.get(bus) ?? new Map<string, WriterGroup>()
+    const key = `${mergeMs} ${isCancellable}`
+    const known = groups.get(key)
+    const group = known && !known.#closed.signal.aborted ? known : new WriterGroup(bus, mergeMs, isCancellable)
+    groupsByClient.set(bus, groups.set(key, group))
+    return group
+  }
+
+  private constructor(bus: Bus, mergeMs: number, isCancellable: boolean) {
+    if (isCancellable) this.tried = this.#watchCancellations(bus)
+    const timer = setInterval(() => {
+      const nowMs = performance.now()
+      for (const writer of this.#writers) writer.tick(nowMs)
+    }, mergeMs)
+    this.#closed.signal.addEventListener('abort', () => clearInterval(timer))
+  }
+
+  add(writer: Writer): void {
+    this.#writers.add(writer)
+    if (this.#cancelled.has(writer.channel)) writer.fail(new StreamError('stream_cancelled', writer.channel))
+  }
+
+  remove(writer: Writer): void {
+    this.#writers.delete(writer)
+    if (this.#writers.size === 0) this.#closed.abort()
+  }
+
+  /** One pattern serves any number of streams, whereas a connection has at most 1,000 subscriptions. */
+  #watchCancellations(bus: Bus): Promise<void> {
+    const take = ({ channel, message }: BusEvent): void => {
+      if (message?.cancel === true) this.#cancel(channel?.slice(cancelPrefix.length) ?? '')
+    }
+    let resolve = (): void => {}
+    const onStatus = (status: SubscriptionStatus): void => {
+      if (status.type === 'ended' && status.error) this.#refuse(status.error)
+      resolve()
+    }
+    const options = { from: 'earliest', signal: this.#closed.signal, onStatus, onError: () => {} }
+    bus.subscribe({ patterns: `${cancelPrefix}*` }, take, options)
+    return new Promise((tried) => {
+      resolve = tried
+    })
+  }
+
+  #cancel(channel: string): void {
+    const [oldest = ''] = this.#cancelled.add(channel)
+    if (this.#cancelled.size > earlyCancellationsMax) this.#cancelled.delete(oldest)
+    for (const writer of this.#writers)
+      if (writer.channel === channel) writer.fail(new StreamError('stream_cancelled', channel))
+  }
+
+  #refuse(error: CarillonError): void {
+    const advice = `allow "patterns" and subscribing to ${cancelPrefix}*, or pass { cancellable: false }`
+    if (error.code === 'forbidden') error.message = `a stream's writer needs a permission: ${advice} (${error.message})`
+    // The next stream starts a new group, and so tries again.
+    this.#closed.abort()
+    for (const writer of this.#writers) writer.fail(error)
+  }
+}
