@@ -69,7 +69,8 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
     const user = await options.user(request)
     if (!user) return refuse(401, 'Sign in to use the chat.')
     // The permission of the user `ann` would cover the channels of a user `ann:b`.
-    if (typeof user !== 'string' || /[:*]/.test(user)) throw new TypeError('a user is a string without : and *: encode it')
+    if (typeof user !== 'string' || /[:*]/.test(user))
+      throw new TypeError('a user is a string without : and *: encode it')
     const chatId = new URL(request.url).searchParams.get('id') ?? ''
     if (!/^[\w.-]+$/.test(chatId) || chatId.length > chatIdMax)
       return refuse(400, `The chat's id must have 1 to ${chatIdMax} letters, digits, dots, hyphens or underscores.`)

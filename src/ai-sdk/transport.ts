@@ -41,13 +41,13 @@ export class CarillonChatTransport {
     this.#options = options
   }
 
-  async sendMessages(
+  sendMessages(
     request: ChatRequest & { readonly messages: unknown; readonly trigger: string; readonly messageId?: unknown },
   ): Promise<Chunks> {
     const { chatId, body, messages, trigger, messageId } = request
     // `stop` does not abort this request, because only its answer says what to cancel.
     const started = this.#ask('POST', request, { ...body, id: chatId, messages, trigger, messageId })
-    return this.#read(request, started as Promise<ResponseEntry>, false)
+    return Promise.resolve(this.#read(request, started as Promise<ResponseEntry>, false))
   }
 
   /** Returns the chat's newest response from its start, or null if there is none. */

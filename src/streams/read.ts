@@ -16,6 +16,8 @@ export const readerLimits = {
    * over from a node that hangs.
    */
   silenceMs: 25_000,
+  /** How long a reader waits at least after it was offline, because its writer may be reconnecting, too. */
+  graceMs: 15_000,
   /** How often a reader checks for silence. */
   checkMs: 1000,
 }
@@ -30,12 +32,10 @@ class Source {
   #subscription: Subscription<StreamEvent> | undefined
   #events: AsyncIterator<StreamEvent> | undefined
   #timer: ReturnType<typeof setInterval> | undefined
-  /**
-   * When the current silence began, or Infinity while the application is not waiting. Time without a connection does
-   * not count, because the writer may have had none either.
-   */
+  /** When the current silence began, or Infinity while the application is not waiting. */
   #heardMs = Number.POSITIVE_INFINITY
-  #isOffline = false
+  /** When the grace period ends, or Infinity while the reader is offline. */
+  #graceEndMs = 0
   #isProbing = false
 
   constructor(
@@ -79,18 +79,23 @@ class Source {
     this.#subscription = this.bus.subscribe<StreamMessage>(this.channel, {
       from: 'earliest',
       signal: this.#stopped.signal,
-      connectTimeoutMs: this.startTimeoutMs,
+      connectTimeoutMs: Math.max(this.startTimeoutMs, readerLimits.silenceMs),
       onStatus: (status) => this.#changed(status),
       onError: () => {},
     })
-    this.#timer = setInterval(() => void this.#check(), Math.min(readerLimits.checkMs, this.startTimeoutMs))
+    this.#timer = setInterval(() => void this.#check(), readerLimits.checkMs)
     return this.#subscription[Symbol.asyncIterator]()
   }
 
   #changed({ type }: SubscriptionStatus): void {
     if (type === 'ended') clearInterval(this.#timer)
-    if (this.#isOffline) this.#heardMs = Math.max(this.#heardMs, performance.now())
-    this.#isOffline = type === 'waiting'
+    else if (type === 'waiting') this.#graceEndMs = Number.POSITIVE_INFINITY
+    else this.#graceEndMs = Math.min(this.#graceEndMs, performance.now() + readerLimits.graceMs)
+  }
+
+  get #isOverdue(): boolean {
+    const limitMs = this.#sequence.hasBegun ? readerLimits.silenceMs : this.startTimeoutMs
+    return performance.now() >= Math.max(this.#heardMs + limitMs, this.#graceEndMs)
   }
 
   /**
@@ -98,16 +103,13 @@ class Source {
    * network, so a node must first confirm that there is no newer message.
    */
   async #check(): Promise<void> {
-    const sequence = this.#sequence
-    const heardMs = this.#heardMs
-    const limitMs = sequence.hasBegun ? readerLimits.silenceMs : this.startTimeoutMs
-    if (this.#isProbing || this.#isOffline || performance.now() - heardMs < limitMs) return
+    if (this.#isProbing || !this.#isOverdue) return
     this.#isProbing = true
     const options = { from: this.#subscription?.cursor, signal: this.#stopped.signal }
     const newer = await this.bus.history(this.channel, options).catch(() => undefined)
     this.#isProbing = false
-    if (newer?.messages.length === 0 && this.#heardMs === heardMs && !this.#isOffline)
-      this.cancel(new StreamError(sequence.silence, this.channel))
+    if (newer?.messages.length === 0 && this.#isOverdue)
+      this.cancel(new StreamError(this.#sequence.silence, this.channel))
   }
 }
 

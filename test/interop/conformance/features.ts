@@ -6,10 +6,12 @@ import type { Test } from 'tap'
 import type { BusEvent, Client, History } from '../../../src/client/index.js'
 import { userBytes } from '../../../src/http/names.js'
 import { signToken, type TokenClaims } from '../../../src/index.js'
+import { cancelStream, readStream, writeStream } from '../../../src/streams/index.js'
 import { Sdk } from '../../support/centrifugo.js'
 import { apiKey, jwtSecret, type Way } from '../../support/kinds-of-nodes.js'
 import { expectStatus, type Reply } from '../../support/request.js'
 import { SocketReader } from '../../support/stream-clients.js'
+import { Reading, textOf } from '../../support/streams.js'
 import { until } from '../../support/until.js'
 
 export interface Place {
@@ -94,6 +96,23 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     // Only a later join is sure to be an event, because the first member list may already have the subscriber.
     place.client({ ...claims, sub: at('bo') }, elsewhere).presence(at('room'), { member: at('bo') })
     await until('the join', () => events.items.some(({ type, info }) => type === 'join' && info.user === at('bo')))
+  },
+
+  'a resumable stream is read whole while it is written and afterwards, and can be cancelled': async (t, place) => {
+    const { at, bus, client, elsewhere } = place
+    const names = [at('*'), 'cancel:*']
+    const backend = () => client({ publish: names, subscribe: names, patterns: true }, elsewhere)
+    const writing = client({ publish: names, subscribe: names, patterns: true })
+    const [whole, cancelled] = ['a', 'b'].map((name) => writeStream(writing, at(name)).getWriter())
+    const live = new Reading(readStream(bus, at('a')))
+    const chunks = ['x'.repeat(40_000), { n: 1 }, 'end']
+    for (const chunk of chunks) await whole?.write(chunk)
+    await whole?.close()
+    for (const reading of [live, new Reading(readStream(bus, at('a')))])
+      t.ok((await reading.ended).join() === `${textOf(chunks)},done`)
+    await cancelStream(backend(), at('b'))
+    await t.rejects(cancelled?.closed ?? Promise.resolve(), { code: 'stream_cancelled' })
+    t.strictSame(await new Reading(readStream(bus, at('b'))).ended, ['', 'stream_cancelled'])
   },
 
   'a retry with the same key is stored once': async (t, { bus, at, client, elsewhere }) => {

@@ -7,7 +7,7 @@ import { signToken } from '../../../src/index.js'
 import { Cli } from '../../support/cli.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { startNode } from '../../support/test-nodes.js'
-import { until, waitLimitMs } from '../../support/until.js'
+import { until } from '../../support/until.js'
 import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
 
@@ -84,24 +84,6 @@ test('the example subscriber', async (t) => {
     }
     await receivesAll('each of its nodes has crashed')
   })
-})
-
-test('the backend of the LLM recipe publishes in order, and survives a failed publish', async (t) => {
-  const { url } = await startNode(t)
-  const recipe = blockWith('docs/guides/recipes.md', "publish('response:9'")
-  const folder = projectWith(t, {
-    'main.js': `import { connect } from 'carillon/client'
-      const bus = connect({ servers: [process.argv[2]], publishTimeoutMs: Number(process.argv[3]) })
-      ${recipe}`,
-  })
-  const failed = await startScript(t, join(folder, 'main.js'), 'http://127.0.0.1:2', '200').ended
-  t.match(failed, { code: 0, stderr: /Streaming failed/ })
-  t.match(await startScript(t, join(folder, 'main.js'), url, `${waitLimitMs}`).ended, { code: 0, stderr: /^$/ })
-  const bus = connect({ servers: [url] })
-  t.teardown(() => bus.close())
-  const { messages } = await bus.history('response:9')
-  const chunks = messages.map(({ message }) => `${message['index']} ${message['text'] ?? message['done']}`)
-  t.strictSame(chunks, ['0 Pub', '1 /', '2 sub', '3 true'])
 })
 
 test('the design for a SaaS product isolates customers and projects, and can remove access', async (t) => {

@@ -19,20 +19,14 @@ const blocksOf =
   (text: string): string =>
     blockWith(document, text).replace(/http:\/\/127\.0\.0\.1:740\d/g, node)
 
-const incomplete = 'This response is incomplete.'
-
 const browser = await launch(tap)
 
 test('the browser snippets of the recipes receive messages', async (t) => {
   const { urls } = await TestCluster.start(t, 1)
   const recipe = blocksOf('docs/guides/recipes.md', urls)
-  const parts =
-    recipe("subscribe('user:17'") +
-    recipe("subscribe('job:42'") +
-    recipe("'metric:*'") +
-    recipe("subscribe('response:9'")
+  const parts = recipe("subscribe('user:17'") + recipe("subscribe('job:42'") + recipe("'metric:*'")
   const html = [
-    '<progress max="100"></progress><pre></pre><output></output>',
+    '<progress max="100"></progress><pre></pre>',
     recipe('<script').replace('</script>', `${parts}</script>`),
   ].join('\n')
   const page = await openPage(t, browser)
@@ -49,16 +43,8 @@ test('the browser snippets of the recipes receive messages', async (t) => {
   await bus.publish('job:42', { percent: 75 })
   for (const value of [1, 2]) await bus.publish('metric:orders', { value })
   await bus.publish('metric:open', { value: 7 })
-  let index = 0
-  const chunks = (count: number) =>
-    Promise.all(Array.from({ length: count }, () => bus.publish('response:9', { index: index++, text: 'x' })))
-  await chunks(900)
   await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
   await until('the values', async () => (await page.textContent('pre')) === 'metric:orders 2\nmetric:open 7')
-  await until('the response', async () => (await page.textContent('output')) === 'x'.repeat(900))
-  await chunks(600)
-  await page.reload()
-  await until('a sign of the gap', async () => (await page.textContent('output')) === incomplete)
   await page.waitForSelector('progress[value="75"]')
   t.pass('a page that opens late shows the progress')
   for (const [channel, text] of Object.entries({ 'user:17': 'Your order has left' })) {
@@ -70,53 +56,15 @@ test('the browser snippets of the recipes receive messages', async (t) => {
   }
 })
 
-test('the LLM recipe shows no response that lacks a chunk, even without a gap', async (t) => {
-  const { url } = await startNode(t, { retentionSeconds: 1 })
-  const bus = connect({ servers: [url] })
-  t.teardown(() => bus.close())
-  await bus.publish('response:9', { index: 0, text: 'Do not ' })
-  const page = await openPage(t, browser)
-  const isForgotten = () => bus.history('response:9').then(({ messages, gap }) => messages.length === 0 && !gap)
-  await until('the node has forgotten the beginning', isForgotten)
-  for (const [channel, indexes] of Object.entries({ 'response:9': [1, 1], 'response:10': [0, 2, 3] })) {
-    await page.goto(`${url}/livez`)
-    await page.evaluate(`import('/carillon.js').then(async ({ connect }) => {
-      document.body.replaceChildren(document.createElement('output'))
-      const bus = connect({ servers: [location.origin] })
-      ${blockWith('docs/guides/recipes.md', "subscribe('response:9'").replace('response:9', channel)}
-      await response.ready
-    })`)
-    await Promise.all(indexes.map((index) => bus.publish(channel, { index, text: 'delete the files.' })))
-    await t.resolves(
-      until('the notice', async () => (await page.textContent('output')) === incomplete),
-      channel,
-    )
-  }
-})
-
 /** Opens an empty page of a node, and runs a script that can use the client `bus`. */
 const runInPage = async (page: Page, url: string, script: string): Promise<void> => {
   await page.goto(`${url}/livez`)
   await page.evaluate(`import('/carillon.js').then(async ({ connect }) => {
-    document.body.innerHTML = '<output></output><pre></pre><progress></progress><main></main>'
+    document.body.innerHTML = '<pre></pre><progress></progress><main></main>'
     const bus = window.bus = connect({ servers: [location.origin] })
     ${script}
   })`)
 }
-
-test('the LLM recipe gives up on a response whose backend has stopped publishing', async (t) => {
-  const { url } = await startNode(t)
-  const bus = connect({ servers: [url] })
-  t.teardown(() => bus.close())
-  await bus.publish('response:9', { index: 0, text: 'Do not ' })
-  const page = await openPage(t, browser)
-  const recipe = blockWith('docs/guides/recipes.md', "subscribe('response:9'")
-  await page.clock.install()
-  await runInPage(page, url, recipe)
-  await until('the first chunk', async () => (await page.textContent('output')) === 'Do not ')
-  await page.clock.fastForward(60_000)
-  await t.resolves(until('the notice', async () => (await page.textContent('output')) === incomplete))
-})
 
 test('the progress bar does not stay stuck if the last update is lost', async (t) => {
   const { url } = await startNode(t)
@@ -131,7 +79,7 @@ test('the progress bar does not stay stuck if the last update is lost', async (t
   await t.resolves(page.waitForSelector('progress:not([value])'))
 })
 
-test('after all nodes restart, the examples drop stale values and keep a complete response', async (t) => {
+test('after all nodes restart, the examples drop stale values', async (t) => {
   // The restarted node reports a gap for an old cursor only after its suspect timeout.
   const cluster = await TestProcesses.launch(1, suspectFlags)
   t.teardown(() => cluster.stop())
@@ -151,14 +99,10 @@ test('after all nodes restart, the examples drop stale values and keep a complet
 
   await bus.publish('metric:old', { value: 1 })
   await bus.publish('job:42', { percent: 75 })
-  await bus.publish('response:9', { index: 0, text: 'Complete.' })
-  await bus.publish('response:9', { index: 1, done: true })
-  const recipes = ["'metric:*'", "subscribe('job:42'", "subscribe('response:9'"].map(
-    blocksOf('docs/guides/recipes.md', [url]),
-  )
+  const recipes = ["'metric:*'", "subscribe('job:42'"].map(blocksOf('docs/guides/recipes.md', [url]))
   await runInPage(page, url, recipes.join(''))
   await page.evaluate(outputFiles[0]?.text ?? '')
-  await Promise.all([shows('pre', 'metric:old 1'), shows('main', '1'), shows('output', 'Complete.')])
+  await Promise.all([shows('pre', 'metric:old 1'), shows('main', '1')])
   await page.waitForSelector('progress[value="75"]')
 
   await cluster.nodes[0]?.kill()
@@ -168,5 +112,4 @@ test('after all nodes restart, the examples drop stale values and keep a complet
   await t.resolves(shows('pre', 'metric:new 2'), 'the dashboard recipe')
   await t.resolves(shows('main', '2'), 'the hook useLatest')
   await t.resolves(page.waitForSelector('progress:not([value])'), 'the progress bar')
-  t.equal(await page.textContent('output'), 'Complete.')
 })

@@ -55,6 +55,7 @@ connect({ servers: [] }).subscribe<Order>('orders', ({ message }) => message?.te
 // @ts-expect-error
 connect({ servers: [], transport: 'websocket' })
 connect({ servers: [] }).publish('orders', { id: 1 } as Order)
+import('carillon/streams').then(({ readStream }) => readStream(bus, 'response:1'))
 `
 
 /** The module that the routes for Next.js expect from the application. */
@@ -90,7 +91,10 @@ test('every snippet compiles under strict, and code with type errors does not', 
   const program = ts.createProgram(names, options)
   const host = { getCanonicalFileName: String, getCurrentDirectory: () => folder, getNewLine: () => '\n' }
   compare(t, snippets.length, '>', 15)
-  t.equal(ts.formatDiagnostics(ts.getPreEmitDiagnostics(program), host), '')
+  // The declarations of the AI SDKs need packages that only their own builds have.
+  const checked = program.getSourceFiles().filter(({ fileName }) => !fileName.includes('client-programs/node_modules'))
+  const diagnostics = checked.flatMap((file) => ts.getPreEmitDiagnostics(program, file))
+  t.equal(ts.formatDiagnostics(diagnostics, host), '')
   t.end()
 })
 

@@ -45,7 +45,7 @@ const allowed = [
 
 /** Returns the modules that the entry points and the benchmark's load generator import. */
 const findNeededModules = (checkout: string): readonly string[] => {
-  const entries = ['src/index', 'src/socket-io/index', 'bench/generator']
+  const entries = ['src/index', 'src/socket-io/index', 'src/streams/index', 'src/ai-sdk/index', 'bench/generator']
   const { metafile } = buildSync({
     absWorkingDir: checkout,
     entryPoints: entries.map((name) => `dist/${name}.js`),

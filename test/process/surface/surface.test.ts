@@ -49,7 +49,13 @@ test('routes, commands, options, error codes, metrics and Python names are as li
   checkListing(t, 'names.txt', texts.join('\n'))
 })
 
-const entries = { carillon: 'index', client: 'client/index', 'socket-io': 'socket-io/index' }
+const entries = {
+  carillon: 'index',
+  client: 'client/index',
+  'socket-io': 'socket-io/index',
+  streams: 'streams/index',
+  'ai-sdk': 'ai-sdk/index',
+}
 
 test('the exports and their types are as listed', (t) => {
   const folder = t.testdir({ 'package.json': readText('package.json') })

@@ -1,0 +1,114 @@
+import { test } from 'tap'
+import { createUnpacker, pack, type UiChunk } from '../../../src/ai-sdk/deltas.js'
+import { type Chunk, Sequence, type StreamMessage } from '../../../src/streams/format.js'
+import { PendingChunks } from '../../../src/streams/pending.js'
+import { fc } from '../../support/seed.js'
+import { joinTexts } from '../../support/streams.js'
+
+const chunk = fc.oneof(fc.string({ unit: 'grapheme' }), fc.record({ text: fc.string() }, { noNullPrototype: true }))
+
+test('messages hold all chunks in order, stay within their size, and never split a character', (t) => {
+  const sizeMax = 12
+  fc.assert(
+    fc.property(fc.array(fc.array(chunk)), (bursts) => {
+      const pending = new PendingChunks()
+      const messages: Chunk[][] = []
+      const send = () => messages.push(JSON.parse(`[${pending.take(sizeMax)}]`))
+      for (const burst of bursts) {
+        for (const each of burst) pending.add(each)
+        send()
+      }
+      while (pending.size > 0) send()
+      const textOf = (each: Chunk): string => (typeof each === 'string' ? each : JSON.stringify(each))
+      const fits = (chunks: Chunk[]): boolean =>
+        chunks.map(textOf).join('').length <= sizeMax || (chunks.length === 1 && typeof chunks[0] === 'object')
+      const isWhole = JSON.stringify(joinTexts(messages.flat())) === JSON.stringify(joinTexts(bursts.flat()))
+      return isWhole && messages.every(fits) && !messages.flat().some((each) => /\p{Cs}/u.test(textOf(each)))
+    }),
+  )
+  t.end()
+})
+
+test('a chunk is a string or a JSON object, and later changes to an object are not sent', (t) => {
+  const pending = new PendingChunks()
+  for (const bad of [1, null, undefined, [], new Date(), new Uint8Array(1), new ArrayBuffer(1)])
+    t.throws(() => pending.add(bad as Chunk), /a string or a JSON object/)
+  const object = { n: 1 }
+  for (const each of ['a', 'b', object]) pending.add(each)
+  object.n++
+  t.equal(pending.take(100), '"ab",{"n":1}')
+  t.end()
+})
+
+const message = (seq: number, more: StreamMessage = {}, writer = 'a'): StreamMessage => ({
+  writer,
+  seq,
+  chunks: [`${writer}${seq}`],
+  ...more,
+})
+const done = { end: 'done' } as const
+
+/** A string stands for a gap with that reason. */
+const cases: Record<string, readonly [readonly (StreamMessage | string)[], string, string]> = {
+  'a whole stream ends': [[message(0), message(1, done)], 'a0a1', 'done'],
+  'a repeated message is used once': [[message(0), message(0), message(1, done)], 'a0a1', 'done'],
+  'a second writer is ignored': [[message(0), message(1, done, 'b'), message(1)], 'a0a1', 'stream_abandoned'],
+  'other messages are ignored': [[{}, { writer: 'b' }, message(0, done)], 'a0', 'done'],
+  'a missing start fails': [[message(1, done)], '', 'stream_incomplete'],
+  'a missing middle fails': [[message(0), message(2, done)], 'a0', 'stream_incomplete'],
+  'a writer after an evicted one is not followed': [['evicted', message(0, done, 'b')], '', 'stream_incomplete'],
+  'a purged start fails': [['purged'], '', 'stream_incomplete'],
+  'a gap without a loss is harmless': [['data_lost', message(0), 'evicted', message(1, done)], 'a0a1', 'done'],
+  'silence after a gap may be a lost end': [[message(0), 'evicted'], 'a0', 'stream_incomplete'],
+  'silence after a harmless gap is a dead writer': [[message(0), 'evicted', message(1)], 'a0a1', 'stream_abandoned'],
+  'an abort comes after its chunks': [[message(0, { end: 'aborted' })], 'a0', 'stream_aborted'],
+  'an unknown end is not a success': [[message(0, { end: 'other' as never })], 'a0', 'stream_aborted'],
+  'a cancellation needs no writer': [[{ cancel: true }], '', 'stream_cancelled'],
+  'silence from the start means that there is no stream': [[], '', 'stream_not_found'],
+}
+
+for (const [title, [events, text, outcome]] of Object.entries(cases))
+  test(title, (t) => {
+    const sequence = new Sequence()
+    const chunks = events.flatMap((event) =>
+      sequence.outcome ? [] : ((typeof event === 'string' ? void sequence.takeGap(event) : sequence.take(event)) ?? []),
+    )
+    t.strictSame([chunks.join(''), sequence.outcome ?? sequence.silence], [text, outcome])
+    t.end()
+  })
+
+const packAll = async (chunks: readonly UiChunk[]): Promise<(UiChunk | string)[]> => {
+  const packed: (UiChunk | string)[] = []
+  for await (const each of new ReadableStream<UiChunk>({
+    start(controller) {
+      for (const each of chunks) controller.enqueue(each)
+      controller.close()
+    },
+  }).pipeThrough(pack('m')))
+    packed.push(each)
+  return packed
+}
+
+test('only a delta that continues its part without metadata becomes a string', async (t) => {
+  const text = (id: string, delta: string, more = {}) => ({ type: 'text-delta', id, delta, ...more })
+  const input = (inputTextDelta: string) => ({ type: 'tool-input-delta', toolCallId: 'c', inputTextDelta })
+  const chunks = [
+    { type: 'start', messageId: 'own' },
+    ...[text('1', 'a'), text('1', 'b'), text('2', 'c'), text('2', 'd', { providerMetadata: {} }), text('2', 'e')],
+    ...[text('2', 'f', { type: 'reasoning-delta' }), text('2', 'g', { type: 'reasoning-delta' })],
+    ...[input('h'), input('i')],
+  ]
+  const packed = await packAll(chunks)
+  t.strictSame(
+    packed.filter((each) => typeof each === 'string'),
+    ['b', 'e', 'g', 'i'],
+  )
+  t.strictSame(packed.map(createUnpacker()), chunks)
+  t.throws(() => createUnpacker()('text'), /plain text/)
+})
+
+test('a packed stream begins with a start that names its message', async (t) => {
+  const start = { type: 'start', messageId: 'm' }
+  t.strictSame(await packAll([{ type: 'start' }, { type: 'start' }]), [start, { type: 'start' }])
+  t.strictSame(await packAll([{ type: 'finish' }]), [start, { type: 'finish' }])
+})
