@@ -132,7 +132,15 @@ const declareTypes = () => {
 
 /** Removes the declarations that no entry point imports. The compiler writes one for each module of the server. */
 const removePrivateTypes = () => {
-  const entries = ['index', 'client/browser', 'client/opentelemetry', 'socket-io/index', 'streams/index', 'ai-sdk/index']
+  const entries = [
+    'index',
+    'auth/web-token',
+    'client/browser',
+    'client/opentelemetry',
+    'socket-io/index',
+    'streams/index',
+    'ai-sdk/index',
+  ]
   const reached = new Set(entries.map((name) => join('dist/src', `${name}.d.ts`)))
   for (const path of reached)
     for (const [, name] of readFileSync(path, 'utf8').matchAll(/(?:from |import\()['"](\.[^'"]+)\.js['"]/g))

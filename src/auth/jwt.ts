@@ -34,13 +34,10 @@ const exported = (key: Key): string | Buffer => {
 const encodePart = (part: object): string => Buffer.from(JSON.stringify(part)).toString('base64url')
 
 /**
- * Returns a JSON Web Token with these claims. Throws if `exp` or `nbf` is not an integer number of seconds, or if the
- * key is of an unsupported type. It does not use fast-jwt, which cannot be loaded from an application's bundle.
+ * Returns a JSON Web Token with these claims. Throws if the key is of an unsupported type. It does not use fast-jwt,
+ * which cannot be loaded from an application's bundle.
  */
 export const sign = (claims: RawClaims, key: Key, header: { readonly typ?: string; readonly kid?: string }): string => {
-  for (const name of ['exp', 'nbf'])
-    if (claims[name] !== undefined && !Number.isInteger(claims[name]))
-      throw new TypeError(`the ${name} claim must be an integer number of seconds`)
   const alg = algorithmOf(key)
   const text = `${encodePart({ alg, typ: 'JWT', ...header })}.${encodePart(claims)}`
   if (!(key instanceof KeyObject) || alg === 'HS256')

@@ -1,66 +1,17 @@
 // `signToken`, with which a backend issues the tokens that its users present to the nodes.
 import { KeyObject } from 'node:crypto'
 import { sign } from './jwt.js'
+import { completeClaims, parseFirstSecret, type SignOptions, type TokenClaims } from './token-claims.js'
 
-/**
- * The claims that say what a token permits. In a pattern, `*` matches any characters. Other claims, such as `iss`, are
- * copied into the token unchanged.
- */
-export interface TokenClaims {
-  /** The user's id, of 1 to 256 bytes. Rate limits, idempotency keys, presence and revocation all depend on it. */
-  readonly sub?: string
-  /** Patterns of the channels that the user may subscribe to. */
-  readonly subscribe?: string | readonly string[]
-  readonly publish?: string | readonly string[]
-  /**
-   * Allows the user to subscribe to wildcard patterns, provided that the token's `subscribe` claim covers the pattern.
-   * Note that a pattern subscription reveals the names of all matching channels.
-   */
-  readonly patterns?: boolean
-  /** What other members of a room see about the user, such as a display name. At most 512 bytes as JSON. */
-  readonly info?: object
-  /**
-   * If true, each message published with this token tells subscribers who sent it: the message's `sender` is the
-   * token's `sub`. `sub` may then be at most 256 bytes long.
-   */
-  readonly sender?: boolean
-  /** Patterns of the tenants that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
-  readonly tenants?: string | readonly string[]
-  /**
-   * Allows querying and watching the occupancy of the tenants' users, and of the channels in `subscribe` or `publish`.
-   */
-  readonly occupancy?: boolean
-  /** Allows `revoke` and `liftBan` within the token's `tenants`. */
-  readonly revoke?: boolean
-  /** Allows the admin routes, which show the state of the nodes. */
-  readonly admin?: boolean
-  readonly [claim: string]: unknown
-}
-
-export interface SignOptions {
-  /** Lifetime in seconds. Default: 3600. */
-  readonly expiresIn?: number
-  /** The id of the key in a key set (`kid`). */
-  readonly keyId?: string | undefined
-}
-
-/**
- * Returns the first line of a secret file, trimmed. Nodes read the file in the same way, so both sides use the same
- * secret.
- */
-const parseFirstSecret = (text: string): Buffer => {
-  const [secret = ''] = text.trim().split('\n')
-  if (secret === '') throw new TypeError('the secret is empty: pass the text of the file of --jwt-secret-file')
-  if (secret.startsWith('-----BEGIN')) throw new TypeError('pass a PEM key as createPrivateKey(pem), not as a string')
-  return Buffer.from(secret.trim())
-}
+export type { SignOptions, TokenClaims }
 
 /**
  * Signs a JSON Web Token (RFC 7519) for nodes with `--auth jwt`.
  *
  *     const token = await signToken({ sub: 'alice', subscribe: ['user:alice', 'news'] }, secret)
  *
- * `key` is the text of the nodes' secret file (HS256), or a private key (RS256 or ES256).
+ * `key` is the text of the nodes' secret file (HS256), or a private key (RS256 or ES256). In an edge runtime,
+ * import `signToken` from `carillon/token`.
  */
 // biome-ignore lint/suspicious/useAwait: wrong arguments reject
 export const signToken = async (
@@ -68,11 +19,9 @@ export const signToken = async (
   key: string | KeyObject,
   options: SignOptions = {},
 ): Promise<string> => {
-  const { expiresIn = 3600, keyId } = options
+  const { keyId } = options
   if (typeof key !== 'string' && !(key instanceof KeyObject))
     throw new TypeError('the key must be the secret as a string, or a private KeyObject')
-  if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')
-  const iat = Math.floor(Date.now() / 1000)
-  const all = { iat, exp: iat + Math.ceil(expiresIn), ...claims }
-  return sign(all, typeof key === 'string' ? parseFirstSecret(key) : key, keyId === undefined ? {} : { kid: keyId })
+  const signer = typeof key === 'string' ? Buffer.from(parseFirstSecret(key, 'createPrivateKey(pem)')) : key
+  return sign(completeClaims(claims, options), signer, keyId === undefined ? {} : { kid: keyId })
 }

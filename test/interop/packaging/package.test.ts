@@ -45,7 +45,14 @@ const allowed = [
 
 /** Returns the modules that the entry points and the benchmark's load generator import. */
 const findNeededModules = (checkout: string): readonly string[] => {
-  const entries = ['src/index', 'src/socket-io/index', 'src/streams/index', 'src/ai-sdk/index', 'bench/generator']
+  const entries = [
+    'src/index',
+    'src/auth/web-token',
+    'src/socket-io/index',
+    'src/streams/index',
+    'src/ai-sdk/index',
+    'bench/generator',
+  ]
   const { metafile } = buildSync({
     absWorkingDir: checkout,
     entryPoints: entries.map((name) => `dist/${name}.js`),
@@ -293,7 +300,7 @@ test('the package, as it would be published', async (t) => {
       const { status, stdout } = spawnSync(process.execPath, args, { cwd: folder, encoding: 'utf8' })
       t.strictSame({ status, stdout }, { status: 0, stdout: '' }, module)
     }
-    compiles("export { connect } from 'carillon/client'", 'nodenext')
+    compiles("export { connect } from 'carillon/client'\nexport { signToken } from 'carillon/token'", 'nodenext')
     for (const module of ['nodenext', 'preserve'])
       compiles(typed, module, '--typeRoots', join(checkout, 'node_modules/@types'), '--types', 'node')
     t.end()

@@ -53,6 +53,7 @@ const entries = {
   carillon: 'index',
   client: 'client/index',
   'socket-io': 'socket-io/index',
+  token: 'auth/web-token',
   streams: 'streams/index',
   'ai-sdk': 'ai-sdk/index',
 }

@@ -1,0 +1,66 @@
+// The arguments of `signToken`, which `sign-token.ts` and `web-token.ts` share. It imports nothing, because edge runtimes
+// load it.
+
+/**
+ * The claims that say what a token permits. In a pattern, `*` matches any characters. Other claims, such as `iss`, are
+ * copied into the token unchanged.
+ */
+export interface TokenClaims {
+  /** The user's id, of 1 to 256 bytes. Rate limits, idempotency keys, presence and revocation all depend on it. */
+  readonly sub?: string
+  /** Patterns of the channels that the user may subscribe to. */
+  readonly subscribe?: string | readonly string[]
+  readonly publish?: string | readonly string[]
+  /**
+   * Allows the user to subscribe to wildcard patterns, provided that the token's `subscribe` claim covers the pattern.
+   * Note that a pattern subscription reveals the names of all matching channels.
+   */
+  readonly patterns?: boolean
+  /** What other members of a room see about the user, such as a display name. At most 512 bytes as JSON. */
+  readonly info?: object
+  /**
+   * If true, each message published with this token tells subscribers who sent it: the message's `sender` is the
+   * token's `sub`. `sub` may then be at most 256 bytes long.
+   */
+  readonly sender?: boolean
+  /** Patterns of the tenants that the token is valid for, such as `'shop'` or `'*'`. Default: `'main'` only. */
+  readonly tenants?: string | readonly string[]
+  /**
+   * Allows querying and watching the occupancy of the tenants' users, and of the channels in `subscribe` or `publish`.
+   */
+  readonly occupancy?: boolean
+  /** Allows `revoke` and `liftBan` within the token's `tenants`. */
+  readonly revoke?: boolean
+  /** Allows the admin routes, which show the state of the nodes. */
+  readonly admin?: boolean
+  readonly [claim: string]: unknown
+}
+
+export interface SignOptions {
+  /** Lifetime in seconds. Default: 3600. */
+  readonly expiresIn?: number
+  /** The id of the key in a key set (`kid`). */
+  readonly keyId?: string | undefined
+}
+
+/**
+ * Returns the first line of a secret file, trimmed. Nodes read the file in the same way, so both sides use the same
+ * secret. `importPem` is the call that the error for a PEM key recommends.
+ */
+export const parseFirstSecret = (text: string, importPem: string): string => {
+  const [secret = ''] = text.trim().split('\n')
+  if (secret === '') throw new TypeError('the secret is empty: pass the text of the file of --jwt-secret-file')
+  if (secret.startsWith('-----BEGIN')) throw new TypeError(`pass a PEM key as ${importPem}, not as a string`)
+  return secret.trim()
+}
+
+/** Adds the claims `iat` and `exp`. Throws TypeError if a time is invalid. */
+export const completeClaims = (claims: TokenClaims, { expiresIn = 3600 }: SignOptions): TokenClaims => {
+  if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')
+  const iat = Math.floor(Date.now() / 1000)
+  const all: TokenClaims = { iat, exp: iat + Math.ceil(expiresIn), ...claims }
+  for (const name of ['exp', 'nbf'])
+    if (all[name] !== undefined && !Number.isInteger(all[name]))
+      throw new TypeError(`the ${name} claim must be an integer number of seconds`)
+  return all
+}
