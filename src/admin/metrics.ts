@@ -179,6 +179,8 @@ export const families: readonly Family[] = [
   { type: 'gauge', name: 'carillon_has_quorum', read: hasQuorum,
     help: '1 if the view of this node has a majority of the known nodes, and at least --quorum nodes. Nodes that have left do not count.' },
   measured('carillon_state_file_failing', 'state_file_failing', '1 if the last write to the file of --state-file has failed.'),
+  measured('carillon_webhook_sender', 'webhook_sender', '1 if this node is the one that sends webhooks.'),
+  measured('carillon_webhook_failing', 'webhook_failing', '1 if this node sends webhooks, and cannot deliver them.'),
   counted('carillon_view_changes_total', 'views', 'Membership changes.'),
   { type: 'gauge', name: 'carillon_ready', read: ({ status }) => Number(status.ready),
     help: '1 if this node accepts requests.' },

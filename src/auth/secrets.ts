@@ -47,6 +47,8 @@ export interface Secrets {
   readonly revoked?: RevokedTokens | undefined
   readonly tls?: Tls | undefined
   readonly natsLogin?: NatsLogin
+  /** The keys that sign webhooks. Each request is signed with all of them. */
+  readonly webhookKeys?: readonly Uint8Array[]
   /** The contents of each secret or key file that the node has read, by file path. */
   readonly files?: ReadonlyMap<string, string>
 }

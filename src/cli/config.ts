@@ -129,6 +129,7 @@ const secretFiles = [
   'tlsKey',
   'jetstreamCredentials',
   'jetstreamTokenFile',
+  'webhookSecretFile',
 ] as const
 
 const isReadableByAll = (file: string): boolean => file !== '' && (statSync(file).mode & 0o004) !== 0
@@ -151,6 +152,7 @@ function* findProblems(options: Options): Generator<string> {
   if (options.name === '') yield 'the node has no name: set --name to a value that is stable across restarts'
   if (isPlainRemote(jwksUrl))
     yield 'token verification keys are fetched without TLS, so an attacker could replace them: use https:// in --jwks-url'
+  if (isPlainRemote(options.webhookUrl)) yield 'webhooks send user IDs without TLS: use https:// in --webhook-url'
   if (isPlainRemote(parseTrytondUrl(auth) ?? ''))
     yield 'Tryton sessions are sent without TLS: use https:// in --auth trytond=URL'
   if ((jwksUrl !== '' || jwtKeyFile !== '') && options.jwtAudience === '')

@@ -1,5 +1,5 @@
-// Reads and checks the files that hold secrets: cluster secrets, API keys, token keys, revocations, certificates and
-// the NATS login. A node calls it at start-up and on each reload.
+// Reads and checks the files that hold secrets: cluster secrets, API keys, token keys, revocations, certificates,
+// webhook secrets and the NATS login. A node calls it at start-up and on each reload.
 import type { X509Certificate } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { readApiKey } from '../auth/api-keys.js'
@@ -134,6 +134,18 @@ const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogi
   }
 }
 
+/** A secret of the Standard Webhooks specification: 24 to 64 bytes in base64. Its libraries do not need the prefix. */
+const webhookSecret = /^(?:whsec_)?((?:[A-Za-z0-9+/]{4}){8,21}(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?)$/
+
+const readWebhookKeys = async (file: string, read: ReadFile): Promise<readonly Uint8Array[]> => {
+  if (file === '') return []
+  const rule = `must be 24 to 64 bytes in base64: make one with "echo whsec_$(openssl rand -base64 32) > ${file}"`
+  const lines = (await read(file)).trim().split(/\s*\n\s*/)
+  return lines.map((line) =>
+    Buffer.from(webhookSecret.exec(line)?.[1] ?? refuse(`each line of ${file}`, rule), 'base64'),
+  )
+}
+
 /**
  * Reads and checks all secret files, each once. A worker passes a `readFile` that returns the contents that its main
  * process has read.
@@ -154,6 +166,7 @@ export const readSecrets = async (options: Options, readFile: ReadFile = readTex
     revoked: revokedTokens === '' ? undefined : readRevokedTokens(await read(revokedTokens), revokedTokens),
     tls: await readTls(options, read),
     natsLogin: await readNatsLogin(options, read),
+    webhookKeys: await readWebhookKeys(options.webhookSecretFile, read),
     files,
   }
 }

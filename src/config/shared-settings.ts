@@ -44,7 +44,8 @@ export const trackingSettings = '--track-channels or --track-users'
  * apply the access-control options, and they are not compared.
  */
 export const digestSettings = (options: Options, secrets: Secrets, checksAccess: boolean): Map<string, number> => {
-  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl } = options
+  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, webhookUrl } = options
+  const webhookSecrets = readEntries(secrets, options.webhookSecretFile)
   const access = (value: unknown): number => (checksAccess ? digest(value) : irrelevant)
   const jwt = (value: unknown): number => (auth === 'jwt' ? access(value) : irrelevant)
   const apiKeys = secrets.apiKeys.map((line) => line.split(/\s+/).sort()).sort()
@@ -65,6 +66,7 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
     ['--max-message-bytes', digest(options.maxMessageBytes)],
     ['--quorum', options.observe.length > 0 ? irrelevant : digest(options.quorum)],
     [trackingSettings, digest([options.trackChannels.toSorted(), options.trackUsers])],
+    ['--webhook-url or its secrets', webhookUrl === '' ? irrelevant : digest([webhookUrl, webhookSecrets])],
   ])
 }
 

@@ -267,6 +267,16 @@ const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
     refuse('peerCa', 'needs tlsCert and tlsKey: nodes authenticate each other with their certificates')
 }
 
+const refuseIncompleteWebhooks = ({ webhookUrl, webhookSecretFile, trackUsers, trackChannels }: Options): void => {
+  if ((webhookUrl === '') !== (webhookSecretFile === ''))
+    refuse(
+      'webhookUrl',
+      'and webhookSecretFile must be set together: give both --webhook-url and --webhook-secret-file',
+    )
+  if (webhookUrl !== '' && !trackUsers && trackChannels.length === 0)
+    refuse('webhookUrl', 'has no effect without --track-users or --track-channels')
+}
+
 const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const
 
 /**
@@ -327,6 +337,7 @@ export const resolveOptions = (given: Partial<Options>): Options => {
   const options = { ...defaults, ...Object.fromEntries(entries) }
   refuseOpenAccess(options)
   refuseIncompleteTls(options)
+  refuseIncompleteWebhooks(options)
   refuseMissingKeys(options)
   refuseContradictions(options)
   return options

@@ -36,6 +36,7 @@ import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.j
 import { Monitor } from './monitor.js'
 import { StateFile } from './state-file.js'
 import { StepLoop } from './step-loop.js'
+import { WebhookSender } from './webhooks.js'
 
 /**
  * The role of one process in a node with `--workers`. The main process (`member`) takes part in the cluster, and serves
@@ -84,6 +85,7 @@ export class NodeRuntime implements NodeHandle {
   readonly #self: Self
   readonly #loop: StepLoop
   #engine: Engine | undefined
+  #webhooks: WebhookSender | undefined
   /** Base URL for clients. It is known once the ports are open. */
   url = ''
   readonly http: ClientPort
@@ -210,7 +212,8 @@ export class NodeRuntime implements NodeHandle {
     const engine = this.#engine.status(clock.now())
     const { skew, shortfall, lastingSkew, warnings: ofMonitor } = this.monitor
     const failure = this.stateFile?.failure
-    const warnings = [...this.#backend.warnings, ...this.config.warnings, ...ofMonitor, ...(failure ? [failure] : [])]
+    const failures = [failure, this.#webhooks?.failure].flatMap((each) => each ?? [])
+    const warnings = [...this.#backend.warnings, ...this.config.warnings, ...ofMonitor, ...failures]
     const feeds = this.#bridges.map((bridge) => bridge.status)
     const { secretFingerprint } = this.config
     return {
@@ -219,6 +222,7 @@ export class NodeRuntime implements NodeHandle {
       gauges: {
         ...engine.gauges,
         ...this.config.gauges,
+        ...this.#webhooks?.gauges,
         ...processGauges(),
         skew,
         failover_shortfall: shortfall,
@@ -328,6 +332,7 @@ export class NodeRuntime implements NodeHandle {
     if (isOnlySource(this)) await handOver(this, leftMs() - releaseMs)
     this.#isDraining = true
     this.monitor.stop()
+    this.#webhooks?.close()
     for (const bridge of this.#bridges) bridge.close()
     // Without the heartbeat `stopped`, the other processes would take this stop for a crash, and report absent users as
     // `unknown` for a minute. It must be stored before the input `drain`, after which the log refuses any retry.
@@ -377,6 +382,8 @@ export class NodeRuntime implements NodeHandle {
     this.#loop.start(engine)
     // Workers run no monitor, because the main process reports and balances for the whole node.
     if (!isWorker) this.monitor.start()
+    if (!isWorker && engine.occupancy && this.config.options.webhookUrl !== '')
+      this.#webhooks = new WebhookSender(this, engine.occupancy)
     for (const bridge of this.#bridges) bridge.start()
   }
 

@@ -46,6 +46,8 @@ export const reportLevels = {
   view_abandoned: 'info',
   /** The membership has changed. */
   view_installed: 'info',
+  /** The endpoint of `--webhook-url` accepts requests again. */
+  webhook_delivered: 'info',
   /** A certificate has expired, or expires within 14 days. */
   certificate_expiring: 'warn',
   /** This node's clock differs from that of most other nodes. */
@@ -104,6 +106,8 @@ export const reportLevels = {
   tryton_refused: 'warn',
   /** trytond does not respond, so sessions cannot be checked. */
   trytond_unavailable: 'warn',
+  /** A request to `--webhook-url` has failed. The node retries. */
+  webhook_failed: 'warn',
   /** The `authenticate` function of an embedded node has failed. */
   authenticate_failed: 'error',
   /** The process has no free file descriptors, and cannot accept connections. */

@@ -2,7 +2,10 @@
 import type { CoreOptions } from '../options.js'
 
 /** One kind of name in one tenant: its channels, or its users. */
-export type Scope = `${'channels' | 'users'}:${string}`
+export type Scope = `${'channels' | 'users'}:${string}` | typeof senders
+
+/** The scope, and its only name, to which each node that can send webhooks counts itself as a subscriber. */
+export const senders = 'senders'
 
 /**
  * The counts of a name that has no subscriber at the reporting process.

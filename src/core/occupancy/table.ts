@@ -3,7 +3,7 @@
 import type { Channel } from '../channels/channel.js'
 import { Glob } from '../channels/glob.js'
 import { computeVersion } from '../presence/states.js'
-import { absent, type Heartbeat, type OccupancyTimes, type Scope, type Shard } from './leases.js'
+import { absent, type Heartbeat, type OccupancyTimes, type Scope, type Shard, senders } from './leases.js'
 
 /** The names of a scope are hashed into this many buckets. A watcher is sent the whole bucket of a changed name. */
 export const bucketCount = 1024
@@ -12,6 +12,7 @@ const digestsMax = 16
 
 /** A node or worker that reports its occupancy. */
 interface Reporter {
+  readonly id: string
   heartbeat: Heartbeat
   heartbeatMs: number
   /** True if the last heartbeat shows that the cluster had kept running until then. */
@@ -87,6 +88,7 @@ export class OccupancyTable {
     if (!record || record.expiresMs <= nowMs) return
     const [id = ''] = channel.split('\0')
     const reporter: Reporter = this.#reporters.get(id) ?? {
+      id,
       heartbeat: 'running',
       heartbeatMs: Number.NEGATIVE_INFINITY,
       countMax: absent.inGrace,
@@ -183,6 +185,18 @@ export class OccupancyTable {
   isElsewhere(scope: Scope, name: string): boolean {
     const own = this.#reporters.get(this.self)
     return this.#find(scope, name).some((each) => each.reporter !== own && believedCountOf(each) > 0)
+  }
+
+  /** Returns the ids of the running nodes that can send webhooks, oldest first. */
+  listSenders(): string[] {
+    const running = this.#find(senders, senders).filter((each) => believedCountOf(each) > 0)
+    return running.map(({ reporter }) => reporter.id).sort()
+  }
+
+  /** Yields the buckets of all tenants that have a name. The table may change in between. */
+  *listBuckets(): Generator<[Scope, number]> {
+    for (const [scope, buckets] of this.#scopes)
+      if (scope !== senders) for (const index of buckets.keys()) yield [scope, index]
   }
 
   /** Returns the names in one bucket that match a pattern: those with subscribers, and those that may regain one. */

@@ -11,7 +11,7 @@ import { isPatternName, occupancyTenant } from '../channels/names.js'
 import { detachString } from '../log/block.js'
 import type { CoreOptions } from '../options.js'
 import type { OwnPublishes, Writer } from '../presence/own-publishes.js'
-import { absent, type Heartbeat, type OccupancyTimes, type Scope, type Shard, timesOf } from './leases.js'
+import { absent, type Heartbeat, type OccupancyTimes, type Scope, type Shard, senders, timesOf } from './leases.js'
 import { OccupancyTable } from './table.js'
 
 /**
@@ -52,8 +52,8 @@ export class OccupancyTracker {
   isStopping = false
   /** True if the process may end without seeming to crash: it has never reported, or the log has stored `stopped`. */
   mayLeave = true
+  readonly times: OccupancyTimes
   readonly #globs: readonly Glob[]
-  readonly #times: OccupancyTimes
   readonly #quota: Quota<never>
   readonly #names = new Map<string, TrackedName>()
   /** The names whose count may change at the next report, each with the users who have entered or left it since. */
@@ -73,12 +73,12 @@ export class OccupancyTracker {
   #settledMs = Number.NEGATIVE_INFINITY
 
   constructor(
-    private readonly self: string,
+    readonly self: string,
     options: CoreOptions,
     private readonly isObserver: boolean,
   ) {
-    this.#times = timesOf(options)
-    this.table = new OccupancyTable(self, this.#times)
+    this.times = timesOf(options)
+    this.table = new OccupancyTable(self, this.times)
     this.tracksUsers = options.trackUsers
     this.#globs = options.trackChannels.map((pattern) => new Glob(pattern))
     this.#quota = new Quota(Math.ceil(options.maxMemory / trackingLimits.nameBytes) || options.maxChannels, options)
@@ -110,6 +110,13 @@ export class OccupancyTracker {
       this.#touch(tracked, principal)
       return tracked
     })
+  }
+
+  /** Tells the cluster that this process can send webhooks, for as long as it runs. */
+  offerToSend(): void {
+    const tracked = this.#addName('', `${senders}\0${senders}`)
+    tracked.subscribers = 1
+    this.#touch(tracked, undefined)
   }
 
   #checkCapacity(tenant: string, added: number, principal: string | undefined, charged: number): void {
@@ -153,7 +160,7 @@ export class OccupancyTracker {
 
   /** Writes the leases that have changed or are due. */
   report(nowMs: number, out: OwnPublishes): void {
-    const { heartbeatMs, renewMs, ttlMs } = this.#times
+    const { heartbeatMs, renewMs, ttlMs } = this.times
     const heartbeat = this.isStopping ? 'stopped' : this.#assess(nowMs)
     for (const [tracked, principals] of this.#changing) this.#update(tracked, principals, nowMs, out)
     for (const lease of this.#leases.values())
@@ -177,7 +184,7 @@ export class OccupancyTracker {
    * member says that the cluster has kept running. An observer cannot say that, because it may outlive all members.
    */
   #assess(nowMs: number): Heartbeat {
-    const { silenceMs, recoveryMs } = this.#times
+    const { silenceMs, recoveryMs } = this.times
     if (!this.table.isCurrent(nowMs)) return 'running'
     const outageMs = this.table.echoMs - this.#echoMs
     this.#echoMs = this.table.echoMs
@@ -206,7 +213,7 @@ export class OccupancyTracker {
     // Any of the users may pay for the write, so a user who is over budget cannot delay the change of another. A change
     // for which nobody pays is written with the next change or renewal of its lease.
     const paying = causes.findIndex((principal) => !out.isOverBudget(principal))
-    lease.dueMs = Math.min(lease.dueMs, nowMs + this.#times.renewMs)
+    lease.dueMs = Math.min(lease.dueMs, nowMs + this.times.renewMs)
     if (paying < 0) return
     out.charge(causes[paying], lease.names.size, lease.tail.length)
     this.#queue.add(lease)
@@ -215,7 +222,7 @@ export class OccupancyTracker {
   /** Returns the count to report for a name, or undefined if its grace period has ended. */
   #countOf({ scope, name, subscribers, count, departure }: TrackedName, nowMs: number): number | undefined {
     if (!departure) return subscribers
-    const { closed, expected, heartbeatMs } = this.#times
+    const { closed, expected, heartbeatMs } = this.times
     departure.ms ??= nowMs
     const ageMs = nowMs - departure.ms
     // Stop expecting a client that has arrived at another process. The table needs a moment to drop its previous one.

@@ -9,6 +9,7 @@ import { type Backend, startAlone } from '../../support/backends.js'
 import { ask, expectStatus } from '../../support/request.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
+import { quickOccupancy, startEndpoint } from '../../support/webhooks.js'
 
 interface Page {
   readonly messages: readonly { channel: string; channels?: string[]; message: { [member: string]: unknown } }[]
@@ -172,5 +173,26 @@ export const backendFeatures: Readonly<Record<string, (t: Test, backend: Backend
       return shown.length === 2 && shown
     })
     t.strictSame(versions, listed)
+  },
+
+  'webhooks report the subscribers of all nodes, and another node takes over from the sender': async (t, backend) => {
+    const endpoint = await startEndpoint(t)
+    const nodes = await backend.startNodes(t, 2, { ...endpoint.options, ...quickOccupancy })
+    const isSender = (node: NodeRuntime) => node.status().gauges['webhook_sender'] === 1
+    const [sender, other] = nodes.toSorted((a, b) => (a.id < b.id ? -1 : 1)) as Pair
+    const subscribe = ({ url }: NodeRuntime, tenant: string, channel: string) => {
+      const bus = connect({ ...unhurried, servers: [url], tenant, discover: false, onError() {} })
+      t.teardown(() => bus.close())
+      return bus.subscribe(channel, () => {})
+    }
+    subscribe(sender, 'main', 'feed:a')
+    const staying = subscribe(other, 'shop', 'feed:b')
+    await endpoint.shows(['main channel feed:a', 'shop channel feed:b'])
+    await sender.close()
+    await endpoint.shows(['shop channel feed:b'])
+    await until('the other node sends', () => isSender(other))
+    await staying.close()
+    await endpoint.shows([])
+    t.equal(endpoint.unverified, 0)
   },
 }

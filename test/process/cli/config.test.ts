@@ -149,6 +149,8 @@ test('what a configuration lacks for production is listed with a remedy', (t) =>
     [{ jwksUrl: 'http://login.example/keys' }, 'use https:// in --jwks-url'],
     [{ jwksUrl: 'https://login.example/keys' }, '--jwt-audience'],
     [{ auth: 'trytond=http://10.0.0.9:8000' }, 'use https:// in --auth'],
+    [{ webhookUrl: 'http://app.example/webhook' }, 'use https:// in --webhook-url'],
+    [{ webhookSecretFile: join(folder, 'open') }, 'chmod 640'],
     [{ corsOrigin: ['*'] }, '--cors-origin'],
     [{ jetstream: 'nats://10.0.0.1:4222', jetstreamReplicas: 2 }, '--jetstream-replicas 3'],
     [{ apiKeyFile: join(folder, 'open') }, 'chmod 640'],

@@ -160,6 +160,14 @@ groups:
           summary: "{{ $labels.instance }} cannot write its state file"
           description: The node keeps serving, but recent bans and last values may be lost if all nodes stop. Free some disk space; the log of the node has the error.
           runbook_url: docs/operations/runbooks.md#carillonstatenotsaved
+      - alert: CarillonWebhookFailing
+        expr: max by (namespace, job) (carillon_webhook_failing{job!=""}) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Webhooks cannot be delivered
+          description: Your backend does not learn who is online. The cluster keeps retrying, and `carillon doctor` has the reason.
+          runbook_url: docs/operations/runbooks.md#carillonwebhookfailing
       - alert: CarillonTrytonLost
         expr: carillon_tryton_listening{job!=""} == 0
         for: 1m

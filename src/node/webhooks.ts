@@ -1,0 +1,111 @@
+// Posts the batches of `core/occupancy/webhook-feed.ts` to `--webhook-url`, one at a time. They are signed by the
+// Standard Webhooks specification (https://www.standardwebhooks.com).
+import { createHmac } from 'node:crypto'
+import type { OccupancyTracker } from '../core/occupancy/tracker.js'
+import { type WebhookBatch, WebhookFeed } from '../core/occupancy/webhook-feed.js'
+import type { NodeHandle } from '../http/bus.js'
+import { clock } from '../runtime/clock.js'
+import { messageOf } from '../runtime/error-message.js'
+import type { LiveConfig } from './live-config.js'
+
+/**
+ * - `timeoutMs`: how long the endpoint may take to respond.
+ * - `checkMs`: the interval at which the feed is asked for a batch.
+ * - `busyCheckMs`: that interval while the feed has work left. The pause leaves the CPU to messages.
+ */
+export const postLimits = { timeoutMs: 15_000, checkMs: 200, busyCheckMs: 10 }
+
+const paused = 'webhooks are paused until all nodes track the same channels and users'
+
+export class WebhookSender {
+  readonly #feed: WebhookFeed
+  #timer: NodeJS.Timeout | undefined
+  #request: AbortController | undefined
+  #isClosed = false
+  /** Why the last request has failed. It never has the URL, whose query may hold a credential. */
+  #reason = ''
+
+  constructor(
+    private readonly node: Pick<NodeHandle, 'health' | 'report'> & { readonly config: LiveConfig },
+    tracker: OccupancyTracker,
+  ) {
+    this.#feed = new WebhookFeed(tracker)
+    this.#check()
+  }
+
+  /** The warning for `carillon doctor`, if this node should deliver webhooks and cannot. */
+  get failure(): string | undefined {
+    if (this.#feed.isSender && this.node.health?.hasTrackingMismatch) return paused
+    return this.#feed.failures > 0 ? `webhooks fail (${this.#reason}): check the endpoint of --webhook-url` : undefined
+  }
+
+  get gauges(): { readonly [name: string]: number } {
+    return { webhook_sender: Number(this.#feed.isSender), webhook_failing: Number(this.failure !== undefined) }
+  }
+
+  /** Abandons the current request. The next sender begins with the whole state, so nothing is lost. */
+  close(): void {
+    this.#isClosed = true
+    clearTimeout(this.#timer)
+    this.#request?.abort()
+  }
+
+  #check(): void {
+    const batch = this.#feed.next(clock.now().ms, this.node.health?.hasTrackingMismatch)
+    if (batch) void this.#deliver(batch)
+    this.#checkIn(this.#feed.isBehind ? postLimits.busyCheckMs : postLimits.checkMs)
+  }
+
+  #checkIn(delayMs: number): void {
+    clearTimeout(this.#timer)
+    this.#timer = setTimeout(() => this.#check(), delayMs).unref()
+  }
+
+  async #deliver(batch: WebhookBatch): Promise<void> {
+    const { status, reason } = await this.#post(batch)
+    if (this.#isClosed) return
+    const wasFailing = this.#feed.failures > 0
+    this.#feed.settle(status, clock.now().ms)
+    this.#reason = reason
+    if (wasFailing !== this.#feed.failures > 0)
+      this.node.report(wasFailing ? { event: 'webhook_delivered' } : { event: 'webhook_failed', detail: { reason } })
+    this.#checkIn(postLimits.busyCheckMs)
+  }
+
+  /** Resolves with the status of the response, or with 0 if there is none. */
+  async #post(batch: WebhookBatch): Promise<{ status: number; reason: string }> {
+    const { options, secrets } = this.node.config
+    const request = new AbortController()
+    const timer = setTimeout(() => request.abort(`no response in ${postLimits.timeoutMs} ms`), postLimits.timeoutMs)
+    this.#request = request
+    try {
+      const { status, body } = await fetch(options.webhookUrl, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json', ...sign(batch, secrets.webhookKeys ?? []) },
+        body: batch.body,
+        redirect: 'manual',
+        signal: request.signal,
+      })
+      // Never read the body, which a hostile endpoint could make endless.
+      body?.cancel().catch(() => {})
+      return { status, reason: `status ${status}` }
+    } catch (error) {
+      // The cause is the network's error. If a host has several addresses, it has a code, but no message.
+      const cause = Object(error).cause ?? error
+      return { status: 0, reason: messageOf(cause) || `${cause.code}` }
+    } finally {
+      clearTimeout(timer)
+    }
+  }
+}
+
+/** Returns the headers of one attempt, with a signature for each key, so that an endpoint may have any of them. */
+const sign = ({ id, body }: WebhookBatch, keys: readonly Uint8Array[]): Record<string, string> => {
+  const timestamp = `${Math.floor(clock.now().wall / 1000)}`
+  const signatures = keys.map((key) => createHmac('sha256', key).update(`${id}.${timestamp}.${body}`).digest('base64'))
+  return {
+    'webhook-id': id,
+    'webhook-timestamp': timestamp,
+    'webhook-signature': signatures.map((signature) => `v1,${signature}`).join(' '),
+  }
+}
