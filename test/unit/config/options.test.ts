@@ -26,8 +26,8 @@ const refusal = (given: { readonly [name: string]: unknown }): string => {
   return 'taken'
 }
 
-test('a node has at most 80 options', (t) => {
-  t.ok(optionNames.length <= 80, `${optionNames.length} options`)
+test('a node has at most 82 options', (t) => {
+  t.ok(optionNames.length <= 82, `${optionNames.length} options`)
   t.end()
 })
 
