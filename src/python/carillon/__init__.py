@@ -5,10 +5,11 @@ docs/guides/python.md.
 """
 from ._blocking import Client, Presence, Subscription, Watcher
 from ._queue import PublishQueue
+from ._stream_writer import StreamWriter
 from ._tokens import sign_token
 from ._types import (CarillonError, Change, Gap, History, Message, Occupancy, OccupancyEvent, PartialBatchError, Published,
-                     RefusedError, Revoked, UnknownOutcomeError, UnreachableError)
+                     RefusedError, Revoked, StreamError, UnknownOutcomeError, UnreachableError)
 
 __all__ = ['CarillonError', 'Change', 'Client', 'Gap', 'History', 'Message', 'Occupancy', 'OccupancyEvent',
-           'PartialBatchError', 'Presence', 'Published', 'PublishQueue', 'RefusedError', 'Revoked', 'Subscription',
-           'UnknownOutcomeError', 'UnreachableError', 'Watcher', 'sign_token']
+           'PartialBatchError', 'Presence', 'Published', 'PublishQueue', 'RefusedError', 'Revoked', 'StreamError',
+           'StreamWriter', 'Subscription', 'UnknownOutcomeError', 'UnreachableError', 'Watcher', 'sign_token']

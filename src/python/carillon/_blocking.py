@@ -6,7 +6,7 @@ import math
 import socket
 import threading
 import time
-from typing import Any, Callable, Iterable, Sequence, TypeVar
+from typing import Any, Callable, Iterable, Iterator, Sequence, TypeVar
 
 from ._base import Ban, BaseClient, BatchItem, Names, Users, describe_channels, identify_process
 from ._failover import Call
@@ -14,6 +14,8 @@ from ._json import JsonObject, encode
 from ._pools import STEP_SECONDS, Pools, raise_if_from_signal
 from ._queue import PublishQueue
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
+from ._stream_reader import StreamReader
+from ._stream_writer import CANCEL_PREFIX, CANCELLATION_SECONDS, StreamWriter, WriterGroup
 from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Revoked
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
@@ -45,12 +47,75 @@ class Client(BaseClient):
 
     def publish_queue(self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None,
                       linger: float = 0) -> PublishQueue:
-        """Return a queue that publishes in order without waiting for each confirmation, as for an LLM response.
+        """Return a queue that publishes in order without waiting for each confirmation.
 
         Create one for each stream of messages. The arguments are those of publish(), and `timeout` applies to each batch.
         A message may wait up to `linger` seconds for others to fill its batch. An isolated one is sent immediately.
         """
         return PublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps, linger)
+
+    @contextlib.contextmanager
+    def write_stream(self, channel: str, *, merge: float = 0.1, cancellable: bool = True,
+                     on_stop: Callable[[], object] | None = None) -> Iterator[StreamWriter]:
+        """Write a resumable stream to `channel`, which must be new, for the duration of a `with` block.
+
+        The first chunk is sent immediately, and later ones are merged for `merge` seconds. Leaving the block waits until
+        everything is stored. An exception in the block aborts the stream.
+
+        If the stream is cancelled or a publish fails, `on_stop` is called in a new thread, and write() and the end of the
+        block raise StreamError or the error of publish(). Requires the permission to publish to `channel` and, if
+        `cancellable`, to subscribe to the pattern `cancel:*`.
+        """
+        stream, is_complete = self._open_stream(channel, merge, cancellable, on_stop), False
+        try:
+            stream.write('')  # Raises if the stream is already cancelled.
+            yield stream
+            is_complete = True
+        except Exception as error:
+            raise stream._error or error  # `on_stop` may have caused the error, by closing the model's connection.
+        finally:
+            stream._close(is_complete).result()
+        if stream._error:
+            raise stream._error
+
+    def _open_stream(self, channel: str, merge: float, cancellable: bool, on_stop: Callable[[], object] | None) -> StreamWriter:
+        # As in _run(), a forked or monkey-patched process needs its own lock and threads.
+        groups: dict[object, WriterGroup]
+        lock, groups = self._resources.setdefault(('streams', identify_process(), socket.socket), (threading.RLock(), {}))
+        with lock:
+            group = groups.get((merge, cancellable))
+            if not group or group.is_closed:
+                group = groups[merge, cancellable] = WriterGroup(self, lock, merge, cancellable)
+            return group.open(channel, on_stop)
+
+    def read_stream(self, channel: str, start_timeout: float = 30) -> Iterator[Any]:
+        """Yield the strings and dicts of the stream on `channel`, from its start to its end, each exactly once.
+
+        Adjacent strings may have been joined or split. Waits up to `start_timeout` seconds for the stream to begin, and
+        without a limit during an outage. Raises StreamError if the stream cannot be completed, or the errors of subscribe().
+        """
+        reader = StreamReader(channel, start_timeout)
+        with self.subscribe(channel, 'earliest') as subscription:
+            while reader.has_more():
+                try:
+                    chunks = reader.take(subscription.get(reader.time_left()))
+                except TimeoutError as error:
+                    raise_if_from_signal(error)
+                    try:
+                        chunks = reader.check(self.history(channel, subscription.cursor, 0))
+                    except CarillonError:
+                        chunks = reader.check(None)
+                yield from chunks
+
+    def cancel_stream(self, channel: str, timeout: float = 30) -> None:
+        """Cancel the stream on `channel`, from any process. Its writer and its readers get the code `stream_cancelled`.
+
+        A stream that has ended is not affected. Raises the same errors as publish(), and is safe to retry. Requires the
+        permission to publish to `channel` and to `cancel:<channel>`.
+        """
+        # Readers come first. Otherwise they could receive the writer's abort before its cause.
+        self.publish(channel, {'cancel': True}, timeout=timeout)
+        self.publish(CANCEL_PREFIX + channel, {'cancel': True}, timeout=timeout, ttl=CANCELLATION_SECONDS)
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> Subscription:

@@ -137,3 +137,11 @@ class UnknownOutcomeError(CarillonError):
 
     To retry safely, publish it with this error's `key` (`keys` for a batch).
     """
+
+
+class StreamError(CarillonError):
+    """A resumable stream has not reached its end, and never will.
+
+    `code` is `stream_aborted` (by its writer), `stream_cancelled`, `stream_abandoned` (its writer has died),
+    `stream_incomplete` (it is no longer retained in full) or `stream_not_found` (it did not begin in time).
+    """

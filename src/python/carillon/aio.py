@@ -6,18 +6,22 @@ import contextlib
 import inspect
 import math
 import uuid
-from typing import Any, AsyncGenerator, Awaitable, Callable, Generator, Iterable, TypeVar
+from typing import Any, AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable, TypeVar
 
 import aiohttp
 
 from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels
+from ._blocking import Client
 from ._failover import Call
 from ._json import Dumps, JsonObject, encode
 from ._queue import Batch, copy_item
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
+from ._stream_reader import StreamReader
+from ._stream_writer import CANCEL_PREFIX, CANCELLATION_SECONDS, StreamWriter
+from ._tokens import Tokens
 from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Revoked
 
-__all__ = ['AsyncClient', 'AsyncPresence', 'AsyncPublishQueue', 'AsyncSubscription', 'AsyncWatcher']
+__all__ = ['AsyncClient', 'AsyncPresence', 'AsyncPublishQueue', 'AsyncStreamWriter', 'AsyncSubscription', 'AsyncWatcher']
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
@@ -53,6 +57,64 @@ class AsyncClient(BaseClient):
                       linger: float = 0) -> AsyncPublishQueue:
         """Return a queue for the running event loop, like Client.publish_queue(). Use it with `async with`."""
         return AsyncPublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps, linger)
+
+    @contextlib.asynccontextmanager
+    async def write_stream(self, channel: str, *, merge: float = 0.1,
+                           cancellable: bool = True) -> AsyncIterator[AsyncStreamWriter]:
+        """Write a resumable stream for the duration of an `async with` block, like Client.write_stream().
+
+        If the stream is cancelled or a publish fails, whatever the block awaits is cancelled, and the block raises the
+        stream's error. As with asyncio.timeout(), a generator must therefore not yield inside the block. Closing the client
+        does not end the stream.
+        """
+        loop_state = await self._get_loop_state()
+        task: Any = asyncio.current_task()
+        is_inside, is_interrupted, is_complete = True, False, False
+
+        def interrupt() -> None:
+            # This runs while the task is suspended, so the CancelledError is raised inside the block and not after it.
+            nonlocal is_interrupted
+            is_interrupted = is_inside and task.cancel()
+
+        def on_stop() -> None:
+            with contextlib.suppress(RuntimeError):  # The loop has been closed.
+                loop_state.loop.call_soon_threadsafe(interrupt)
+
+        writer = loop_state.blocking._open_stream(channel, merge, cancellable, on_stop)
+        try:
+            writer.write('')  # Raises if the stream is already cancelled.
+            yield AsyncStreamWriter(writer)
+            is_complete = True
+        except asyncio.CancelledError:
+            # From Python 3.11 on, a task counts its cancellations, which shows whether the application has cancelled it too.
+            if not is_interrupted or getattr(task, 'cancelling', lambda: 1)() > 1:
+                raise
+        finally:
+            is_inside = False
+            if is_interrupted and hasattr(task, 'uncancel'):
+                task.uncancel()
+            await asyncio.shield(asyncio.wrap_future(writer._close(is_complete)))
+        if writer._error:
+            raise writer._error
+
+    async def read_stream(self, channel: str, start_timeout: float = 30) -> AsyncIterator[Any]:
+        """Read a resumable stream with `async for`, like Client.read_stream()."""
+        reader = StreamReader(channel, start_timeout)
+        async with self.subscribe(channel, 'earliest') as subscription:
+            while reader.has_more():
+                try:
+                    chunks = reader.take(await subscription.get(reader.time_left()))
+                except TimeoutError:
+                    try:
+                        chunks = reader.check(await self.history(channel, subscription.cursor, 0))
+                    except CarillonError:
+                        chunks = reader.check(None)
+                for chunk in chunks:
+                    yield chunk
+
+    async def cancel_stream(self, channel: str, timeout: float = 30) -> None:
+        await self.publish(channel, {'cancel': True}, timeout=timeout)
+        await self.publish(CANCEL_PREFIX + channel, {'cancel': True}, timeout=timeout, ttl=CANCELLATION_SECONDS)
 
     def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
                   on_caught_up: Callable[[], object] | None = None) -> AsyncSubscription:
@@ -177,6 +239,17 @@ class AsyncPublishQueue:
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if error is None or isinstance(error, Exception):  # Do not delay a cancellation.
             await self.flush()
+
+
+class AsyncStreamWriter:
+    """The writing end of a resumable stream. See `carillon.StreamWriter`."""
+
+    def __init__(self, writer: StreamWriter) -> None:
+        self._writer = writer
+
+    async def write(self, chunk: object) -> None:
+        while room := self._writer._offer(chunk):
+            await asyncio.shield(asyncio.wrap_future(room))
 
 
 class _Iterator(Reader[Item]):
@@ -387,6 +460,17 @@ class _LoopState:
         self.readers: set[_Iterator[Any]] = set()
         self.feeds: list[_Feed] = []
         self.tasks: set[asyncio.Task[Any]] = set()
+        # Streams are written by the threads of a blocking client with the same options, so that their heartbeats continue
+        # while the application blocks the loop. The token function still runs in the loop.
+        self.blocking = Client.__new__(Client)
+        vars(self.blocking).update(vars(client), _resources={})
+        if client._tokens.can_renew:
+            self.blocking._tokens = Tokens(lambda: asyncio.run_coroutine_threadsafe(self._fetch_token(), self.loop)
+                                           .result(client._servers.attempt_timeout))
+
+    async def _fetch_token(self) -> object:
+        token = self.client._tokens.fetch()
+        return await token if inspect.isawaitable(token) else token
 
     async def _live(self) -> AsyncGenerator[None, None]:
         """Release everything that this object owns when this generator is closed.
@@ -444,8 +528,7 @@ class _LoopState:
             async with self._token_lock:
                 try:
                     if tokens.is_due():
-                        token = tokens.fetch()
-                        tokens.store(await token if inspect.isawaitable(token) else token)
+                        tokens.store(await self._fetch_token())
                 except Exception as error:
                     tokens.fall_back(error)
             if is_queued and not call.wait and call.drop_if_late():

@@ -23,6 +23,8 @@ const files = [
   'views.py',
   'publishing.py',
   'with_asyncio.py',
+  'write_and_read.py',
+  'with_fastapi.py',
 ]
 
 test('the code in docs/guides/python.md runs with the installed module', async (t) => {
@@ -60,7 +62,7 @@ test('the code in docs/guides/python.md runs with the installed module', async (
 
   await t.test('the module and a program that uses it pass mypy --strict', async (t) => {
     const programs = ['bus.py', 'publish.py', 'again.py', 'subscribe.py', 'history.py', 'presence.py', 'signed.py']
-    programs.push('occupancy.py', 'keep_alive.py', 'with_asyncio.py')
+    programs.push('occupancy.py', 'keep_alive.py', 'with_asyncio.py', 'write_and_read.py')
     const args = ['--strict', '--python-version', '3.8', join(source, 'carillon'), ...programs]
     t.match(await run(requirePackage('mypy'), args, { cwd: folder }), { stdout: /^Success/ })
   })
@@ -98,6 +100,7 @@ test('the code in docs/guides/python.md runs with the installed module', async (
   t.equal((await python('presence.py')).stdout, '0 {}\n')
   await t.resolves(python('signed.py'), 'a backend signs its own token')
   t.match((await python('with_asyncio.py')).stdout, /^Message\(channel='chat', .*'text': 'hi'.*\n$/, 'asyncio')
+  t.equal((await python('write_and_read.py')).stdout, 'Hello, world', 'a resumable stream')
 
   copyFileSync(fromRoot('test/interop/python/django_site.py'), join(folder, 'django_site.py'))
   const django = await python('django_site.py')

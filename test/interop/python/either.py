@@ -1,8 +1,11 @@
 """Gives the scripts the client that the variable CLIENT names. The asyncio client gets a blocking interface."""
 import asyncio
+import contextlib
 import inspect
 import os
+import queue
 import threading
+from concurrent import futures
 
 import carillon
 from carillon.aio import AsyncClient, AsyncPresence, AsyncPublishQueue, AsyncSubscription, AsyncWatcher
@@ -40,6 +43,42 @@ class Blocking:
             return asyncio.run_coroutine_threadsafe(call(*args, **options), loop).result()
 
         return wait if callable(member) else member
+
+    def read_stream(self, *args, **options):
+        async def read():
+            try:
+                async for chunk in self.inner.read_stream(*args, **options):
+                    chunks.put(chunk)
+            finally:
+                chunks.put(None)
+
+        chunks = queue.SimpleQueue()
+        reading = asyncio.run_coroutine_threadsafe(read(), loop)
+        yield from iter(chunks.get, None)
+        reading.result()
+
+    @contextlib.contextmanager
+    def write_stream(self, *args, on_stop=lambda: None, **options):
+        """One task runs the whole block, as in an application. `on_stop` is called if the client interrupts that task."""
+        async def write():
+            async with self.inner.write_stream(*args, **options) as stream:
+                opened.set_result(stream)
+                try:
+                    if error := await asyncio.shield(asyncio.wrap_future(ended)):
+                        raise error
+                except asyncio.CancelledError:
+                    on_stop()
+                    raise
+
+        opened, ended = futures.Future(), futures.Future()
+        writing = asyncio.run_coroutine_threadsafe(write(), loop)
+        futures.wait([opened, writing], return_when=futures.FIRST_COMPLETED)
+        try:
+            yield Blocking(opened.result() if opened.done() else writing.result())
+            ended.set_result(None)
+        except Exception as error:
+            ended.set_result(error)
+        writing.result()
 
     def __next__(self):
         if (item := self.get()) is None:
