@@ -108,7 +108,8 @@ class Source {
     const options = { from: this.#subscription?.cursor, signal: this.#stopped.signal }
     const newer = await this.bus.history(this.channel, options).catch(() => undefined)
     this.#isProbing = false
-    if (newer?.messages.length === 0 && this.#isOverdue)
+    if (!newer) this.#graceEndMs = Math.max(this.#graceEndMs, performance.now() + readerLimits.graceMs)
+    else if (newer.messages.length === 0 && this.#isOverdue)
       this.cancel(new StreamError(this.#sequence.silence, this.channel))
   }
 }

@@ -41,7 +41,7 @@ export const writerLimits = {
 class Sink implements Writer {
   readonly aborter = new AbortController()
   readonly #id = [...crypto.getRandomValues(new Uint32Array(2))].map((part) => part.toString(36)).join('')
-  readonly #pending = new PendingChunks()
+  #pending = new PendingChunks()
   #seq = 0
   #unconfirmed = 0
   #sentMs = performance.now()
@@ -135,9 +135,16 @@ class Sink implements Writer {
     this.#hasEnded = end !== undefined
     this.#sentMs = performance.now()
     this.#unconfirmed++
+    const seq = this.#seq++
     this.bus
-      .publishText(this.channel, `{"writer":"${this.#id}","seq":${this.#seq++}${fields}}`)
+      .publishText(this.channel, `{"writer":"${this.#id}","seq":${seq}${fields}}`)
       .then(this.#settled, (error) => {
+        // The abort takes the place of a refused message, so that readers report it instead of a missing one.
+        if (error.name === 'RefusedError' && !this.aborter.signal.aborted) {
+          this.#seq = seq
+          this.#pending = new PendingChunks()
+          this.#hasEnded = false
+        }
         this.fail(error)
         this.#settled()
       })

@@ -41,7 +41,16 @@ test('one client writes 5,000 streams in shared requests, and refused ones fail 
   t.strictSame(failed, ['7 forbidden', '9 too_large'])
   t.strictSame([subscriptions().length, flushes.size < 10], [1, true])
   for (const i of [0, 8, 4999]) t.strictSame(await read(`response:ann:${i}`).ended, [`ab${i}`, 'done'])
-  t.strictSame(await read('response:ann:9').ended, ['a', 'stream_incomplete'])
+})
+
+test('readers learn of a refused message, also if it was the last, and get nothing that came after it', async (t) => {
+  const { bus, read } = await setUp(t, { maxMessageBytes: 1000 })
+  for (const size of [2000, 20_000]) {
+    const writer = writeStream(bus, `response:ann:${size}`, { mergeMs: 1000 }).getWriter()
+    for (const chunk of ['a', { text: 'x'.repeat(size) }, 'b']) await writer.write(chunk)
+    await t.rejects(size === 2000 ? writer.close() : writer.closed, { code: 'too_large' })
+    t.match(await read(`response:ann:${size}`).ended, [/^a$/, size === 2000 ? /aborted/ : /aborted|incomplete/])
+  }
 })
 
 test('another process cancels a stream, also before it begins, and late readers get the text so far', async (t) => {

@@ -24,6 +24,7 @@ const setUp = (t: Test) => {
   const unconfirmed: (() => void)[] = []
   const state = {
     isDelivering: true,
+    isReachable: true,
     delivered: 0,
     options: {} as SubscribeOptions,
     onCancel: (_event: object): void => {},
@@ -31,7 +32,7 @@ const setUp = (t: Test) => {
   const bus = {
     publishText: (_: string, json: string) =>
       new Promise<void>((resolve) => sent.push(JSON.parse(json)) && unconfirmed.push(resolve)),
-    history: async () => ({ messages: sent.slice(state.delivered) }),
+    history: () => (state.isReachable ? Promise.resolve({ messages: sent.slice(state.delivered) }) : Promise.reject()),
     subscribe(_: unknown, first: SubscribeOptions | ((event: object) => void), second?: SubscribeOptions) {
       if (typeof first === 'function') {
         state.onCancel = first
@@ -161,6 +162,11 @@ test("silence does not count if it is the reader's own", async (t) => {
   state.options.onStatus?.({ type: 'connected', server: '', transport: 'ws' })
   await pass(readerLimits.graceMs - 1)
   t.equal(reading.outcome, undefined, 'it was offline')
+  state.isReachable = false
+  await pass(checkMs)
+  state.isReachable = true
+  await pass(readerLimits.graceMs - 1)
+  t.equal(reading.outcome, undefined, 'no node has answered')
   state.isDelivering = false
   publish({ end: 'done' })
   await pass(2 * silenceMs)
