@@ -12,7 +12,7 @@ import { startProxy } from '../interop/proxies/proxy.js'
 import { Site } from '../interop/tryton/site.js'
 import { mint, secret } from '../support/auth-server.js'
 import { compare } from '../support/compare.js'
-import { limitCpu } from '../support/cpu-share.js'
+import { cpuMsOf, limitCpu } from '../support/cpu-share.js'
 import { host } from '../support/free-port.js'
 import { startProcess, type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { ask, askAnew, expectStatus } from '../support/request.js'
@@ -176,12 +176,27 @@ const overloads: (readonly [title: string, check: Check])[] = [
 
 for (const [title, check] of chooseCases(overloads)) test(title, check)
 
+/**
+ * Returns the share of a core at which a new node would need 15 s to admit these clients, without any retry. A fixed
+ * share does not work on a slow machine, where the node needs most of it just to idle and to refuse.
+ */
+const calibrateShare = async (t: Test, tokens: readonly string[]): Promise<number> => {
+  const { urls, first } = await launch(t, 1, ['--auth', 'jwt'])
+  const beforeMs = cpuMsOf(first.pid)
+  const clients = tokens.map((token) => connect({ servers: urls, token }))
+  await Promise.all(clients.map((client) => client.subscribe(['news'], () => {}).ready))
+  const share = (cpuMsOf(first.pid) - beforeMs) / 15_000
+  await Promise.all([...clients.map((client) => client.close()), first.kill()])
+  return share
+}
+
 const floodWithLibraries = async (t: Test): Promise<void> => {
   const withTokens = await launch(t, 1, ['--auth', 'jwt'])
   const open = await launch(t, 1)
   const tokens = await Promise.all(Array.from({ length: 800 }, (_, i) => mint({ sub: `${i}`, subscribe: ['news'] })))
   await expectStatus(ask(open.first.url, 'POST', '/main/bus/publish', { channel: 'news', message: { n: 'first' } }))
-  t.teardown(limitCpu([withTokens.pids, open.pids], 0.05))
+  const share = await calibrateShare(t, tokens)
+  t.teardown(limitCpu([withTokens.pids, open.pids], share))
   const startMs = performance.now()
   const clients = tokens.map((token) => connect({ servers: withTokens.urls, token }))
   const sources = Array.from({ length: 200 }, () => eventSource(open.urls[0] ?? '', 'news', 'earliest'))
@@ -189,9 +204,11 @@ const floodWithLibraries = async (t: Test): Promise<void> => {
     for (const source of sources) source.close()
     await Promise.all(clients.map((client) => client.close()))
   })
-  await Promise.all(clients.map((client) => client.subscribe(['news'], () => {}).ready))
+  const served = new Set<number>()
+  for (const [i, client] of clients.entries()) void client.subscribe(['news'], () => {}).ready.then(() => served.add(i))
+  await until('each client is served', () => served.size === clients.length)
   await until('each EventSource has the message', () => sources.every(({ seen }) => seen.length === 1))
-  t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms`)
+  t.comment(`all were served after ${Math.round(performance.now() - startMs)} ms, at ${share} of a core`)
   t.pass('all are served')
 }
 

@@ -1,6 +1,7 @@
 // Holds processes to a share of the CPU time by stopping and continuing them, as the limit of a container would. That
 // makes overload cheap to test.
 import { once } from 'node:events'
+import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 
@@ -24,6 +25,12 @@ export const limitCpu = (groups: CpuShare['cpuShareOf'], share: number): (() => 
     thread.postMessage('end')
     await ended
   }
+}
+
+/** Returns the CPU time that a process has used, in milliseconds. Linux counts it in hundredths of a second. */
+export const cpuMsOf = (pid: number): number => {
+  const [user, system] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1]?.split(' ').slice(11) ?? []
+  return 10 * (Number(user) + Number(system))
 }
 
 const signalAll = (pids: readonly number[], signal: NodeJS.Signals): void => {
