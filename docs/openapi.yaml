@@ -194,6 +194,22 @@ paths:
         4XX: { $ref: '#/components/responses/Refused' }
         '503': { $ref: '#/components/responses/Unavailable' }
 
+  /{tenant}/bus/purge:
+    post:
+      summary: Remove the retained messages and last values of channels
+      description: Requires the purge permission, and the publish permission for each channel and pattern.
+      parameters:
+        - $ref: '#/components/parameters/tenant'
+      requestBody:
+        required: true
+        content: { application/json: { schema: { $ref: '#/components/schemas/Purge' } } }
+      responses:
+        '200':
+          description: The nodes and workers that have confirmed the purge, and those that have not.
+          content: { application/json: { schema: { $ref: '#/components/schemas/Revoked' } } }
+        4XX: { $ref: '#/components/responses/Refused' }
+        '503': { $ref: '#/components/responses/Unavailable' }
+
   /{tenant}/bus:
     post:
       summary: Wait for one message, as Tryton's clients do
@@ -482,7 +498,7 @@ components:
     Key: { type: string, minLength: 1, maxLength: 256, description: An idempotency key. }
     Replicas: { type: integer, minimum: 1, description: The number of nodes that store a message. }
     StateVersion: { type: integer, minimum: 0, description: 'Returned for a `state` or a `leave` instead of a message id.' }
-    GapReason: { enum: [evicted, unknown_cursor, log_replaced, data_lost] }
+    GapReason: { enum: [evicted, purged, unknown_cursor, log_replaced, data_lost] }
 
     # Publishing
     NewMessage:
@@ -982,6 +998,13 @@ components:
         complete: { type: boolean, description: 'If false, a name that a bucket lacks may still have subscribers.' }
         more: { type: boolean, description: True if further buckets have yet to be compared. }
         cursor: { type: string }
+    Purge:
+      type: object
+      description: Names 1 to 100 channels and patterns.
+      properties:
+        channels: { type: array, items: { $ref: '#/components/schemas/Name' } }
+        patterns: { type: array, items: { $ref: '#/components/schemas/Name' }, description: Each must end in its only `*`. }
+        key: { type: string, description: 'An idempotency key of 1 to 256 bytes. Within the retention time, a retry with the same key removes no later messages.' }
     Revoke:
       type: object
       required: [user]

@@ -92,14 +92,14 @@ const subscribers = ({ status, traffic }: Snapshot): Series[] => {
 }
 
 const gaps = ({ status: { counters } }: Snapshot): Series[] => {
-  const others = ['unknown_cursor', 'log_replaced', 'data_lost'].map(
+  const others = ['unknown_cursor', 'log_replaced', 'data_lost', 'purged'].map(
     (why): Series => [why, counters[`gaps_${why}`] ?? 0],
   )
   return [['evicted', others.reduce((rest, [, count]) => rest - count, counters.gaps ?? 0)], ...others]
 }
 
 const quotaUsages = ({ status }: Snapshot): Series[] =>
-  ['last_values', 'revocations'].map((quota) => [quota, status.gauges[`${quota}_usage`] ?? 0])
+  ['last_values', 'revocations', 'purges'].map((quota) => [quota, status.gauges[`${quota}_usage`] ?? 0])
 
 const members = ({ status }: Snapshot): Series[] =>
   memberStates.map((state) => [state, status.members.filter((member) => member.state === state).length])
@@ -146,7 +146,7 @@ export const families: readonly Family[] = [
   { type: 'gauge', name: 'carillon_subscriber_capacity_remaining', read: ({ traffic }) => traffic.capacity,
     help: 'An estimate of how many more subscribers the tightest limit of this node allows.' },
   { type: 'gauge', name: 'carillon_quota_usage_ratio', labels: ['quota'], read: quotaUsages,
-    help: 'How full a storage quota is: last_values or revocations. At 1, new ones are refused with quota_exceeded.' },
+    help: 'How full a storage quota is: last_values, revocations or purges. At 1, new ones are refused with quota_exceeded.' },
   measured('carillon_failover_shortfall', 'failover_shortfall', 'Subscribers of this node for whom the other nodes would have no capacity if it failed.'),
   counted('carillon_subscribers_moved_total', 'moved', 'Connections that this node has closed for load balancing.'),
   measured('carillon_subscriptions', 'subscriptions', 'Channel subscriptions of all waiting polls and streaming connections.'),

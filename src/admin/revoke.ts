@@ -26,10 +26,10 @@ import { FairQueue } from '../runtime/fair-queue.js'
 import type { Outcome } from '../shared/errors.js'
 import type { Coverage, RevocationList } from '../shared/inspection.js'
 import type { Filter } from './inspect/clients.js'
-import { type Surveys, surveyLimits } from './inspect/surveys.js'
+import { type Replies, type Surveys, surveyLimits } from './inspect/surveys.js'
 
-/** How many times, and at what interval, a node checks whether a new token revocation has been replicated to it yet. */
-const arrival = { looks: 100, intervalMs: 20 }
+/** How many times, and at what interval, a node checks whether a revocation or purge has been replicated to it yet. */
+export const arrival = { looks: 100, intervalMs: 20 }
 
 /**
  * The maximum number of revocations that are being confirmed at once, and that are `queued` including those. Each
@@ -123,6 +123,12 @@ const publish = (bus: NodeHandle, revocations: readonly Revocation[], call: stri
     bus.step({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1 })
   })
 
+/** Returns which nodes have saved a change to their state file and which have not, unless no node has such a file. */
+export const describeFiles = ({ answered, values }: Replies<{ readonly isSaved: boolean | undefined } | undefined>) => {
+  const [saved, unsaved] = [true, false].map((isSaved) => answered.filter((_, i) => values[i]?.isSaved === isSaved))
+  return values.some((each) => each?.isSaved !== undefined) && { saved, unsaved }
+}
+
 export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const { bus, authenticator } = server.context
   const latestIssuedMs = (reported: readonly number[] = []): number => authenticator?.latestIssuedMs?.(reported) ?? 0
@@ -171,9 +177,7 @@ export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
     // Respond only when the revoked period has ended, because a replacement token issued within it would be revoked
     // too.
     await sleep(Math.max(0, Math.min(atMs + 2 - Date.now(), skewWaitMaxMs)))
-    const [saved, unsaved] = [true, false].map((isSaved) => answered.filter((_, i) => values[i]?.isSaved === isSaved))
-    const files = values.some((each) => each?.isSaved !== undefined) && { saved, unsaved }
-    request.respond(200, json, toByteString(JSON.stringify({ answered, missing, ...files })))
+    request.respond(200, json, toByteString(JSON.stringify({ answered, missing, ...describeFiles(coverage) })))
   }
   const handle = (request: HttpRequest, body: JsonReader): void => {
     if (!authenticator) refuse('this node runs without --auth, so it has no users')

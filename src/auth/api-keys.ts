@@ -27,13 +27,14 @@ export class ApiKey extends Permissions {
 }
 
 const lists = ['tenants', 'publish', 'subscribe'] as const
-const switches = ['patterns', 'occupancy', 'revoke', 'admin']
+const switches = ['patterns', 'occupancy', 'revoke', 'purge', 'admin']
 
 /**
  * Detects a missing space between two settings in the API key file, as in `name=shop,publish=news`. Such a line must be
  * refused: the second setting would be ignored, and the key could end up with unrestricted access.
  */
-const hiddenSetting = /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke|occupancy)\b/
+const hiddenSetting =
+  /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke|purge|occupancy)\b/
 
 const parseClaims = (settings: readonly string[]): RawClaims => {
   const claims: { [name: string]: unknown } = {}
@@ -59,7 +60,7 @@ export const readApiKey = (line: string): ApiKey => {
   const { name, ...claims } = parseClaims(settings)
   const sub = name === undefined ? 'api-key' : `api-key:${name}`
   const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
-  const namesPermission = ['publish', 'subscribe', 'occupancy', 'revoke', 'admin'].some(
+  const namesPermission = ['publish', 'subscribe', 'occupancy', 'revoke', 'purge', 'admin'].some(
     (permission) => permission in claims,
   )
   const everything = {
@@ -67,7 +68,7 @@ export const readApiKey = (line: string): ApiKey => {
     subscribe: '*',
     patterns: true,
     occupancy: true,
-    ...(isLimited ? {} : { admin: true }),
+    ...(isLimited ? {} : { admin: true, purge: true }),
   }
   return new ApiKey(line, key, { ...(namesPermission ? {} : everything), ...claims, sub })
 }

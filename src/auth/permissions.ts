@@ -78,6 +78,7 @@ const quoted = (channel: string): string => JSON.stringify(channel)
 /** How an error message names a missing permission, where that differs from the name of the permission. */
 const actions: Partial<Record<Permission, string>> = {
   connect: 'subscribe',
+  purge: 'purge: grant it "purge"',
   occupancy: 'see occupancy: grant it "occupancy"',
 }
 
@@ -90,6 +91,7 @@ export class Permissions implements Identity {
   readonly info: unknown
   readonly isAdmin: boolean
   readonly mayRevoke: boolean
+  readonly mayPurge: boolean
   readonly seesOccupancy: boolean
   readonly user: string | undefined
   readonly publisher: string
@@ -109,6 +111,7 @@ export class Permissions implements Identity {
     this.info = claims.info
     this.isAdmin = claims.admin === true
     this.mayRevoke = this.isAdmin || claims.revoke === true
+    this.mayPurge = claims.purge === true
     this.seesOccupancy = claims.occupancy === true
     this.user = readIdClaim(claims, 'sub')
     this.publisher = this.user ?? `no-sub:${hash('sha256', this.publish.all.toSorted().join('\0')).slice(0, 16)}`
@@ -146,6 +149,7 @@ export class Permissions implements Identity {
   #has(permission: Permission): boolean {
     if (permission === 'connect') return !this.subscribe.isEmpty || !this.publish.isEmpty
     if (permission === 'revoke') return this.mayRevoke
+    if (permission === 'purge') return this.mayPurge
     if (permission === 'occupancy') return this.seesOccupancy
     return permission === 'ticket' || permission === 'admin' || !this[permission].isEmpty
   }

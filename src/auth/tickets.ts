@@ -51,7 +51,7 @@ export class Tickets {
   }
 
   /**
-   * Issues a ticket: a short-lived credential for URLs, which has the token's permissions except `admin` and `revoke`.
+   * Issues a ticket: a short-lived credential for URLs, with only the token's permissions to publish and subscribe.
    */
   issue(permissions: TokenPermissions, nowMs: number): Ticket {
     const { publish, subscribe, tenants, readsPatterns, isSender, info, expires, user, source } = permissions

@@ -31,6 +31,8 @@ export interface TokenClaims {
   readonly occupancy?: boolean
   /** Allows `revoke` and `liftBan` within the token's `tenants`. */
   readonly revoke?: boolean
+  /** Allows `purge` for the channels in `publish`. */
+  readonly purge?: boolean
   /** Allows the admin routes, which show the state of the nodes. */
   readonly admin?: boolean
   readonly [claim: string]: unknown

@@ -234,6 +234,7 @@ const quotaWarningUsage = 0.75
 
 const quotaAdvice = {
   last_values: 'Reuse channels, or raise --retention-bytes, --max-channels and the heap size.',
+  purges: 'Purge fewer and broader patterns, or raise the heap size.',
   revocations: 'Prefer short-lived tokens to revoking, or raise the heap size.',
 }
 

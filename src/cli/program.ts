@@ -27,6 +27,7 @@ export const commands: Commands = {
   doctor: () => import('./doctor.js'),
   token: () => import('./token.js'),
   revoke: () => import('./revoke.js'),
+  purge: () => import('./purge.js'),
   remove: () => import('./remove.js'),
   verify: () => import('./verify.js'),
   completion: () => import('./completion.js'),
@@ -37,7 +38,7 @@ const groups = Object.entries({
   'Server commands:': ['start', 'cluster', 'config'],
   'Messaging commands:': ['publish', 'subscribe', 'presence', 'occupancy', 'history', 'notify'],
   'Monitoring commands:': ['status', 'top', 'clients', 'health', 'doctor'],
-  'Admin commands:': ['token', 'revoke', 'remove'],
+  'Admin commands:': ['token', 'revoke', 'purge', 'remove'],
   'Testing commands:': ['verify', 'bench'],
 })
 

@@ -21,6 +21,7 @@ const pingIntervalMs = 3000
 
 const gapWords: { readonly [reason: string]: string } = {
   evicted: 'they were evicted',
+  purged: 'they were purged',
   data_lost: 'the nodes that held them were lost',
   unknown_cursor: 'this cluster does not recognize the cursor',
 }

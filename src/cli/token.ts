@@ -6,7 +6,8 @@ import { privateKeyIn } from '../runtime/tls.js'
 import { createCommand, objectFrom, readGivenFile, secondsFrom } from './flags.js'
 import { CommandError, print, say } from './terminal.js'
 
-interface TokenFlags extends Pick<TokenClaims, 'admin' | 'revoke' | 'occupancy' | 'patterns' | 'sender' | 'info'> {
+interface TokenFlags
+  extends Pick<TokenClaims, 'admin' | 'revoke' | 'purge' | 'occupancy' | 'patterns' | 'sender' | 'info'> {
   readonly secretFile?: string
   readonly keyFile?: string
   readonly keyId?: string
@@ -34,9 +35,9 @@ const keyFor = async ({ secretFile, keyFile }: TokenFlags): Promise<string | Key
 /** Prints a signed token for testing. Production systems sign tokens in their own backend. */
 const token = async (flags: TokenFlags): Promise<void> => {
   const key = await keyFor(flags)
-  const { publish, subscribe, admin, revoke, occupancy, patterns, info, sender, expires, keyId } = flags
+  const { publish, subscribe, admin, revoke, purge, occupancy, patterns, info, sender, expires, keyId } = flags
   const tenants = flags.tenants?.flatMap((list) => list.split(','))
-  const granted = { publish, subscribe, tenants, admin, revoke, occupancy, patterns, info, sender }
+  const granted = { publish, subscribe, tenants, admin, revoke, purge, occupancy, patterns, info, sender }
   // The claims of flags that were not given are undefined, so the JSON of the token omits them.
   const claims = { ...granted, sub: flags.user, jti: flags.id, iss: flags.issuer, aud: flags.audience } as TokenClaims
   if (publish.length + subscribe.length === 0 && !admin && !revoke && !occupancy)
@@ -60,6 +61,7 @@ export const command = (): Command =>
     .option('--tenants <pattern...>', 'tenants that the token may access (default: main)')
     .option('--occupancy', 'allow seeing who is online, and which permitted channels have subscribers')
     .option('--revoke', 'allow revoking and banning users within --tenants')
+    .option('--purge', 'allow purging the channels of --publish')
     .option('--admin', 'grant the admin permission')
     .option('--user <text>', 'user ID (sub)')
     .option('--sender', 'show the user ID to subscribers as the sender')

@@ -100,9 +100,15 @@ export interface Revoked {
   readonly unsaved?: readonly string[]
 }
 
+/**
+ * The result of `purge`, with the same fields as that of `revoke`. The nodes and workers in `missing` may still serve
+ * the messages, and apply the purge when they are reachable again.
+ */
+export type Purged = Revoked
+
 const historyConnectMs = 30_000
 const callMs = 30_000
-/** How long a node may wait for the other nodes to confirm a revocation before it responds to the client. */
+/** How long a node may wait for the other nodes to confirm a revocation or purge before it responds. */
 const confirmationMs = 8000
 /** How long a poll of a watcher waits for a change. A hung node goes unnoticed for at least as long. */
 const watchMs = 5000
@@ -359,6 +365,20 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       { route: '/revoke', fields, expects: 'answered', waitMs: confirmationMs },
       options.timeoutMs,
     )
+  }
+
+  /**
+   * Removes the retained messages and last values of up to 100 channels and patterns from all nodes. A pattern must end
+   * in its only `*`. Subscribers that had not received a removed message get a gap with the reason `purged`. Requires
+   * the `purge` permission, and `publish` for all these channels. Rejects with the same errors as `publish`, and is
+   * safe to retry after any error. `timeoutMs` is how long the request is retried (default: 30 s).
+   */
+  async purge(selection: Selection, options: { readonly timeoutMs?: number | undefined } = {}): Promise<Purged> {
+    checkOptions('purge', selection, knownOptions.selection)
+    checkOptions('purge', options, ['timeoutMs'])
+    const { channels = [], patterns = [] } = selection
+    const fields = { channels: checkNames('channel', channels), patterns: checkNames('pattern', patterns) }
+    return await this.#call({ route: '/purge', fields, expects: 'answered', waitMs: confirmationMs }, options.timeoutMs)
   }
 
   /**

@@ -8,6 +8,7 @@ export {
   type EventOf,
   type History,
   type HistoryOptions,
+  type Purged,
   type Revoked,
   type RevokeOptions,
   type Selection,

@@ -10,7 +10,7 @@ import { missing } from '../shared/missing.js'
 import { Headroom, shareLimits } from '../shared/quota.js'
 import type { Channels } from './channels/channels.js'
 import { findConflicts, type Repeat } from './channels/dedup-keys.js'
-import { isLeaseTenant, isPresenceName, occupancyTenant } from './channels/names.js'
+import { isLeaseTenant, isMarkerName, isPresenceName, occupancyTenant } from './channels/names.js'
 import { revocationTenant } from './channels/revocations.js'
 import { countAll, detachBlock, hasOwnBuffer, sizeOfAll, splitAll } from './log/block.js'
 import { formatIds } from './log/cursor.js'
@@ -323,10 +323,10 @@ export class Publishing {
     // refusal would affect them all.
     const [{ tenant = '', channel = '' } = {}] = messages
     if (isLeaseTenant(tenant) || isPresenceName(channel)) return undefined
-    // Messages that revoke a user's access have their own memory limit. Otherwise a user could prevent their own
-    // revocation by filling the node's memory.
-    if (tenant === revocationTenant)
-      return channels.usage.revocations.checkCapacity(
+    // Revocations and purges have their own memory limits. Otherwise a user could prevent them by filling the node's
+    // memory.
+    if (tenant === revocationTenant || isMarkerName(channel))
+      return (tenant === revocationTenant ? channels.usage.revocations : channels.purges).checkCapacity(
         splitAll(messages).filter((each) => !channels.open(tenant, each.channel).hasValue),
       )
     return channels.lastValues.check(messages) ?? channels.reserve(tenant, messages, undefined, results.nowMs)

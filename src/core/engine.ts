@@ -10,12 +10,14 @@ import type { Channels, PresenceListener } from './channels/channels.js'
 import { auditDedupRecords, auditPrincipals } from './channels/invariants.js'
 import {
   isLeaseTenant,
+  isMarkerName,
   leaseName,
   leaseTenantOf,
   occupancyTenant,
   siblingName,
   splitPresenceName,
 } from './channels/names.js'
+import type { Purges } from './channels/purges.js'
 import type { Revocations } from './channels/revocations.js'
 import type { SavedState } from './channels/saved-state.js'
 import { type Holding, Usage } from './channels/usage.js'
@@ -314,6 +316,7 @@ export class Engine {
    */
   #admit({ messages, principal }: Publish): Refusal | undefined {
     const tenant = messages[0]?.tenant ?? ''
+    if (principal !== undefined && isMarkerName(messages[0]?.channel ?? '')) return undefined
     if (!isLeaseTenant(tenant)) return principal === undefined ? undefined : this.#reserve(tenant, messages, principal)
     if (this.#leases.mayBeOutdated(this.#results.nowMs)) return outdated
     if (this.#ownPublishes.isOverBudget(principal)) return overUserQuota('too many presence changes: retry later')
@@ -444,6 +447,7 @@ export class Engine {
       record_table_bytes: 0,
       last_values_usage: 0,
       revocations_usage: this.revocations.quota.usageBelow(0),
+      purges_usage: this.#usage.markers.usageBelow(0),
     }
     for (const { subscribers, channels } of this.#log.stores) {
       gauges.streams += subscribers.streams
@@ -466,6 +470,11 @@ export class Engine {
 
   get revocations(): Revocations {
     return this.#usage.revocations
+  }
+
+  /** Returns the markers of the store that has this tenant, or undefined if the tenant is not open at this node. */
+  purgesOf(tenant: string): Purges | undefined {
+    return this.#log.storeOf(tenant)?.channels.purges
   }
 
   /**

@@ -67,11 +67,13 @@ export interface PageRange {
    * into the subscriber's response.
    */
   readonly bytes?: number | undefined
+  /** The sequence number of the latest purge, or 0. Messages that are missing before it were purged, and not lost. */
+  readonly purgedBefore?: number | undefined
 }
 
 /**
  * One page of a requested range of stream messages, covering the sequence numbers from `start` to `end`. If `start` is
- * later than requested, the stream has deleted the messages before it.
+ * later than requested, the stream has deleted the messages before it. A page may have holes before `purgedBefore`.
  */
 export interface StreamPage {
   readonly start: number
@@ -97,6 +99,10 @@ export interface StreamDescription {
   readonly replicas: number
   /** The stream's duplicate window: for this long, JetStream does not store the same publish twice. */
   readonly duplicateMs: number
+  /** The age at which the stream deletes a message. */
+  readonly maxAgeMs: number
+  /** True if the stream holds the marker of a purge. Only the response to `open` says so. */
+  readonly hasMarkers?: boolean
 }
 
 /** What a node broadcasts about itself to the other nodes that use the same JetStream log. */
@@ -174,11 +180,20 @@ export type LogRequest =
       readonly values: readonly SavedValue[]
       /** The channels whose saved value is deleted if it has expired by `serverMs`. */
       readonly expired: readonly string[]
+      /** For each of `expired`, the offset before which the saved value is deleted in any case, because of a purge. */
+      readonly purgedBefore: readonly number[]
       /** The current time by the clock of the NATS servers, in milliseconds since 1970. */
       readonly serverMs: number
     }
   /** Fetches one page of the saved values. `from` is 1 for the first page. The response is `restored` or `broken`. */
   | { readonly type: 'restore'; readonly tenant: string; readonly epoch: number; readonly from: number }
+  /** Deletes the messages before each of these markers from the subjects of its channels. The response is `erased`. */
+  | {
+      readonly type: 'erase'
+      readonly tenant: string
+      readonly stream: NodeId
+      readonly markers: readonly (readonly [channel: string, seq: number])[]
+    }
   | { readonly type: 'announce'; readonly announcement: Announcement }
 
 /** Events from JetStream. */
@@ -228,6 +243,7 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
   | { readonly type: 'fetched'; readonly fetch: number; readonly page: StreamPage }
   | { readonly type: 'fetch_failed'; readonly fetch: number; readonly reason: string }
   | { readonly type: 'saved'; readonly ticket: number; readonly failure?: string }
+  | { readonly type: 'erased'; readonly failure?: string }
   /** `next` is where the next page begins, and is absent from the last page. */
   | {
       readonly type: 'restored'

@@ -80,6 +80,7 @@ export class Results {
     gaps_unknown_cursor: 0,
     gaps_log_replaced: 0,
     gaps_data_lost: 0,
+    gaps_purged: 0,
   }
   /** The latency from receiving a publish to sending its result. */
   readonly publishTimes = new Histogram()

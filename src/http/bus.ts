@@ -1,5 +1,6 @@
 // The interface through which the HTTP server for clients calls the node's core, the pub/sub state machine.
 
+import type { Purges } from '../core/channels/purges.js'
 import type { Revocations } from '../core/channels/revocations.js'
 import type { OccupancyTracker } from '../core/occupancy/tracker.js'
 import type { Status } from '../core/status.js'
@@ -44,6 +45,8 @@ export interface NodeHandle {
   readonly occupancy?: OccupancyTracker | undefined
   /** Present with `--state-file`. `flush` resolves with whether all revocations of this node are on disk. */
   readonly stateFile?: { flush(): Promise<boolean> } | undefined
+  /** Returns the markers of purges, or undefined if the node has no messages of this tenant in memory. */
+  purgesOf?(tenant: string): Purges | undefined
   status(): Status
   /**
    * Returns how many of these requests to join a presence room add a new member, rather than renew an existing

@@ -89,6 +89,17 @@ export const readStringOrNone = (reader: JsonReader): string | undefined => {
   return undefined
 }
 
+export const readList = <Item>(
+  reader: JsonReader,
+  name: string,
+  readItem: (index: number) => Item,
+): readonly Item[] => {
+  if (reader.kind !== 'array') wrongType(reader, `${name} must be a list`)
+  const items: Item[] = []
+  for (reader.open(); reader.nextItem(); ) items.push(readItem(items.length))
+  return items
+}
+
 export const readInteger = (reader: JsonReader, name: string, { min, max }: { min: number; max: number }): number => {
   const value = reader.kind === 'number' ? reader.number() : Number.NaN
   if (Number.isSafeInteger(value) && value >= min && value <= max) return value

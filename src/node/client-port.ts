@@ -1,6 +1,7 @@
 // Assembles the client-facing HTTP server from the routes of all protocols.
 import { createInspection, type Inspected } from '../admin/inspect/routes.js'
 import type { Numbers, Snapshot } from '../admin/metrics.js'
+import { purgeRoute } from '../admin/purge.js'
 import { revokeRoute } from '../admin/revoke.js'
 import { Admin, type AdminParts } from '../admin/routes.js'
 import { RetentionRules } from '../core/channels/retention.js'
@@ -65,7 +66,7 @@ export class ClientPort {
       ...occupancyRoutes(authenticator !== undefined),
       centrifugoRoute(streams, new RetentionRules(core)),
       ...trytonRoutes,
-      ...(inspected ? [revokeRoute(this.server, inspected.surveys)] : []),
+      ...(inspected ? [revokeRoute, purgeRoute].map((route) => route(this.server, inspected.surveys)) : []),
       ...this.admin.clientPortRoutes,
     ])
     if (!adminListen) return

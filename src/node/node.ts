@@ -16,6 +16,7 @@ import { rereadSecrets } from '../config/secrets.js'
 import { identifyCluster } from '../config/shared-settings.js'
 import { planReload, type Reload } from '../config/sources.js'
 import { checkAddress, isWildcard } from '../config/validate.js'
+import type { Purges } from '../core/channels/purges.js'
 import type { Revocations } from '../core/channels/revocations.js'
 import type { Engine } from '../core/engine.js'
 import type { NodeId } from '../core/log/node-id.js'
@@ -193,6 +194,10 @@ export class NodeRuntime implements NodeHandle {
 
   get revocations(): Revocations | undefined {
     return this.#engine?.revocations
+  }
+
+  purgesOf(tenant: string): Purges | undefined {
+    return this.#engine?.purgesOf(tenant)
   }
 
   get occupancy(): NodeHandle['occupancy'] {

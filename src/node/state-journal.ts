@@ -7,7 +7,8 @@
 //
 // A save appends the values that have changed, syncs them, and then syncs a header that includes them. Bytes beyond the
 // header's length are thus the rest of an interrupted save, and any other difference is damage. The header lies within
-// one sector, which disks write atomically. Once the file has doubled, it is rewritten under another name and renamed.
+// one sector, which disks write atomically. Once the file has doubled, and after a purge, it is rewritten under another
+// name and renamed.
 //
 // This file does no I/O itself, so the simulator runs it on a simulated disk.
 import { createHash } from 'node:crypto'
@@ -37,6 +38,9 @@ const integerBytes = 6
  */
 export const journalLimits = { slackBytes: 2 ** 20, slices: 16, idleMs: 60_000 }
 
+/** The least time between the starts of two rewrites, if the second is for a purge. */
+export const purgeRewriteMs = 20_000
+
 const clockJumpMs = coreDefaults.clockToleranceMs
 
 /** The state file (`current`), and the temporary file that will replace it (`next`). */
@@ -64,6 +68,8 @@ export class StateJournal<Result> {
   #rewriteAt = 0
   #savedMs = 0
   #checkedMs = 0
+  /** When the latest rewrite began, and which purges it includes. */
+  #rewritten = { clockMs: 0, purgeVersion: 0 }
 
   constructor(
     private readonly state: SavedState,
@@ -103,6 +109,7 @@ export class StateJournal<Result> {
     const current = this.#current
     const lengthBefore = current?.length ?? 0
     if (!this.#next && (!current || lengthBefore > this.#rewriteAt)) yield* this.#beginRewrite()
+    if (!this.#next && this.#mustDropPurged) yield* this.#beginRewrite()
     const next = this.#next
     const isRewritten = yield* this.#continueRewrite(current ? limits.slices : Number.POSITIVE_INFINITY)
     for (const slice of state.changes()) {
@@ -121,6 +128,11 @@ export class StateJournal<Result> {
     return true
   }
 
+  get #mustDropPurged(): boolean {
+    const { clockMs, purgeVersion } = this.#rewritten
+    return this.state.purgeVersion !== purgeVersion && this.state.clockMs >= clockMs + purgeRewriteMs
+  }
+
   /** Makes the next save rewrite the file. After a failed write or sync, nobody knows what has reached the disk. */
   reset(): void {
     this.#current = undefined
@@ -131,6 +143,7 @@ export class StateJournal<Result> {
 
   *#beginRewrite(): Generator<Result> {
     yield this.disk.create()
+    this.#rewritten = { clockMs: this.state.clockMs, purgeVersion: this.state.purgeVersion }
     // The changes so far have no file to be appended to, and are part of the snapshot.
     if (!this.#current) this.state.changes()
     this.#next = { written: new Written(), slices: this.state.snapshot() }

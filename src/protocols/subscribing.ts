@@ -7,7 +7,7 @@ import type { Identity } from '../http/access/authenticator.js'
 import { type Authorized, type BusRequest, isUnnamed } from '../http/bus-request.js'
 import type { HttpOptions } from '../http/limits.js'
 import { checkChannel, fits } from '../http/names.js'
-import { isNull, readString, refuse, wrongType } from '../json/fields.js'
+import { isNull, readList, readString, refuse, wrongType } from '../json/fields.js'
 import { toByteString } from '../json/latin1.js'
 import type { JsonReader } from '../json/reader.js'
 import { BusError } from '../shared/errors.js'
@@ -25,17 +25,6 @@ export const readChannels = (reader: JsonReader, options: HttpOptions): readonly
     channels.push(checkChannel(readString(reader, 'a channel'), options))
   }
   return channels.length > 1 ? [...new Set(channels)] : channels
-}
-
-export const readList = <Item>(
-  reader: JsonReader,
-  name: string,
-  readItem: (index: number) => Item,
-): readonly Item[] => {
-  if (reader.kind !== 'array') wrongType(reader, `${name} must be a list`)
-  const items: Item[] = []
-  for (reader.open(); reader.nextItem(); ) items.push(readItem(items.length))
-  return items
 }
 
 /**

@@ -106,6 +106,7 @@ export const refusalLimits = [
   'history',
   'last_values',
   'revocations',
+  'purges',
 ] as const
 
 /** The core's reason for refusing a request, with a text for the client. */

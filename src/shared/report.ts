@@ -40,6 +40,8 @@ export const reportLevels = {
   trytond_available: 'info',
   /** A connection to a peer was closed. */
   unlinked: 'info',
+  /** Channels were purged. */
+  purged: 'info',
   /** A user's tokens were revoked, or the user was banned. */
   user_revoked: 'info',
   /** A change of membership was given up, because some nodes did not respond. */
@@ -50,6 +52,8 @@ export const reportLevels = {
   webhook_delivered: 'info',
   /** A certificate has expired, or expires within 14 days. */
   certificate_expiring: 'warn',
+  /** NATS has not deleted purged messages. They stay hidden, and the node tries again in a minute. */
+  purge_incomplete: 'warn',
   /** This node's clock differs from that of most other nodes. */
   clock_skew: 'warn',
   /** The last member has stopped before a joining node had copied its messages. */

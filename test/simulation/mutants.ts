@@ -1101,6 +1101,222 @@ export const mutants = {
     caughtBy: ['presencesplits', 4, 'presence'],
   },
 
+  // Purges
+
+  /** A purge writes its markers twice, so that they follow messages with `ack: local`. */
+  purgeTwice: {
+    edits: [["['first', 'second'].map(", "['first'].map("]],
+    caughtBy: 'purgeCoversLocalAck',
+  },
+  /** A retried purge removes no later messages. */
+  purgeKeys: {
+    edits: [['...(keyOf && { dedupKey', '...(keyOf && false && { dedupKey']],
+    caughtBy: 'retriesUndoNoPurge',
+  },
+  /** A purge removes only earlier messages. */
+  purgeEarlier: {
+    edits: [[' || orderPositionOf(entry).time >= marker.time) return true', ') return true']],
+    caughtBy: 'purgeOutlastsMerge',
+  },
+  /** The purge of a channel spares channels with longer names. */
+  purgeExact: {
+    edits: [['channel.name !== marker.prefix', '!channel.name.startsWith(marker.prefix)']],
+    caughtBy: 'purgeTakesOnlyEarlier',
+  },
+  /** A purge spares the member lists of rooms. */
+  purgeSparesLists: {
+    edits: [[' || channel.retention.pinnedMs || ', ' || ']],
+    caughtBy: 'purgeSparesOtherChannels',
+  },
+  /** A message on several channels stays in the others. */
+  purgeShared: {
+    edits: [['if (channelsOf(entry).length === 1) this.#expire(entry)', 'if (entry) this.#expire(entry)']],
+    caughtBy: 'purgeSparesOtherChannels',
+  },
+  /** A delivery does not name a channel from which its message was purged. */
+  purgeSharedNames: {
+    edits: [['if (time >= purges.latest) return all', 'if (time) return all']],
+    caughtBy: 'purgeSparesOtherChannels',
+  },
+  /** A message that arrives after its purge is removed. */
+  purgeLateCopies: {
+    edits: [
+      [
+        'for (const channel of entry.kept ? channelsOf(entry) : []) {',
+        'for (const channel of channelsOf(entry).slice(0, 0)) {',
+      ],
+    ],
+    caughtBy: 'purgeOutlastsMerge',
+  },
+  /** The gap for a purged message has the reason `purged`. */
+  purgeReason: {
+    edits: [["? 'purged' : gap", '? gap : gap']],
+    caughtBy: 'purgeTakesOnlyEarlier',
+  },
+  /** That holds for a message that arrives after its purge, too. */
+  purgeReasonLate: {
+    edits: [['if (marker) marker.missedBefore =', 'if (marker && false) marker.missedBefore =']],
+    caughtBy: 'purgeOutlastsMerge',
+  },
+  /** A later eviction keeps its own reason. */
+  purgeReasonEnds: {
+    edits: [['time < missedBefore', 'time <= missedBefore']],
+    caughtBy: 'evictionAfterPurge',
+  },
+  /** A purged value with a time to live gives a gap. */
+  purgeValueGap: {
+    edits: [['if (lastValue && !lastValue.original && expiresMs > this.nowMs)', 'if (false)']],
+    caughtBy: 'purgeTakesOnlyEarlier',
+  },
+  /** No pattern matches a marker. */
+  markersHidden: {
+    edits: [
+      [
+        'index(channel: Channel): void {\n    if (isMarkerName(channel.name)) return\n    const tenant',
+        'index(channel: Channel): void {\n    const tenant',
+      ],
+    ],
+    caughtBy: 'purgeTakesOnlyEarlier',
+  },
+  /** A marker lasts for the longest age of any message. */
+  markerOutlivesShared: {
+    edits: [['Math.max(this.ages[0], ...', 'Math.max(this.#usual.ageMs, ...']],
+    caughtBy: 'purgeSparesOtherChannels',
+  },
+  /** A marker lasts as long as the values that it purges. */
+  markerOutlivesValues: {
+    edits: [['(rule) => rule.lastsMs ?? 0)', '() => 0)']],
+    caughtBy: 'purgeOutlastsStaleFile',
+  },
+  /** A purged value is not restored from a file. */
+  purgedNotRestored: {
+    edits: [['if (this.#purges.covering(tenant, channel, position.time)) return false', '']],
+    caughtBy: 'purgeOutlastsStaleFile',
+  },
+  /** A marker from a file gives other channels no gap. */
+  markerRestoredQuietly: {
+    edits: [['if (isMarkerName(copy.channel)) return', '']],
+    caughtBy: 'purgeOutlastsStaleFile',
+  },
+  /** The state file is rewritten after a purge. */
+  purgeRewritesFile: {
+    edits: [['this.state.purgeVersion !== purgeVersion', 'false']],
+    caughtBy: 'purgeLeavesStateFile',
+  },
+  /** Purges do not keep the disk busy. */
+  purgeRewritesRarely: {
+    edits: [[' && this.state.clockMs >= clockMs + purgeRewriteMs', '']],
+    caughtBy: 'purgeLeavesStateFile',
+  },
+  /** A value that waits for its removal is not saved. */
+  purgedNotSaved: {
+    edits: [['if (mesh.store.channels.purges.covering(', 'if (false && mesh.store.channels.purges.covering(']],
+    caughtBy: 'purgeLeavesStateFile',
+  },
+  /** An observer that starts over keeps its markers. */
+  markersOutliveRecords: {
+    edits: [['if (clockMs < marker.untilMs && ', 'if (false && ']],
+    caughtBy: 'observerRemembersPurge',
+  },
+  /** It drops those of a former cluster whose clock was ahead. */
+  markersFromFuture: {
+    edits: [[' && marker.time <= clockMs * ticksPerMs', '']],
+    caughtBy: 'observerForgetsFuturePurge',
+  },
+  /** An expired marker is forgotten. */
+  markersExpire: {
+    edits: [['this.purges.expire(this.orderedLog.clockMs())', '']],
+    caughtBy: 'markersHaveQuota',
+  },
+  /** Markers have a quota. */
+  markerQuota: {
+    edits: [['added.length > this.quota.capacityFor(ownerOf(added[0]))', 'false']],
+    caughtBy: 'markersHaveQuota',
+  },
+  /** A step removes a bounded number of messages. */
+  purgeBounded: {
+    edits: [
+      [
+        'while (eviction.mayContinue()) {\n      eviction.work++\n      const entry = channel',
+        'while (true) {\n      const entry = channel',
+      ],
+    ],
+    caughtBy: 'largePurgeIsSpread',
+  },
+  /** Later ticks remove the rest. */
+  purgeContinues: {
+    edits: [['    this.applyPurges()\n    this.removeForgotten()', '    this.removeForgotten()']],
+    caughtBy: 'largePurgeIsSpread',
+  },
+  /** A poll waits until its channels are purged. */
+  purgeDefersPolls: {
+    edits: [['if (purges.pending.size === 0 || ', 'if (true || ']],
+    caughtBy: 'largePurgeIsSpread',
+  },
+  /** Polls of other channels do not wait. */
+  purgeDefersNoOthers: {
+    edits: [['if (!purges.concerns(poll, (marker) => purges.pending.has(marker))) return false', '']],
+    caughtBy: 'largePurgeIsSpread',
+  },
+  /** On JetStream, a history read skips purged messages. */
+  streamHidesPurged: {
+    edits: [
+      ['!refusal && read.hasPurged', 'false'],
+      ['followed.filter((name) => !this.#purges.covering(this.tenant.name, name, offset))', 'followed'],
+    ],
+    caughtBy: 'markerHidesStream',
+  },
+  /** It gives a gap for a purged message. */
+  streamPurgeGap: {
+    edits: [['if (wanted.length < followed.length && offset > this.#excused) this.#reportPurged()', '']],
+    caughtBy: 'markerHidesStream',
+  },
+  /** It gives a gap for messages that NATS may have deleted for a purge. */
+  streamErasedGap: {
+    edits: [['const hasHoles = deletedUpTo(page.stream) >= page.stream.first', 'const hasHoles = false']],
+    caughtBy: 'markerHidesStream',
+  },
+  /** Those holes give other channels no gap. */
+  streamPurgeHoles: {
+    edits: [['seqAfter(this.#purges.latest - 1)', '0']],
+    caughtBy: 'markerHidesStream',
+  },
+  /** A hole does not make a scan go back again. */
+  streamScansHoles: {
+    edits: [[' && this.range.channels)', ')']],
+    caughtBy: 'scanCrossesHoles',
+  },
+  /** A read is repeated if its messages are purged before it ends. */
+  streamReadRepeats: {
+    edits: [['!refusal && read.hasPurged', 'false']],
+    caughtBy: 'purgeDuringHistoryRead',
+  },
+  /** A node loads the markers that are older than its messages. */
+  streamLoadsMarkers: {
+    edits: [[' || this.stream?.hasMarkers === true', '']],
+    caughtBy: 'markerHidesStream',
+  },
+  /** A marker lasts for the age of its stream. */
+  streamMarkerAge: {
+    edits: [['replacedMs, hiddenMs)', 'replacedMs)']],
+    caughtBy: 'markerHidesStream',
+  },
+  /** NATS deletes purged messages only after the deduplication window. */
+  eraseAfterRetries: {
+    edits: [['context.results.nowMs - ageMs + delayMs', '0']],
+    caughtBy: 'eraseAwaitsRetries',
+  },
+  /** A tenant stays open until then. */
+  eraseKeepsTenant: {
+    edits: [[' || tenant.eraser.pending.size > 0', '']],
+    caughtBy: 'eraseAwaitsRetries',
+  },
+  /** A purged value is deleted from the saved values. */
+  purgeSavedValues: {
+    edits: [['purges.covering(tenant, channel, 0)?.time ?? 0', '0']],
+    caughtBy: 'purgeDeletesSavedValues',
+  },
+
   // Centrifugo's protocol
 
   /** A recovery that meets a gap fails. */

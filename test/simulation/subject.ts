@@ -1,7 +1,9 @@
 // Everything that tests use of a mutant. A mutant is a bundle of this file.
 import * as ages from '../unit/core/channels/age-scenarios.js'
 import * as lastValue from '../unit/core/channels/last-value-scenarios.js'
+import * as purges from '../unit/core/channels/purge-scenarios.js'
 import * as channels from '../unit/core/channels/scenarios.js'
+import * as streamPurges from '../unit/core/jetstream/purge-scenarios.js'
 import { killInBatch } from '../unit/core/mesh/batch-scenarios.js'
 import { retrySkippedNumber, useKeyAgain, wakeOldAttempt } from '../unit/core/mesh/key-scenarios.js'
 import * as latest from '../unit/core/mesh/latest-write-scenarios.js'
@@ -30,6 +32,8 @@ export const scenarios = {
   ...latest,
   ...membership,
   ...stateFile,
+  ...purges,
+  ...streamPurges,
   killInBatch,
   useKeyAgain,
   retrySkippedNumber,

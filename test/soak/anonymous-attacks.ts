@@ -51,7 +51,7 @@ const cycle = (items: readonly (() => string)[]): (() => string) => {
 }
 
 const everyRoute = cycle([
-  ...['publish', 'poll', 'events', 'ticket', 'revoke', 'occupancy', 'occupancy/watch', 'notify'].map(
+  ...['publish', 'poll', 'events', 'ticket', 'revoke', 'purge', 'occupancy', 'occupancy/watch', 'notify'].map(
     (name) => () => request(`POST /main/bus/${name}`, [`Authorization: Bearer ${forge()}`], '{}'),
   ),
   () => request('POST /main/bus', [], '{"channels":["a"],"last_message":null}'),

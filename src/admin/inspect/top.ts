@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type Channel, SharedChannels } from '../../core/channels/channel.js'
 import type { Channels } from '../../core/channels/channels.js'
 import { Glob } from '../../core/channels/glob.js'
-import { isLeaseTenant, isPatternName, namesIn } from '../../core/channels/names.js'
+import { isLeaseTenant, isMarkerName, isPatternName, namesIn } from '../../core/channels/names.js'
 import { revocationTenant } from '../../core/channels/revocations.js'
 import type { Entry } from '../../core/log/record-store.js'
 import type { HttpServer } from '../../http/server.js'
@@ -88,7 +88,7 @@ class Census {
   }
 
   #matches(tenant: string, name: string): boolean {
-    if (isLeaseTenant(tenant) || tenant === revocationTenant || isPatternName(name)) return false
+    if (isLeaseTenant(tenant) || tenant === revocationTenant || isPatternName(name) || isMarkerName(name)) return false
     return (this.question.tenant ?? tenant) === tenant && this.#glob.matches(name)
   }
 

@@ -18,6 +18,7 @@ import type { Backend, BackendOptions, CreateBackend, NatsLogin } from '../backe
 import { decode, encode } from '../wire/codec.js'
 import { decodeAnnouncement, encodeAnnouncement } from './codec.js'
 import { StreamConsumer } from './consumer.js'
+import { erase } from './erase.js'
 import {
   connectionOptions,
   hasUnsafeReplication,
@@ -248,6 +249,8 @@ class JetStreamBackend implements Backend {
         return await saveValues(access, options, request)
       case 'restore':
         return await restoreValues(access, options, request)
+      case 'erase':
+        return await erase(access, prefix, request)
       case 'fetch': {
         const bytes = Math.min(options.pageBytes, request.bytes ?? options.pageBytes)
         const page = await fetchPage({ ...access, ...request, prefix, bytes })
@@ -265,6 +268,7 @@ const createFailure = (request: Question, reason: string): TenantResult => {
   if (request.type === 'open') return { type: 'open_failed', reason }
   if (request.type === 'read' || request.type === 'restore') return { type: 'broken', epoch: request.epoch, reason }
   if (request.type === 'save') return { type: 'saved', ticket: request.ticket, failure: reason }
+  if (request.type === 'erase') return { type: 'erased', failure: reason }
   if (request.type === 'fetch') return { type: 'fetch_failed', fetch: request.fetch, reason }
   // The failure is definite (`sure`), because `store` rejects only if the request was never sent, so NATS cannot have
   // stored the message.

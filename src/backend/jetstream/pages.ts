@@ -16,7 +16,7 @@ import {
 import { decodeBatch } from './codec.js'
 import { createConsumerConfig, type Delivered, parseReplySubject } from './consumer.js'
 import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
-import { formatStreamName, formatSubject, streamFrom } from './streams.js'
+import { formatStreamName, formatSubject, formatSubjectFilter, streamFrom } from './streams.js'
 
 export const pageLimits = {
   /** The maximum number of stream messages in one scanned page. */
@@ -38,9 +38,13 @@ export const pageLimits = {
    * cheaper. It switches to that if the wanted messages lie close together.
    */
   probes: 8,
+  /** The maximum number of holes in one scanned page. Each costs a request to the stream's leader. */
+  holes: 256,
   /** The delay before a failed pull is retried. NATS 2.15 sometimes responds to a consumer's first pull with 503. */
   retryMs: 50,
 }
+
+const behind = 'a server has not caught up with the stream yet'
 
 interface PageOptions extends NatsAccess, PageRange {
   readonly prefix: string
@@ -65,13 +69,14 @@ const lookUp = async (
   from: number,
   channels: readonly string[],
 ): Promise<StreamPage | undefined> => {
-  const { manager, prefix, tenant, until } = options
+  const { manager, prefix, tenant, until, purgedBefore = 0 } = options
   const name = formatStreamName(prefix, tenant)
   const before = await manager.streams.info(name)
   const known = streamFrom(before)
   // Read the stream sequentially instead of looking up messages by subject, if messages were deleted manually or a new
-  // stream leader has not caught up yet. Lookups would skip the missing messages without noticing.
-  if (deletedUpTo(known) >= known.first || known.last < until) return undefined
+  // stream leader has not caught up yet. Lookups would skip the missing messages without noticing. In a stream with a
+  // purge, holes are expected.
+  if ((deletedUpTo(known) >= known.first && purgedBefore < known.first) || known.last < until) return undefined
   const start = Math.max(from, known.first)
   const next = async (subject: string, seq: number) => {
     const query = { seq, next_by_subj: subject }
@@ -118,7 +123,7 @@ const lookUp = async (
 
 /**
  * Reads a page of consecutive messages from the stream, whatever their channels, through a temporary consumer. The page
- * ends before the first missing sequence number.
+ * ends before the first missing sequence number that no purge explains.
  *
  * A page that starts later than `from` means that the earlier messages were deleted. But NATS places the consumer on
  * any replica, so this rejects if the stream's leader still has the last message that was skipped.
@@ -142,11 +147,33 @@ const scan = async (options: PageOptions): Promise<StreamPage> => {
   // An empty page is also wrong if the leader has not reached `from` yet, or has stored a message since that time.
   const expectsMessages = typeof from === 'number' ? from > stream.last : stream.lastMs >= sinceMs
   const isWronglyEmpty = page.length === 0 && stream.messages > 0 && expectsMessages
-  if (isReplicaBehind || isWronglyEmpty) throw new Error('a server has not caught up with the stream yet')
+  if (isReplicaBehind || isWronglyEmpty) throw new Error(behind)
+  const wanted = fromSeq > 0 && start <= (options.purgedBefore ?? 0) ? Math.max(fromSeq, stream.first) : start
+  const first = Math.min(wanted, start)
   const messages = page
-    .filter(({ seq }, i) => seq === start + i)
+    .slice(0, await countComplete(options, page, first))
     .map(({ data, ...delivered }) => ({ ...delivered, batch: decodeBatch(data, tenant) }))
-  return { start, end: start + messages.length - 1, messages, stream }
+  if (page.length > 0 && messages.length === 0) throw new Error(behind)
+  return { start: first, end: messages.at(-1)?.seq ?? start - 1, messages, stream }
+}
+
+/**
+ * Returns how many messages at the start of a page follow each other from the sequence number `from`, except for purged
+ * ones. A replica may lack other messages too, so the stream's leader must confirm each hole.
+ */
+const countComplete = async (options: PageOptions, page: readonly RawMessage[], from: number): Promise<number> => {
+  const { manager, prefix, tenant, purgedBefore = 0 } = options
+  const holes = page
+    .map(({ seq }, index) => ({ index, start: (page[index - 1]?.seq ?? from - 1) + 1, next: seq }))
+    .filter(({ start, next }) => start < next)
+  const isPurged = async ({ start, next }: (typeof holes)[number]): Promise<boolean> => {
+    const query = { seq: start, next_by_subj: formatSubjectFilter(prefix, tenant) }
+    return (
+      next <= purgedBefore && (await manager.streams.getMessage(formatStreamName(prefix, tenant), query))?.seq === next
+    )
+  }
+  const purged = await Promise.all(holes.slice(0, pageLimits.holes).map(isPurged))
+  return holes.find((_, i) => !purged[i])?.index ?? page.length
 }
 
 type RawMessage = Delivered & { readonly data: Uint8Array }

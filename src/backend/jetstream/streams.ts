@@ -2,7 +2,15 @@
 // stream.
 import { createHash } from 'node:crypto'
 import type { StreamConfig, StreamInfo } from '@nats-io/jetstream'
-import { describeTenant, isJoined, isLeaseTenant, isValueTenant, valueTenantOf } from '../../core/channels/names.js'
+import {
+  describeTenant,
+  isJoined,
+  isLeaseTenant,
+  isMarkerName,
+  isValueTenant,
+  markerName,
+  valueTenantOf,
+} from '../../core/channels/names.js'
 import { longestAgeMs } from '../../core/channels/retention.js'
 import { revocationLimits, revocationTenant } from '../../core/channels/revocations.js'
 import type { LogRequest, StreamBatch, StreamDescription, TenantEvent } from '../../core/jetstream-messages.js'
@@ -41,10 +49,11 @@ export const formatSubjectFilter = (prefix: string, tenant: string): string => `
 
 /**
  * Returns the channel of a batch if all of its messages have the same one, and otherwise undefined. Also returns
- * undefined for presence leases, because they are never looked up by channel.
+ * undefined for presence leases, because they are never looked up by channel. The markers of all purges share one name.
  */
 const channelOf = ({ messages }: StreamBatch): string | undefined => {
   const [{ tenant = '', channel = '' } = {}] = messages
+  if (isMarkerName(channel)) return markerName('')
   const isAlone = !isJoined(channel) && messages.every((message) => message.channel === channel)
   return isAlone && !isLeaseTenant(tenant) ? channel : undefined
 }
@@ -77,28 +86,31 @@ const repeatMs = 200
 
 /**
  * Returns the NATS stream of a tenant. A missing stream is created if `creates` is true, and otherwise the result is
- * undefined. Rejects if the stream does not elect a leader in time.
+ * undefined. Rejects if the stream does not elect a leader in time. `ageMs` is the least age of a stream of values.
  */
 export const openStream = async (
   access: NatsAccess,
   options: JetStreamOptions,
-  { tenant, creates }: { readonly tenant: string; readonly creates: boolean },
+  { tenant, creates, ageMs = 0 }: { readonly tenant: string; readonly creates: boolean; readonly ageMs?: number },
 ): Promise<StreamDescription | undefined> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
   const subjects = formatSubjectFilter(options.jetstreamPrefix, tenant)
-  const info = (await askLeader(access, name)) ?? (creates ? await create(access, options, tenant) : undefined)
+  const markers = formatSubject(options.jetstreamPrefix, tenant, markerName(''))
+  const info =
+    (await askLeader(access, name, markers)) ?? (creates ? await create(access, options, tenant, ageMs) : undefined)
   if (info && info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
   if (!info) return undefined
   // Record the creation time, and raise the age if a rule needs more. If that fails, the next check tries again.
   const description = `Carillon: ${describeTenant(tenant)}, created ${createdOf(info)}`
   const { max_age: age } = info.config
-  const max_age = age && Math.max(age, ruleAgeMsOf(options, tenant) * nanosPerMs)
+  const max_age = age && Math.max(age, ruleAgeMsOf(options, tenant) * nanosPerMs, ageMs * nanosPerMs)
   if ((description !== info.config.description || max_age > age) && !access.denied?.has('$JS.API.STREAM.UPDATE.*')) {
     const updated = access.manager.streams.update(name, { description, max_age }).catch(() => {})
     if (info.state.last_seq === 0) await updated
   }
-  return streamFrom(info)
+  // If another node has just created the stream, `create` returns it without markers, and this node reads them itself.
+  return { ...streamFrom(info), hasMarkers: info.state.subjects?.[markers] !== undefined }
 }
 
 /** Returns for how long a stream must retain messages because of `--channel-retention` or of bans, or 0. */
@@ -110,9 +122,13 @@ const ruleAgeMsOf = ({ channelRetention }: JetStreamOptions, tenant: string): nu
 
 /**
  * Returns a stream's info as reported by its leader, or undefined if the stream does not exist. The request is
- * repeated, because NATS drops requests while it elects a leader.
+ * repeated, because NATS drops requests while it elects a leader. The info counts the messages of `subject`.
  */
-const askLeader = async ({ nats, manager }: NatsAccess, name: string): Promise<StreamInfo | undefined> => {
+const askLeader = async (
+  { nats, manager }: NatsAccess,
+  name: string,
+  subject?: string,
+): Promise<StreamInfo | undefined> => {
   const { JetStreamApiError, JetStreamApiCodes } = nats.jetstream
   const deadlineMs = performance.now() + requestMs
   let timer: NodeJS.Timeout | undefined
@@ -120,7 +136,10 @@ const askLeader = async ({ nats, manager }: NatsAccess, name: string): Promise<S
     return await new Promise<StreamInfo>((resolve, reject) => {
       const ask = (): void => {
         if (performance.now() > deadlineMs) reject(new Error('the stream has no leader that responds'))
-        else manager.streams.info(name).then((info) => hasLeader(info) && resolve(info), reject)
+        else
+          manager.streams
+            .info(name, subject ? { subjects_filter: subject } : {})
+            .then((info) => hasLeader(info) && resolve(info), reject)
       }
       timer = setInterval(ask, repeatMs)
       ask()
@@ -144,8 +163,8 @@ const leaseShare = 1 / 8
 /**
  * Returns the retention limits of a new stream. Saved values need no size limit, because nodes have a quota for them.
  */
-const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConfig> => {
-  const ruleAgeMs = ruleAgeMsOf(options, tenant)
+const limitsOf = (options: JetStreamOptions, tenant: string, ageMs: number): Partial<StreamConfig> => {
+  const ruleAgeMs = Math.max(ruleAgeMsOf(options, tenant), ageMs)
   if (isValueTenant(tenant)) return { max_age: ruleAgeMs * nanosPerMs, max_msgs_per_subject: 1 }
   const keptSeconds = options.jetstreamRetentionSeconds || options.retentionSeconds
   const maxAgeMs = Math.ceil((isLeaseTenant(tenant) ? 2 * options.presenceTimeout : keptSeconds) * 1000)
@@ -162,7 +181,12 @@ const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConf
  * if several nodes create the stream concurrently, that response may have the wrong creation time, which would give a
  * wrong stream id.
  */
-const create = async (access: NatsAccess, options: JetStreamOptions, tenant: string): Promise<StreamInfo> => {
+const create = async (
+  access: NatsAccess,
+  options: JetStreamOptions,
+  tenant: string,
+  ageMs: number,
+): Promise<StreamInfo> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
   let failure: unknown = new Error(`the stream ${name} is missing after it was created`)
   try {
@@ -173,7 +197,7 @@ const create = async (access: NatsAccess, options: JetStreamOptions, tenant: str
       discard: 'old',
       storage: options.jetstreamStorage,
       num_replicas: options.jetstreamReplicas,
-      ...limitsOf(options, tenant),
+      ...limitsOf(options, tenant, ageMs),
     })
   } catch (error) {
     failure = error
@@ -195,6 +219,8 @@ export const streamFrom = ({ config, created, state }: StreamInfo): StreamDescri
   lastMs: Date.parse(state.last_ts),
   replicas: config.num_replicas,
   duplicateMs: config.duplicate_window / nanosPerMs,
+  // A stream without an age gets that of a ban, which is a century.
+  maxAgeMs: config.max_age / nanosPerMs || revocationLimits.keptMs.ban,
 })
 
 /** Removes the property `tenant` from each member of a union of event types. */

@@ -1,6 +1,6 @@
 // Writes and reads the stream in which a tenant's last values are saved. Like a bucket of the NATS key-value store, the
 // stream keeps one message for each subject, and is written with compare-and-set.
-import { valueTenantOf } from '../../core/channels/names.js'
+import { isMarkerName, valueTenantOf } from '../../core/channels/names.js'
 import { type LogRequest, replaces, type SavedValue } from '../../core/jetstream-messages.js'
 import { decodeValue, encodeValue } from './codec.js'
 import { hasUnsafeReplication, type JetStreamOptions, type NatsAccess, requestMs } from './nats.js'
@@ -26,7 +26,7 @@ const writeMarker = async ({ connection }: NatsAccess, subject: string): Promise
 export const saveValues = async (
   access: NatsAccess,
   options: JetStreamOptions,
-  { tenant, ticket, values, expired, serverMs }: Extract<LogRequest, { type: 'save' }>,
+  { tenant, ticket, values, expired, purgedBefore, serverMs }: Extract<LogRequest, { type: 'save' }>,
 ): Promise<TenantResult> => {
   const { nats, connection, manager } = access
   const [prefix, own] = [options.jetstreamPrefix, valueTenantOf(tenant)]
@@ -37,9 +37,9 @@ export const saveValues = async (
     return { subject, seq: last?.seq ?? 0, saved: last && decodeValue(last.data, tenant) }
   }
   // The stream has the longest age of the rules, so it would keep the values of other rules long after their expiry.
-  const drop = async (channel: string): Promise<void> => {
+  const drop = async (channel: string, index: number): Promise<void> => {
     const { seq, saved } = await find(channel)
-    if (saved && (saved.message.lastValue?.untilMs ?? 0) <= serverMs)
+    if (saved && ((saved.message.lastValue?.untilMs ?? 0) <= serverMs || saved.offset < (purgedBefore[index] ?? 0)))
       await manager.streams.deleteMessage(name, seq, false)
   }
   /** Writes a value and returns true, or returns false if the stream already has this value or a later one. */
@@ -58,7 +58,11 @@ export const saveValues = async (
   }
   // A deletion that fails is repeated by the next load.
   await Promise.allSettled(expired.map(drop))
-  const stream = values.length > 0 ? await openStream(access, options, { tenant: own, creates: true }) : undefined
+  // The marker of a purge may have to last longer than the values of any rule.
+  const markers = values.filter(({ message }) => isMarkerName(message.channel))
+  const ageMs = Math.ceil(Math.max(0, ...markers.map(({ message }) => (message.lastValue?.untilMs ?? 0) - serverMs)))
+  const stream =
+    values.length > 0 ? await openStream(access, options, { tenant: own, creates: true, ageMs }) : undefined
   const isUnsafe = hasUnsafeReplication(connection, stream?.replicas)
   const untilMs = performance.now() + requestMs
   await Promise.all(values.map(save))

@@ -9,7 +9,7 @@ import type { Tokens } from './tokens.js'
 export interface ApiRequest {
   /** The path below `/{tenant}/bus`. */
   readonly route: string
-  /** The body. A request with a `user` changes that user's access. All other requests only read. */
+  /** The body. A request with a `user` changes that user's access. All others except a purge only read. */
   readonly fields: { readonly [name: string]: unknown }
   /** A field that every successful response of a node has. */
   readonly expects: string
@@ -40,7 +40,7 @@ export class ApiCall {
     private readonly request: ApiRequest,
     key: string,
   ) {
-    this.#isWrite = 'user' in request.fields
+    this.#isWrite = 'user' in request.fields || request.route === '/purge'
     // With an idempotency key, a retry does not undo a later call.
     // The time keeps processes that were restored from one snapshot from sharing a key.
     this.#body = JSON.stringify({ ...request.fields, key: this.#isWrite ? `${key}-${network.now.wall}` : undefined })

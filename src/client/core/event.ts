@@ -42,12 +42,13 @@ export interface Gap {
   /**
    * Why messages are missing:
    * - `evicted`: the messages are no longer retained.
+   * - `purged`: the messages were removed by `purge`.
    * - `unknown_cursor`: the subscription's cursor refers to nodes that this cluster does not know.
    * - `log_replaced`: the cursor comes from another cluster or another JetStream stream.
    * - `data_lost`: acknowledged messages may be gone. The nodes that held them died before the others had copied them,
    *   a majority restarted together under `--quorum`, or a node merged with a separately founded cluster.
    */
-  readonly reason: 'evicted' | 'unknown_cursor' | 'log_replaced' | 'data_lost' | (string & {})
+  readonly reason: 'evicted' | 'purged' | 'unknown_cursor' | 'log_replaced' | 'data_lost' | (string & {})
   /** The id of the oldest message that is still retained. */
   readonly oldest?: string
   // A gap has no `channel`, `message` or `id`. These properties are declared only so that a TypeScript handler can

@@ -6,7 +6,7 @@ import type { CoreOptions } from '../options.js'
 import type { Poll } from '../step.js'
 import { Channel, Pattern } from './channel.js'
 import { NameIndex } from './name-index.js'
-import { isLeaseTenant, isPatternName } from './names.js'
+import { isLeaseTenant, isMarkerName, isPatternName } from './names.js'
 import { PatternIndex } from './patterns.js'
 import { RetentionRules } from './retention.js'
 import { costs } from './usage.js'
@@ -96,6 +96,11 @@ export abstract class ChannelMap {
     return work
   }
 
+  /** Yields a tenant's channels that retain messages or floors, in the order of their names, starting at `name`. */
+  protected sortedFrom(tenant: string, name: string): Iterable<Channel> {
+    return this.#of(tenant)?.names?.from(name) ?? []
+  }
+
   #link(pattern: Pattern, channel: Channel): void {
     pattern.channels.add(channel)
     pattern.isAllLastValue &&= channel.isLastValue
@@ -114,9 +119,11 @@ export abstract class ChannelMap {
 
   /**
    * Links a channel to the pattern subscriptions that match it. Called when the channel gets its first message or
-   * eviction marker (floor), so that its name is matched once and not for every message.
+   * eviction marker (floor), so that its name is matched once and not for every message. No pattern matches
+   * the marker of a purge.
    */
   protected index(channel: Channel): void {
+    if (isMarkerName(channel.name)) return
     const tenant = this.#of(channel.tenant)
     const patterns = tenant?.patterns.matching(channel.name) ?? []
     tenant?.names?.add(channel)
@@ -125,6 +132,7 @@ export abstract class ChannelMap {
   }
 
   protected unindex(channel: Channel): void {
+    if (isMarkerName(channel.name)) return
     this.#of(channel.tenant)?.names?.delete(channel)
     for (const pattern of channel.patterns) if (pattern.channels.delete(channel)) this.addHeap(pattern, -costs.match)
     channel.patterns = []

@@ -13,6 +13,7 @@ import { ChannelRegistry, removalWork } from './channel-registry.js'
 import { DedupKeys, type Repeat } from './dedup-keys.js'
 import { LastValues } from './last-values.js'
 import { isJoined, namesIn } from './names.js'
+import { type Marker, Purges } from './purges.js'
 import { revocationTenant } from './revocations.js'
 import { Usage } from './usage.js'
 
@@ -52,6 +53,7 @@ export class Channels extends ChannelRegistry {
   #evicted: Entry[] = []
   readonly dedupKeys: DedupKeys
   readonly lastValues: LastValues
+  readonly purges: Purges
   /**
    * The discarded logs that still have records, each with the sequence number up to which its records must be removed.
    */
@@ -82,7 +84,8 @@ export class Channels extends ChannelRegistry {
     private readonly onPresence?: PresenceListener,
   ) {
     super(orderedLog, options, usage)
-    this.lastValues = new LastValues(this, options, usage)
+    this.purges = new Purges(usage.markers)
+    this.lastValues = new LastValues(this, options, usage, this.purges)
     this.dedupKeys = new DedupKeys({ orderedLog, budgets: usage.budgets, holdMs: options.retentionMs })
   }
 
@@ -211,6 +214,7 @@ export class Channels extends ChannelRegistry {
     } finally {
       this.#finishEviction()
     }
+    if ((lastValue?.original ?? run[0]).time <= this.purges.latest) this.#purgeNew(run)
     // Immediately evict messages that are already older than the retention time. They come from a node that was cut
     // off for long, and other nodes may have evicted them already.
     const ageMs = this.nowMs - acceptedAtMs
@@ -277,6 +281,61 @@ export class Channels extends ChannelRegistry {
         origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
       this.#evictFrom(channel, entry)
     }
+  }
+
+  /** Removes the messages that have arrived after their purge. If `run` is a marker, starts to apply it. */
+  #purgeNew(run: Run): void {
+    for (const entry of run)
+      for (const channel of entry.kept ? channelsOf(entry) : []) {
+        const marker = this.purges.covering(channel.tenant, channel.name, orderPositionOf(entry).time)
+        if (!marker) continue
+        this.#noteLateLoss(marker)
+        this.#purge(channel, entry)
+      }
+    this.applyPurges()
+  }
+
+  /** Notes that even a subscriber that has passed the marker may lack one of its messages. */
+  #noteLateLoss(marker: Marker | undefined): void {
+    if (marker) marker.missedBefore = Math.max(marker.missedBefore, this.orderedLog.lastTime + 1)
+  }
+
+  /** Continues to remove the messages of recent purges, within the step's work budget. */
+  applyPurges(): void {
+    const { pending } = this.purges
+    for (const [marker, from] of pending) {
+      pending.delete(marker)
+      for (const channel of this.sortedFrom(marker.tenant, from)) {
+        if (marker.isPattern ? !channel.name.startsWith(marker.prefix) : channel.name !== marker.prefix) break
+        if (this.#purgeChannel(channel, marker)) continue
+        // The purge moves to the end of the queue, so that a large one does not hold up the others.
+        pending.set(marker, channel.name)
+        return
+      }
+    }
+  }
+
+  /** Returns false if the step's work budget runs out before the channel is done. */
+  #purgeChannel(channel: Channel, marker: Marker): boolean {
+    const { eviction } = this.usage
+    while (eviction.mayContinue()) {
+      eviction.work++
+      const entry = channel.ring.at(0)
+      if (!entry || channel.retention.pinnedMs || orderPositionOf(entry).time >= marker.time) return true
+      if (this.orderedLog.lastTime > marker.time) this.#noteLateLoss(marker)
+      this.#purge(channel, entry)
+    }
+    return false
+  }
+
+  /** Removes a message from one channel. It stays in its other channels. */
+  #purge(channel: Channel, entry: Entry): void {
+    const { lastValue, origin, seq, expiresMs } = entry
+    // `#evictFrom` would take a value with a time to live for replaced, and report no gap.
+    if (lastValue && !lastValue.original && expiresMs > this.nowMs) this.#raise(channel, origin, seq, this.nowMs)
+    if (channelsOf(entry).length === 1) this.#expire(entry)
+    else this.#evictFrom(channel, entry)
+    this.#finishEviction()
   }
 
   #openFor({ tenant, channel }: Entry): Channel | SharedChannels {
@@ -402,6 +461,8 @@ export class Channels extends ChannelRegistry {
   expire(nowMs: number): void {
     this.nowMs = nowMs
     const { eviction } = this.usage
+    this.purges.expire(this.orderedLog.clockMs())
+    this.applyPurges()
     this.removeForgotten()
     const mayPass = (): boolean => {
       eviction.work += removalWork.passed
@@ -424,6 +485,7 @@ export class Channels extends ChannelRegistry {
   raise(origin: OriginLog, floor: Floor, nowMs: number): void {
     const channel = this.open(floor.tenant, floor.channel)
     this.#raise(channel, origin, floor.seq, nowMs)
+    this.#noteLateLoss(this.purges.covering(floor.tenant, floor.channel, 0))
     this.countChannel(channel)
     this.#wake(channel)
     this.#changed(channel, true)

@@ -15,7 +15,8 @@ import type { CoreOptions } from '../options.js'
 import type { Channel } from './channel.js'
 import type { ChannelMap } from './channel-map.js'
 import { NameIndex } from './name-index.js'
-import { isJoined, namesIn } from './names.js'
+import { isJoined, isMarkerName, namesIn } from './names.js'
+import type { Purges } from './purges.js'
 import { longestAgeMs } from './retention.js'
 import { revocationTenant } from './revocations.js'
 import { costs, type Usage } from './usage.js'
@@ -51,6 +52,7 @@ export class LastValues {
   /** Called with the name of each channel whose value has expired. */
   onExpired: ((channel: string) => void) | undefined
   readonly #channels: ChannelMap
+  readonly #purges: Purges
   readonly #hasRules: boolean
   readonly #quota: Quota<never>
   readonly #reservations = new Set<Reservation>()
@@ -60,9 +62,10 @@ export class LastValues {
    */
   readonly #copies = new NameIndex<{ readonly name: string; readonly channel: Channel }>()
 
-  constructor(channels: ChannelMap, options: CoreOptions, usage: Usage) {
+  constructor(channels: ChannelMap, options: CoreOptions, usage: Usage, purges: Purges) {
     const channelBytes = Math.min(usage.memory.max, options.maxChannels * costs.channel)
     this.#channels = channels
+    this.#purges = purges
     this.#hasRules = longestAgeMs(options.channelRetention, 'lastsMs') > 0
     const bytesMax = Math.min(options.retentionBytes, channelBytes * lastValueLimits.share)
     usage.lastValues ??= new Quota(bytesMax, options, undefined, shareLimits.wideReserve)
@@ -132,14 +135,16 @@ export class LastValues {
 
   /**
    * Returns the message marked as a last value that is accepted at `clockMs`, or unchanged if its channel keeps none.
-   * This is for JetStream, where a message becomes a record only when it is committed.
+   * This is for JetStream, where a message becomes a record only when it is committed. The marker of a purge lasts for
+   * at least `streamAgeMs`.
    */
-  mark<Message extends NewMessage>(message: Message, clockMs: number): Message {
+  mark<Message extends NewMessage>(message: Message, clockMs: number, streamAgeMs: number): Message {
     const { tenant, channel } = message
     if (!this.#isLastValue(tenant, channel)) return message
     const replacedMs = this.#channels.find(tenant, channel)?.value?.lastValue?.untilMs ?? 0
     const untilMs = Math.ceil(clockMs) + (this.#channels.rules.of(tenant, channel).lastsMs ?? 0)
-    return { ...message, lastValue: { untilMs: Math.max(untilMs, replacedMs) } }
+    const hiddenMs = isMarkerName(channel) ? Math.ceil(clockMs + streamAgeMs) : 0
+    return { ...message, lastValue: { untilMs: Math.max(untilMs, replacedMs, hiddenMs) } }
   }
 
   /** Marks a newly accepted record as a last value, and reserves memory for the record until it is committed. */
@@ -162,16 +167,18 @@ export class LastValues {
     const channel = entry.channelRef as Channel
     this.count += count
     if (count > 0) this.changed?.add(channel)
-    // Revocations have a quota of their own.
-    if (entry.tenant !== revocationTenant) this.#quota.add(entry.tenant, count * costOf(entry), principalOf(entry))
+    // Purges and revocations have quotas of their own.
+    if (isMarkerName(channel.name)) this.#purges.update(entry, count)
+    else if (entry.tenant !== revocationTenant) this.#quota.add(entry.tenant, count * costOf(entry), principalOf(entry))
     entry.origin.lastValueSeqs[count > 0 ? 'add' : 'delete'](entry.seq)
     const original = entry.lastValue?.original
     if (original)
       this.#copies[count > 0 ? 'add' : 'delete']({ name: keyOf(original.time, original.origin.id), channel })
   }
 
-  /** True if this channel has neither the value with this order position, nor a later message. */
+  /** True if this channel has neither the value with this order position, nor a later message or purge. */
   lacks({ tenant, channel }: Pick<NewMessage, 'tenant' | 'channel'>, position: OrderPosition): boolean {
+    if (this.#purges.covering(tenant, channel, position.time)) return false
     const last = this.#channels.find(tenant, channel)?.ring.last
     return !last || compareOrderPositions(orderPositionOf(last), position) < 0
   }
@@ -183,6 +190,7 @@ export class LastValues {
   revealCopy(copy: Entry): void {
     const { origin, seq, tenant } = copy
     const floor = this.#channels.rules.ordinaryFloor
+    if (isMarkerName(copy.channel)) return
     if (tenant !== revocationTenant && this.lacks(copy, orderPositionOf(copy)))
       origin[floor] = Math.max(origin[floor], seq)
   }

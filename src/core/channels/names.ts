@@ -1,4 +1,4 @@
-// The internal forms of channel names: for patterns, for messages on several channels, and for presence. Clients cannot
+// The internal forms of channel names: for patterns, purges, messages on several channels, and presence. Clients cannot
 // put control characters into names, so the node uses them as separators.
 import type { Membership } from '../step.js'
 import { revocationTenant } from './revocations.js'
@@ -15,6 +15,16 @@ export const isPatternName = (name: string): boolean => name.startsWith(patternM
  * name is returned unchanged.
  */
 export const plainName = (name: string): string => (isPatternName(name) ? name.slice(1) : name)
+
+const markerMark = '\u0007'
+
+/** Returns the internal channel that holds the marker of a purge. `target` is a channel, or a `patternName`. */
+export const markerName = (target: string): string => markerMark + target
+
+export const isMarkerName = (name: string): boolean => name.startsWith(markerMark)
+
+/** The inverse of `markerName`. */
+export const targetOf = (marker: string): string => marker.slice(1)
 
 /**
  * The tenant of a pseudo-floor, in which one node sends `OriginLog.expiredUpTo` to another. The name of its channel is

@@ -4,7 +4,7 @@ import { missing } from '../../shared/missing.js'
 import type { MergedFloor } from '../log/record-store.js'
 import type { CoreOptions } from '../options.js'
 import { Glob } from './glob.js'
-import { isLeaseTenant, isPatternName, isPresenceName, plainName } from './names.js'
+import { isLeaseTenant, isMarkerName, isPatternName, isPresenceName, plainName, targetOf } from './names.js'
 import { keptMsOf, revocationTenant } from './revocations.js'
 
 /**
@@ -101,9 +101,19 @@ export class RetentionRules {
   of(tenant: string, name: string): Retention {
     if (isLeaseTenant(tenant)) return this.#lease
     if (tenant === revocationTenant) return { ...this.#usual, count: 1, isState: true, lastsMs: keptMsOf(name) }
+    if (isMarkerName(name)) return this.#ofMarker(tenant, targetOf(name))
     if (isPatternName(name))
       return { count: 0, ageMs: Math.min(...this.allOf(tenant, name).map(({ ageMs }) => ageMs)), isState: false }
     return isPresenceName(name) ? this.#list : (this.#rules.find(({ glob }) => glob.matches(name)) ?? this.#usual)
+  }
+
+  /**
+   * A purge's marker must outlive all that it purges. Any rule's age may apply to those messages, because a message on
+   * several channels has the longest of their ages.
+   */
+  #ofMarker(tenant: string, target: string): Retention {
+    const lastsMs = Math.max(this.ages[0], ...this.allOf(tenant, target).map((rule) => rule.lastsMs ?? 0))
+    return { ...this.#usual, count: 1, isState: true, lastsMs }
   }
 
   /** Returns the rule of a channel, or the rules of all channels that a pattern may match. */

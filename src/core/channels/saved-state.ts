@@ -18,6 +18,8 @@ export type Slices = Generator<SavedValue[], undefined>
 export interface SavedState extends SaveTime {
   /** True once this node holds everything that its file held. Until then, nothing may be written to the file. */
   readonly isComplete: boolean
+  /** Changes with each purge. The file must then be rewritten, because it may hold purged values. */
+  readonly purgeVersion: number
   /** Identifies the options that decide which files this node refuses. */
   readonly fingerprint: string
   /**

@@ -2,12 +2,13 @@
 // stores and presence tracking check with this module before they allocate anything for a client. `shared/quota.ts` has
 // the rule by which tenants and users (principals) share each limit.
 import { overQuota, overUserQuota, type Refusal } from '../../shared/errors.js'
-import { Headroom, Holdings, Quota, shareLimits } from '../../shared/quota.js'
+import { Headroom, Holdings, Quota, SharedLimit, shareLimits } from '../../shared/quota.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
 import type { Channel, Pattern, WaitingSubscription } from './channel.js'
 import { DedupQuota } from './dedup-quota.js'
 import { Eviction } from './eviction.js'
+import { purgeLimits } from './purges.js'
 import { Revocations } from './revocations.js'
 
 /**
@@ -78,6 +79,8 @@ export class Usage {
   readonly memory: Quota<Holding>
   readonly eviction: Eviction
   readonly revocations: Revocations
+  /** The markers of purges, by caller. */
+  readonly markers: SharedLimit
   /** The quota for last values, which the first `LastValues` creates. */
   lastValues: Quota<never> | undefined
   readonly subscribers: Quota<Holding>
@@ -100,6 +103,8 @@ export class Usage {
     this.channels = new Quota(options.maxChannels, options)
     this.unconfirmed = new Headroom(options.unacknowledgedBytes)
     this.revocations = new Revocations(maxMemory, options.maxTenantShare)
+    const markersMax = Math.min(purgeLimits.count, Math.floor(maxMemory * purgeLimits.perByte))
+    this.markers = new SharedLimit(markersMax, options.maxTenantShare / 100)
     this.eviction = new Eviction(options, maxMemory * messageShare, [
       { limit: this.memory, unitBytes: 1, free: keptFree.memory },
       { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },

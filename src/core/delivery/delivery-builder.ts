@@ -237,6 +237,7 @@ export class DeliveryBuilder {
   ): Delivery {
     const { orderedLog, results } = this.context
     if (gap === 'unknown_cursor') reading.markGapReported()
+    const reason = gap === 'evicted' && this.#missesPurge(channels, reading) ? 'purged' : gap
     // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
     const hasValues = this.context.channels.lastValues.count > 0
@@ -269,7 +270,8 @@ export class DeliveryBuilder {
         results.work += entry.channelRef.all.length
         // List only those of the message's channels that the subscriber follows, so that the subscriber never learns
         // the names of the other channels.
-        const names = entry.channelRef.all.filter(isSelected).map(({ name }) => name)
+        const all = this.#unpurged(entry, entry.channelRef)
+        const names = all.filter(isSelected).map(({ name }) => name)
         messages[i++] = onChannels(message, names)
       } else messages[i++] = message
       // Fast path: if the subscriber's cursor now equals this message's id, the remaining messages of the same stored
@@ -292,7 +294,7 @@ export class DeliveryBuilder {
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
     const oldestId = gap && this.#findOldestId(channels, entries)
-    const delivery = results.makeDelivery(messages, isLast ? last : reading.text(), gap, oldestId)
+    const delivery = results.makeDelivery(messages, isLast ? last : reading.text(), reason, oldestId)
     if (!reading.hasMore) return delivery
     // The cursor's `reported` field says which lost messages the subscriber has already been told about. Once the
     // subscriber has read past all evicted messages, drop the field to shorten the cursor.
@@ -302,6 +304,19 @@ export class DeliveryBuilder {
     // Avoid an object spread in the common case, because it would make building a response with few messages 20%
     // slower.
     return gap ? { ...delivery, cursor, more: true } : { messages, cursor, more: true }
+  }
+
+  /** True if one of the subscriber's channels was purged after its position. Floors do not say why they were raised. */
+  #missesPurge(channels: readonly Channel[], { poll, time }: ReadPosition): boolean {
+    const selection = poll ?? { tenant: channels[0]?.tenant ?? '', channels: channels.map(({ name }) => name) }
+    return this.context.channels.purges.concerns(selection, ({ missedBefore }) => time < missedBefore)
+  }
+
+  /** Returns the channels of a message, except those from which it has been purged. */
+  #unpurged({ time }: Entry, { all, channels }: SharedChannels): readonly Channel[] {
+    const { purges } = this.context.channels
+    if (time >= purges.latest) return all
+    return all.filter((each) => channels.has(each) || !purges.covering(each.tenant, each.name, time))
   }
 
   /**

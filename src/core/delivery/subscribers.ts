@@ -99,9 +99,23 @@ export class Subscribers {
   #poll(poll: Poll): void {
     const start = this.builder.resolveStart(poll)
     if (!start) this.reject(poll, badCursor)
-    else if (!this.openPatterns(poll)) return
+    else if (this.awaitsPurge(poll) || !this.openPatterns(poll)) return
     else if (poll.isStream) this.#follow(poll, start)
     else this.#read(poll, start)
+  }
+
+  /**
+   * Defers a poll, and returns true, while messages are still being purged from its channels. The poll would otherwise
+   * get purged messages, and a gap for each step of the removal.
+   */
+  awaitsPurge(poll: Poll): boolean {
+    const { channels, results } = this.context
+    const { purges } = channels
+    if (purges.pending.size === 0 || poll.from === 'now') return false
+    if (!purges.concerns(poll, (marker) => purges.pending.has(marker))) return false
+    channels.applyPurges()
+    results.emit({ type: 'deferred', subscribers: [poll.subscriber] })
+    return true
   }
 
   /**

@@ -9,11 +9,13 @@ import { overloaded, type Refusal } from '../../shared/errors.js'
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
 import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
+import type { Purges } from '../channels/purges.js'
 import { onChannels } from '../delivery/delivery-builder.js'
 import type { ReadPosition } from '../delivery/read-position.js'
 import { listed } from '../delivery/unread.js'
 import type { LogContext } from '../engine.js'
 import {
+  deletedUpTo,
   type PageRange,
   type StreamDescription,
   type StreamMessage,
@@ -192,9 +194,11 @@ export class StreamHistory {
     const { isStream } = read.poll
     read.polls.clear()
     this.#reads.delete(read.key)
-    const delivery = refusal ? undefined : read.makeDelivery()
+    const mustRepeat = !refusal && read.hasPurged
+    const delivery = refusal || mustRepeat ? undefined : read.makeDelivery()
     for (const [subscriber, poll] of polls)
       if (refusal) subscribers.reject(poll, refusal)
+      else if (mustRepeat) results.emit({ type: 'deferred', subscribers: [subscriber] })
       else if (!delivery) subscribers.poll(read.continueInRings(poll))
       else if (!isStream) subscribers.cancel(subscriber)
     if (delivery) results.answer([...polls.keys()], delivery, isStream)
@@ -291,7 +295,26 @@ class HistoryRead {
     const scans = this.#globs.length > 0 || (typeof from === 'number' && from <= this.#dedupKeys.scansUpTo)
     const channels = scans ? undefined : [...this.#found.wanted.keys()]
     const bytes = this.#offset === this.#firstOffset ? 2 * this.#found.bytesMax : undefined
-    return { from, until: seqAfter(this.#end) - 1, channels, bytes }
+    const purgedBefore = seqAfter(this.#purges.latest - 1)
+    return { from, until: seqAfter(this.#end) - 1, channels, bytes, purgedBefore }
+  }
+
+  get #purges(): Purges {
+    return this.tenant.log.store.channels.purges
+  }
+
+  /** True if a message has been purged since this read found it. */
+  get hasPurged(): boolean {
+    const isPurged = ({ channels, offset }: Found): boolean =>
+      channels.some((name) => this.#purges.covering(this.tenant.name, name, offset))
+    return this.#purges.latest > this.#firstOffset && [...this.#found.all].some(isPurged)
+  }
+
+  /** Gives the subscriber one gap for all purged messages, unless it has asked only for the newest ones. */
+  #reportPurged(): void {
+    if (this.#last || (this.start.isFresh && !this.start.isEarliest)) return
+    if ((this.#gap ?? 'evicted') === 'evicted') this.#gap = 'purged'
+    this.#excused = this.tip
   }
 
   /** True while a `last:N` read is still searching backwards for its oldest message. */
@@ -328,6 +351,11 @@ class HistoryRead {
     if (this.#found.size === 0 && !this.#needsStream(page)) return false
     if (this.#isFresh) this.#skipDeleted(page)
     else if (!this.#reportDeleted(page)) return false
+    // The messages that NATS has deleted for a purge do not show their channels, so any may have been the subscriber's.
+    const readUpTo = Math.max(this.#firstOffset, this.#excused)
+    const hasHoles = deletedUpTo(page.stream) >= page.stream.first
+    if (hasHoles && this.#purges.concerns(this.poll, ({ time }) => time > readUpTo && time <= this.tip))
+      this.#reportPurged()
     this.#isFresh = false
     if (!this.#readMessages(page)) return false
     if (this.#found.size === 0) this.tip = this.tenant.log.origin.committed
@@ -400,7 +428,7 @@ class HistoryRead {
   #readMessages({ start, end, messages: streamMessages }: StreamPage): boolean {
     const { results, options } = this.tenant.context
     if (typeof this.#next !== 'number') this.#dedupKeys.startAt(start)
-    if (streamMessages.length <= end - start) this.#dedupKeys.skipOthers(end)
+    if (streamMessages.length <= end - start && this.range.channels) this.#dedupKeys.skipOthers(end)
     for (const streamMessage of streamMessages) {
       const { storedMs } = streamMessage
       this.#next = streamMessage.seq
@@ -439,9 +467,11 @@ class HistoryRead {
     // Skip old presence member lists. Only a room's current list may be read, and every node keeps the current list in
     // memory.
     if (isPresenceName(channel) && !log.origin.at(offset)) return []
-    const wanted = names.filter(
+    const followed = names.filter(
       (name) => this.#found.wanted.has(name) || this.#globs.some((glob) => glob.matches(name)),
     )
+    const wanted = followed.filter((name) => !this.#purges.covering(this.tenant.name, name, offset))
+    if (wanted.length < followed.length && offset > this.#excused) this.#reportPurged()
     if (wanted.length === 0) return wanted
     const { channels } = log.store
     const isTooOld = (name: string): boolean => ageMs > (channels.rules.of(this.tenant.name, name).streamAgeMs ?? ageMs)
@@ -488,7 +518,9 @@ class HistoryRead {
    */
   makeDelivery(): Delivery | undefined {
     const { log, context } = this.tenant
-    if (this.#inRings === 'all' || (this.#inRings && this.#gap)) return undefined
+    // The rings would call this gap an eviction, and report it again for each hole that the purge has left.
+    const reportsPurge = this.#gap === 'purged' && this.poll.lenientMs === undefined
+    if (this.#inRings === 'all' || (this.#inRings && this.#gap && !reportsPurge)) return undefined
     const cursorAt = (offset: number, count = 0, upTo = 0): string =>
       offset < upTo
         ? withReported(log.idAt(offset), { time: count, origins: [log.origin.id], seqs: [upTo] })
@@ -503,7 +535,7 @@ class HistoryRead {
       }
     }
     const values = this.#findValues()
-    if (this.#inRings && values.length === 0) return undefined
+    if (this.#inRings && values.length === 0 && !reportsPurge) return undefined
     this.#found.addValues(values)
     const page = this.#found.firstPage()
     const isCut = page.length < this.#found.size
@@ -556,7 +588,7 @@ class Findings {
   readonly wanted: Map<string, number>
   readonly bytesMax: number
   bytes = 0
-  readonly #all = new Set<Found>()
+  readonly all = new Set<Found>()
   /**
    * The newest messages of each channel in the stream range (window) that is currently being searched. It covers only
    * channels for which the read returns just the newest messages.
@@ -573,7 +605,7 @@ class Findings {
   }
 
   get size(): number {
-    return this.#all.size
+    return this.all.size
   }
 
   /** Returns how many of a channel's newest messages the read should return, or 0 if it should return all messages. */
@@ -590,7 +622,7 @@ class Findings {
     const isFull = this.size >= this.poll.limit || this.bytes + bytes > this.bytesMax
     const replaces = (name: string): boolean => this.#countOf(name) === this.#newest.get(name)?.length
     if (isFull && !this.last && this.size > 0 && !found.channels.some(replaces)) return false
-    this.#all.add(found)
+    this.all.add(found)
     this.bytes += bytes
     for (const name of found.channels) {
       const count = this.#countOf(name)
@@ -613,7 +645,7 @@ class Findings {
         entry,
         reader.serverMs - (context.results.nowMs - entry.acceptedAtMs),
       )
-      this.#all.add({ message, offset, storedMs, channels: [entry.channel] })
+      this.all.add({ message, offset, storedMs, channels: [entry.channel] })
       if (bytes > this.bytesMax) return
       bytes += entry.contentBytes
     }
@@ -621,7 +653,7 @@ class Findings {
 
   #remove(found: Found, name: string): void {
     found.channels = found.channels.filter((each) => each !== name)
-    if (found.channels.length === 0 && this.#all.delete(found)) this.bytes -= bytesOf(found.message)
+    if (found.channels.length === 0 && this.all.delete(found)) this.bytes -= bytesOf(found.message)
   }
 
   /**
@@ -641,7 +673,7 @@ class Findings {
   /** Returns the oldest collected messages, as many as fit into one delivery. */
   firstPage(): Found[] {
     let left = this.bytesMax
-    const oldestFirst = [...this.#all].sort((a, b) => a.offset - b.offset)
+    const oldestFirst = [...this.all].sort((a, b) => a.offset - b.offset)
     return oldestFirst.filter(({ message }, i) => {
       left -= bytesOf(message)
       return i === 0 || (i < this.poll.limit && left >= 0)

@@ -367,7 +367,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     for (const tenant of this.#touchAll()) tenant.tick()
     for (const tenant of this.#public) {
       const idleMs = this.now.ms - Math.max(tenant.usedMs, tenant.standbyMs)
-      if (idleMs > tenantLimits.idleMs && tenant.publishing.size === 0 && !tenant.saver.isBehind) this.#close(tenant)
+      const isBusy = tenant.publishing.size > 0 || tenant.saver.isBehind || tenant.eraser.pending.size > 0
+      if (idleMs > tenantLimits.idleMs && !isBusy) this.#close(tenant)
     }
     if (this.isStarting) this.#continueStart()
   }

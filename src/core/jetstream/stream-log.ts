@@ -127,7 +127,7 @@ export class StreamLog {
     this.store.orderedLog.advanceTo(this.origin, offset)
     this.store.orderedLog.passTime(offset)
     this.origin.evictedUpTo = offset
-    this.store.channels.touchAll()
+    if (this.store.subscribers.waiting > 0) this.store.channels.touchAll()
   }
 
   /** Commits those saved values that were among the unread stream messages up to `seq`, each at its own position. */

@@ -120,9 +120,10 @@ export class StreamReader {
   #readAtOpen = 0
   /**
    * The saved last values, by channel, while the stream is loaded. They take the place of the skipped messages up to
-   * `upTo`, where the stream ended before they were fetched.
+   * `upTo`, where the stream ended before they were fetched. `rest` has those that are not passed yet, latest first,
+   * because a purge can leave thousands of holes to skip.
    */
-  #saved: { readonly upTo: number; readonly values: Map<string, SavedValue> } | undefined
+  #saved: { readonly upTo: number; readonly values: Map<string, SavedValue>; rest?: SavedValue[] } | undefined
   /** True if messages must be skipped, so that the saved last values must be fetched before the next read. */
   #needsValues = false
 
@@ -136,7 +137,8 @@ export class StreamReader {
   }
 
   get hasValues(): boolean {
-    return this.tenant.name === revocationTenant || this.tenant.log.store.channels.lastValues.isInUse
+    const { name, log } = this.tenant
+    return name === revocationTenant || log.store.channels.lastValues.isInUse || this.stream?.hasMarkers === true
   }
 
   /** The current time by the clock of the NATS servers. */
@@ -468,9 +470,17 @@ export class StreamReader {
     if (this.next === 0) log.loadedAfter = endOf(seq - 1)
     else shared.counters.stream_holes += seq - this.next
     this.next = seq
-    log.restore(this.#saved?.values.values() ?? [], seq - 1)
+    log.restore(this.#takeSaved(endOf(seq - 1)), seq - 1)
     log.missed(seq - 1)
     return true
+  }
+
+  /** Yields the saved values up to this offset that have not been taken yet. */
+  *#takeSaved(offset: number): Generator<SavedValue> {
+    const saved = this.#saved
+    if (!saved) return
+    saved.rest ??= [...saved.values.values()].sort((a, b) => b.offset - a.offset)
+    while ((saved.rest.at(-1)?.offset ?? Number.POSITIVE_INFINITY) <= offset) yield saved.rest.pop() as SavedValue
   }
 
   #finishLoading(): void {

@@ -7,6 +7,7 @@ import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, sto
 import {
   describeTenant,
   isLeaseTenant,
+  isMarkerName,
   isPatternName,
   isPresenceName,
   occupancyTenant,
@@ -19,6 +20,7 @@ import type { Block } from '../log/record.js'
 import { OwnPublisher } from '../results.js'
 import type { StreamStatus } from '../status.js'
 import type { Outcome, Poll, Publish, Subscriber } from '../step.js'
+import { Eraser } from './eraser.js'
 import { type SharedState, StreamHistory } from './history.js'
 import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
 import { interruption, outageMs, StreamReader } from './stream-reader.js'
@@ -45,6 +47,7 @@ export class StreamTenant {
   readonly reader: StreamReader
   readonly history: StreamHistory
   readonly saver: ValueSaver
+  readonly eraser = new Eraser(this)
   readonly publishing: Publishing
   /** The internal tenant that holds this tenant's presence leases. It is undefined until presence is used. */
   leases: StreamTenant | undefined
@@ -219,7 +222,7 @@ export class StreamTenant {
     if (refusal) subscribers.reject(poll, refusal)
     else if (!reader.isLoaded || (leases && !(reader.isOpen && leases.reader.isOpen))) this.#postpone(poll)
     else if (this.#correctedMs > 0 && mayGetLists(poll)) this.#postpone(poll)
-    else if (subscribers.openPatterns(poll)) {
+    else if (!subscribers.awaitsPurge(poll) && subscribers.openPatterns(poll)) {
       const start = log.before(poll, reader.stream?.first ?? 1)
       // If the cursor names a newer stream or a later message than this node knows of, postpone the poll and check the
       // stream again before reporting a gap. Another node may have just created the stream or written to it.
@@ -260,6 +263,7 @@ export class StreamTenant {
     this.reader.heard(event)
     this.#stores.heard(event)
     this.history.heard(event)
+    this.eraser.heard(event)
     this.saver.heard(event)
     this.saver.send()
     if (log === this.log) log.store.subscribers.wake(before, true)
@@ -273,6 +277,7 @@ export class StreamTenant {
     this.reader.tick()
     this.#stores.retry(nowMs)
     this.history.tick()
+    this.eraser.tick()
     this.saver.send()
     this.publishing.expire(nowMs)
     if (this.waiting > 0) this.usedMs = nowMs
@@ -293,8 +298,10 @@ export class StreamTenant {
     const committed = this.log.take(message, ageMs, this.shared.now)
     const isList = !isLeaseTenant(this.name) && isPresenceName(message.batch?.messages[0]?.channel ?? '')
     if (isList && !this.reader.isLoaded) this.#correctedMs = Number.POSITIVE_INFINITY
-    for (const { channel, lastValue } of message.batch?.messages ?? [])
+    for (const { channel, lastValue } of message.batch?.messages ?? []) {
       if (lastValue) this.saver.committed(channel, message.storedMs)
+      if (lastValue && isMarkerName(channel)) this.eraser.committed(channel, message.seq, ageMs)
+    }
     if (message.batch) this.#stores.committed(message.batch, committed)
   }
 
@@ -306,6 +313,7 @@ export class StreamTenant {
     this.history.endAll(notReady('the stream was deleted'))
     this.log.store.subscribers.end()
     this.log.store.channels.close()
+    this.eraser.pending.clear()
     this.#stores.pending.expire(Number.POSITIVE_INFINITY)
     this.log = this.#createLog()
   }
@@ -359,6 +367,9 @@ export class StreamTenant {
 /** The delay before a store request that has definitely failed is sent again. */
 const retryMs = 200
 
+/** How long NATS may still have a message after the stream's age. The marker of a purge hides it until then. */
+const expiryLagMs = 60_000
+
 /** A request to store one publish in the JetStream stream. */
 interface StoreRequest {
   readonly publish: PendingPublish
@@ -410,7 +421,8 @@ class StoreRequests implements PublishLog {
   append(publish: PendingPublish, blocks: readonly Block[], _ack: unknown, all: readonly Block[]): void {
     const { name, context, reader, shared, log, saver } = this.tenant
     const { lastValues } = log.store.channels
-    const channels = reader.hasValues ? all.flatMap(({ channel, columns }) => columns?.channels ?? channel) : []
+    const hasValues = reader.hasValues || isMarkerName(all[0]?.channel ?? '')
+    const channels = hasValues ? all.flatMap(({ channel, columns }) => columns?.channels ?? channel) : []
     this.pending.add(publish)
     if (blocks.length === 0) {
       this.#acknowledge(publish, channels)
@@ -420,7 +432,8 @@ class StoreRequests implements PublishLog {
     // Store the messages individually rather than as blocks (merged groups of similar messages), because a read of old
     // messages must be able to select single messages.
     const single = splitAll(blocks).map(detachBlock)
-    const fresh = reader.hasValues ? single.map((message) => lastValues.mark(message, reader.serverMs)) : single
+    const streamAgeMs = (reader.stream?.maxAgeMs ?? 0) + expiryLagMs
+    const fresh = hasValues ? single.map((message) => lastValues.mark(message, reader.serverMs, streamAgeMs)) : single
     const number = shared.takeNumber()
     const token = `${context.self}${number}`
     const batch = { token, seen: reader.next - 1, messages: fresh }

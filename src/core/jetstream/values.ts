@@ -115,7 +115,10 @@ export class ValueSaver {
     if (offsets.size + publishes.length === 0) return
     const [ticket, { serverMs }] = [shared.takeNumber(), reader]
     const expired = [...offsets].flatMap(([channel, offset]) => (offset === undefined ? channel : []))
+    const { purges } = this.tenant.log.store.channels
+    const purgedBefore = expired.map((channel) => purges.covering(tenant, channel, 0)?.time ?? 0)
     this.#request = { ticket, untilMs: nowMs + saveLimits.silentMs, publishes, offsets }
-    context.results.emit({ type: 'log', request: { type: 'save', tenant, ticket, values, expired, serverMs } })
+    const request = { type: 'save', tenant, ticket, values, expired, purgedBefore, serverMs } as const
+    context.results.emit({ type: 'log', request })
   }
 }

@@ -10,7 +10,7 @@ import type { Channel } from '../channels/channel.js'
 import { copyOf, costOf } from '../channels/last-values.js'
 import type { SavedState, SavedValue, SaveTime, Slices } from '../channels/saved-state.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
-import { ticksPerMs } from '../log/lamport-order.js'
+import { orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { OwnLog } from './replication.js'
 
@@ -55,6 +55,10 @@ export class DurableState implements SavedState {
 
   get fingerprint(): string {
     return `${this.#mesh.options.maxMemory} ${this.#mesh.store.channels.rules.fingerprint}`
+  }
+
+  get purgeVersion(): number {
+    return this.#mesh.store.channels.purges.version
   }
 
   get clockMs(): number {
@@ -175,6 +179,7 @@ export class DurableState implements SavedState {
     let bytes = 0
     for (const { value } of channels) {
       if (!value) continue
+      if (mesh.store.channels.purges.covering(value.tenant, value.channel, orderPositionOf(value).time)) continue
       const seq = slice.length + 1
       slice.push({ ...copyOf(value, mesh.orderedLog, mesh.now.ms), seq, time: mesh.lamport.at(mesh.now.ms) + seq })
       bytes += value.size

@@ -6,7 +6,7 @@ import type { IncomingHttpHeaders } from 'node:http'
  * The permission that a request needs. A client has `connect` if it may either subscribe or publish. `admin` applies to
  * the node as a whole, not to a tenant.
  */
-export type Permission = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'revoke' | 'occupancy' | 'admin'
+export type Permission = 'subscribe' | 'publish' | 'connect' | 'ticket' | 'revoke' | 'purge' | 'occupancy' | 'admin'
 
 /** A request to be authenticated. Its body may not have arrived yet. */
 export interface AuthRequest {

@@ -8,12 +8,12 @@ import type { HttpOptions } from '../../http/limits.js'
 import { readUser } from '../../http/names.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { json } from '../../http/response.js'
-import { Fields, readSeconds, readString, refuse } from '../../json/fields.js'
+import { Fields, readList, readSeconds, readString, refuse } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
 import { clock } from '../../runtime/clock.js'
 import { BusError } from '../../shared/errors.js'
-import { checkPattern, readChannels, readList, waitWithin } from '../subscribing.js'
+import { checkPattern, readChannels, waitWithin } from '../subscribing.js'
 
 /**
  * - `names`: the channels and users in one query.

@@ -5,7 +5,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { isLeaseTenant, namesIn } from '../../core/channels/names.js'
 import type { NewMessage } from '../../core/log/record.js'
 import { type BusRequest, countNames, type PublishFormat } from '../../http/bus-request.js'
-import { Fields, readInteger, readString, refuse } from '../../json/fields.js'
+import { Fields, readInteger, readList, readString, refuse } from '../../json/fields.js'
 import type { JsonReader } from '../../json/reader.js'
 import { BusError, type MessageError } from '../../shared/errors.js'
 import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '../member-updates.js'
@@ -21,7 +21,6 @@ import {
   readMinReplicas,
   toNewMessage,
 } from '../publishing.js'
-import { readList } from '../subscribing.js'
 import { parseTraceparent } from '../traceparent.js'
 
 const nativeReaders = { ...itemReaders, ...memberReaders }

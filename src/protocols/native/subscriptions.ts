@@ -17,12 +17,12 @@ import {
   type Streams,
   type StreamTransport,
 } from '../../http/stream.js'
-import { Fields, isNull, readInteger, readString, refuse } from '../../json/fields.js'
+import { Fields, isNull, readInteger, readList, readString, refuse } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
 import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
 import { BusError } from '../../shared/errors.js'
-import { endText, headText, interestReaders, readList } from '../subscribing.js'
+import { endText, headText, interestReaders } from '../subscribing.js'
 import { Allowance, type Requested, SubscriptionSet, tooMany } from '../subscription-set.js'
 import { compactHead, type Previous } from './compact.js'
 

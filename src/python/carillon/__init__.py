@@ -8,8 +8,8 @@ from ._queue import PublishQueue
 from ._stream_writer import StreamWriter
 from ._tokens import sign_token
 from ._types import (CarillonError, Change, Gap, History, Message, Occupancy, OccupancyEvent, PartialBatchError, Published,
-                     RefusedError, Revoked, StreamError, UnknownOutcomeError, UnreachableError)
+                     Purged, RefusedError, Revoked, StreamError, UnknownOutcomeError, UnreachableError)
 
 __all__ = ['CarillonError', 'Change', 'Client', 'Gap', 'History', 'Message', 'Occupancy', 'OccupancyEvent',
-           'PartialBatchError', 'Presence', 'Published', 'PublishQueue', 'RefusedError', 'Revoked', 'StreamError',
-           'StreamWriter', 'Subscription', 'UnknownOutcomeError', 'UnreachableError', 'Watcher', 'sign_token']
+           'PartialBatchError', 'Presence', 'Published', 'PublishQueue', 'Purged', 'RefusedError', 'Revoked',
+           'StreamError', 'StreamWriter', 'Subscription', 'UnknownOutcomeError', 'UnreachableError', 'Watcher', 'sign_token']

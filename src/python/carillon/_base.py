@@ -21,7 +21,7 @@ BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
 
 # The maximum number of messages per subscription in the response to one poll.
 PAGE_MESSAGES = 500
-# How long a node may wait for the other nodes to confirm a revocation before it responds.
+# How long a node may wait for the other nodes to confirm a revocation or purge before it responds.
 CONFIRMATION_SECONDS = 8
 # How long a poll of a watcher waits for a change. A hung node goes unnoticed for at least as long.
 WATCH_SECONDS = 5
@@ -95,6 +95,10 @@ class BaseClient:
         # With an idempotency key, a retry cannot undo a later call.
         body = encode(omit_none(user=user, ban=until, key=uuid.uuid4().hex))
         return self._call('/revoke', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
+
+    def _prepare_purge(self, channels: Names, patterns: Names, timeout: float) -> Call:
+        body = encode({**describe_channels(channels, patterns), 'key': uuid.uuid4().hex})
+        return self._call('/purge', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
 
     def _prepare_occupancy(self, channels: Names, users: Users,
                            timeout: float) -> tuple[Call, Callable[[JsonObject], Occupancy]]:

@@ -16,7 +16,7 @@ from ._queue import PublishQueue
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
 from ._stream_reader import StreamReader
 from ._stream_writer import CANCEL_PREFIX, CANCELLATION_SECONDS, StreamWriter, WriterGroup
-from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Revoked
+from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Purged, Revoked
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
 
@@ -180,6 +180,15 @@ class Client(BaseClient):
     def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:
         """Lift a user's ban in the client's tenant. Tokens that were revoked stay revoked."""
         return self.revoke(user, timeout, ban='lift')
+
+    def purge(self, channels: Names = (), *, patterns: Names = (), timeout: float = 30) -> Purged:
+        """Remove the retained messages and last values of up to 100 channels and patterns from all nodes.
+
+        A pattern must end in its only `*`. Requires the `purge` permission, and `publish` for all these channels. Raises
+        RefusedError or UnreachableError, and is safe to retry.
+        """
+        response = self._run(self._prepare_purge(channels, patterns, timeout))
+        return Purged(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
 
     def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0) -> JsonObject:
         """POST `body` to `/{tenant}/bus{path}`, and retry until a response has all the JSON fields named in `expect`.

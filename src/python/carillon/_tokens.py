@@ -20,7 +20,7 @@ _SPACES = ' \t\n\v\f\r\xa0\u1680\u2028\u2029\u202f\u205f\u3000\ufeff' + ''.join(
 def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float = 3600) -> str:
     """Sign `claims` as a JSON Web Token (HS256) that expires after `expires_in` seconds.
 
-    The claims `publish`, `subscribe`, `tenants`, `patterns`, `revoke` and `admin` say what the token permits.
+    The claims `publish`, `subscribe`, `tenants`, `patterns`, `revoke`, `purge` and `admin` say what the token permits.
     The claims `iat` and `exp` are added. `secret` is the content of the nodes' secret file.
     """
     text = secret if isinstance(secret, str) else secret.decode(errors='replace')

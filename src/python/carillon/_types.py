@@ -39,7 +39,8 @@ class Message:
 class Gap:
     """An event that tells the subscriber that messages are missing at this point of the subscription.
 
-    `reason` is `evicted` (the messages are no longer retained), `unknown_cursor` (the cursor refers to nodes that this
+    `reason` is `evicted` (the messages are no longer retained), `purged` (purge() has removed them),
+    `unknown_cursor` (the cursor refers to nodes that this
     cluster does not know), `log_replaced` (the cursor comes from another cluster or another JetStream stream) or
     `data_lost` (acknowledged messages may be gone: the nodes that held them died before the others had copied them, a
     majority restarted together under `--quorum`, or a node merged with a separately founded cluster).
@@ -59,6 +60,11 @@ class Revoked:
     missing: list[str]
     saved: list[str] = field(default_factory=list)
     unsaved: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Purged(Revoked):
+    """The result of purge(), with the same fields as Revoked. The nodes in `missing` may still serve the messages."""
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, 
 from ._stream_reader import StreamReader
 from ._stream_writer import CANCEL_PREFIX, CANCELLATION_SECONDS, StreamWriter
 from ._tokens import Tokens
-from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Revoked
+from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Purged, Revoked
 
 __all__ = ['AsyncClient', 'AsyncPresence', 'AsyncPublishQueue', 'AsyncStreamWriter', 'AsyncSubscription', 'AsyncWatcher']
 
@@ -156,6 +156,11 @@ class AsyncClient(BaseClient):
 
     async def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:
         return await self.revoke(user, timeout, ban='lift')
+
+    async def purge(self, channels: Names = (), *, patterns: Names = (), timeout: float = 30) -> Purged:
+        loop_state = await self._get_loop_state()
+        response = await loop_state.run(self._prepare_purge(channels, patterns, timeout))
+        return Purged(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
 
     async def close(self) -> None:
         """Close the client's subscriptions and connections in the running event loop, and leave its presence rooms.

@@ -401,6 +401,26 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.equal(await statusWith(old), 401)
   },
 
+  'a purge removes messages and last values, and gives a gap only to those who missed them': async (t, place) => {
+    const { bus, at, client, elsewhere } = place
+    const { id: from } = await bus.publish(at('other'), { n: 0 })
+    for (const channel of ['u', 'value:1']) await bus.publish(at(channel), { n: 1 })
+    const { id: current } = await bus.publish([at('u'), at('other')], { n: 2 })
+    const backend = client({ purge: true, publish: at('*') }, elsewhere)
+    // A busy machine may keep a node from confirming in time.
+    const selection = { channels: at('u'), patterns: at('value:*') }
+    await until('all nodes have confirmed', async () => (await backend.purge(selection)).missing.length === 0)
+    await bus.publish(at('u'), { n: 3 })
+    const read = async (channel: string, from: string): Promise<unknown[]> => {
+      const history = await bus.history(at(channel), { from })
+      return [history.gap?.reason, ...numbersIn(history)]
+    }
+    t.strictSame(await read('u', from), ['purged', 3])
+    t.strictSame(await read('u', current), [undefined, 3])
+    t.strictSame(await read('other', from), [undefined, 2])
+    t.strictSame(await read('value:1', 'last'), [undefined])
+  },
+
   'tenants are separate': async (t, { bus, at, client, way }) => {
     await bus.publish(at('a'), { n: 0 })
     const other = client({ tenants: ['other'], publish: at('*'), subscribe: at('*') }, { ...way, tenant: 'other' })

@@ -42,7 +42,7 @@ const open = async (t: Test, servers: readonly NatsServer[]) => {
     jetstreamStorage: 'file',
     channelRetention: ['*=newest:1d'],
   }
-  const request = { type: 'save', tenant, ticket: 1, expired: [], serverMs: 1 } as const
+  const request = { type: 'save', tenant, ticket: 1, expired: [], purgedBefore: [], serverMs: 1 } as const
   const save = (...values: SavedValue[]) => saveValues(access, options as JetStreamOptions, { ...request, values })
   const readOffset = async (channel: string) => {
     const last = await access.manager.streams.getMessage(stream, { last_by_subj: subjectOf(channel) })

@@ -42,6 +42,17 @@ def numbers(subscription, count):
 client = Client(SERVERS, token=sign())
 
 
+class Purge(unittest.TestCase):
+    def test_a_purge_removes_the_messages_of_channels_and_patterns(self):
+        backend = Client(SERVERS, token=sign(purge=True))
+        for channel, selection in ('purge', {'channels': 'purge'}), ('purge:1', {'patterns': 'purge:*'}):
+            client.publish(channel, {})
+            purged = backend.purge(**selection)
+            self.assertEqual(len(purged.answered + purged.missing), 3)
+            history = client.history(channel)
+            self.assertEqual((history.messages, history.gap.reason), ([], 'purged'))
+
+
 class Revoke(unittest.TestCase):
     def test_a_banned_user_is_refused_until_the_ban_is_lifted(self):
         admin = Client(SERVERS, token=sign(revoke=True))

@@ -118,7 +118,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota {{ $labels.quota }}"
-          description: At 100%, new last values or revocations are refused with quota_exceeded. `carillon doctor` says what to raise.
+          description: At 100%, new last values, revocations or purges are refused with quota_exceeded. `carillon doctor` says what to raise.
           runbook_url: docs/operations/runbooks.md#carillonquotanearlyfull
       - alert: CarillonFull
         expr: carillon_subscriber_capacity_remaining{job!=""} == 0

@@ -1,4 +1,5 @@
-import { namesIn } from '../../../../src/core/channels/names.js'
+import { Glob } from '../../../../src/core/channels/glob.js'
+import { isMarkerName, isPatternName, namesIn, plainName, targetOf } from '../../../../src/core/channels/names.js'
 import {
   type Announcement,
   type LogEvent,
@@ -70,6 +71,8 @@ export class FakeStream {
 export class FakeLog {
   readonly streams = new Map<string, FakeStream>()
   duplicateMs = 120_000
+  /** The age that a stream reports. The test itself deletes old messages. */
+  maxAgeMs = 300_000
   replicas = 3
   /** Stream messages in a page. */
   pageSize = 5
@@ -80,6 +83,7 @@ export class FakeLog {
     create: new Map<string, string>(),
     store: new Map<string, string>(),
     save: new Map<string, string>(),
+    erase: new Map<string, string>(),
   }
   /** The saved last values of all tenants, in the order in which they were written. */
   saved: { readonly seq: number; readonly value: SavedValue }[] = []
@@ -137,6 +141,9 @@ export class FakeLog {
       case 'save':
         line.events.push(this.#save(request))
         break
+      case 'erase':
+        line.events.push(this.#erase(request))
+        break
       case 'restore': {
         const { tenant, epoch, from } = request
         const rest = this.saved.filter(({ seq, value }) => seq >= from && value.message.tenant === tenant)
@@ -175,11 +182,27 @@ export class FakeLog {
     }
   }
 
-  #save({ tenant, ticket, values, expired, serverMs }: Extract<LogRequest, { type: 'save' }>): LogEvent {
+  #erase({ tenant, markers }: Extract<LogRequest, { type: 'erase' }>): LogEvent {
+    const failure = this.refusals.erase.get(tenant)
+    if (failure !== undefined) return { type: 'erased', tenant, failure }
+    const stream = this.stream(tenant)
+    for (const [marker, before] of markers)
+      for (const { seq, message } of stream.messages) {
+        const target = targetOf(marker)
+        const [name = '', ...others] = new Set(message.batch?.messages.flatMap(({ channel }) => namesIn(channel)))
+        const matches = isPatternName(target) ? new Glob(plainName(target)).matches(name) : name === target
+        if (seq < before && matches && others.length === 0 && !isMarkerName(name)) stream.remove(seq)
+      }
+    return { type: 'erased', tenant }
+  }
+
+  #save({ tenant, ticket, values, expired, purgedBefore, serverMs }: Extract<LogRequest, { type: 'save' }>): LogEvent {
     const failure = this.refusals.save.get(tenant)
     if (failure !== undefined) return { type: 'saved', tenant, ticket, failure }
-    const isExpired = ({ message }: SavedValue): boolean =>
-      message.tenant === tenant && expired.includes(message.channel) && (message.lastValue?.untilMs ?? 0) <= serverMs
+    const isExpired = ({ message, offset }: SavedValue): boolean =>
+      message.tenant === tenant &&
+      expired.includes(message.channel) &&
+      ((message.lastValue?.untilMs ?? 0) <= serverMs || offset < (purgedBefore[expired.indexOf(message.channel)] ?? 0))
     this.saved = this.saved.filter(({ value }) => !isExpired(value))
     for (const value of values) {
       const old = this.saved.find(
@@ -199,11 +222,16 @@ export class FakeLog {
   }
 
   /** Like the real backend, it leaves out other channels only if the stream has no holes. */
-  #page({ tenant, from, until, channels }: Extract<LogRequest, { type: 'fetch' }>): StreamPage {
+  #page({ tenant, from, until, channels, purgedBefore = 0 }: Extract<LogRequest, { type: 'fetch' }>): StreamPage {
     const { messages, first, last } = this.stream(tenant)
     const stream = this.#told(tenant)
     const after = messages.filter(({ seq, wall }) => (typeof from === 'number' ? seq >= from : wall >= from.sinceMs))
     const start = after[0]?.seq ?? last + 1
+    if (start <= purgedBefore) {
+      const messages = after.slice(0, this.pageSize).map(({ message }) => message)
+      const wanted = typeof from === 'number' ? Math.max(from, first) : start
+      return { start: wanted, end: messages.at(-1)?.seq ?? last, messages, stream }
+    }
     const intact = after.filter(({ seq }, i) => seq === start + i).map(({ message }) => message)
     if (!channels || messages.length <= last - first) {
       const messages = intact.slice(0, this.pageSize)
@@ -219,10 +247,23 @@ export class FakeLog {
 
   #told(tenant: string) {
     const { id, first, last, messages } = this.stream(tenant)
-    const { duplicateMs, replicas } = this
+    const { duplicateMs, replicas, maxAgeMs } = this
+    const hasMarkers = messages.some(({ message }) => isMarkerName(message.batch?.messages[0]?.channel ?? ''))
     const bytes = messages.length * this.messageBytes
     const lastMs = messages.at(-1)?.wall ?? -1
-    return { id, name: tenant, first, last, messages: messages.length, bytes, lastMs, replicas, duplicateMs }
+    return {
+      id,
+      name: tenant,
+      first,
+      last,
+      messages: messages.length,
+      bytes,
+      lastMs,
+      replicas,
+      duplicateMs,
+      maxAgeMs,
+      hasMarkers,
+    }
   }
 
   #read(line: Line, { tenant, epoch, from }: Extract<LogRequest, { type: 'read' }>): void {

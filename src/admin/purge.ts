@@ -1,0 +1,95 @@
+// The route that purges channels. It publishes the markers (`core/channels/purges.ts`), and asks every process whether
+// it has them. A process that has a marker serves none of its messages, even while it is still removing them.
+import { hash } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isPresenceName, patternName, plainName } from '../core/channels/names.js'
+import { purgeLimits, toPublishes } from '../core/channels/purges.js'
+import type { NewMessage } from '../core/log/record.js'
+import type { Effect } from '../core/step.js'
+import { createErrorResponse } from '../http/errors.js'
+import { checkChannel, checkKey } from '../http/names.js'
+import type { HttpRequest, Route } from '../http/request.js'
+import { json } from '../http/response.js'
+import type { HttpServer } from '../http/server.js'
+import { Fields, readList, readString, refuse } from '../json/fields.js'
+import { toByteString } from '../json/latin1.js'
+import type { JsonReader } from '../json/reader.js'
+import { FairQueue } from '../runtime/fair-queue.js'
+import type { Outcome } from '../shared/errors.js'
+import { type Surveys, surveyLimits } from './inspect/surveys.js'
+import { arrival, confirmationLimits, describeFiles } from './revoke.js'
+
+const unconfirmed = createErrorResponse(
+  'outcome_unknown',
+  'this node could not confirm which nodes have the purge: retry it',
+  { unknown: true },
+)
+
+const fields = new Fields<{ channels: readonly string[]; patterns: readonly string[]; key: string }, undefined>({
+  channels: (reader) => readList(reader, 'channels', () => readString(reader, 'a channel')),
+  patterns: (reader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
+  key: (reader) => readString(reader, 'key'),
+})
+
+/** Returns the channels and patterns as one list for the core. Throws BusError unless the caller may purge them all. */
+const checkNames = (request: HttpRequest, channels: readonly string[], patterns: readonly string[]): string[] => {
+  const names = [...new Set([...channels, ...patterns.map(patternName)])]
+  if (names.length === 0 || names.length > purgeLimits.names)
+    refuse(`a purge needs 1 to ${purgeLimits.names} channels or patterns`)
+  if (!patterns.every((pattern) => /^[^*]*\*$/.test(pattern)))
+    refuse('a pattern to purge must end in its only *, such as user:42:*')
+  for (const name of [...channels, ...patterns]) {
+    if (isPresenceName(checkChannel(name, request.context.options)))
+      refuse('a presence room cannot be purged: revoke the user, who then leaves the room')
+    // A permission that matches the text of a pattern also matches all its channels.
+    request.identity.checkPublish?.(name)
+  }
+  return names
+}
+
+/** The Lamport time of the marker of each channel or pattern. */
+interface Question {
+  readonly tenant: string
+  readonly times: readonly (readonly [name: string, time: number])[]
+}
+
+export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
+  const { bus } = server.context
+  const confirm = async ({ tenant, times }: Question) => {
+    // A node on JetStream that does not have the tenant open reads the markers when it loads the tenant.
+    const hasAll = (): boolean =>
+      times.every(([name, time]) => (bus.purgesOf?.(tenant)?.timeOf(tenant, name) ?? time) >= time)
+    for (let i = 0; i < arrival.looks && !hasAll(); i++) await sleep(arrival.intervalMs)
+    return hasAll() ? { isSaved: await bus.stateFile?.flush() } : undefined
+  }
+  const askWhoHas = surveys.define('purged', confirm, true)
+  const confirmations = new FairQueue(surveyLimits.open - confirmationLimits.running, confirmationLimits.queued)
+  const publish = (messages: readonly NewMessage[], principal: string | undefined): Promise<Outcome> =>
+    new Promise((resolve) => {
+      const publisher = { settle: (effect: Effect) => effect.type === 'published' && resolve(effect.outcome) }
+      bus.step({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1, principal })
+    })
+  const purge = async (request: HttpRequest, channels: readonly string[], key: string | undefined): Promise<void> => {
+    const { tenant, identity } = request
+    const keyOf = key === undefined ? key : (text: string) => hash('sha256', `${key}\0${text}`, 'base64url')
+    for (const [round, messages] of toPublishes({ tenant, channels }, identity.publisher, keyOf).entries()) {
+      const outcome = await publish(messages, request.memoryPrincipal)
+      if (!outcome.ok)
+        return request.refuse(round > 0 ? unconfirmed : createErrorResponse(outcome.code, outcome.reason, outcome))
+      if (round === 0 && outcome.duplicates.includes(false))
+        bus.report({ event: 'purged', detail: { tenant, names: channels.map(plainName).join(' '), by: identity.user } })
+    }
+    const times = channels.map((name) => [name, bus.purgesOf?.(tenant)?.timeOf(tenant, name) ?? 0] as const)
+    const ask = () => askWhoHas({ tenant, times })
+    const replies = await confirmations.run([request.principal], new AbortController().signal, ask).catch(() => {})
+    if (!replies) return request.refuse(unconfirmed)
+    const { answered, missing } = replies
+    request.respond(200, json, toByteString(JSON.stringify({ answered, missing, ...describeFiles(replies) })))
+  }
+  const handle = (request: HttpRequest, body: JsonReader): void => {
+    const { channels = [], patterns = [], key } = fields.readBody(body, undefined)
+    if (key !== undefined) checkKey(key, request.context.options)
+    purge(request, checkNames(request, channels, patterns), key).catch((error) => request.fail(error))
+  }
+  return { path: '/{tenant}/bus/purge', methods: ['POST'], permission: 'purge', bodyLimit: 'maxMessageBytes', handle }
+}

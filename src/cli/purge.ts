@@ -1,0 +1,37 @@
+// `carillon purge`: removes the retained messages and last values of channels from all nodes.
+import { type Command, Option } from 'commander'
+import { awaitOutcome, clientFor } from './client.js'
+import { addServerFlags, createCommand } from './flags.js'
+import { type InspectFlags, surveySeconds } from './inspect.js'
+import { CommandError, print } from './terminal.js'
+
+interface PurgeFlags extends Pick<InspectFlags, 'server' | 'json' | 'timeout'> {
+  readonly channel?: readonly string[]
+  readonly pattern?: readonly string[]
+  readonly tenant: string
+}
+
+const purge = async (flags: PurgeFlags): Promise<void> => {
+  const { server: servers, channel: channels = [], pattern: patterns = [], tenant, json, timeout } = flags
+  const names = [...channels, ...patterns].join(', ')
+  if (names === '') throw new CommandError(2, 'specify --channel or --pattern')
+  const client = clientFor({ servers, tenant })
+  const call = client.purge({ channels, patterns }, { timeoutMs: timeout * 1000 })
+  const result = await awaitOutcome(call).finally(() => client.close())
+  const [answered, missing] = [result.answered.join(', '), result.missing.join(', ')]
+  await print(json ? JSON.stringify(result) : `Purged ${names} in tenant ${tenant}.\nConfirmed by ${answered}.`)
+  const problems = [
+    missing && `not confirmed by ${missing}. Those nodes apply the purge when they rejoin.`,
+    result.unsaved?.length && `not saved to disk by ${result.unsaved.join(', ')}. Read the logs of those nodes.`,
+  ].filter(Boolean)
+  if (problems.length > 0) throw new CommandError(1, problems.join('\ncarillon: '))
+}
+
+export const command = (): Command =>
+  addServerFlags(createCommand('purge', [`carillon purge --channel user:42 --pattern 'response:42:*'`]), surveySeconds)
+    .description('Remove the retained messages of channels. Requires the purge and publish permissions.')
+    .option('--channel <name...>', 'channels to purge')
+    .option('--pattern <pattern...>', 'purge all channels that begin with the text before the final *')
+    .addOption(new Option('--tenant <name>', 'tenant of the channels').env('CARILLON_TENANT').default('main'))
+    .option('--json', 'print JSON', false)
+    .action(purge)

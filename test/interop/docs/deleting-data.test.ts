@@ -1,0 +1,19 @@
+import { test } from 'tap'
+import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
+import { startNode } from '../../support/test-nodes.js'
+import { blockWith } from './markdown.js'
+
+test("the guide's example deletes the messages of one user, and of no other", async (t) => {
+  const { name, url } = await startNode(t, { auth: 'jwt', jwtSecret })
+  const claims = { publish: '*', subscribe: '*', patterns: true, revoke: true, purge: true }
+  const bus = clientAt(t, { name, url, transport: 'ws' }, claims)
+  const channelsOf = (user: number): string[] => [`user:${user}`, `response:${user}:a`, `cancel:response:${user}:a`]
+  for (const channel of [42, 421].flatMap(channelsOf)) await bus.publish(channel, {})
+  const example = blockWith('docs/guides/deleting-data.md', 'bus.purge')
+  await new Function('bus', `return (async () => {${example}})()`)(bus)
+  const { messages } = await bus.history({ patterns: '*' })
+  t.strictSame(
+    messages.map(({ channel }) => channel),
+    channelsOf(421),
+  )
+})

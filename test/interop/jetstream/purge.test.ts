@@ -1,0 +1,58 @@
+// A purge on a real NATS server. test/unit/core/jetstream/purge-scenarios.ts has the exact rules.
+import { test } from 'tap'
+import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/streams.js'
+import type { Selection } from '../../../src/client/index.js'
+import { valueTenantOf } from '../../../src/core/channels/names.js'
+import { eraseLimits } from '../../../src/core/jetstream/eraser.js'
+import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
+import { startNode } from '../../support/test-nodes.js'
+import { until } from '../../support/until.js'
+import { manage, startNats, urlsOf } from './nats.js'
+
+eraseLimits.graceMs = 0
+
+for (const channelRetention of [[], ['value:*=newest:1m']])
+  test(`NATS frees the purged subjects, and a restarted node gives only their subscribers a gap (rules: ${channelRetention})`, async (t) => {
+    const servers = await startNats(t)
+    const { streams } = await manage(t, servers)
+    const start = async (name: string) => {
+      const storage = { jetstream: urlsOf(servers), retentionSeconds: 2, jetstreamRetentionSeconds: 3600 }
+      const node = await startNode(t, { ...storage, name, auth: 'jwt', jwtSecret, channelRetention })
+      await until(`${name} is ready`, () => node.ready)
+      const claims = { publish: '*', subscribe: '*', patterns: true, purge: true }
+      return { node, bus: clientAt(t, { name, url: node.url, transport: 'ws' }, claims) }
+    }
+    const first = await start('first')
+    const { id: from } = await first.bus.publish('other', { n: 0 })
+    const purged = ['plain', 'user:1', `user:${'long'.repeat(50)}`, 'value:1']
+    for (let n = 1; n <= 8; n++)
+      for (const channel of [purged[n % 4] ?? '', 'other']) await first.bus.publish(channel, { n })
+    await first.bus.publish(['user:1', 'other'], { n: 9 })
+    await first.bus.purge({ channels: ['plain', 'value:1'], patterns: 'user:*' })
+    await first.bus.publish('user:1', { n: 10 })
+    const subjectsOf = async (tenant: string) =>
+      (await streams.info(formatStreamName('carillon', tenant), { subjects_filter: '>' })).state.subjects ?? {}
+    await until('the subjects are purged', async () => {
+      const subjects = await subjectsOf('main')
+      return purged.map((channel) => subjects[formatSubject('carillon', 'main', channel)] ?? 0).join() === '0,1,0,0'
+    })
+    const values = valueTenantOf('main')
+    await until(
+      'the value is deleted',
+      async () => !(await subjectsOf(values))[formatSubject('carillon', values, 'value:1')],
+    )
+    const { config } = await streams.info(formatStreamName('carillon', values))
+    t.ok(config.max_age > 3600e9, 'the markers are saved for longer than the age of the stream')
+    await first.bus.close().then(() => first.node.close())
+
+    const { bus } = await start('second')
+    const read = async (selection: Selection): Promise<string> => {
+      const { messages, gap } = await bus.history(selection, { from })
+      return [...(gap ? [gap.reason] : []), ...messages.map(({ message }) => message['n'])].join(' ')
+    }
+    t.equal(await read({ channels: 'other' }), '1 2 3 4 5 6 7 8 9', 'by lookups')
+    t.equal(await read({ patterns: 'o*' }), '1 2 3 4 5 6 7 8 9', 'by a scan')
+    t.equal(await read({ channels: 'user:1' }), 'purged 10')
+    t.equal(await read({ channels: 'plain' }), 'purged')
+    t.equal(await read({ patterns: '*' }), 'purged 1 2 3 4 5 6 7 8 9 10')
+  })

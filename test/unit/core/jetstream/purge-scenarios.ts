@@ -1,0 +1,127 @@
+// One scenario for each rule of purges in src/core/jetstream/README.md.
+import { joinNames } from '../../../../src/core/channels/names.js'
+import { toPublishes } from '../../../../src/core/channels/purges.js'
+import { eraseLimits } from '../../../../src/core/jetstream/eraser.js'
+import type { NewMessage } from '../../../../src/core/log/record.js'
+import type { CoreOptions } from '../../../../src/core/options.js'
+import type { From } from '../../../../src/core/step.js'
+import { message } from '../../../support/single-node.js'
+import { describe, expectAll, toNames } from '../channels/purge-cluster.js'
+import type { Scenario } from '../mesh/scenarios.js'
+import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
+
+const retentionMs = 300_000
+const erasedMs = retentionMs + eraseLimits.graceMs + 2000
+
+const begin = (options: Partial<CoreOptions> = {}) => {
+  const site = new SimulatedCluster()
+  site.log.maxAgeMs = 86_400_000
+  const stream = site.log.stream('main')
+  const start = (): SimulatedNode => site.start('node', { retentionMs, ...options })
+  const node = start()
+  const send = (messages: readonly NewMessage[], at = node): void => {
+    at.publish(messages)
+    at.listen()
+  }
+  const publish = (...channels: string[]): void => {
+    for (const channel of channels) send([message(channel, channel)])
+  }
+  const purge = (...names: string[]): void => {
+    for (const markers of toPublishes({ tenant: 'main', channels: toNames(names) })) send(markers)
+  }
+  const now = (): From => ({ cursor: node.ask('now', ['a'])?.cursor ?? '' })
+  const isStored = (text: string): boolean => JSON.stringify([stream.messages, site.log.saved]).includes(text)
+  return { site, stream, node, start, send, publish, purge, now, isStored }
+}
+
+const read = (node: SimulatedNode, names: readonly string[], from: From): string =>
+  describe(node.pages(from, toNames(names), { limit: 2 }))
+
+export const markerHidesStream: Scenario = () => {
+  const { site, node, start, send, publish, purge, now } = begin()
+  publish('first')
+  const before = now()
+  publish('u:1', 'other', 'u:1', 'u:2')
+  send([message('u:1', 'batched'), message(joinNames(['u:1', 'other']), 'shared')])
+  const current = now()
+  purge('u:*')
+  send([message('u:1', 'later')])
+  const check = (at: SimulatedNode) =>
+    [
+      [read(at, ['*'], before), 'purged other shared later'],
+      [read(at, ['u:1'], before), 'purged later'],
+      [read(at, ['u:1'], { last: 9 }), 'later'],
+      [read(at, ['other'], before), 'other shared'],
+    ] as const
+  const early = [...check(node), ...check(start()), [read(start(), ['u:1'], current), 'later'] as const]
+  // A node that starts now loads only the end of the stream, which is after the marker.
+  site.pass(2 * erasedMs, 1000)
+  publish('last')
+  const late = start()
+  return expectAll(
+    ...early,
+    [read(late, ['u:1'], before), 'purged later'],
+    [read(late, ['u:2'], before), 'purged'],
+    [read(late, ['u:*'], { last: 9 }), 'later'],
+    [read(late, ['other'], before), 'other shared'],
+  )
+}
+
+export const eraseAwaitsRetries: Scenario = () => {
+  const { site, node, start, send, publish, purge, isStored } = begin()
+  const first = message('u', 'secret', { key: 'k' })
+  publish('first')
+  send([first])
+  purge('u')
+  site.pass(retentionMs / 3, 1000)
+  const late = start()
+  send([first], late)
+  const afterRetry = read(late, ['u'], { last: 9 })
+  site.kill(late)
+  site.log.refusals.erase.set('main', 'no permission')
+  site.pass(erasedMs, 1000)
+  site.log.refusals.erase.clear()
+  site.pass(eraseLimits.retryMs + 2000, 1000)
+  const isReported = node.reports.includes('purge_incomplete')
+  return expectAll([afterRetry, ''], [isReported, true], [isStored('secret'), false], [node.tenants.length, 0])
+}
+
+export const purgeDeletesSavedValues: Scenario = () => {
+  const { site, stream, start, send, publish, purge, isStored } = begin({ channelRetention: ['v:*=newest:30d'] })
+  send([message('v:1', 'secret')])
+  publish('v:2')
+  stream.purge(Number.POSITIVE_INFINITY)
+  purge('v:1')
+  const before = read(start(), ['v:*'], { last: 1 })
+  site.pass(6000)
+  return expectAll([before, 'v:2'], [isStored('secret'), false])
+}
+
+export const purgeDuringHistoryRead: Scenario = () => {
+  const { node, start, send, publish } = begin({ retentionCount: 1 })
+  publish(...Array.from({ length: 12 }, () => 'u'))
+  const other = start()
+  node.listen()
+  const subscriber = node.poll('earliest', ['u'])
+  node.listen(1)
+  for (const markers of toPublishes({ tenant: 'main', channels: ['u'] })) send(markers, other)
+  // The markers overtake the next page.
+  const page = node.line.events.splice(0)
+  node.listen()
+  node.line.events.push(...page)
+  node.listen()
+  return expectAll([describe([node.deliveries.get(subscriber)]), 'purged'])
+}
+
+/** A keyed message whose node had not read the whole stream makes a read go back, and scan across the holes. */
+export const scanCrossesHoles: Scenario = () => {
+  const { site, node, start, send, publish, purge } = begin({ retentionCount: 1 })
+  const lagging = start()
+  publish('first', 'u')
+  send([message('other', 'keyed', { key: 'k' })], lagging)
+  publish('other')
+  purge('u')
+  site.pass(erasedMs, 1000)
+  site.pageMs = 1
+  return expectAll([describe([node.ask('earliest', ['other'])]), 'keyed other'])
+}
