@@ -25,6 +25,14 @@ const unconfirmed = createErrorResponse(
   { unknown: true },
 )
 
+/**
+ * How many purges a process is `running`, how many are `queued` including those, and for how long one waits for its turn.
+ * One caller gets at most half of each limit.
+ */
+export const removalLimits = { running: 4, queued: 1000, waitMs: 2000 }
+
+const busy = createErrorResponse('too_many_requests', 'earlier purges are still running: retry later')
+
 const fields = new Fields<{ channels: readonly string[]; patterns: readonly string[]; key: string }, undefined>({
   channels: (reader) => readList(reader, 'channels', () => readString(reader, 'a channel')),
   patterns: (reader) => readList(reader, 'patterns', () => readString(reader, 'a pattern')),
@@ -69,19 +77,32 @@ export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
       const publisher = { settle: (effect: Effect) => effect.type === 'published' && resolve(effect.outcome) }
       bus.step({ type: 'publish', publisher, messages, ack: 'all', minReplicas: 1, principal })
     })
-  const purge = async (request: HttpRequest, channels: readonly string[], key: string | undefined): Promise<void> => {
+  const removals = new FairQueue(removalLimits.running, removalLimits.queued)
+  /**
+   * Publishes the markers, and waits for this node to remove their messages. Without that backpressure, a caller could
+   * repeat a large purge so fast that it never ends at any node. Resolves with the error response, if there is one.
+   */
+  const remove = async (request: HttpRequest, channels: readonly string[], key: string | undefined) => {
     const { tenant, identity } = request
     const keyOf = key === undefined ? key : (text: string) => hash('sha256', `${key}\0${text}`, 'base64url')
     for (const [round, messages] of toPublishes({ tenant, channels }, identity.publisher, keyOf).entries()) {
       const outcome = await publish(messages, request.memoryPrincipal)
-      if (!outcome.ok)
-        return request.refuse(round > 0 ? unconfirmed : createErrorResponse(outcome.code, outcome.reason, outcome))
+      if (!outcome.ok) return round > 0 ? unconfirmed : createErrorResponse(outcome.code, outcome.reason, outcome)
       if (round === 0 && outcome.duplicates.includes(false))
         bus.report({ event: 'purged', detail: { tenant, names: channels.map(plainName).join(' '), by: identity.user } })
     }
+    for (let i = 0; i < arrival.looks && bus.purgesOf?.(tenant)?.isRemoving({ tenant, channels }); i++)
+      await sleep(arrival.intervalMs)
+    return undefined
+  }
+  const purge = async (request: HttpRequest, channels: readonly string[], key: string | undefined): Promise<void> => {
+    const { tenant, principal } = request
+    const signal = AbortSignal.timeout(removalLimits.waitMs)
+    const error = await removals.run([principal], signal, () => remove(request, channels, key)).catch(() => busy)
+    if (error) return request.refuse(error)
     const times = channels.map((name) => [name, bus.purgesOf?.(tenant)?.timeOf(tenant, name) ?? 0] as const)
     const ask = () => askWhoHas({ tenant, times })
-    const replies = await confirmations.run([request.principal], new AbortController().signal, ask).catch(() => {})
+    const replies = await confirmations.run([principal], new AbortController().signal, ask).catch(() => {})
     if (!replies) return request.refuse(unconfirmed)
     const { answered, missing } = replies
     request.respond(200, json, toByteString(JSON.stringify({ answered, missing, ...describeFiles(replies) })))

@@ -325,10 +325,13 @@ export class Publishing {
     if (isLeaseTenant(tenant) || isPresenceName(channel)) return undefined
     // Revocations and purges have their own memory limits. Otherwise a user could prevent them by filling the node's
     // memory.
-    if (tenant === revocationTenant || isMarkerName(channel))
-      return (tenant === revocationTenant ? channels.usage.revocations : channels.purges).checkCapacity(
-        splitAll(messages).filter((each) => !channels.open(tenant, each.channel).hasValue),
-      )
+    if (tenant === revocationTenant || isMarkerName(channel)) {
+      const added = splitAll(messages).filter((each) => !channels.find(tenant, each.channel)?.hasValue)
+      const refusal = (isMarkerName(channel) ? channels.purges : channels.usage.revocations).checkCapacity(added)
+      // A record becomes a last value only if its channel exists. No quota would limit the channels of refusals.
+      if (!refusal) for (const each of added) channels.open(tenant, each.channel)
+      return refusal
+    }
     return channels.lastValues.check(messages) ?? channels.reserve(tenant, messages, undefined, results.nowMs)
   }
 

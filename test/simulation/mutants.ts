@@ -1245,17 +1245,29 @@ export const mutants = {
   },
   /** Later ticks remove the rest. */
   purgeContinues: {
-    edits: [['    this.applyPurges()\n    this.removeForgotten()', '    this.removeForgotten()']],
+    edits: [['    this.channels.applyPurges()\n', '']],
     caughtBy: 'largePurgeIsSpread',
+  },
+  /** Other messages expire meanwhile. */
+  purgeAfterExpiry: {
+    edits: [
+      ['    this.channels.expire(nowMs)\n', '    this.channels.applyPurges()\n    this.channels.expire(nowMs)\n'],
+    ],
+    caughtBy: 'repeatedPurgeDelaysNoExpiry',
+  },
+  /** A refused purge creates no channels. */
+  refusedPurgeIsFree: {
+    edits: [['if (!refusal) for (const each of added)', 'for (const each of added)']],
+    caughtBy: 'markersHaveQuota',
   },
   /** A poll waits until its channels are purged. */
   purgeDefersPolls: {
-    edits: [['if (purges.pending.size === 0 || ', 'if (true || ']],
+    edits: [['!channels.purges.isRemoving(poll)', 'true']],
     caughtBy: 'largePurgeIsSpread',
   },
   /** Polls of other channels do not wait. */
   purgeDefersNoOthers: {
-    edits: [['if (!purges.concerns(poll, (marker) => purges.pending.has(marker))) return false', '']],
+    edits: [[' && this.concerns(selection, (marker) => this.pending.has(marker))', '']],
     caughtBy: 'largePurgeIsSpread',
   },
   /** On JetStream, a history read skips purged messages. */
@@ -1275,6 +1287,26 @@ export const mutants = {
   streamErasedGap: {
     edits: [['const hasHoles = deletedUpTo(page.stream) >= page.stream.first', 'const hasHoles = false']],
     caughtBy: 'markerHidesStream',
+  },
+  /** A channel that has begun after the purge gets no such gap from `earliest`. */
+  streamNewChannel: {
+    edits: [['hasHoles && !this.start.isFresh', 'hasHoles']],
+    caughtBy: 'newChannelHasNoGap',
+  },
+  /** Nor does it if its read takes several responses. */
+  streamNewChannelCursor: {
+    edits: [['Math.max(this.#offset, this.#skippedUpTo)', 'this.#offset']],
+    caughtBy: 'newChannelHasNoGap',
+  },
+  /** A history read delivers no last value that awaits its removal. */
+  streamReadAwaitsRemoval: {
+    edits: [['if (this.#purges.isRemoving(this.poll)) return true', '']],
+    caughtBy: 'purgedValuesDuringHistoryRead',
+  },
+  /** NATS deletes nothing for a marker that is a duplicate. */
+  eraseSkipsDuplicates: {
+    edits: [[' && !committed[i]?.first', '']],
+    caughtBy: 'retriedPurgeErasesNoMore',
   },
   /** Those holes give other channels no gap. */
   streamPurgeHoles: {

@@ -462,7 +462,6 @@ export class Channels extends ChannelRegistry {
     this.nowMs = nowMs
     const { eviction } = this.usage
     this.purges.expire(this.orderedLog.clockMs())
-    this.applyPurges()
     this.removeForgotten()
     const mayPass = (): boolean => {
       eviction.work += removalWork.passed

@@ -157,20 +157,30 @@ export class Purges {
   }
 
   #matching(tenant: string, channel: string): Marker[] {
-    const keys = [...this.#lengths].map((length) => keyOf(tenant, channel.slice(0, length), true))
+    const lengths = [...this.#lengths].filter((length) => length <= channel.length)
+    const keys = lengths.map((length) => keyOf(tenant, channel.slice(0, length), true))
     return [keyOf(tenant, channel), ...keys].flatMap((key) => this.#byKey.get(key) ?? [])
+  }
+
+  /** True while messages are still being removed from these channels or patterns. */
+  isRemoving(selection: Selection): boolean {
+    return this.pending.size > 0 && this.concerns(selection, (marker) => this.pending.has(marker))
   }
 
   /** True if `isWanted` accepts a marker that may concern one of a subscriber's channels or patterns. */
   concerns({ tenant, channels }: Selection, isWanted: (marker: Marker) => boolean): boolean {
     if (this.#byKey.size === 0) return false
-    return channels.some((name) => {
-      const start = keyOf(tenant, prefixOf(name))
-      for (const marker of isPatternName(name) ? this.#sorted.from(start) : []) {
+    const prefixes = [...new Set(channels.filter(isPatternName).map(prefixOf))]
+    // Pass over each marker only once, however many of the patterns overlap.
+    for (const prefix of prefixes.filter(
+      (each) => !prefixes.some((other) => other !== each && each.startsWith(other)),
+    )) {
+      const start = keyOf(tenant, prefix)
+      for (const marker of this.#sorted.from(start)) {
         if (!marker.name.startsWith(start)) break
         if (isWanted(marker)) return true
       }
-      return this.#matching(tenant, prefixOf(name)).some(isWanted)
-    })
+    }
+    return channels.some((name) => this.#matching(tenant, prefixOf(name)).some(isWanted))
   }
 }

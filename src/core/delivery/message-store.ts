@@ -170,6 +170,8 @@ export class MessageStore {
   sweep(nowMs: number, isNew: boolean): void {
     this.channels.expire(nowMs)
     this.channels.sweep(nowMs, isNew)
+    // Purges get what is left of the work budget, or repeated ones could keep all other messages from expiring.
+    this.channels.applyPurges()
     this.subscribers.wake(this.orderedLog.position())
   }
 

@@ -110,9 +110,7 @@ export class Subscribers {
    */
   awaitsPurge(poll: Poll): boolean {
     const { channels, results } = this.context
-    const { purges } = channels
-    if (purges.pending.size === 0 || poll.from === 'now') return false
-    if (!purges.concerns(poll, (marker) => purges.pending.has(marker))) return false
+    if (poll.from === 'now' || !channels.purges.isRemoving(poll)) return false
     channels.applyPurges()
     results.emit({ type: 'deferred', subscribers: [poll.subscriber] })
     return true

@@ -9,7 +9,7 @@ import { overloaded, type Refusal } from '../../shared/errors.js'
 import { Pattern } from '../channels/channel.js'
 import type { Glob } from '../channels/glob.js'
 import { isJoined, isPresenceName, namesIn } from '../channels/names.js'
-import type { Purges } from '../channels/purges.js'
+import type { Marker, Purges } from '../channels/purges.js'
 import { onChannels } from '../delivery/delivery-builder.js'
 import type { ReadPosition } from '../delivery/read-position.js'
 import { listed } from '../delivery/unread.js'
@@ -303,11 +303,22 @@ class HistoryRead {
     return this.tenant.log.store.channels.purges
   }
 
-  /** True if a message has been purged since this read found it. */
+  /** True if a message has been purged since this read found it, or a last value may still await its removal. */
   get hasPurged(): boolean {
+    if (this.#purges.isRemoving(this.poll)) return true
     const isPurged = ({ channels, offset }: Found): boolean =>
       channels.some((name) => this.#purges.covering(this.tenant.name, name, offset))
     return this.#purges.latest > this.#firstOffset && [...this.#found.all].some(isPurged)
+  }
+
+  /**
+   * The position before which all channels of a new subscriber are purged, or 0. Its cursor skips to there, because an
+   * earlier one would get a gap for the messages that NATS has deleted.
+   */
+  get #skippedUpTo(): number {
+    if (!this.start.isFresh || this.#last || this.#globs.length > 0) return 0
+    const times = this.poll.channels.map((name) => this.#purges.covering(this.tenant.name, name, 0)?.time ?? 0)
+    return Math.min(this.tip, ...times)
   }
 
   /** Gives the subscriber one gap for all purged messages, unless it has asked only for the newest ones. */
@@ -352,10 +363,11 @@ class HistoryRead {
     if (this.#isFresh) this.#skipDeleted(page)
     else if (!this.#reportDeleted(page)) return false
     // The messages that NATS has deleted for a purge do not show their channels, so any may have been the subscriber's.
+    // A new subscriber gets no gap for them, as for expired ones: its channel may have begun after the purge.
     const readUpTo = Math.max(this.#firstOffset, this.#excused)
     const hasHoles = deletedUpTo(page.stream) >= page.stream.first
-    if (hasHoles && this.#purges.concerns(this.poll, ({ time }) => time > readUpTo && time <= this.tip))
-      this.#reportPurged()
+    const isUnread = ({ time }: Marker): boolean => time > readUpTo && time <= this.tip
+    if (hasHoles && !this.start.isFresh && this.#purges.concerns(this.poll, isUnread)) this.#reportPurged()
     this.#isFresh = false
     if (!this.#readMessages(page)) return false
     if (this.#found.size === 0) this.tip = this.tenant.log.origin.committed
@@ -539,7 +551,7 @@ class HistoryRead {
     this.#found.addValues(values)
     const page = this.#found.firstPage()
     const isCut = page.length < this.#found.size
-    const offset = isCut ? (page.at(-1)?.offset ?? 0) : this.#offset
+    const offset = isCut ? (page.at(-1)?.offset ?? 0) : Math.max(this.#offset, this.#skippedUpTo)
     // With a single channel, a plain cursor is enough to continue a `last:N` read. Every message after the first one
     // returned is also among the last N, so the client's later requests can simply read forwards.
     const isSingle = this.poll.channels.length === 1 && this.#globs.length === 0

@@ -298,9 +298,10 @@ export class StreamTenant {
     const committed = this.log.take(message, ageMs, this.shared.now)
     const isList = !isLeaseTenant(this.name) && isPresenceName(message.batch?.messages[0]?.channel ?? '')
     if (isList && !this.reader.isLoaded) this.#correctedMs = Number.POSITIVE_INFINITY
-    for (const { channel, lastValue } of message.batch?.messages ?? []) {
+    for (const [i, { channel, lastValue }] of (message.batch?.messages ?? []).entries()) {
       if (lastValue) this.saver.committed(channel, message.storedMs)
-      if (lastValue && isMarkerName(channel)) this.eraser.committed(channel, message.seq, ageMs)
+      // A retried marker that was stored twice purges nothing, so NATS must keep the messages between the two.
+      if (lastValue && isMarkerName(channel) && !committed[i]?.first) this.eraser.committed(channel, message.seq, ageMs)
     }
     if (message.batch) this.#stores.committed(message.batch, committed)
   }

@@ -7,16 +7,25 @@ import { eraseLimits } from '../../../src/core/jetstream/eraser.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
+import { startNatsCluster } from './elections.js'
 import { manage, startNats, urlsOf } from './nats.js'
 
 eraseLimits.graceMs = 0
 
-for (const channelRetention of [[], ['value:*=newest:1m']])
-  test(`NATS frees the purged subjects, and a restarted node gives only their subscribers a gap (rules: ${channelRetention})`, async (t) => {
-    const servers = await startNats(t)
+for (const [jetstreamReplicas, channelRetention] of [
+  [1, []],
+  [3, ['value:*=newest:1m']],
+] as const)
+  test(`NATS frees the purged subjects, and a restarted node gives only their subscribers a gap (replicas: ${jetstreamReplicas})`, async (t) => {
+    const servers = jetstreamReplicas > 1 ? (await startNatsCluster(t)).servers : await startNats(t)
     const { streams } = await manage(t, servers)
     const start = async (name: string) => {
-      const storage = { jetstream: urlsOf(servers), retentionSeconds: 2, jetstreamRetentionSeconds: 3600 }
+      const storage = {
+        jetstream: urlsOf(servers),
+        retentionSeconds: 2,
+        jetstreamRetentionSeconds: 3600,
+        jetstreamReplicas,
+      }
       const node = await startNode(t, { ...storage, name, auth: 'jwt', jwtSecret, channelRetention })
       await until(`${name} is ready`, () => node.ready)
       const claims = { publish: '*', subscribe: '*', patterns: true, purge: true }
@@ -55,4 +64,7 @@ for (const channelRetention of [[], ['value:*=newest:1m']])
     t.equal(await read({ channels: 'user:1' }), 'purged 10')
     t.equal(await read({ channels: 'plain' }), 'purged')
     t.equal(await read({ patterns: '*' }), 'purged 1 2 3 4 5 6 7 8 9 10')
+    await bus.publish('user:new', { n: 11 })
+    const { gap, messages } = await bus.history('user:new', { from: 'earliest' })
+    t.strictSame([gap, messages.length], [undefined, 1], 'a new channel of a purged pattern has no gap')
   })

@@ -1,5 +1,5 @@
 // One scenario for each rule of purges in src/core/channels/README.md.
-import { joinNames } from '../../../../src/core/channels/names.js'
+import { joinNames, markerName } from '../../../../src/core/channels/names.js'
 import { purgeLimits, toPublishes } from '../../../../src/core/channels/purges.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import { purgeRewriteMs } from '../../../../src/node/state-journal.js'
@@ -221,13 +221,46 @@ export const markersHaveQuota: Scenario = () => {
   }
   const results = Array.from({ length: 101 }, (_, n) => tryPurge('eve', `u:${n}`))
   const [again, other, values] = [tryPurge('eve', 'u:0'), tryPurge('ann', 'x'), a.gauge('last_values_usage')]
+  const refused = a.engine.channels[0]?.find('main', markerName('u:100'))
   net.pass(2000)
   return expectAll(
     [results.at(-1), 'purges'],
+    [refused?.name, undefined],
     [again, true],
     [other, true],
     [values, 0],
     [a.gauge('purges_usage'), 0],
     [a.engine.purgesOf('main')?.timeOf('main', 'x'), 0],
   )
+}
+
+export const repeatedPurgeDelaysNoExpiry: Scenario = () => {
+  const { net, a } = begin('a', { stepWorkMax: 100, retentionMs: 1000 })
+  publish(a, 'old', ...Array.from({ length: 900 }, (_, n) => `u:${n}`))
+  for (let ms = 0; ms < 2500; ms += 2) {
+    purge(a, ['u:*'])
+    net.pass(2)
+  }
+  return expectAll([read(a, ['old'], { last: 1 }), ''])
+}
+
+export const newChannelStartsWhole: Scenario = () => {
+  const { cluster, a } = begin('a')
+  publish(a, 'r:1:old')
+  purge(a, ['r:1:*'])
+  publish(a, 'r:1:new')
+  const late = startFrom(cluster, 'b', fileOf(a))
+  awaitReady(cluster)
+  return expectAll(...[a, late].map((node) => [read(node, ['r:1:new']), 'r:1:new'] as const))
+}
+
+export const markersAreSearchedOnce: Scenario = () => {
+  const { a } = begin('a')
+  purge(a, ['user:1', 'user:2', 'r*', 'longer*'])
+  const countVisits = (...names: string[]): number => {
+    let visits = 0
+    a.engine.purgesOf('main')?.concerns({ tenant: 'main', channels: toNames(names) }, () => ++visits < 0)
+    return visits
+  }
+  return expectAll([countVisits('u*a*', 'u*b*', 'us*'), 2], [countVisits('r'), 1])
 }

@@ -2,6 +2,7 @@
 import { joinNames } from '../../../../src/core/channels/names.js'
 import { toPublishes } from '../../../../src/core/channels/purges.js'
 import { eraseLimits } from '../../../../src/core/jetstream/eraser.js'
+import { historyLimits } from '../../../../src/core/jetstream/history.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { From } from '../../../../src/core/step.js'
@@ -124,4 +125,47 @@ export const scanCrossesHoles: Scenario = () => {
   site.pass(erasedMs, 1000)
   site.pageMs = 1
   return expectAll([describe([node.ask('earliest', ['other'])]), 'keyed other'])
+}
+
+export const newChannelHasNoGap: Scenario = () => {
+  const { site, node, start, publish, purge } = begin({ retentionCount: 1 })
+  publish('first', 'r:1:old', 'other')
+  purge('r:1:*')
+  site.pass(2 * erasedMs, 1000)
+  publish('r:1:new', 'r:1:new')
+  const check = () => [node, start()].map((at) => [read(at, ['r:1:new'], 'earliest'), 'r:1:new r:1:new'] as const)
+  const quick = check()
+  // Each response now has one page, so the read continues from a cursor.
+  site.pageMs = historyLimits.sliceMs
+  site.log.pageSize = 1
+  return expectAll(...quick, ...check())
+}
+
+export const retriedPurgeErasesNoMore: Scenario = () => {
+  const { site, start, send, publish, isStored } = begin()
+  publish('first')
+  const lagging = start()
+  const [markers = []] = toPublishes({ tenant: 'main', channels: ['u'] }, '', (text) => text)
+  send(markers)
+  send([message('u', 'later')])
+  send(markers, lagging)
+  site.pass(erasedMs, 1000)
+  return expectAll([isStored('later'), true])
+}
+
+export const purgedValuesDuringHistoryRead: Scenario = () => {
+  const options = { retentionCount: 1, stepWorkMax: 50, channelRetention: ['v:*=newest:1d'] }
+  const { node, start, send, publish } = begin(options)
+  send(Array.from({ length: 300 }, (_, n) => message(`v:${100 + n}`, 'secret')))
+  publish('other', 'other')
+  const other = start()
+  node.listen()
+  const subscriber = node.poll('earliest', ['other', 'v:399'])
+  // The markers overtake the page.
+  const page = node.line.events.splice(0)
+  for (const markers of toPublishes({ tenant: 'main', channels: toNames(['v:*']) })) send(markers, other)
+  node.listen()
+  node.line.events.push(...page)
+  node.listen()
+  return expectAll([describe([node.deliveries.get(subscriber)]), 'purged other other'])
 }
