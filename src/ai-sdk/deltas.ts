@@ -23,15 +23,16 @@ const continuationOf = (previous: UiChunk, chunk: UiChunk): unknown => {
 
 /**
  * Also makes sure that the stream begins with a `start` that names its message. `useChat` would otherwise show a
- * replayed message a second time.
+ * replayed message a second time. A later `start` keeps that name, because a new one would split the message in two.
  */
 export const pack = (messageId: string): TransformStream<UiChunk, UiChunk | string> => {
   let previous: UiChunk | undefined
   return new TransformStream({
     transform(chunk, controller) {
       const text = previous && continuationOf(previous, chunk)
-      const start = !previous && chunk.type === 'start' ? chunk : undefined
-      if (!previous) controller.enqueue({ ...start, type: 'start', messageId: start?.messageId ?? messageId })
+      const start = chunk.type === 'start' ? chunk : undefined
+      const id = previous ? undefined : (start?.messageId ?? messageId)
+      if (start || !previous) controller.enqueue({ ...start, type: 'start', messageId: id })
       if (!start) controller.enqueue(typeof text === 'string' ? text : chunk)
       previous = chunk
     },

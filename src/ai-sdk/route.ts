@@ -16,7 +16,7 @@ export interface ChatContext<Message = AnyMessage> {
   readonly user: string
   readonly chatId: string
   readonly messages: Message[]
-  /** The id of the assistant's message, unless the stream's `start` chunk names another one. */
+  /** The id of the assistant's message, unless the stream begins with a `start` chunk that names another one. */
   readonly messageId: string
   /** Aborts when the response is stopped or cannot be stored, but not when the browser disconnects. */
   readonly signal: AbortSignal
@@ -54,6 +54,13 @@ export interface ResponseEntry {
 
 /** The longest chat id, which leaves room for the rest of a channel's name. */
 export const chatIdMax = 100
+/** The longest id of a message, as JSON. A response repeats it, so a huge one would evict the responses of others. */
+export const messageIdMax = 256
+/**
+ * The most requests of one user that a route serves at a time. Each lookup takes one of the client's 1,000
+ * subscriptions, and without a free one, the responses of all users fail.
+ */
+export const requestsMax = 50
 
 const noContent = (): Response => new Response(null, { status: 204 })
 const refuse = (status: number, text: string): Response => new Response(text, { status })
@@ -64,6 +71,7 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
   if (typeof options.user !== 'function') throw new TypeError('user must be a function that names the signed-in user')
 
   type Chat = Pick<ChatContext, 'request' | 'user' | 'chatId'> & { readonly list: string }
+  const serving = new Set<Chat>()
 
   const handle = (serve: (chat: Chat) => Promise<Response>) => async (request: Request) => {
     const user = await options.user(request)
@@ -74,13 +82,19 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
     const chatId = new URL(request.url).searchParams.get('id') ?? ''
     if (!/^[\w.-]+$/.test(chatId) || chatId.length > chatIdMax)
       return refuse(400, `The chat's id must have 1 to ${chatIdMax} letters, digits, dots, hyphens or underscores.`)
-    return serve({ request, user, chatId, list: `response:${user}:${chatId}` })
+    if ([...serving].filter((each) => each.user === user).length >= requestsMax)
+      return refuse(429, 'Too many requests at a time. Try again.')
+    const chat = { request, user, chatId, list: `response:${user}:${chatId}` }
+    serving.add(chat)
+    return serve(chat).finally(() => serving.delete(chat))
   }
 
   const start = async ({ list, ...chat }: Chat): Promise<Response> => {
     const body = (await chat.request.json().catch(() => undefined)) as ChatContext['body'] | undefined
     const messages: unknown = body?.messages
     if (!body || !Array.isArray(messages)) return refuse(400, 'The body must be JSON with a list of messages.')
+    if (messages.some((message) => JSON.stringify(message?.id ?? '').length > messageIdMax))
+      return refuse(400, `The id of a message must have at most ${messageIdMax} characters.`)
     const id = crypto.randomUUID()
     const named = messages.findLast((message) => !body.messageId || message?.id === body.messageId)
     const continues = body.trigger === 'submit-message' && named?.role === 'assistant'
@@ -89,12 +103,13 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
     const aborter = new AbortController()
     const chunks = await respond({ ...chat, messages, messageId, body, signal: aborter.signal })
     if (chunks instanceof Response) return chunks
+    // This throws if `respond` has returned no stream. A writer that was open by then would send heartbeats forever.
+    const packed = (chunks as ReadableStream<UiChunk>).pipeThrough(pack(messageId))
     const writer = writeStream(bus, entry.channel)
     writer.signal.addEventListener('abort', () => aborter.abort(writer.signal.reason))
-    const report = (error: { readonly code?: unknown } | undefined): void => {
+    const stored = packed.pipeTo(writer).catch((error) => {
       if (error?.code !== 'stream_cancelled') onError(error)
-    }
-    const stored = (chunks as ReadableStream<UiChunk>).pipeThrough(pack(messageId)).pipeTo(writer).catch(report)
+    })
     waitUntil?.(stored)
     await bus.publish(list, entry).catch((error) => {
       writer.fail(error)
@@ -106,23 +121,27 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
   const readLast = async <Body extends object>(channel: string): Promise<Body | undefined> =>
     (await bus.history<Body>(channel, { from: 'last' })).messages.at(-1)?.message
 
+  const isOver = async ({ channel }: ResponseEntry): Promise<boolean> => {
+    const last = await readLast<StreamMessage>(channel)
+    return Boolean(last?.end ?? last?.cancel)
+  }
+
   /**
    * A finished response is replayed too, because it may have finished after the page loaded its messages. It replaces
    * the stored message with its id. A continuation cannot do that, since it is only the end of a message.
    */
   const find = async ({ list }: Chat): Promise<Response> => {
     const entry = await readLast<ResponseEntry>(list)
-    const last = entry?.continues ? await readLast<StreamMessage>(entry.channel) : undefined
-    if (!entry || last?.end || last?.cancel) return noContent()
+    if (!entry || (entry.continues && (await isOver(entry)))) return noContent()
     return Response.json(entry, { headers: { 'cache-control': 'no-store' } })
   }
 
-  /** Only a listed response is cancelled, so a request cannot create channels. */
+  /** Only a listed response that is running is cancelled, so requests can neither create channels nor fill them. */
   const stop = async ({ request, list }: Chat): Promise<Response> => {
     const wanted = new URL(request.url).searchParams.get('channel')
     const { messages } = await bus.history<ResponseEntry>(list, { from: 'last:10' })
     const entry = messages.findLast(({ message }) => !wanted || message.channel === wanted)?.message
-    if (entry) await cancelStream(bus, entry.channel)
+    if (entry && !(await isOver(entry))) await cancelStream(bus, entry.channel)
     return noContent()
   }
 

@@ -34,8 +34,8 @@ export class CarillonChatTransport {
   /** Tells the SDK that a resumed stream rebuilds its message from the start. */
   resumeStreamIsReplay = true
   readonly #options: ChatTransportOptions
-  /** The newest request of each chat that is being read. */
-  readonly #newest = new Map<string, ChatRequest>()
+  /** The newest response of each chat. It is absent while the chat is being resumed. */
+  readonly #newest = new Map<string, Promise<ResponseEntry>>()
 
   constructor(options: ChatTransportOptions) {
     this.#options = options
@@ -62,6 +62,8 @@ export class CarillonChatTransport {
 
   /** Cancels the newest response of a chat, for all of its readers. Rejects if the route refuses. */
   async cancel(chatId: string): Promise<void> {
+    // The route cannot cancel a response that it is still starting.
+    await this.#newest.get(chatId)?.catch(() => {})
     await this.#ask('DELETE', { chatId })
   }
 
@@ -74,10 +76,10 @@ export class CarillonChatTransport {
     const stop = async (): Promise<void> => {
       // The SDK also aborts a resumed stream just before it resumes again.
       await Promise.resolve()
-      if (this.#newest.get(chatId) === request) await this.#ask('DELETE', request, undefined, (await entry).channel)
+      if (this.#newest.has(chatId)) await this.#ask('DELETE', request, undefined, (await entry).channel)
     }
     const onAbort = (): void => void stop().catch(console.error)
-    this.#newest.set(chatId, request)
+    this.#newest.set(chatId, entry)
     if (cancelOnStop) signal?.addEventListener('abort', onAbort)
     if (cancelOnStop && signal?.aborted) onAbort()
     return new ReadableStream({

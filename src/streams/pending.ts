@@ -33,8 +33,7 @@ export class PendingChunks {
   take(sizeMax: number): string {
     const taken: string[] = []
     let room = sizeMax
-    let whole = 0
-    for (const piece of this.#pieces) {
+    for (const piece of [...this.#pieces]) {
       const { text, isObject } = piece
       if (text.length > room && taken.length > 0) break
       const isSplit = text.length > room && !isObject
@@ -42,13 +41,10 @@ export class PendingChunks {
       taken.push(isObject ? text : JSON.stringify(text.slice(0, length)))
       room -= length
       this.size -= length
-      if (isSplit) {
-        piece.text = text.slice(length)
-        break
-      }
-      whole++
+      piece.text = text.slice(length)
+      if (isSplit) break
+      this.#pieces.shift()
     }
-    this.#pieces.splice(0, whole)
     return taken.join()
   }
 }

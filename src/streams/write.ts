@@ -94,7 +94,7 @@ class Sink implements Writer {
     if (isDue && this.#maySend) this.#send()
   }
 
-  fail(reason: unknown): void {
+  fail(reason?: unknown): void {
     if (this.#isStored || this.aborter.signal.aborted) return
     // The reason stays here, because it may hold details that readers must not see.
     this.#send('aborted')
@@ -175,8 +175,7 @@ export const writeStream = <Item extends Chunk = Chunk>(
   if (!(mergeMs >= 1 && mergeMs <= writerLimits.mergeMaxMs))
     throw new TypeError(`mergeMs must be from 1 to ${writerLimits.mergeMaxMs}`)
   const sink = new Sink(bus, channel, WriterGroup.of(bus, mergeMs, cancellable))
-  const fail = (reason?: unknown): void => sink.fail(reason)
-  return Object.assign(new WritableStream<Item>(sink), { signal: sink.aborter.signal, fail })
+  return Object.assign(new WritableStream<Item>(sink), { signal: sink.aborter.signal, fail: sink.fail.bind(sink) })
 }
 
 /**

@@ -1,7 +1,7 @@
 // Resumable streams through the client library and a real node.
 import { type Test, test } from 'tap'
 import { createChatRoute } from '../../../src/ai-sdk/index.js'
-import { chatIdMax } from '../../../src/ai-sdk/route.js'
+import { chatIdMax, messageIdMax, requestsMax } from '../../../src/ai-sdk/route.js'
 import type { TokenClaims } from '../../../src/index.js'
 import { cancelStream, readStream, writeStream } from '../../../src/streams/index.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
@@ -44,7 +44,7 @@ test('one client writes 5,000 streams in shared requests, and refused ones fail 
 })
 
 test('readers learn of a refused message, also if it was the last, and get nothing that came after it', async (t) => {
-  const { bus, read } = await setUp(t, { maxMessageBytes: 1000 })
+  const { bus, read } = await setUp(t, { maxMessageBytes: 1024 })
   for (const size of [2000, 20_000]) {
     const writer = writeStream(bus, `response:ann:${size}`, { mergeMs: 1000 }).getWriter()
     for (const chunk of ['a', { text: 'x'.repeat(size) }, 'b']) await writer.write(chunk)
@@ -121,6 +121,7 @@ test("the chat route refuses bad requests, and never reaches another user's resp
     onError: t.error,
     respond({ signal, body }) {
       if (body['refuse']) return new Response(null, { status: 429 })
+      if (body['forget']) return {} as never
       signals.push(signal)
       return new ReadableStream()
     },
@@ -136,9 +137,17 @@ test("the chat route refuses bad requests, and never reaches another user's resp
     for (const user of ['ann:c', '*']) await t.rejects(ask(method, user, 'id=c'), /without : and \*/)
     for (const id of ['', 'c:d', 'c'.repeat(chatIdMax + 1)]) t.equal((await ask(method, 'ann', `id=${id}`)).status, 400)
   }
-  for (const body of [undefined, {}, 'text']) t.equal((await ask('POST', 'ann', 'id=c', body)).status, 400)
+  const longId = { messages: [{ role: 'assistant', id: 'x'.repeat(messageIdMax) }] }
+  for (const body of [undefined, {}, 'text', longId]) t.equal((await ask('POST', 'ann', 'id=c', body)).status, 400)
+  const subscriptions = t.capture(bus, 'subscribe', bus.subscribe)
+  await t.rejects(ask('POST', 'ann', 'id=c', { ...chat, forget: true }), TypeError)
+  t.equal(subscriptions().length, 0, 'no writer is left open if `respond` returns no stream')
   t.equal((await ask('POST', 'ann', 'id=c', { ...chat, refuse: true })).status, 429)
   t.strictSame((await bus.history({ patterns: all })).messages, [], 'a refused request stores nothing')
+
+  const flood = [...Array<string>(requestsMax + 1).fill('bo'), 'ann'].map((user) => ask('GET', user, 'id=c'))
+  const statuses = (await Promise.all(flood)).map(({ status }) => status)
+  t.strictSame(statuses.slice(-3), [204, 429, 204], "one user cannot take all of the client's subscriptions")
 
   const { channel } = (await (await ask('POST', 'ann', 'id=c', chat)).json()) as { channel: string }
   t.match(await (await ask('GET', 'ann', 'id=c')).json(), { channel })
@@ -150,4 +159,7 @@ test("the chat route refuses bad requests, and never reaches another user's resp
   await Promise.all(pending)
   t.equal(pending.length, 1)
   t.match(signals, [{ aborted: true }])
+  await ask('DELETE', 'ann', 'id=c')
+  const cancellations = (await bus.history(channel)).messages.filter(({ message }) => message['cancel'])
+  t.equal(cancellations.length, 1, 'a repeated stop stores nothing')
 })

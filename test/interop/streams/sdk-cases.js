@@ -4,7 +4,14 @@ import { after, beforeEach, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Chat } from '@ai-sdk/react'
 import { toServerSentEventsResponse } from '@tanstack/ai'
-import { convertToModelMessages, jsonSchema, stepCountIs, streamText, toUIMessageStream } from 'ai'
+import {
+  convertToModelMessages,
+  createUIMessageStream,
+  jsonSchema,
+  stepCountIs,
+  streamText,
+  toUIMessageStream,
+} from 'ai'
 import { CarillonChatTransport, createChatRoute } from 'carillon/ai-sdk'
 import { readStream } from 'carillon/streams'
 import { createAdapter } from './adapter.js'
@@ -38,6 +45,13 @@ const route = createChatRoute({
       stopWhen: stepCountIs(3),
       onError() {},
     })
+    if (body.status)
+      return createUIMessageStream({
+        execute({ writer }) {
+          writer.write({ type: 'data-status', data: body.status })
+          writer.merge(toUIMessageStream({ stream }))
+        },
+      })
     const onEnd = ({ messages }) => void saved.set(chatId, messages)
     return toUIMessageStream({ stream, originalMessages: messages, generateMessageId: () => messageId, onEnd })
   },
@@ -70,6 +84,13 @@ test('reasoning and tool parts arrive, and a replay replaces the saved message',
   assert.deepEqual(later.messages[1].parts[2].input, { city: 'Ghent' })
 })
 
+test('a response with data before its start is one message, also when it is replayed', async () => {
+  const [chat, later] = [openChat('data'), openChat('data')]
+  await chat.sendMessage({ text: 'Hi' }, { body: { status: 'searching' } })
+  await later.resumeStream()
+  for (const each of [chat, later]) assert.deepEqual(answers(each), [['data-status undefined', whole]])
+})
+
 test('a resumed continuation neither replaces nor repeats the earlier parts of its message', async () => {
   const [chat, body] = [openChat('continued'), { tool: 'browser' }]
   await chat.sendMessage({ text: 'Weather?' }, { body })
@@ -99,6 +120,38 @@ test('a stop before the route has answered still aborts the model', async () => 
   await chat.sendMessage({ text: 'Hi' })
   await until(() => model.aborts > 0 || saved.has('early'))
   assert.equal(chat.status, 'ready')
+})
+
+test('a stop cancels its response although the next request follows immediately', async () => {
+  model.allowed = 5
+  const chat = openChat('again')
+  void chat.sendMessage({ text: 'Hi' })
+  await hasWords(chat, 5)
+  const from = requests.length
+  void chat.stop()
+  const sending = chat.sendMessage({ parts: [{ type: 'text', text: 'No, wait' }] })
+  await until(() => answers(chat).length === 2)
+  assert.deepEqual(requests.slice(from), ['POST', 'DELETE'])
+  await until(() => model.aborts === 1)
+  model.allowed = 60
+  await sending
+  assert.deepEqual(answers(chat), [[`text ${textOf(5)}`], [whole]])
+})
+
+test('cancel waits for the route to name the response that is starting', async () => {
+  model.allowed = 1
+  const methods = []
+  const chat = openChat('starting', {
+    fetch: async (url, init) => {
+      const cancelling = init.method === 'POST' && sleep(0).then(() => void chat.own.cancel('starting'))
+      await cancelling
+      return fetch(url, init).finally(() => methods.push(init.method))
+    },
+  })
+  const sending = chat.sendMessage({ text: 'Hi' })
+  await until(() => methods.length === 2)
+  assert.deepEqual(methods, ['POST', 'DELETE'])
+  await Promise.all([sending, until(() => saved.has('starting'))])
 })
 
 test('neither resuming twice nor a stop with cancelOnStop: false cancels, but cancel does', async () => {

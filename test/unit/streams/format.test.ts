@@ -109,6 +109,7 @@ test('only a delta that continues its part without metadata becomes a string', a
 
 test('a packed stream begins with a start that names its message', async (t) => {
   const start = { type: 'start', messageId: 'm' }
-  t.strictSame(await packAll([{ type: 'start' }, { type: 'start' }]), [start, { type: 'start' }])
+  const later = { type: 'start', messageId: 'other' }
+  t.strictSame(await packAll([{ type: 'start' }, later]), [start, { type: 'start', messageId: undefined }])
   t.strictSame(await packAll([{ type: 'finish' }]), [start, { type: 'finish' }])
 })
