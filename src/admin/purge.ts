@@ -46,6 +46,8 @@ const checkNames = (request: HttpRequest, channels: readonly string[], patterns:
     refuse(`a purge needs 1 to ${purgeLimits.names} channels or patterns`)
   if (!patterns.every((pattern) => /^[^*]*\*$/.test(pattern)))
     refuse('a pattern to purge must end in its only *, such as user:42:*')
+  // A name is literal, so a pattern in its place would remove nothing, and still be confirmed.
+  if (channels.some((name) => name.endsWith('*'))) refuse('a channel to purge must not end in *: pass it as a pattern')
   for (const name of [...channels, ...patterns]) {
     if (isPresenceName(checkChannel(name, request.context.options)))
       refuse('a presence room cannot be purged: revoke the user, who then leaves the room')

@@ -33,7 +33,7 @@ export interface ChatRouteOptions<Message = AnyMessage> {
    * Returns the id of the signed-in user, which must not contain `:` or `*`. Without one, the request gets status 401.
    * The user's token needs the permission to subscribe to `response:<user>:*`.
    */
-  readonly user: (request: Request) => Awaitable<string | null | undefined>
+  readonly user: (request: Request) => Awaitable<string | number | null | undefined>
   /** Starts the model, and returns the result of `toUIMessageStream`. A `Response` refuses the request. */
   readonly respond: (context: ChatContext<Message>) => Awaitable<ReadableStream<{ type: string }> | Response>
   /** Keeps a serverless function running until the response is stored, as `after` of Next.js does. */
@@ -74,11 +74,12 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
   const serving = new Set<Chat>()
 
   const handle = (serve: (chat: Chat) => Promise<Response>) => async (request: Request) => {
-    const user = await options.user(request)
+    const given = await options.user(request)
+    const user = typeof given === 'number' ? `${given}` : given
     if (!user) return refuse(401, 'Sign in to use the chat.')
     // The permission of the user `ann` would cover the channels of a user `ann:b`.
     if (typeof user !== 'string' || /[:*]/.test(user))
-      throw new TypeError('a user is a string without : and *: encode it')
+      throw new TypeError('user must return a number, or a string without : and *: encode it')
     const chatId = new URL(request.url).searchParams.get('id') ?? ''
     if (!/^[\w.-]+$/.test(chatId) || chatId.length > chatIdMax)
       return refuse(400, `The chat's id must have 1 to ${chatIdMax} letters, digits, dots, hyphens or underscores.`)

@@ -18,7 +18,7 @@ const history = async (channel: string, flags: InspectFlags & { readonly from: s
   let end: string | undefined
   for (let from: string | undefined = flags.from; from !== undefined; ) {
     const { time, gap, messages, next }: HistoryPage = await inspect('/history', flags, { channel, from })
-    if (gap) await print(flags.json ? '{"gap":true}' : 'Gap: earlier messages were evicted.')
+    if (gap) await print(flags.json ? '{"gap":true}' : 'Gap: earlier messages were evicted or purged.')
     for (const message of messages) await print(formatLine(message, flags.json))
     count += messages.length
     // Print only messages up to the time of the first request, because a busy channel may grow faster than it can be
@@ -26,7 +26,8 @@ const history = async (channel: string, flags: InspectFlags & { readonly from: s
     end ??= time
     from = (messages.at(-1)?.time ?? '') > end ? undefined : next
   }
-  say(`carillon: ${formatCount(count, 'message')} in ${channel}, tenant ${flags.tenant}`)
+  const hint = count === 0 && channel.includes('*') ? ' (history takes one channel, not a pattern)' : ''
+  say(`carillon: ${formatCount(count, 'message')} in ${channel}, tenant ${flags.tenant}${hint}`)
 }
 
 export const command = (): Command =>

@@ -28,7 +28,7 @@ const purge = async (flags: PurgeFlags): Promise<void> => {
 }
 
 export const command = (): Command =>
-  addServerFlags(createCommand('purge', [`carillon purge --channel user:42 --pattern 'response:42:*'`]), surveySeconds)
+  addServerFlags(createCommand('purge', [`carillon purge --channel user:42 --pattern 'doc:42:*'`]), surveySeconds)
     .description('Remove the retained messages of channels. Requires the purge and publish permissions.')
     .option('--channel <name...>', 'channels to purge')
     .option('--pattern <pattern...>', 'purge all channels that begin with the text before the final *')

@@ -24,7 +24,7 @@ const descriptions = {
   stream_aborted: 'was aborted by its writer',
   stream_cancelled: 'was cancelled',
   stream_abandoned: 'has no writer any more: the writer has died, or cannot reach the cluster',
-  stream_incomplete: 'is no longer retained in full: load the stored result, or raise --channel-retention',
+  stream_incomplete: 'was evicted or purged, at least in part: load the stored result, and check --channel-retention',
   stream_not_found: 'did not begin in time, or has expired',
 } as const
 

@@ -52,6 +52,7 @@ test('bad input gets an error that says what to do', async (t) => {
   const many = Array.from({ length: purgeLimits.names + 1 }, (_, n) => `u:${n}`)
   for (const channels of [[], many]) await t.rejects(bus.purge({ channels }), /needs 1 to 100 channels or patterns/)
   for (const patterns of ['u', '*:u', 'u:*:*']) await t.rejects(bus.purge({ patterns }), /must end in its only \*/)
+  await t.rejects(bus.purge({ channels: 'u:*' }), /pass it as a pattern/)
   await t.rejects(bus.purge({ channels: 'presence:a' }), /revoke the user/)
   await t.rejects(bus.purge({ channels: '\u0007a' }), { code: 'bad_channel' })
   await t.resolves(bus.purge({ channels: many.slice(1) }))

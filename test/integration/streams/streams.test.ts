@@ -116,7 +116,7 @@ test("the chat route refuses bad requests, and never reaches another user's resp
   const pending: Promise<void>[] = []
   const route = createChatRoute({
     bus,
-    user: ({ headers }) => headers.get('user'),
+    user: ({ headers }) => (headers.get('user') === '0' ? 0 : headers.get('user')),
     waitUntil: (stored) => pending.push(stored),
     onError: t.error,
     respond({ signal, body }) {
@@ -151,7 +151,7 @@ test("the chat route refuses bad requests, and never reaches another user's resp
 
   const { channel } = (await (await ask('POST', 'ann', 'id=c', chat)).json()) as { channel: string }
   t.match(await (await ask('GET', 'ann', 'id=c')).json(), { channel })
-  t.equal((await ask('GET', 'bo', 'id=c')).status, 204)
+  for (const user of ['bo', '0']) t.equal((await ask('GET', user, 'id=c')).status, 204)
   await ask('DELETE', 'bo', `id=c&channel=${channel}`)
   await ask('DELETE', 'ann', `id=c&channel=${channel}0`)
   t.strictSame((await bus.history({ patterns: 'cancel:*' })).messages, [])

@@ -111,6 +111,7 @@ test('history prints all pages, and says that the beginning is lost', async (t) 
     messages.slice(50).map(({ message }) => message.n),
   )
   t.match((await carillon(node, 'history', 'a')).stdout, /^Gap: earlier messages were evicted/)
+  t.match((await carillon(node, 'history', 'a*')).stderr, /0 messages.*not a pattern/)
 })
 
 test('clients and top name a node that does not respond', async (t) => {
