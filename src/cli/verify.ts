@@ -83,6 +83,7 @@ const aboutLoad = ({ counts }: Verdict): readonly string[] => {
     `Published: ${count('messages')} messages (${count('acknowledged')} acknowledged, ${count('refused')} refused, ${count('shared')} to two channels, ${count('numbered')} with a sequence number)`,
     `Publish attempts: ${count('tries')} (${count('unknown')} with unknown outcome, ${count('duplicates')} deduplicated)`,
     `Delivered: ${count('deliveries')} messages (${count('late')} late, ${count('gaps')} gaps reported)`,
+    ...Object.keys(counts).flatMap((name) => (name.startsWith('gaps: ') ? `Reason for ${count(name)} ${name}` : [])),
     `Subscribers: ${count('subscribers')} (${count('byPattern')} with a pattern, ${count('hops')} node changes)`,
     `Centrifugo protocol: ${count('centrifugoDeliveries')} messages in ${count('centrifugoReads')} subscriptions (${count('notRecovered')} not recovered)`,
     counts['lists']

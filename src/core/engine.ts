@@ -108,6 +108,10 @@ export interface ReplicatedLog {
    * implements this, because there a node is chosen separately for each tenant.
    */
   announces?(tenant: string): boolean
+  /** True if this node may still write leases of this tenant, but does not see those that are written. */
+  isStale?(tenant: string): boolean
+  /** True if the log has dropped leases of this tenant that this node has never seen, and that may still be valid. */
+  lacksLeases?(tenant: string): boolean
   /**
    * Returns the message store of a tenant, or undefined if the tenant is not open at this node. If `open` is true, the
    * tenant is opened when necessary, and its memory is charged to `principal`.
@@ -189,7 +193,12 @@ export class Engine {
     this.#log = new Log({ self: this.id, options, random, now, ...shared })
     if (this.#log.announces) this.#rooms.startComplete(now.ms)
     if (options.trackUsers || options.trackChannels.length > 0)
-      this.occupancy = new OccupancyTracker(this.id, options, this.#log.isObserver === true)
+      this.occupancy = new OccupancyTracker(
+        this.id,
+        options,
+        this.#log.isObserver === true,
+        () => this.#log.lacksLeases?.(occupancyTenant) === true,
+      )
   }
 
   /** True if this node has caught up with the cluster, and accepts requests. */
@@ -395,7 +404,7 @@ export class Engine {
   }
 
   #publishPresence(nowMs: number): void {
-    this.#leases.check(nowMs, this.#ownPublishes)
+    this.#leases.check(nowMs, this.#ownPublishes, (tenant) => this.#log.isStale?.(tenant) === true)
     // Do not publish presence member lists just after this process was paused for long. Another node has probably taken
     // over that job, and this node's outdated lists would show users who have left.
     const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.announcerTerm

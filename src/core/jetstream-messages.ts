@@ -96,6 +96,8 @@ export interface StreamDescription {
    * When the last message was stored, by the clock of the NATS servers. Negative if the stream has never had a message.
    */
   readonly lastMs: number
+  /** The time from the first message to the last. Present only if the size limit may be what deletes messages. */
+  readonly spanMs?: number
   readonly replicas: number
   /** The stream's duplicate window: for this long, JetStream does not store the same publish twice. */
   readonly duplicateMs: number
@@ -121,11 +123,12 @@ export interface Announcement {
 /** Describes one tenant that a node has loaded, in that node's announcement to the other nodes. */
 export interface OpenTenant {
   readonly name: string
-  /**
-   * True if the tenant's stream exists. The first publish creates the stream, and this flag tells other nodes that
-   * they can start reading it.
-   */
   readonly hasStream: boolean
+  /**
+   * The id of the stream that the node reads, or '' if it reads none. It tells other nodes that the first publish has
+   * created the stream, and lets them check that they use the same one.
+   */
+  readonly stream: string
   /**
    * True if the node has read the tenant's current presence leases (the records of who is in which room), and so is
    * able to publish the rooms' member lists.
@@ -152,7 +155,7 @@ export type LogRequest =
   | { readonly type: 'close'; readonly tenant: string }
   /**
    * Follows the stream from a sequence number or a time. The response is `reading` followed by any number of `arrived`
-   * events, or `broken`.
+   * events, and by `broken` or `gone` if the consumer ends.
    */
   | {
       readonly type: 'read'
@@ -225,6 +228,8 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
    * message.
    */
   | { readonly type: 'idle'; readonly epoch: number; readonly delivery: number }
+  /** The consumer no longer exists, usually because its server has stopped. The stream itself may be fine. */
+  | { readonly type: 'gone'; readonly epoch: number }
   | { readonly type: 'broken'; readonly epoch: number; readonly reason: string }
   /**
    * Reports that JetStream has stored the batch under the sequence number `seq`. An earlier attempt with the same
@@ -242,7 +247,13 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
     }
   | { readonly type: 'fetched'; readonly fetch: number; readonly page: StreamPage }
   | { readonly type: 'fetch_failed'; readonly fetch: number; readonly reason: string }
-  | { readonly type: 'saved'; readonly ticket: number; readonly failure?: string }
+  | {
+      readonly type: 'saved'
+      readonly ticket: number
+      readonly failure?: string
+      /** The channels whose values NATS will not take until an operator acts, each with the reason. */
+      readonly refused?: ReadonlyMap<string, string>
+    }
   | { readonly type: 'erased'; readonly failure?: string }
   /** `next` is where the next page begins, and is absent from the last page. */
   | {

@@ -217,7 +217,7 @@ export class NodeRuntime implements NodeHandle {
     const engine = this.#engine.status(clock.now())
     const { skew, shortfall, lastingSkew, warnings: ofMonitor } = this.monitor
     const failure = this.stateFile?.failure
-    const failures = [failure, this.#webhooks?.failure].flatMap((each) => each ?? [])
+    const failures = [engine.warnings, failure, this.#webhooks?.failure].flatMap((each) => each ?? [])
     const warnings = [...this.#backend.warnings, ...this.config.warnings, ...ofMonitor, ...failures]
     const feeds = this.#bridges.map((bridge) => bridge.status)
     const { secretFingerprint } = this.config

@@ -62,6 +62,8 @@ export const reportLevels = {
   jetstream_denied: 'warn',
   /** NATS is unreachable. */
   jetstream_disconnected: 'warn',
+  /** NATS refuses a request until an operator acts, for example because it is full or too old. */
+  jetstream_refused: 'warn',
   /** Idempotency keys were evicted early, so a late retry may be stored twice. */
   keys_evicted: 'warn',
   /** `--jwks-url` has failed. The node keeps using the keys that it has. */

@@ -1,5 +1,4 @@
-// Load on JetStream while nodes and NATS servers are killed. A long form of 60 minutes must pass before the backend
-// loses the label "experimental".
+// Load on JetStream while nodes and NATS servers are killed.
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { test } from 'tap'
 import { signToken } from '../../src/index.js'

@@ -35,7 +35,10 @@ const announcement = struct<Announcement>({
   leaving: flag,
   info: nodeInfo,
   needsStandby: flag,
-  tenants: list(struct<OpenTenant>({ name: tenantName, hasStream: flag, knowsLeases: flag, isUsed: flag }), 4096),
+  tenants: list(
+    struct<OpenTenant>({ name: tenantName, hasStream: flag, stream: text(64), knowsLeases: flag, isUsed: flag }),
+    4096,
+  ),
 })
 
 const pack = <T>(field: Field<T>, value: T): Uint8Array => packValue([version, field.pack(value)])

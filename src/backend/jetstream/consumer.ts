@@ -4,7 +4,7 @@ import type { Msg, Subscription } from '@nats-io/transport-node'
 import type { Delivery, LogRequest, StreamStart } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
 import { type NatsAccess, nanosPerMs } from './nats.js'
-import { formatStreamName, streamFrom, type TenantResult } from './streams.js'
+import { askLeader, formatStreamName, streamFrom, type TenantResult } from './streams.js'
 
 /** The metadata of a delivered message, which JetStream encodes in the message's reply subject. */
 export interface Delivered extends Omit<Delivery, 'batch'> {
@@ -67,6 +67,8 @@ export class StreamConsumer {
   /** The messages that have arrived from NATS but have not been passed to the core yet. */
   readonly #collected: Delivery[] = []
   #isReleased = false
+  /** The NATS server that has the consumer. Undefined until it has started, and if NATS is not a cluster. */
+  server: string | undefined
   #name = ''
   #closed = false
 
@@ -95,7 +97,10 @@ export class StreamConsumer {
     this.#name = name
     if (this.#closed) this.#delete()
     // Look up the stream's id again, because the stream may have been deleted and recreated since it was opened.
-    const { id: stream } = streamFrom(await manager.streams.info(this.#stream))
+    const info = await askLeader(this.#options, this.#stream)
+    if (!info) throw new Error('stream not found')
+    const { id: stream } = streamFrom(info)
+    this.server = consumer.cluster?.leader
     setImmediate(() => this.#release())
     return { type: 'reading', epoch, stream, from: delivered.stream_seq + 1, pending, serverMs: Date.parse(created) }
   }
@@ -109,6 +114,21 @@ export class StreamConsumer {
     const messages = this.#collected.splice(0)
     this.#isReleased = true
     if (messages.length > 0 && !this.#closed) report({ type: 'arrived', epoch, messages })
+  }
+
+  /**
+   * Tells the core if the consumer is gone, and then resolves with true. A server that stops ends its consumers without
+   * a word, and missing heartbeats take seconds to notice. A push consumer refuses a pull, but only while it exists.
+   */
+  async probe(): Promise<boolean> {
+    const { nats, connection, epoch, report } = this.#options
+    const isGone = await connection.request(`$JS.API.CONSUMER.MSG.NEXT.${this.#stream}.${this.#name}`).then(
+      () => false,
+      (error) => error instanceof nats.transport.RequestError && error.isNoResponders(),
+    )
+    if (isGone) this.server = undefined
+    if (isGone && !this.#closed) report({ type: 'gone', epoch })
+    return isGone
   }
 
   close(): void {

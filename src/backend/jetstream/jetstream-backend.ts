@@ -4,6 +4,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { LRUCache } from 'lru-cache'
+import { describeTenant } from '../../core/channels/names.js'
 import { Engine } from '../../core/engine.js'
 import { JetStreamLog } from '../../core/jetstream/jetstream-log.js'
 import type { LogEvent, LogRequest } from '../../core/jetstream-messages.js'
@@ -20,8 +21,9 @@ import { decodeAnnouncement, encodeAnnouncement } from './codec.js'
 import { StreamConsumer } from './consumer.js'
 import { erase } from './erase.js'
 import {
+  checkVersion,
   connectionOptions,
-  hasUnsafeReplication,
+  isLasting,
   type JetStreamOptions,
   loadNats,
   type Nats,
@@ -37,8 +39,13 @@ import { restoreValues, saveValues } from './values.js'
 const retryMs = 1000
 /** How long a stopping node waits for the NATS server to receive the announcement that the node is leaving. */
 const flushMs = 300
-/** For how long a missing permission is not logged again, and no stream is updated if that was the request. */
+/**
+ * For how long a missing permission or another lasting refusal is shown as a warning, and is not logged again. No
+ * stream is updated in that time if that was the denied request.
+ */
 const deniedMs = 60_000
+/** How often a node checks that each NATS server still has its consumers. */
+const probeMs = 200
 
 /** A request from the core to NATS for which the core expects a result. */
 type Question = Exclude<LogRequest, { type: 'announce' | 'close' }>
@@ -58,24 +65,25 @@ class JetStreamBackend implements Backend {
   readonly #dependencies: JetStreamDependencies
   readonly #consumers = new Map<string, StreamConsumer>()
   readonly #denied = new LRUCache<string, true>({ max: 100, ttl: deniedMs })
+  /** The latest lasting refusal for each tenant. */
+  readonly #refused = new LRUCache<string, string>({ max: 10, ttl: deniedMs })
   #secrets: NatsSecrets
   #connection: NatsConnection | undefined
   /** The NATS connection and its API clients. Undefined while this node is not connected. */
   #access: NatsAccess | undefined
-  /** `--jetstream-replicas`, or more if this node has opened an existing stream that has more replicas. */
-  #replicas: number
   #closed = false
   #timer: NodeJS.Timeout | undefined
+  #probeTimer: NodeJS.Timeout | undefined
 
   constructor(dependencies: JetStreamDependencies) {
     this.#dependencies = dependencies
     this.#secrets = dependencies
-    this.#replicas = dependencies.options.jetstreamReplicas
   }
 
   get warnings(): readonly string[] {
-    const isUnsafe = hasUnsafeReplication(this.#connection, this.#replicas)
-    return isUnsafe ? ['NATS 2.9 can corrupt replicated streams after a crash: upgrade NATS to 2.10.27 or later'] : []
+    const unsafe = checkVersion(this.#connection, this.#dependencies.options.jetstreamReplicas)
+    const denied = [...this.#denied.keys()].map((subject) => `the NATS user lacks the permission for ${subject}`)
+    return unsafe ? [unsafe] : [...denied, ...this.#refused.values()]
   }
 
   /** Nodes on JetStream have no peers, so there is no peer port. */
@@ -92,6 +100,17 @@ class JetStreamBackend implements Backend {
 
   begin(): void {
     void this.#connect()
+    this.#probeTimer = setInterval(() => this.#probe(), probeMs)
+  }
+
+  /** Probes one consumer on each server, so that the cost does not grow with the tenants. If it is gone, probes all. */
+  #probe(): void {
+    const consumers = [...this.#consumers.values()]
+    for (const [server, sample] of new Map(consumers.map((each) => [each.server, each])))
+      if (server)
+        void sample.probe().then((isGone) => {
+          if (isGone) for (const each of consumers) if (each.server === server) void each.probe()
+        })
   }
 
   carryOut(effect: Effect): void {
@@ -180,6 +199,13 @@ class JetStreamBackend implements Backend {
     this.#dependencies.report({ event: 'jetstream_denied', detail: { subject } })
   }
 
+  #refuse(name: string, reason: string): void {
+    if (this.#refused.has(name)) return
+    const tenant = describeTenant(name)
+    this.#refused.set(name, `JetStream refuses a request for ${tenant} (${reason})`)
+    this.#dependencies.report({ event: 'jetstream_refused', detail: { tenant, reason } })
+  }
+
   #connected(access: NatsAccess): void {
     this.#access = access
     const server = access.connection.info?.server_name ?? ''
@@ -201,6 +227,7 @@ class JetStreamBackend implements Backend {
     this.#closed = true
     this.#access = undefined
     clearTimeout(this.#timer)
+    clearInterval(this.#probeTimer)
     for (const consumer of this.#consumers.values()) consumer.close()
     await Promise.race([this.#connection?.flush().catch(() => {}), sleep(flushMs)])
     await this.#connection?.close().catch(() => {})
@@ -221,9 +248,12 @@ class JetStreamBackend implements Backend {
       if (!this.#access) throw new Error('there is no connection to NATS')
       result = await this.#run(this.#access, request, report)
     } catch (error) {
+      if (isLasting(error)) this.#refuse(request.tenant, error.message)
       result = createFailure(request, messageOf(error))
     }
-    if (result.type === 'opened') this.#replicas = Math.max(this.#replicas, result.stream?.replicas ?? 1)
+    if (result.type === 'saved')
+      for (const reason of result.refused?.values() ?? []) this.#refuse(request.tenant, reason)
+    if (result.type === 'store_failed' && result.code === 'quota_exceeded') this.#refuse(request.tenant, result.reason)
     report(result)
   }
 

@@ -24,13 +24,29 @@ export const nanosPerMs = 1_000_000
 /** The timeout for a request to the JetStream API. */
 export const requestMs = 3000
 
-/**
- * True for a replicated stream on NATS 2.9. It can confirm two conflicting writes, and its replicas can diverge after a
- * crash. See `nats-compare-and-set-has-two-winners.sh` and `nats-replicas-diverge-after-refused-writes.sh` in
- * `findings/`.
- */
-export const hasUnsafeReplication = (connection: Transport.NatsConnection | undefined, replicas = 1): boolean =>
-  replicas > 1 && Boolean(connection?.info?.version.startsWith('2.9.'))
+/** The first release of NATS that may replicate streams. The scripts in `findings/` show how earlier ones lose data. */
+const replicatesFrom = '2.10.27'
+
+/** Returns why the connected server may not have a stream with this many replicas, or undefined if it may. */
+export const checkVersion = (
+  connection: Transport.NatsConnection | undefined,
+  replicas: number,
+): string | undefined => {
+  const { version = replicatesFrom } = connection?.info ?? {}
+  if (replicas === 1 || version.localeCompare(replicatesFrom, 'en', { numeric: true }) >= 0) return undefined
+  return `NATS ${version} can lose data in replicated streams: upgrade NATS to ${replicatesFrom} or later`
+}
+
+/** The JetStream error codes for a stream or a message that exceeds a limit of the account or of the servers. */
+const noRoom: readonly unknown[] = [10002, 10023, 10027, 10028, 10047]
+
+/** True if a limit of NATS causes this error. A full stream and full servers have no error codes of their own. */
+export const isFull = ({ code, message }: Error & { readonly code?: unknown }): boolean =>
+  noRoom.includes(code) || /maximum bytes exceeded|exceeds (account|maximum)|insufficient storage/.test(message)
+
+/** True if repeating the request cannot help until an operator has changed NATS. */
+export const isLasting = (error: unknown): error is Error =>
+  error instanceof Error && (isFull(error) || /Permissions Violation|upgrade NATS|replicas > 1/.test(error.message))
 
 const packages = ['@nats-io/transport-node', '@nats-io/jetstream'] as const
 

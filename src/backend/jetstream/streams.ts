@@ -2,6 +2,7 @@
 // stream.
 import { createHash } from 'node:crypto'
 import type { StreamConfig, StreamInfo } from '@nats-io/jetstream'
+import type { Msg } from '@nats-io/transport-node'
 import {
   describeTenant,
   isJoined,
@@ -17,7 +18,15 @@ import type { LogRequest, StreamBatch, StreamDescription, TenantEvent } from '..
 import { makeStreamId, type NodeId } from '../../core/log/node-id.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { encodeBatch } from './codec.js'
-import { type JetStreamOptions, type NatsAccess, nanosPerMs, requestMs } from './nats.js'
+import {
+  checkVersion,
+  isFull,
+  isLasting,
+  type JetStreamOptions,
+  type NatsAccess,
+  nanosPerMs,
+  requestMs,
+} from './nats.js'
 
 /**
  * Matches the names that can appear unchanged in a stream name or subject. Other names are encoded, with a leading
@@ -96,8 +105,10 @@ export const openStream = async (
   const name = formatStreamName(options.jetstreamPrefix, tenant)
   const subjects = formatSubjectFilter(options.jetstreamPrefix, tenant)
   const markers = formatSubject(options.jetstreamPrefix, tenant, markerName(''))
-  const info =
-    (await askLeader(access, name, markers)) ?? (creates ? await create(access, options, tenant, ageMs) : undefined)
+  const found = await askLeader(access, name, markers)
+  const unsafe = checkVersion(access.connection, found?.config.num_replicas ?? options.jetstreamReplicas)
+  if (unsafe) throw new Error(unsafe)
+  const info = found ?? (creates ? await create(access, options, tenant, ageMs) : undefined)
   if (info && info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
   if (!info) return undefined
@@ -124,7 +135,7 @@ const ruleAgeMsOf = ({ channelRetention }: JetStreamOptions, tenant: string): nu
  * Returns a stream's info as reported by its leader, or undefined if the stream does not exist. The request is
  * repeated, because NATS drops requests while it elects a leader. The info counts the messages of `subject`.
  */
-const askLeader = async (
+export const askLeader = async (
   { nats, manager }: NatsAccess,
   name: string,
   subject?: string,
@@ -161,17 +172,20 @@ const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_repli
 const leaseShare = 1 / 8
 
 /**
- * Returns the retention limits of a new stream. Saved values need no size limit, because nodes have a quota for them.
+ * Returns the retention limits of a new stream. A full stream of saved values refuses new ones, because dropping the
+ * oldest would lift bans.
  */
 const limitsOf = (options: JetStreamOptions, tenant: string, ageMs: number): Partial<StreamConfig> => {
   const ruleAgeMs = Math.max(ruleAgeMsOf(options, tenant), ageMs)
-  if (isValueTenant(tenant)) return { max_age: ruleAgeMs * nanosPerMs, max_msgs_per_subject: 1 }
+  const isSmall = isLeaseTenant(tenant) || tenant.startsWith(revocationTenant)
+  const max_bytes = Math.ceil(options.jetstreamRetentionBytes * (isSmall ? leaseShare : 1))
+  if (isValueTenant(tenant))
+    return { max_age: ruleAgeMs * nanosPerMs, max_bytes, max_msgs_per_subject: 1, discard: 'new' }
   const keptSeconds = options.jetstreamRetentionSeconds || options.retentionSeconds
   const maxAgeMs = Math.ceil((isLeaseTenant(tenant) ? 2 * options.presenceTimeout : keptSeconds) * 1000)
-  const share = isLeaseTenant(tenant) || tenant === revocationTenant ? leaseShare : 1
   return {
     max_age: Math.max(maxAgeMs, ruleAgeMs) * nanosPerMs,
-    max_bytes: Math.ceil(options.jetstreamRetentionBytes * share),
+    max_bytes,
     duplicate_window: Math.min(maxAgeMs, options.duplicateWindowMs) * nanosPerMs,
   }
 }
@@ -217,6 +231,10 @@ export const streamFrom = ({ config, created, state }: StreamInfo): StreamDescri
   messages: state.messages,
   bytes: state.bytes,
   lastMs: Date.parse(state.last_ts),
+  // NATS drops whole messages, so a stream at its size limit may be well below that limit.
+  ...(config.max_bytes > 0 &&
+    state.first_seq > 1 &&
+    2 * state.bytes > config.max_bytes && { spanMs: Date.parse(state.last_ts) - Date.parse(state.first_ts) }),
   replicas: config.num_replicas,
   duplicateMs: config.duplicate_window / nanosPerMs,
   // A stream without an age gets that of a ban, which is a century.
@@ -236,9 +254,16 @@ const headerBytes = 128
 /** The JetStream error code for a message that exceeds the stream's maximum message size. */
 const tooLarge = 10054
 
-export interface Confirmation {
+interface Confirmation {
   readonly seq?: number
   readonly error?: { readonly err_code?: number; readonly description?: string }
+}
+
+/** Returns the sequence number in the response to a write, or throws the error of NATS with its `code`. */
+export const readConfirmation = (reply: Msg): number => {
+  const { seq, error }: Confirmation = reply.json()
+  if (seq) return seq
+  throw Object.assign(new Error(error?.description ?? 'NATS has refused it'), { code: error?.err_code })
 }
 
 /** Publishes a batch as one stream message and returns the server's response. */
@@ -258,13 +283,15 @@ export const store = async (
   headers.set('Nats-Msg-Id', id)
   try {
     const reply = await connection.request(subject, data, { timeout: confirmMs, headers })
-    const { seq, error }: Confirmation = reply.json()
-    // NATS sends the sequence number 0 with an error.
-    if (seq) return { type: 'stored', ticket, seq }
-    const reason = error?.description ?? 'NATS has refused it'
-    // Other errors leave the outcome unknown: NATS also refuses a message whose duplicate it is still replicating.
-    return error?.err_code === tooLarge ? refused(reason) : failed(reason, false)
+    return { type: 'stored', ticket, seq: readConfirmation(reply) }
   } catch (error) {
+    if (error instanceof Error && 'code' in error && error.code === tooLarge) return refused(error.message)
+    if (isLasting(error))
+      return {
+        ...failed(`NATS refuses the message: ${error.message}`),
+        code: isFull(error) ? 'quota_exceeded' : 'not_ready',
+      }
+    // Other errors leave the outcome unknown: NATS also refuses a message whose duplicate it is still replicating.
     const isNobody = error instanceof nats.transport.RequestError && error.isNoResponders()
     return isNobody ? failed('no NATS server has the stream') : failed(messageOf(error), false)
   }

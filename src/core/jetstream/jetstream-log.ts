@@ -136,6 +136,14 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     return this.now.ms >= (candidateMs ?? this.now.ms) + this.takeoverMs
   }
 
+  isStale(tenant: string): boolean {
+    return this.#tenants.get(tenant)?.reader.isStale === true
+  }
+
+  lacksLeases(tenant: string): boolean {
+    return this.#tenants.get(tenant)?.reader.lacksLeases === true
+  }
+
   get takeoverMs(): number {
     return this.#nodes.isAlone(this.now.ms) ? 0 : tenantLimits.takeoverMs
   }
@@ -316,10 +324,8 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
         break
       case 'heard':
         this.#nodes.heard(event.announcement, this.now.ms)
-        for (const { name, hasStream } of event.announcement.tenants) {
-          const reader = this.#tenants.get(name)?.reader
-          if (hasStream && reader?.state === 'absent') reader.check()
-        }
+        for (const { name, stream } of event.announcement.id === this.context.self ? [] : event.announcement.tenants)
+          this.#tenants.get(name)?.reader.compare(event.announcement.name, stream)
         if (event.announcement.needsStandby) this.#standBy(event.announcement)
         break
       default:
@@ -424,6 +430,7 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
       return {
         name,
         hasStream: reader.stream !== undefined,
+        stream: reader.state === 'lost' ? '' : (reader.stream?.id ?? ''),
         knowsLeases,
         isUsed: isUsed(tenant) && !tenant.failure,
       }
@@ -442,7 +449,9 @@ export class JetStreamLog implements ReplicatedLog, SharedState {
     const members = this.#nodes.statuses(now.ms)
     const inView = members.filter((member) => member.in_view).map(({ name }) => name)
     const streams = [...this.#tenants.values()].map((tenant) => tenant.status())
+    const warnings = this.#public.flatMap(({ reader }) => reader.conflict ?? [])
     return {
+      ...(warnings.length > 0 && { warnings }),
       state: this.draining ? 'draining' : unready === undefined ? 'ready' : this.#wasConnected ? 'frozen' : 'joining',
       view: { id: 'jetstream', members: inView },
       members,

@@ -13,6 +13,7 @@ import {
 } from '../jetstream-messages.js'
 import type { StreamStatus } from '../status.js'
 import type { TenantContext } from './history.js'
+import { Patience } from './patience.js'
 import { endOf } from './stream-log.js'
 
 /**
@@ -51,7 +52,13 @@ const marginMs = 60_000
  */
 export const slowLoadMs = 2000
 
-const missing = 'the stream does not exist'
+/**
+ * A stream counts as deleted only when NATS has reported it as missing for this long. A NATS server that has just
+ * started may not know of the stream yet.
+ */
+export const missingMs = 4000
+/** A node's copy is stale if it is older than this, which is two heartbeats of the consumer. */
+const staleMs = 2000
 
 interface StreamListener extends TenantContext {
   /** Called when the stream has been deleted, and possibly replaced by a new one. */
@@ -126,6 +133,13 @@ export class StreamReader {
   #saved: { readonly upTo: number; readonly values: Map<string, SavedValue>; rest?: SavedValue[] } | undefined
   /** True if messages must be skipped, so that the saved last values must be fetched before the next read. */
   #needsValues = false
+  /** Since when NATS has reported the stream as missing. Undefined if the last check has found it. */
+  #missingMs: number | undefined
+  /** Until when this node may lack leases that a full stream has dropped, because they have not been renewed yet. */
+  #completeFromMs = 0
+  /** Another node that reads another stream for this tenant. It is confirmed by a check that began after `sinceMs`. */
+  #rival: { name: string; id: string; readonly sinceMs: number; untilMs: number; isConfirmed?: true } | undefined
+  readonly #patience = new Patience()
 
   constructor(readonly tenant: StreamListener) {}
 
@@ -151,6 +165,7 @@ export class StreamReader {
    * stream refuses them, because they would believe that they are up to date.
    */
   get failure(): string | undefined {
+    if (this.conflict) return this.conflict
     if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
     const { maxObserverLagMs } = this.tenant.context.options
     const behindMs = this.#nowMs - this.currentMs
@@ -162,6 +177,34 @@ export class StreamReader {
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
   }
 
+  /** Why this node must not serve the tenant, if its subscribers would miss what another node confirms. */
+  get conflict(): string | undefined {
+    const rival = this.#rival
+    if (!rival?.isConfirmed || rival.untilMs < this.#nowMs || rival.id === this.stream?.id) return undefined
+    return `node ${rival.name} uses another stream for ${this.tenant.name}: connect all nodes to one JetStream domain`
+  }
+
+  /** Compares this node's stream with the one that another node announces. */
+  compare(name: string, id: string): void {
+    if (id === '' || id === this.stream?.id) return
+    const known = this.#rival && this.#rival.untilMs >= this.#nowMs ? this.#rival : { sinceMs: this.#nowMs }
+    this.#rival = { ...known, name, id, untilMs: this.#nowMs + silentMs }
+    this.check()
+  }
+
+  /** True if NATS says that the stream is missing, but has not said so for long enough to be believed. */
+  get mayExist(): boolean {
+    return this.#missingMs !== undefined && this.checkedMs < this.#missingMs + missingMs
+  }
+
+  get isStale(): boolean {
+    return this.isOpen && this.#nowMs - this.currentMs > staleMs
+  }
+
+  get lacksLeases(): boolean {
+    return this.#nowMs < this.#completeFromMs
+  }
+
   /** True if the initial load has been running for so long that the waiting clients are better off at another node. */
   get loadsSlowly(): boolean {
     return !this.isLoaded && this.state === 'loading' && this.#nowMs - this.#readMs > slowLoadMs
@@ -170,7 +213,7 @@ export class StreamReader {
   /** True if this node is up to date with the stream, and NATS has not been interrupted recently. */
   get isSteady(): boolean {
     const isCurrent = this.state === 'absent' || (this.state === 'following' && this.#lagMs < interruption.afterMs)
-    return isCurrent && !this.#isOverdue && this.#nowMs >= this.#steadyFromMs
+    return isCurrent && !this.#isOverdue && !this.lacksLeases && this.#nowMs >= this.#steadyFromMs
   }
 
   get #isOverdue(): boolean {
@@ -258,7 +301,12 @@ export class StreamReader {
    */
   tick(): void {
     const nowMs = this.#nowMs
-    if (this.#openingMs !== undefined) {
+    const isStarting =
+      this.isLoaded && this.state === 'loading' && !this.#needsValues && this.#pending === Number.POSITIVE_INFINITY
+    if (isStarting && nowMs >= this.#consumerMs + this.#patience.ms) {
+      this.#patience.double()
+      this.#read()
+    } else if (this.#openingMs !== undefined) {
       if (nowMs >= this.#openingMs + silentMs) this.#failed('NATS does not respond')
     } else if (this.#isReading && nowMs >= this.#heardMs + silentMs) this.#failed('the log is silent')
     else if (nowMs >= this.#checkAtMs) this.open()
@@ -273,6 +321,9 @@ export class StreamReader {
       case 'open_failed':
       case 'broken':
         this.#failed(event.reason)
+        break
+      case 'gone':
+        this.#again()
         break
       case 'restored':
         this.#restored(event)
@@ -296,9 +347,9 @@ export class StreamReader {
 
   #opened(stream: StreamDescription | undefined): void {
     if (this.#openingMs === undefined) return
-    // The first time that NATS reports a known stream as missing, treat that as a temporary failure. Only a second
-    // report in a row is believed, because a NATS server that has just started may not know of the stream yet.
-    if (!stream && this.stream && this.reason !== missing) this.lose(missing)
+    this.#missingMs = stream ? undefined : (this.#missingMs ?? this.#nowMs)
+    if (this.stream && this.#nowMs < (this.#missingMs ?? Number.NEGATIVE_INFINITY) + missingMs)
+      this.lose('the stream does not exist')
     else {
       if (this.isLoaded && this.#isOverdue) this.#steadyFromMs = this.#nowMs + interruption.recoveryMs
       this.checkedMs = this.#openingMs
@@ -311,8 +362,17 @@ export class StreamReader {
       if (this.stream && (this.stream.id !== stream?.id || hasShrunk)) this.#forget(this.stream)
       if (stream) this.#follow(stream)
       else this.#awaitStream()
+      this.#confirmRival()
       this.tenant.changed()
     }
+  }
+
+  #confirmRival(): void {
+    const { name, context } = this.tenant
+    if (!this.#rival || this.#rival.isConfirmed || this.checkedMs < this.#rival.sinceMs) return
+    this.#rival.isConfirmed = true
+    if (this.conflict) context.results.report('stream_lost', { tenant: name, reason: this.conflict })
+    else this.#rival = undefined
   }
 
   #forget({ name }: StreamDescription): void {
@@ -395,7 +455,7 @@ export class StreamReader {
     this.#ask({ type: 'read', tenant: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
   }
 
-  /** Starts a new consumer, because a message was lost between NATS and this node. */
+  /** Starts a new consumer, because a message or the consumer itself was lost. */
   #again(): void {
     this.tenant.shared.counters.stream_restarts++
     this.#read()
@@ -403,6 +463,7 @@ export class StreamReader {
 
   #begin({ stream, from, pending, serverMs }: Extract<TenantEvent, { type: 'reading' }>): void {
     this.#pending = pending
+    this.#patience.observe(this.#nowMs - this.#consumerMs)
     // Assume that the NATS server read its clock just after the request was sent, not when the response arrived. The
     // response may have been queued behind many messages, and using its arrival time would make all those messages seem
     // younger than they are.
@@ -467,6 +528,9 @@ export class StreamReader {
       this.#openAgain()
       return false
     }
+    // Every live lease is written again within half of the presence timeout.
+    if (isLeaseTenant(this.tenant.name) && this.stream?.spanMs !== undefined)
+      this.#completeFromMs = this.#nowMs + this.tenant.context.options.presenceTimeoutMs / 2 - this.stream.spanMs
     if (this.next === 0) log.loadedAfter = endOf(seq - 1)
     else shared.counters.stream_holes += seq - this.next
     this.next = seq

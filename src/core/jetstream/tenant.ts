@@ -22,6 +22,7 @@ import type { StreamStatus } from '../status.js'
 import type { Outcome, Poll, Publish, Subscriber } from '../step.js'
 import { Eraser } from './eraser.js'
 import { type SharedState, StreamHistory } from './history.js'
+import { Patience } from './patience.js'
 import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
 import { interruption, outageMs, StreamReader } from './stream-reader.js'
 import { ValueSaver } from './values.js'
@@ -200,7 +201,7 @@ export class StreamTenant {
   publish(publish: Publish, sinceMs?: number): void {
     const isOwn = publish.publisher instanceof OwnPublisher
     const awaitsClient = isOwn && !this.#isWritten && this.name !== occupancyTenant
-    const refusal = awaitsClient ? undefined : this.#requireStream(publish.principal)
+    const refusal = awaitsClient ? undefined : (this.#requireStream(publish.principal) ?? this.saver.check(publish))
     if (!isOwn) this.usedMs = this.context.results.nowMs
     this.#isWritten ||= this.reader.isOpen
     if (refusal) this.context.results.refuse(publish, refusal)
@@ -231,7 +232,8 @@ export class StreamTenant {
       if ((log.metNewer || isLost) && reader.checkedMs < receivedMs) {
         this.#postpone(poll)
         reader.check()
-      } else if (isLost) this.poll({ ...poll, from: { cursor: lostCursor } })
+      } else if (log.metNewer && reader.mayExist) this.#postpone(poll)
+      else if (isLost) this.poll({ ...poll, from: { cursor: lostCursor } })
       else if (!start) subscribers.poll(poll)
       else if (subscribers.park(poll)) this.history.read(poll, start)
     }
@@ -368,6 +370,12 @@ export class StreamTenant {
 /** The delay before a store request that has definitely failed is sent again. */
 const retryMs = 200
 
+/**
+ * A node's own lease counts as written this long after NATS has confirmed it, even if the node has not read it back.
+ * Otherwise a silent consumer would keep the node from writing that lease again.
+ */
+const unreadMs = 1000
+
 /** How long NATS may still have a message after the stream's age. The marker of a purge hides it until then. */
 const expiryLagMs = 60_000
 
@@ -378,8 +386,10 @@ interface StoreRequest {
   readonly bytes: number
   /** The channels whose last values must be saved before the publish is acknowledged. */
   readonly channels: readonly string[]
-  /** True if an attempt has failed in a way that may still have stored the messages, such as a timeout. */
-  maybeStored: boolean
+  /** The number of attempts that may have stored the messages, which is all that have not definitely failed. */
+  attempts: number
+  /** True if this is a lease that NATS has confirmed. See `unreadMs`. */
+  isUnread?: true
   /** When the request is due to be sent again. */
   retryAtMs: number
   /** Why the last attempt failed. */
@@ -397,6 +407,10 @@ class StoreRequests implements PublishLog {
   readonly #requests = new Map<number, StoreRequest>()
   /** The requests whose last attempt has failed, and that will be sent again after a pause. */
   readonly #retries = new Set<StoreRequest>()
+  /** The requests that await a response, oldest first. All are sent again if the oldest gets none by `#overdueMs`. */
+  readonly #unanswered = new Set<StoreRequest>()
+  #overdueMs = Number.POSITIVE_INFINITY
+  readonly #patience = new Patience()
   /**
    * When the current wait for a successful write to JetStream began: the send time of the first request since the last
    * success, or Infinity if there is none. `triedMs` is when the latest request was sent, and `reason` is the cause of
@@ -414,7 +428,7 @@ class StoreRequests implements PublishLog {
 
   /** When the next retry of a failed store request is due. */
   get nextMs(): number {
-    let nextMs = Number.POSITIVE_INFINITY
+    let nextMs = this.#overdueMs
     for (const { retryAtMs } of this.#retries) nextMs = Math.min(nextMs, retryAtMs)
     return nextMs
   }
@@ -441,16 +455,34 @@ class StoreRequests implements PublishLog {
     const request = { type: 'store', tenant: name, ticket: number, id: token, batch } as const
     const bytes = sizeOfAll(blocks)
     publish.firstSeq = number
-    this.#requests.set(number, { publish, request, bytes, channels, maybeStored: false, retryAtMs: 0, reason: '' })
+    const stored = { publish, request, bytes, channels, attempts: 0, retryAtMs: 0, reason: '' }
+    this.#requests.set(number, stored)
     shared.unconfirmed.bytes += bytes
-    this.#send(request)
+    this.#send(stored)
   }
 
-  #send(request: StoreRequest['request']): void {
+  #send(stored: StoreRequest): void {
     const { results } = this.tenant.context
+    if (this.#unanswered.size === 0) this.#overdueMs = results.nowMs + this.#patience.ms
+    this.#unanswered.add(stored)
+    stored.attempts++
     this.triedMs = results.nowMs
     this.stalledMs = Math.min(this.stalledMs, results.nowMs)
-    results.emit({ type: 'log', request })
+    results.emit({ type: 'log', request: stored.request })
+  }
+
+  #stopWaiting(stored: StoreRequest, isStored: boolean): void {
+    const { nowMs } = this.tenant.context.results
+    const [oldest] = this.#unanswered
+    if (isStored) this.#patience.observe(nowMs - stored.publish.sinceMs)
+    this.#unanswered.delete(stored)
+    if (stored === oldest)
+      this.#overdueMs = nowMs + (this.#unanswered.size > 0 ? this.#patience.ms : Number.POSITIVE_INFINITY)
+  }
+
+  #retryAt(stored: StoreRequest, ms: number): void {
+    stored.retryAtMs = ms
+    this.#retries.add(stored)
   }
 
   /** Completes the publish that a batch belongs to, now that this node has read the batch back from the stream. */
@@ -460,23 +492,33 @@ class StoreRequests implements PublishLog {
     if (!stored) return
     this.stalledMs = Number.POSITIVE_INFINITY
     for (const [i, { entry, first }] of messages.entries()) stored.publish.confirm(i, [entry], first)
-    this.#remove(stored)
+    this.#remove(stored, true)
     this.#acknowledge(stored.publish, stored.channels)
   }
 
   #acknowledge(publish: PendingPublish, channels: readonly string[]): void {
     const { saver, replicas } = this.tenant
-    saver.settleWhenSaved(publish, channels, () => this.pending.settle(publish, publish.outcome(replicas)))
+    saver.settleWhenSaved(publish, channels, (refusal) => {
+      const outcome = publish.outcome(replicas)
+      if (!refusal || !outcome.ok) this.pending.settle(publish, outcome)
+      else if (refusal.errors)
+        this.pending.settle(publish, { ...outcome, errors: [...(outcome.errors ?? []), ...refusal.errors] })
+      else this.pending.settle(publish, { ok: false, ...refusal, unknown: true })
+    })
   }
 
   heard(event: TenantEvent): void {
     if (event.type !== 'stored' && event.type !== 'store_failed') return
     const stored = this.#requests.get(event.ticket)
-    if (!stored) return
+    if (!stored || stored.isUnread) return
+    this.#stopWaiting(stored, event.type === 'stored')
     if (event.type === 'store_failed') this.#failed(stored, event)
     else {
       this.#retries.delete(stored)
-      stored.maybeStored = true
+      if (isLeaseTenant(this.tenant.name) && stored.publish.publisher instanceof OwnPublisher) {
+        stored.isUnread = true
+        this.#retryAt(stored, this.tenant.context.results.nowMs + unreadMs)
+      }
       // If NATS says that it stored the batch at a sequence number that this node has already read past, check whether
       // the stream was deleted and recreated. In the original stream, this node would already have seen the batch.
       if (event.seq < this.tenant.reader.next) this.tenant.reader.open()
@@ -486,24 +528,28 @@ class StoreRequests implements PublishLog {
   #failed(stored: StoreRequest, { reason, sure, code }: Extract<TenantEvent, { type: 'store_failed' }>): void {
     stored.reason = reason
     this.reason = reason
-    stored.maybeStored ||= !sure
-    if (code !== undefined && !stored.maybeStored) this.#settle(stored, { ok: false, code, reason, unknown: false })
-    else {
-      stored.retryAtMs = this.tenant.context.results.nowMs + retryMs
-      this.#retries.add(stored)
-    }
+    if (sure) stored.attempts--
+    if (code !== undefined && stored.attempts === 0) this.#settle(stored, { ok: false, code, reason, unknown: false })
+    else this.#retryAt(stored, this.tenant.context.results.nowMs + retryMs)
   }
 
   retry(nowMs: number): void {
     const duplicateMs = this.tenant.reader.stream?.duplicateMs ?? 0
+    if (nowMs >= this.#overdueMs) {
+      this.#patience.double()
+      for (const stored of this.#unanswered) {
+        this.#stopWaiting(stored, false)
+        this.#retryAt(stored, nowMs)
+      }
+    }
     for (const stored of this.#retries) {
       if (stored.retryAtMs > nowMs) continue
       this.#retries.delete(stored)
       // Retry a request that may already be stored only within the first half of the stream's duplicate window. Once
       // that window has passed, JetStream would store the request a second time.
       const isRecognized = nowMs - stored.publish.sinceMs <= duplicateMs / 2
-      if (stored.maybeStored && !isRecognized) continue
-      this.#send(stored.request)
+      if (stored.isUnread) this.#settle(stored, { ok: true, ids: [], duplicates: [], replicas: this.tenant.replicas })
+      else if (isRecognized || stored.attempts === 0) this.#send(stored)
     }
   }
 
@@ -512,7 +558,8 @@ class StoreRequests implements PublishLog {
     this.pending.settle(stored.publish, outcome)
   }
 
-  #remove(stored: StoreRequest): void {
+  #remove(stored: StoreRequest, isStored = false): void {
+    if (this.#unanswered.has(stored)) this.#stopWaiting(stored, isStored)
     this.#requests.delete(stored.publish.firstSeq)
     this.#retries.delete(stored)
     this.tenant.shared.unconfirmed.bytes -= stored.bytes
@@ -522,7 +569,7 @@ class StoreRequests implements PublishLog {
     const { saver } = this.tenant
     const stored = this.#requests.get(publish.firstSeq)
     const cause = saver.waiters.delete(publish) ? saver.reason : stored?.reason
-    const hasFailed = stored !== undefined && this.#retries.has(stored) && !stored.maybeStored
+    const hasFailed = stored !== undefined && this.#retries.has(stored) && stored.attempts === 0
     if (stored) this.#remove(stored)
     const why = cause ? ` (${cause})` : ''
     if (hasFailed) {

@@ -1,10 +1,16 @@
 // Saves the last values of one tenant in a second stream, which keeps only the newest message of each channel. The
 // tenant's own stream gives the values their order, but deletes them when it is full or they are old. `StreamTenant`
 // reports each committed value here, and `StreamReader` restores the saved values before it skips any messages.
+import { joinRefusals, type Refusal } from '../../shared/errors.js'
 import type { PendingPublish } from '../admission.js'
+import { isMarkerName } from '../channels/names.js'
 import type { SavedValue, TenantEvent } from '../jetstream-messages.js'
+import { splitAll } from '../log/block.js'
+import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
+import type { Publish } from '../step.js'
 import type { TenantContext } from './history.js'
+import { Patience } from './patience.js'
 import { toSaved } from './stream-log.js'
 
 export const saveLimits = {
@@ -16,15 +22,17 @@ export const saveLimits = {
   /** No further publishes or repairs are added to a request once it has this many values or bytes. */
   count: 256,
   bytes: 2 ** 20,
-  /** The delay before a request is repeated if it has failed, and if it has no response. */
+  /** The delay before a request is repeated if it has failed, and the longest delay if it has no response. */
   retryMs: 200,
   silentMs: 10_000,
 }
 
+const refuse = (reason: string): Refusal => ({ code: 'quota_exceeded', limit: 'last_values', reason })
+
 /** A publish that is acknowledged by calling `settle`, as soon as the values of its channels are saved. */
 interface Waiter {
   readonly channels: readonly string[]
-  settle(): void
+  settle(refusal?: Refusal): void
 }
 
 /** The offset of each channel's value, or undefined if the value has expired. */
@@ -38,7 +46,12 @@ export class ValueSaver {
   readonly unsaved = new Map<string, { readonly storedMs: number; readonly dueMs: number }>()
   /** Why the last request failed, or '' if it succeeded. */
   reason = ''
-  #request: { ticket: number; untilMs: number; publishes: PendingPublish[]; offsets: Offsets } | undefined
+  /** The channels whose current value NATS has refused, with the reason. Repairs keep trying to save them. */
+  readonly #refused = new Map<string, string>()
+  readonly #patience = new Patience()
+  #request:
+    | { ticket: number; sentMs: number; untilMs: number; publishes: PendingPublish[]; offsets: Offsets }
+    | undefined
 
   constructor(readonly tenant: TenantContext) {}
 
@@ -55,8 +68,20 @@ export class ValueSaver {
     this.unsaved.set(channel, { storedMs, dueMs })
   }
 
+  /** Refuses a channel's first value while NATS refuses values, so that no more are delivered without being saved. */
+  check({ messages }: Publish): Refusal | undefined {
+    const [reason] = this.#refused.values()
+    if (reason === undefined) return undefined
+    const { lastValues } = this.tenant.log.store.channels
+    const isNew = (message: NewMessage): boolean =>
+      !isMarkerName(message.channel) &&
+      !this.#valueOf(message.channel) &&
+      lastValues.mark(message, 0, 0).lastValue !== undefined
+    return joinRefusals(splitAll(messages).map((each) => (isNew(each) ? refuse(reason) : undefined)))
+  }
+
   /** Settles a publish on these channels now, or as soon as the channels' values are saved. */
-  settleWhenSaved(publish: PendingPublish, channels: readonly string[], settle: () => void): void {
+  settleWhenSaved(publish: PendingPublish, channels: readonly string[], settle: Waiter['settle']): void {
     if (channels.some((channel) => this.unsaved.has(channel))) this.waiters.set(publish, { channels, settle })
     else settle()
   }
@@ -69,13 +94,22 @@ export class ValueSaver {
     request.untilMs = nowMs + saveLimits.retryMs
     if (event.failure !== undefined) return
     this.#request = undefined
+    this.#patience.observe(nowMs - request.sentMs)
     for (const [channel, offset] of request.offsets) {
       const { storedMs } = this.unsaved.get(channel) ?? {}
       this.unsaved.delete(channel)
-      if (storedMs !== undefined && this.#valueOf(channel)?.seq !== offset) this.committed(channel, storedMs)
+      const reason = event.refused?.get(channel)
+      if (reason) this.#refused.set(channel, reason)
+      else this.#refused.delete(channel)
+      if (storedMs !== undefined && (reason || this.#valueOf(channel)?.seq !== offset))
+        this.committed(channel, storedMs)
     }
     for (const publish of request.publishes) {
-      this.waiters.get(publish)?.settle()
+      const waiter = this.waiters.get(publish)
+      const reasons = waiter?.channels.map((channel) => event.refused?.get(channel)) ?? []
+      waiter?.settle(
+        joinRefusals(reasons.map((reason) => (reason ? refuse(`it was delivered, but ${reason}`) : undefined))),
+      )
       this.waiters.delete(publish)
     }
   }
@@ -117,7 +151,9 @@ export class ValueSaver {
     const expired = [...offsets].flatMap(([channel, offset]) => (offset === undefined ? channel : []))
     const { purges } = this.tenant.log.store.channels
     const purgedBefore = expired.map((channel) => purges.covering(tenant, channel, 0)?.time ?? 0)
-    this.#request = { ticket, untilMs: nowMs + saveLimits.silentMs, publishes, offsets }
+    if (this.#request) this.#patience.double()
+    const untilMs = nowMs + Math.min(this.#patience.ms, saveLimits.silentMs)
+    this.#request = { ticket, sentMs: nowMs, untilMs, publishes, offsets }
     const request = { type: 'save', tenant, ticket, values, expired, purgedBefore, serverMs } as const
     context.results.emit({ type: 'log', request })
   }

@@ -54,6 +54,7 @@ export class OccupancyTable {
   constructor(
     private readonly self: string,
     private readonly times: OccupancyTimes,
+    private readonly lacksLeases = (): boolean => false,
   ) {}
 
   /** When this process wrote the latest of its heartbeats that it has received back through the log. */
@@ -69,7 +70,7 @@ export class OccupancyTable {
   /** True if the table is up to date, and clients have had time to reconnect since the cluster's last outage. */
   isSettled(nowMs: number): boolean {
     const vouches = (each: Reporter): boolean => each.vouches === true && !this.#isSilent(each, nowMs)
-    return this.isCurrent(nowMs) && [...this.#reporters.values()].some(vouches)
+    return this.isCurrent(nowMs) && !this.lacksLeases() && [...this.#reporters.values()].some(vouches)
   }
 
   /** True if a name that the table lacks certainly has no subscriber. A silent process may have accepted any client. */

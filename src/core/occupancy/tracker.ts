@@ -76,9 +76,10 @@ export class OccupancyTracker {
     readonly self: string,
     options: CoreOptions,
     private readonly isObserver: boolean,
+    lacksLeases?: () => boolean,
   ) {
     this.times = timesOf(options)
-    this.table = new OccupancyTable(self, this.times)
+    this.table = new OccupancyTable(self, this.times, lacksLeases)
     this.tracksUsers = options.trackUsers
     this.#globs = options.trackChannels.map((pattern) => new Glob(pattern))
     this.#quota = new Quota(Math.ceil(options.maxMemory / trackingLimits.nameBytes) || options.maxChannels, options)

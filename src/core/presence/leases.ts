@@ -17,6 +17,9 @@ const renewedBelow = 0.75
 /** A user who is over its write budget changes a lease only when less than this fraction of its lifetime is left. */
 const changedBelow = 0.25
 
+/** How often in each grace period a node renews its leases while it cannot see whether they have been shortened. */
+const blindRenewals = 3
+
 /**
  * If this much time passes between two checks, the node assumes that its process was paused. After a pause or a
  * membership change, the node also allows this long for delayed requests and other nodes' lease renewals to arrive.
@@ -181,15 +184,18 @@ export class Leases {
   }
 
   /** Writes the leases that are due. It is called several times a second while the node is ready. */
-  check(nowMs: number, out: OwnPublishes): void {
+  check(nowMs: number, out: OwnPublishes, isStale = (_tenant: string): boolean => false): void {
     if (nowMs - this.#checkedMs > recoveryMs)
       this.#lastPause = { fromMs: this.#checkedMs, recoveredMs: nowMs + recoveryMs }
     this.#checkedMs = nowMs
-    for (const localSession of this.#localSessions.values())
-      if (localSession.dueMs <= nowMs && !localSession.isWriting) this.#check(localSession, nowMs, out)
+    for (const localSession of this.#localSessions.values()) {
+      const isBlind = isStale(localSession.tenant)
+      if ((isBlind || localSession.dueMs <= nowMs) && !localSession.isWriting)
+        this.#check(localSession, nowMs, out, isBlind)
+    }
   }
 
-  #check(localSession: LocalSession, nowMs: number, out: OwnPublishes): void {
+  #check(localSession: LocalSession, nowMs: number, out: OwnPublishes, isBlind: boolean): void {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
     const { tenant, name, subscribers, principal } = localSession
     const news = localSession.news === 'shortened' && localSession.hasFailed ? 'closed' : localSession.news
@@ -202,7 +208,7 @@ export class Leases {
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
     // Joins, disconnects and new entries are charged. If the user is over budget, the change waits until the lease is
     // about to expire, so a user who keeps reconnecting causes no writes at all.
-    if (news === 'closed' || leftMs <= 0 || lease?.tail !== localSession.entry) {
+    if (news === 'closed' || (!isBlind && (leftMs <= 0 || lease?.tail !== localSession.entry))) {
       if (out.isOverBudget(principal) && leftMs > presenceTimeoutMs * changedBelow) return
       out.charge(principal)
       this.chargeRoom(principal, tenant, name)
@@ -222,6 +228,8 @@ export class Leases {
       // Rewrite the lease immediately if the user's entry has changed, for instance because a new token carries
       // different `info`. Other members should not have to wait for the next renewal to see it.
       if (news === 'asked' && lease?.tail !== localSession.entry) localSession.dueMs = nowMs
+      // Any node may have shortened the lease since this node last saw it, so a stale copy decides nothing.
+      if (isBlind) localSession.dueMs = localSession.renewedUntilMs - ttlMs + presenceGraceMs / blindRenewals
       if (localSession.dueMs <= nowMs) {
         write(ttlMs)
         localSession.renewedUntilMs = nowMs + ttlMs

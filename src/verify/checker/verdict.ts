@@ -140,6 +140,7 @@ const countEvents = ({ messages, subscribers, deliveries, presenceLines }: Histo
     deliveries: deliveries.length,
     late: deliveries.filter(({ late }) => late).length,
     gaps: sum([...subscribers.values()].map(({ gaps }) => gaps.length)),
+    ...tally([...subscribers.values()].flatMap(({ gaps }) => gaps.map(({ reason }) => `gaps: ${reason}`))),
     hops: sum([...subscribers.values()].map(({ hops }) => hops)),
     memberConnections: presenceLines.filter((line) => line.type === 'member' && line.phase === 'connected').length,
     leaves: presenceLines.filter((line) => line.type === 'member' && line.phase === 'left').length,

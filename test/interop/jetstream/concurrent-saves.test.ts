@@ -59,15 +59,13 @@ const open = async (t: Test, servers: readonly NatsServer[]) => {
   const overwrite = async (value: SavedValue): Promise<undefined> => {
     await send(subjectOf(value.message.channel), encodeValue(value), { timeout: waitLimitMs })
   }
-  const pretendVersion = (version: string) =>
-    Object.defineProperty(connection, 'info', { value: { version }, configurable: true })
   await until('the stream exists', () => save(valueAt('first', 1)).catch(() => undefined))
-  return { save, readOffset, intercept, overwrite, pretendVersion }
+  return { save, readOffset, intercept, overwrite }
 }
 
 test('saves are ordered on three replicas', async (t) => {
   const { servers, manager } = await startNatsCluster(t)
-  const { save, readOffset, intercept, overwrite, pretendVersion } = await open(t, servers)
+  const { save, readOffset, intercept, overwrite } = await open(t, servers)
 
   await t.test('the latest of several concurrent values is saved', async (t) => {
     for (let latest = 10; latest <= 200; latest += 10) {
@@ -76,34 +74,11 @@ test('saves are ordered on three replicas', async (t) => {
     }
   })
 
-  await t.test(
-    'on NATS 2.9, a value is saved again whenever an older write that was in flight replaces it',
-    async (t) => {
-      pretendVersion('2.9.10')
-      await save(valueAt('c', 9))
-      let late = 3
-      intercept(subjectOf(), async () => (late-- > 0 ? overwrite(valueAt('c', 1)) : undefined))
-      await save(valueAt('c', 9))
-      t.strictSame([await readOffset('c'), late], [9, -1])
-      late = Number.POSITIVE_INFINITY
-      await t.rejects(save(valueAt('c', 9)), /took too long/)
-    },
-  )
-
   await t.test('a slow save does not replace a later value', async (t) => {
     await save(valueAt('e', 1))
     intercept(subjectOf('e'), () => overwrite(valueAt('e', 3)))
     await save(valueAt('e', 2))
     t.equal(await readOffset('e'), 3)
-  })
-
-  await t.test('a save needs its marker only on NATS 2.9, and not while NATS is full', async (t) => {
-    intercept(subjectOf(), async () => 10002)
-    await t.resolves(save(valueAt('d', 1)))
-    intercept(subjectOf(), async () => 10077)
-    await t.rejects(save(valueAt('d', 2)), /refused/)
-    pretendVersion('2.10.0')
-    await t.resolves(save(valueAt('d', 3)))
   })
 
   await t.test('replicas agree after concurrent first values and a crash', async (t) => {
@@ -149,6 +124,4 @@ test('a conflict is retried, but not forever, and no other error is', async (t) 
   await t.rejects(save(valueAt('a', 2)), /refused/)
   intercept(subjectOf('a'), async () => 10071)
   await t.rejects(save(valueAt('a', 2)), /took too long/)
-  intercept(subjectOf(), async () => 10077)
-  await t.resolves(save(valueAt('a', 2)), 'a single replica needs no marker')
 })

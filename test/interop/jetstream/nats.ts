@@ -14,7 +14,7 @@ import { until } from '../../support/until.js'
 import { requireFile } from '../debian.js'
 
 /** Returns the server that install.sh has unpacked, unless `CARILLON_NATS_SERVER` names another release. */
-const natsProgram = (): string =>
+export const natsProgram = (): string =>
   process.env['CARILLON_NATS_SERVER'] ?? requireFile(fromRoot('test/interop/nats/usr/sbin/nats-server'), 'nats-server')
 
 const listens = (port: number): Promise<boolean> =>
@@ -42,6 +42,8 @@ const configOf = (place: Place, places: readonly Place[], folder: string, more: 
   return `server_name: ${place.name}
 listen: "${host}:${place.port}"
 jetstream { store_dir: "${folder}", max_mem: 256MB, max_file: 1TB }
+lame_duck_grace_period: 2s
+lame_duck_duration: 30s
 ${cluster}
 ${more}
 `
@@ -112,7 +114,8 @@ export class NatsServer {
     this.#process?.kill(signal)
   }
 
-  async end(signal: 'SIGKILL' | 'SIGTERM' = 'SIGKILL'): Promise<void> {
+  /** SIGUSR2 stops the server in lame duck mode. */
+  async end(signal: 'SIGKILL' | 'SIGTERM' | 'SIGUSR2' = 'SIGKILL'): Promise<void> {
     const process = this.#process
     this.#process = undefined
     if (!process || process.exitCode !== null) return

@@ -1,11 +1,9 @@
 // Last values, bans and ages on real NATS servers. test/simulation/core/jetstream/values.test.ts has the exact rules.
-import { connect } from '@nats-io/transport-node'
 import tap, { type Test, test } from 'tap'
 import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/streams.js'
 import { valueTenantOf } from '../../../src/core/channels/names.js'
 import { revocationTenant } from '../../../src/core/channels/revocations.js'
 import { signToken } from '../../../src/index.js'
-import type { NodeRuntime } from '../../../src/node/node.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { startProcess } from '../../support/node-processes.js'
 import { askAnew } from '../../support/request.js'
@@ -20,20 +18,6 @@ const claims = { publish: '*', subscribe: '*', patterns: true, revoke: true }
 const sensors = { patterns: 'sensor:*' }
 const dayNanos = 86_400e9
 const ignore = (): void => {}
-
-/** Returns the releases of NATS for which the node warns. For a moment, each connection reports that release. */
-const listUnsafeVersions = async (node: NodeRuntime, servers: readonly NatsServer[]): Promise<readonly string[]> => {
-  const connection = await connect({ servers: servers.map(({ url }) => url) })
-  await connection.close()
-  const prototype = Object.getPrototypeOf(connection)
-  const real = Object.getOwnPropertyDescriptors(prototype)
-  const unsafe = ['2.9.10', '2.10.27'].filter((version) => {
-    Object.defineProperty(prototype, 'info', { get: () => ({ version }) })
-    return /upgrade NATS/.test(`${node.status().warnings}`)
-  })
-  Object.defineProperties(prototype, real)
-  return unsafe
-}
 
 const start = async (t: Test, servers: readonly NatsServer[], name: string, more: TestOptions = {}) => {
   const jetstream = { jetstream: urlsOf(servers), jetstreamReplicas: servers.length }
@@ -52,7 +36,6 @@ test('bans and last values survive a stop of all nodes and servers, after their 
   const { servers, manager } = await startNatsCluster(t)
   const nodes = await Promise.all(['a', 'b'].map((name) => start(t, servers, name)))
   const [a, b] = nodes as [(typeof nodes)[0], (typeof nodes)[0]]
-  t.strictSame(await listUnsafeVersions(a.node, servers), ['2.9.10'], 'a node that creates replicated streams warns')
   await Promise.all(Array.from({ length: 1200 }, (_, n) => a.bus.publish(`sensor:${n}`, { n })))
   // Both nodes write the same channels at the same time, so their saves conflict.
   for (let n = 0; n < 10; n++)
@@ -70,9 +53,6 @@ test('bans and last values survive a stop of all nodes and servers, after their 
   const reply = await askAnew(later.node.http.port, '/main/bus/publish', { channel: 'a', message: {} }, token)
   t.match(reply, { status: 401, text: /banned/ })
   t.strictSame(await later.readValues(), values)
-
-  const single = await start(t, servers, 'single', { jetstreamReplicas: 1 })
-  t.strictSame(await listUnsafeVersions(single.node, servers), ['2.9.10'], 'and so does a node that finds them')
 })
 
 test('a stream keeps its identity if NATS changes its creation time, but not if it is created again', async (t) => {
@@ -80,7 +60,6 @@ test('a stream keeps its identity if NATS changes its creation time, but not if 
   const manager = await manage(t, [server])
   const names = ['main', revocationTenant].map((tenant) => formatStreamName('carillon', tenant))
   const first = await start(t, [server], 'first')
-  t.strictSame(await listUnsafeVersions(first.node, [server]), [], 'a single server of any version is fine')
   const { id } = await first.bus.publish('sensor:1', { n: 1 })
   await first.bus.revoke('eve', { ban: 'forever' })
   await first.bus.close().then(() => first.node.close())

@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import { JetStreamLog } from '../../../../src/core/jetstream/jetstream-log.js'
 import { endOf } from '../../../../src/core/jetstream/stream-log.js'
+import { missingMs } from '../../../../src/core/jetstream/stream-reader.js'
 import type { LogEvent } from '../../../../src/core/jetstream-messages.js'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
 import type { MeshLog } from '../../../../src/core/mesh/mesh-log.js'
@@ -118,7 +119,7 @@ test('a cursor that is only ahead of its node causes no gap on a single NATS ser
   t.end()
 })
 
-test('a stream counts as deleted only when NATS has said so twice', (t) => {
+test('a stream counts as deleted only when NATS has said so for a while', (t) => {
   const { site, node, stream, store, received } = begin()
   const hide = (): void => {
     site.log.drop('main', [node.line])
@@ -126,12 +127,13 @@ test('a stream counts as deleted only when NATS has said so twice', (t) => {
     node.listen()
   }
   hide()
+  site.pass(missingMs - 1500)
   site.log.streams.set('main', stream)
   store(1)
   site.pass(1000)
   t.strictSame(received(), [1])
   hide()
-  site.pass(1000)
+  site.pass(missingMs + 1500)
   t.strictSame(node.reports, ['stream_lost', 'stream_lost', 'stream_replaced'])
   t.strictSame(node.texts(), [])
   t.equal(node.engine.waiting, 0, 'the subscriber is sent away to fetch its gap')
@@ -439,5 +441,66 @@ test('a node serves nobody before its first connection, and ignores the inputs o
   t.equal(node.engine.serves, false)
   node.step({ type: 'log', event: { type: 'connected' } })
   t.equal(node.engine.serves, true)
+  t.end()
+})
+
+test('a node that starts while NATS briefly lacks the stream gives a cursor no gap', (t) => {
+  const { site, node, stream, store } = begin()
+  store(1)
+  node.listen()
+  const cursor = node.ask('earliest', ['a'])?.cursor ?? ''
+  site.kill(node)
+  site.log.drop('main', [])
+  const other = site.start('two')
+  const poll = other.poll({ cursor }, ['a'])
+  site.pass(600)
+  site.log.streams.set('main', stream)
+  site.pass(6000)
+  t.strictSame(other.deliveries.get(poll), { messages: [], cursor })
+  t.end()
+})
+
+test('a consumer that is gone is replaced without a refusal, even if the first request for that is lost', (t) => {
+  const { site, node, store, received } = begin()
+  const { epoch } = node.line.readings.get('main') ?? missing()
+  node.line.readings.clear()
+  site.log.leaderless.add('main')
+  node.hear({ type: 'log', event: { type: 'gone', tenant: 'main', epoch } })
+  site.log.leaderless.clear()
+  store(1)
+  site.pass(500)
+  t.strictSame([received(), node.reports], [[1], []])
+  t.end()
+})
+
+for (const channel of ['a', 'value'])
+  test(`a write that NATS drops without a response is repeated within half a second: ${channel}`, (t) => {
+    const { site, node } = begin({ channelRetention: ['value=newest:1d'] })
+    const ask = site.log.ask.bind(site.log)
+    let drops = 1
+    site.log.ask = (line, request, fate) => {
+      if (request.type !== (channel === 'a' ? 'store' : 'save') || drops-- <= 0) ask(line, request, fate)
+    }
+    const publisher = node.publish(message(channel, 1))
+    site.pass(500)
+    t.match([node.outcomes.get(publisher), drops], [{ ok: true }, -1])
+    t.end()
+  })
+
+test('a NATS that is merely slow soon gets each write only once', (t) => {
+  const { site, node } = begin()
+  const ask = site.log.ask.bind(site.log)
+  const delayed: Parameters<typeof ask>[] = []
+  site.log.ask = (...given) => void (given[1].type === 'store' ? delayed.push(given) : ask(...given))
+  const attempts = [1, 2, 3].map((n) => {
+    node.publish(message('a', n))
+    site.pass(1500)
+    const { length } = delayed
+    for (const given of delayed.splice(0)) ask(...given)
+    node.listen()
+    return length
+  })
+  t.strictSame(attempts, [3, 1, 1])
+  t.strictSame(node.texts(), [1, 2, 3])
   t.end()
 })

@@ -36,6 +36,8 @@ export class FakeStream {
   id: NodeId
   last = 0
   first = 1
+  /** True if the stream reports that it has reached its size limit. */
+  isFull = false
   messages: Stored[] = []
   /** All messages ever stored, including deleted ones. */
   readonly #known: Stored[] = []
@@ -259,6 +261,7 @@ export class FakeLog {
       messages: messages.length,
       bytes,
       lastMs,
+      ...(this.stream(tenant).isFull && { spanMs: lastMs - (messages[0]?.wall ?? lastMs) }),
       replicas,
       duplicateMs,
       maxAgeMs,

@@ -1,0 +1,81 @@
+// Presence and occupancy at a node whose copy of the leases is stale or incomplete.
+import { test } from 'tap'
+import { leaseTenantOf, occupancyTenant } from '../../../../src/core/channels/names.js'
+import type { OccupancyTracker } from '../../../../src/core/occupancy/tracker.js'
+import { membership, room } from '../presence/scenarios.js'
+import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
+
+const options = { trackUsers: true }
+
+const trackerOf = (node: SimulatedNode) => node.engine.occupancy as OccupancyTracker
+
+/** Connects Ann, and returns a function that disconnects her. */
+const connectAnn = (node: SimulatedNode): (() => void) => {
+  const subscriber = node.poll('now', [room], { isStream: true, waitMs: 600_000, memberships: [membership('ann')] })
+  const names = trackerOf(node).enter('main', [], 'ann')
+  return () => {
+    node.hear({ type: 'cancel', subscriber })
+    trackerOf(node).leave(names, false)
+  }
+}
+
+const isListed = (node: SimulatedNode): boolean =>
+  /"ann"/.test(`${node.ask({ last: 1 }, [room])?.messages[0]?.tail}`) &&
+  /"count":1/.test(`${node.ask({ last: 1 }, [room])?.messages[0]?.tail}`)
+
+for (const from of ['the same node', 'another node'])
+  test(`a user stays present who reconnects from ${from} to a node whose consumers of leases are silent`, (t) => {
+    const cluster = new SimulatedCluster()
+    const [a, b] = [cluster.start('a', options), cluster.start('b', options)]
+    connectAnn(b)()
+    const disconnect = connectAnn(from === 'another node' ? a : b)
+    cluster.pass(35_000)
+    const flow = cluster.log.flow.bind(cluster.log)
+    let isSilent = true
+    cluster.log.flow = (line) => {
+      if (isSilent && line === b.line)
+        for (const tenant of [leaseTenantOf('main'), occupancyTenant]) line.readings.delete(tenant)
+      flow(line)
+    }
+    cluster.pass(100)
+    disconnect()
+    cluster.pass(2000)
+    connectAnn(b)
+    const absentMs = { presence: 0, occupancy: 0 }
+    for (let ms = 0; ms < 25_000; ms += 250) {
+      isSilent = ms < 11_000
+      cluster.pass(250)
+      if (!isListed(a)) absentMs.presence += 250
+      if (ms > 2000 && !trackerOf(a).table.count('users:main', 'ann')) absentMs.occupancy += 250
+    }
+    t.strictSame(absentMs, { presence: 0, occupancy: 0 })
+    t.end()
+  })
+
+test('a new node waits for the renewal of leases that a full stream has dropped', (t) => {
+  const cluster = new SimulatedCluster()
+  const a = cluster.start('a', options)
+  connectAnn(a)
+  cluster.pass(47_000)
+  for (const stream of [leaseTenantOf('main'), occupancyTenant].map((tenant) => cluster.log.stream(tenant))) {
+    stream.purge(stream.last)
+    stream.isFull = true
+  }
+  const b = cluster.start('b', options)
+  b.poll('now', [room], { isStream: true, waitMs: 600_000, memberships: [membership('ann', 'presence:other')] })
+  const { table } = trackerOf(b)
+  const knowsLeases: boolean[] = []
+  const announce = cluster.log.onAnnouncement
+  cluster.log.onAnnouncement = (announcement) => {
+    if (announcement.name === 'b') knowsLeases.push(announcement.tenants.some((each) => each.knowsLeases))
+    announce(announcement)
+  }
+  let offlineMs = 0
+  for (let ms = 0; ms < 35_000; ms += 250) {
+    cluster.pass(250)
+    if (table.isSettled(b.now.ms) && table.count('users:main', 'ann') === 0) offlineMs += 250
+  }
+  t.strictSame([offlineMs, table.isCertain(b.now.ms)], [0, true])
+  t.strictSame([knowsLeases.slice(0, 15).includes(true), knowsLeases.at(-1)], [false, true])
+  t.end()
+})
