@@ -3,6 +3,7 @@
 #   openssl rand -base64 32 > peer-secret     # secret with which the nodes sign tickets
 #   openssl rand -base64 48 > jwt-secret      # secret that signs tokens
 #   echo "$(openssl rand -hex 16) name=backend publish=* subscribe=* patterns" > api-keys
+#   echo "$(openssl rand -hex 16) name=operator admin subscribe=* patterns" >> api-keys
 #   chmod 600 *-secret api-keys; sudo chown 1000 *-secret api-keys   # the nodes run as this user
 #   docker compose --file compose.jetstream.yaml up --build --detach --wait
 #

@@ -105,6 +105,8 @@ export interface StreamDescription {
   readonly maxAgeMs: number
   /** True if the stream holds the marker of a purge. Only the response to `open` says so. */
   readonly hasMarkers?: boolean
+  /** True if the message `last` has been deleted, but earlier ones have not. Only the response to `open` says so. */
+  readonly lacksLast?: boolean
 }
 
 /** What a node broadcasts about itself to the other nodes that use the same JetStream log. */
@@ -276,16 +278,8 @@ export const replaces = (value: SavedValue, saved: SavedValue): boolean =>
     ? value.offset > saved.offset || value.storedMs > saved.storedMs + serverSkewMs
     : value.stream > saved.stream
 
-// A NATS replica may serve a consumer before the replica has received all messages of the stream. So a message that a
-// consumer does not deliver may be delayed rather than deleted. See
-// `findings/nats-consumer-misses-confirmed-messages.sh`.
-
-/**
- * Returns the highest sequence number that the stream may have deleted. A missing message with a higher number still
- * exists, and is merely delayed.
- */
-export const deletedUpTo = ({ first, last, messages }: StreamDescription): number =>
-  messages > last - first ? first - 1 : last
+/** True if messages after the stream's first have been deleted, by a purge or by an operator. */
+export const hasHoles = ({ first, last, messages }: StreamDescription): boolean => messages <= last - first
 
 /**
  * Returns the first stream sequence number that the duplicate check of this message did not cover, because the

@@ -294,7 +294,7 @@ export abstract class BusRequest implements ResultHandler {
     const { outcome } = effect
     if (!outcome.ok) this.refuse(createErrorResponse(outcome.code, outcome.reason, outcome))
     else if (outcome.errors) {
-      const why = 'a concurrent request has taken the keys of the messages in errors; all other messages are stored'
+      const why = `all messages are stored except those in errors (${outcome.errors[0]?.message})`
       this.refuse(createErrorResponse('key_conflict', why, { errors: outcome.errors, stored: this.#format(outcome) }))
     } else this.succeed(this.#format(outcome))
   }

@@ -1285,12 +1285,12 @@ export const mutants = {
   },
   /** It gives a gap for messages that NATS may have deleted for a purge. */
   streamErasedGap: {
-    edits: [['const hasHoles = deletedUpTo(page.stream) >= page.stream.first', 'const hasHoles = false']],
+    edits: [['if (hasHoles(page.stream) &&', 'if (false &&']],
     caughtBy: 'markerHidesStream',
   },
   /** A channel that has begun after the purge gets no such gap from `earliest`. */
   streamNewChannel: {
-    edits: [['hasHoles && !this.start.isFresh', 'hasHoles']],
+    edits: [['hasHoles(page.stream) && !this.start.isFresh', 'hasHoles(page.stream)']],
     caughtBy: 'newChannelHasNoGap',
   },
   /** Nor does it if its read takes several responses. */

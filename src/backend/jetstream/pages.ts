@@ -6,7 +6,7 @@
 // needs two: its own, and the subject shared by batches for several channels.
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
-  deletedUpTo,
+  hasHoles,
   type PageRange,
   type StreamMessage,
   type StreamPage,
@@ -76,7 +76,7 @@ const lookUp = async (
   // Read the stream sequentially instead of looking up messages by subject, if messages were deleted manually or a new
   // stream leader has not caught up yet. Lookups would skip the missing messages without noticing. In a stream with a
   // purge, holes are expected.
-  if ((deletedUpTo(known) >= known.first && purgedBefore < known.first) || known.last < until) return undefined
+  if ((hasHoles(known) && purgedBefore < known.first) || known.last < until) return undefined
   const start = Math.max(from, known.first)
   const next = async (subject: string, seq: number) => {
     const query = { seq, next_by_subj: subject }

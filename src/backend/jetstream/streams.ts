@@ -1,7 +1,7 @@
 // How tenants and channels map to NATS streams and subjects, and the requests that find, create and write to a
 // stream.
 import { createHash } from 'node:crypto'
-import type { StreamConfig, StreamInfo } from '@nats-io/jetstream'
+import type { ApiError, StreamConfig, StreamInfo } from '@nats-io/jetstream'
 import type { Msg } from '@nats-io/transport-node'
 import {
   describeTenant,
@@ -14,7 +14,13 @@ import {
 } from '../../core/channels/names.js'
 import { longestAgeMs } from '../../core/channels/retention.js'
 import { revocationLimits, revocationTenant } from '../../core/channels/revocations.js'
-import type { LogRequest, StreamBatch, StreamDescription, TenantEvent } from '../../core/jetstream-messages.js'
+import {
+  hasHoles,
+  type LogRequest,
+  type StreamBatch,
+  type StreamDescription,
+  type TenantEvent,
+} from '../../core/jetstream-messages.js'
 import { makeStreamId, type NodeId } from '../../core/log/node-id.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { encodeBatch } from './codec.js'
@@ -95,12 +101,12 @@ const repeatMs = 200
 
 /**
  * Returns the NATS stream of a tenant. A missing stream is created if `creates` is true, and otherwise the result is
- * undefined. Rejects if the stream does not elect a leader in time. `ageMs` is the least age of a stream of values.
+ * undefined. Rejects if the stream does not elect a leader in time.
  */
 export const openStream = async (
   access: NatsAccess,
   options: JetStreamOptions,
-  { tenant, creates, ageMs = 0 }: { readonly tenant: string; readonly creates: boolean; readonly ageMs?: number },
+  { tenant, creates }: { readonly tenant: string; readonly creates: boolean },
 ): Promise<StreamDescription | undefined> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
   const subjects = formatSubjectFilter(options.jetstreamPrefix, tenant)
@@ -108,20 +114,23 @@ export const openStream = async (
   const found = await askLeader(access, name, markers)
   const unsafe = checkVersion(access.connection, found?.config.num_replicas ?? options.jetstreamReplicas)
   if (unsafe) throw new Error(unsafe)
-  const info = found ?? (creates ? await create(access, options, tenant, ageMs) : undefined)
+  const info = found ?? (creates ? await create(access, options, tenant) : undefined)
   if (info && info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
   if (!info) return undefined
   // Record the creation time, and raise the age if a rule needs more. If that fails, the next check tries again.
   const description = `Carillon: ${describeTenant(tenant)}, created ${createdOf(info)}`
   const { max_age: age } = info.config
-  const max_age = age && Math.max(age, ruleAgeMsOf(options, tenant) * nanosPerMs, ageMs * nanosPerMs)
+  const max_age = age && Math.max(age, ruleAgeMsOf(options, tenant) * nanosPerMs)
   if ((description !== info.config.description || max_age > age) && !access.denied?.has('$JS.API.STREAM.UPDATE.*')) {
     const updated = access.manager.streams.update(name, { description, max_age }).catch(() => {})
     if (info.state.last_seq === 0) await updated
   }
+  const stream = streamFrom(info)
+  const lacksLast =
+    hasHoles(stream) && !isValueTenant(tenant) && !(await access.manager.streams.getMessage(name, { seq: stream.last }))
   // If another node has just created the stream, `create` returns it without markers, and this node reads them itself.
-  return { ...streamFrom(info), hasMarkers: info.state.subjects?.[markers] !== undefined }
+  return { ...stream, lacksLast, hasMarkers: info.state.subjects?.[markers] !== undefined }
 }
 
 /** Returns for how long a stream must retain messages because of `--channel-retention` or of bans, or 0. */
@@ -175,8 +184,8 @@ const leaseShare = 1 / 8
  * Returns the retention limits of a new stream. A full stream of saved values refuses new ones, because dropping the
  * oldest would lift bans.
  */
-const limitsOf = (options: JetStreamOptions, tenant: string, ageMs: number): Partial<StreamConfig> => {
-  const ruleAgeMs = Math.max(ruleAgeMsOf(options, tenant), ageMs)
+const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConfig> => {
+  const ruleAgeMs = ruleAgeMsOf(options, tenant)
   const isSmall = isLeaseTenant(tenant) || tenant.startsWith(revocationTenant)
   const max_bytes = Math.ceil(options.jetstreamRetentionBytes * (isSmall ? leaseShare : 1))
   if (isValueTenant(tenant))
@@ -195,12 +204,7 @@ const limitsOf = (options: JetStreamOptions, tenant: string, ageMs: number): Par
  * if several nodes create the stream concurrently, that response may have the wrong creation time, which would give a
  * wrong stream id.
  */
-const create = async (
-  access: NatsAccess,
-  options: JetStreamOptions,
-  tenant: string,
-  ageMs: number,
-): Promise<StreamInfo> => {
+const create = async (access: NatsAccess, options: JetStreamOptions, tenant: string): Promise<StreamInfo> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
   let failure: unknown = new Error(`the stream ${name} is missing after it was created`)
   try {
@@ -211,7 +215,7 @@ const create = async (
       discard: 'old',
       storage: options.jetstreamStorage,
       num_replicas: options.jetstreamReplicas,
-      ...limitsOf(options, tenant, ageMs),
+      ...limitsOf(options, tenant),
     })
   } catch (error) {
     failure = error
@@ -254,14 +258,9 @@ const headerBytes = 128
 /** The JetStream error code for a message that exceeds the stream's maximum message size. */
 const tooLarge = 10054
 
-interface Confirmation {
-  readonly seq?: number
-  readonly error?: { readonly err_code?: number; readonly description?: string }
-}
-
 /** Returns the sequence number in the response to a write, or throws the error of NATS with its `code`. */
 export const readConfirmation = (reply: Msg): number => {
-  const { seq, error }: Confirmation = reply.json()
+  const { seq, error } = reply.json<{ seq?: number; error?: ApiError }>()
   if (seq) return seq
   throw Object.assign(new Error(error?.description ?? 'NATS has refused it'), { code: error?.err_code })
 }

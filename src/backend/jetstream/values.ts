@@ -3,7 +3,7 @@
 import { isMarkerName, valueTenantOf } from '../../core/channels/names.js'
 import { type LogRequest, replaces, type SavedValue } from '../../core/jetstream-messages.js'
 import { decodeValue, encodeValue } from './codec.js'
-import { isFull, isLasting, type JetStreamOptions, type NatsAccess, requestMs } from './nats.js'
+import { isFull, isLasting, type JetStreamOptions, type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 import { pageLimits, scanRaw } from './pages.js'
 import { formatStreamName, formatSubject, openStream, readConfirmation, type TenantResult } from './streams.js'
 
@@ -48,14 +48,19 @@ export const saveValues = async (
   }
   // A deletion that fails is repeated by the next load.
   await Promise.allSettled(expired.map(drop))
-  // The marker of a purge may have to last longer than the values of any rule.
+  const opened = values.length > 0 ? openStream(access, options, { tenant: own, creates: true }) : undefined
+  // The marker of a purge may have to last longer than the values of any rule. If the stream dropped it earlier, purged
+  // messages would become readable again.
   const markers = values.filter(({ message }) => isMarkerName(message.channel))
   const ageMs = Math.ceil(Math.max(0, ...markers.map(({ message }) => (message.lastValue?.untilMs ?? 0) - serverMs)))
-  const opened = values.length > 0 ? openStream(access, options, { tenant: own, creates: true, ageMs }) : undefined
+  const raiseAge = async (): Promise<void> => {
+    if (((await opened)?.maxAgeMs ?? 0) < ageMs) await manager.streams.update(name, { max_age: ageMs * nanosPerMs })
+  }
+  const raised = markers.length > 0 ? raiseAge() : undefined
   const refused = new Map<string, string>()
   const attempt = async (value: SavedValue): Promise<void> => {
     try {
-      await opened
+      await (markers.includes(value) ? raised : opened)
       await save(value, performance.now() + requestMs)
     } catch (error) {
       if (!isLasting(error)) throw error

@@ -15,7 +15,7 @@ import type { ReadPosition } from '../delivery/read-position.js'
 import { listed } from '../delivery/unread.js'
 import type { LogContext } from '../engine.js'
 import {
-  deletedUpTo,
+  hasHoles,
   type PageRange,
   type StreamDescription,
   type StreamMessage,
@@ -365,9 +365,8 @@ class HistoryRead {
     // The messages that NATS has deleted for a purge do not show their channels, so any may have been the subscriber's.
     // A new subscriber gets no gap for them, as for expired ones: its channel may have begun after the purge.
     const readUpTo = Math.max(this.#firstOffset, this.#excused)
-    const hasHoles = deletedUpTo(page.stream) >= page.stream.first
     const isUnread = ({ time }: Marker): boolean => time > readUpTo && time <= this.tip
-    if (hasHoles && !this.start.isFresh && this.#purges.concerns(this.poll, isUnread)) this.#reportPurged()
+    if (hasHoles(page.stream) && !this.start.isFresh && this.#purges.concerns(this.poll, isUnread)) this.#reportPurged()
     this.#isFresh = false
     if (!this.#readMessages(page)) return false
     if (this.#found.size === 0) this.tip = this.tenant.log.origin.committed
@@ -421,7 +420,7 @@ class HistoryRead {
    * Tells the subscriber that it has missed messages (a gap), if JetStream has deleted messages before the start of the
    * fetched page and this node does not have them in memory either.
    */
-  #reportDeleted({ start }: StreamPage): boolean {
+  #reportDeleted({ start, stream }: StreamPage): boolean {
     const { log } = this.tenant
     const offset = endOf(start - 1)
     if (offset <= this.#offset) return true
@@ -431,7 +430,8 @@ class HistoryRead {
     const to = Math.min(offset, Math.max(this.#offset, log.keptFrom(this.poll)))
     if (to > this.#offset && this.start.lacks(log.origin, to)) this.#gap ??= 'evicted'
     this.#offset = to
-    this.#excused = Math.max(this.#excused, to)
+    // An operator who deletes a subject leaves a hole for each of its messages. One gap stands for all of them.
+    this.#excused = Math.max(this.#excused, hasHoles(stream) && start > stream.first ? this.tip : to)
     if (to < offset) this.#inRings = 'rest'
     return !this.#inRings
   }

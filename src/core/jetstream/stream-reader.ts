@@ -3,14 +3,7 @@
 // exactly once and in order, or reports the message as deleted.
 import { describeTenant, isLeaseTenant } from '../channels/names.js'
 import { revocationTenant } from '../channels/revocations.js'
-import {
-  type Delivery,
-  deletedUpTo,
-  type LogRequest,
-  type SavedValue,
-  type StreamDescription,
-  type TenantEvent,
-} from '../jetstream-messages.js'
+import type { Delivery, LogRequest, SavedValue, StreamDescription, TenantEvent } from '../jetstream-messages.js'
 import type { StreamStatus } from '../status.js'
 import type { TenantContext } from './history.js'
 import { Patience } from './patience.js'
@@ -114,8 +107,9 @@ export class StreamReader {
   #lagMs = 0
   #steadyFromMs = 0
   /**
-   * The highest sequence number that the stream may have deleted. If the NATS consumer skips a message at or below this
-   * number, the message is assumed to be deleted rather than delayed.
+   * The sequence number up to which a load does not wait for messages, because the stream has deleted them. A later
+   * message that the consumer does not deliver is merely delayed, because a replica may serve a consumer before it has
+   * all messages. See `findings/nats-consumer-misses-confirmed-messages.sh`.
    */
   #deletedUpTo = 0
   /**
@@ -347,6 +341,7 @@ export class StreamReader {
 
   #opened(stream: StreamDescription | undefined): void {
     if (this.#openingMs === undefined) return
+    const wasMissing = this.#missingMs !== undefined
     this.#missingMs = stream ? undefined : (this.#missingMs ?? this.#nowMs)
     if (this.stream && this.#nowMs < (this.#missingMs ?? Number.NEGATIVE_INFINITY) + missingMs)
       this.lose('the stream does not exist')
@@ -357,8 +352,9 @@ export class StreamReader {
       this.#checkAtMs = this.#nowMs + this.#checkMs
       this.reason = ''
       // Treat the stream as replaced if it now ends before a message that this node has read. After a power failure, a
-      // single NATS server may lose its newest messages and reuse their sequence numbers.
-      const hasShrunk = stream?.replicas === 1 && stream.last < this.#readAtOpen
+      // single NATS server may lose its newest messages and reuse their sequence numbers. A stream that was
+      // missing may have been restored from a backup. In other cases, a new leader is merely lagging.
+      const hasShrunk = stream && (stream.replicas === 1 || wasMissing) && stream.last < this.#readAtOpen
       if (this.stream && (this.stream.id !== stream?.id || hasShrunk)) this.#forget(this.stream)
       if (stream) this.#follow(stream)
       else this.#awaitStream()
@@ -425,8 +421,8 @@ export class StreamReader {
     this.#readMs = this.#nowMs
     this.#epoch = this.tenant.shared.takeNumber()
     this.#pending = Number.POSITIVE_INFINITY
-    this.#deletedUpTo = this.stream ? deletedUpTo(this.stream) : 0
-    const upTo = this.stream?.last ?? 0
+    const { first = 1, last: upTo = 0, lacksLast } = this.stream ?? {}
+    this.#deletedUpTo = lacksLast ? upTo : first - 1
     this.#lastAtRead = upTo
     // A restore creates the stream of saved values. That for bans must exist before tenants can use up all streams.
     const mustRestore = this.next === 0 && (upTo > 0 || this.tenant.name === revocationTenant)

@@ -13,6 +13,7 @@ import {
   occupancyTenant,
   publicTenantOf,
 } from '../channels/names.js'
+import { revocationTenant } from '../channels/revocations.js'
 import type { LogContext } from '../engine.js'
 import type { LogRequest, StreamBatch, StreamMessage, TenantEvent } from '../jetstream-messages.js'
 import { detachBlock, sizeOfAll, splitAll } from '../log/block.js'
@@ -497,11 +498,13 @@ class StoreRequests implements PublishLog {
   }
 
   #acknowledge(publish: PendingPublish, channels: readonly string[]): void {
-    const { saver, replicas } = this.tenant
+    const { name, saver, replicas } = this.tenant
+    // The messages of a revocation or of a purge make up one request, which must fail if any of them is not saved.
+    const isOneRequest = name === revocationTenant || isMarkerName(channels[0] ?? '')
     saver.settleWhenSaved(publish, channels, (refusal) => {
       const outcome = publish.outcome(replicas)
       if (!refusal || !outcome.ok) this.pending.settle(publish, outcome)
-      else if (refusal.errors)
+      else if (refusal.errors && !isOneRequest)
         this.pending.settle(publish, { ...outcome, errors: [...(outcome.errors ?? []), ...refusal.errors] })
       else this.pending.settle(publish, { ok: false, ...refusal, unknown: true })
     })

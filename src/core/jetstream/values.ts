@@ -99,7 +99,8 @@ export class ValueSaver {
       const { storedMs } = this.unsaved.get(channel) ?? {}
       this.unsaved.delete(channel)
       const reason = event.refused?.get(channel)
-      if (reason) this.#refused.set(channel, reason)
+      // A marker may be refused only for the age that it needs, which says nothing about other values.
+      if (reason && !isMarkerName(channel)) this.#refused.set(channel, reason)
       else this.#refused.delete(channel)
       if (storedMs !== undefined && (reason || this.#valueOf(channel)?.seq !== offset))
         this.committed(channel, storedMs)

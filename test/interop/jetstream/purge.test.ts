@@ -51,7 +51,10 @@ for (const [jetstreamReplicas, channelRetention] of [
       async () => !(await subjectsOf(values))[formatSubject('carillon', values, 'value:1')],
     )
     const { config } = await streams.info(formatStreamName('carillon', values))
-    t.ok(config.max_age > 3600e9, 'the markers are saved for longer than the age of the stream')
+    t.ok(
+      (config.max_age || Number.POSITIVE_INFINITY) > 3600e9,
+      'the markers are saved for longer than the age of the stream',
+    )
     await first.bus.close().then(() => first.node.close())
 
     const { bus } = await start('second')

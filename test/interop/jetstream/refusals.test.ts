@@ -7,6 +7,7 @@ import type { NodeRuntime } from '../../../src/node/node.js'
 import { freePort, host } from '../../support/free-port.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
 import { startProcess } from '../../support/node-processes.js'
+import { readText } from '../../support/paths.js'
 import { askAnew } from '../../support/request.js'
 import { startNode, type TestOptions } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
@@ -14,7 +15,7 @@ import { manage, type NatsServer, startNats, urlsOf } from './nats.js'
 
 tap.jobs = 2
 
-const claims = { publish: '*', subscribe: '*', patterns: true, revoke: true }
+const claims = { publish: '*', subscribe: '*', patterns: true, revoke: true, purge: true }
 const withValues = { auth: 'jwt', jwtSecret, channelRetention: ['value:*=newest:1d'], jetstreamRetentionBytes: 2 ** 20 }
 
 const start = async (t: Test, servers: readonly NatsServer[], name: string, options: TestOptions = {}) => {
@@ -65,6 +66,58 @@ test('in an account that requires size limits, values and bans are saved, and a 
   t.ok(second.revocations?.byUser.has('eve'))
   const values = Array.from({ length: 10 }, (_, n) => `value:${n}`)
   t.match(await clientOf(t, second).history(values, { from: 'last' }), { messages: { length: 10 } })
+})
+
+test('a ban, a purge or a batch that NATS cannot save fails, and names the cause', async (t) => {
+  const servers = await startNats(t, 1, account('max_streams: 2'))
+  const { streams } = await manage(t, servers)
+  // With the stream of revocations, this leaves no room for saved values.
+  await streams.add({ name: 'carillon_main', subjects: ['carillon.db.main.*'] })
+  const message = /maximum number of streams/
+  const first = await start(t, servers, 'first', withValues)
+  await t.rejects(clientOf(t, first).revoke('eve', { ban: 'forever' }), { message })
+  await t.rejects(clientOf(t, first).purge({ channels: ['a', 'b'] }), { message })
+  const second = await start(t, servers, 'second', { channelRetention: withValues.channelRetention })
+  const messages = ['chat', 'value:1'].map((channel) => ({ channel, message: {} }))
+  const { text } = await askAnew(second.http.port, '/main/bus/publish', { messages })
+  t.match(JSON.parse(text), { outcome: 'partial', error: { message, errors: [{ index: 1, code: 'quota_exceeded' }] } })
+})
+
+test('a purge fails if its marker would be saved too briefly, and other values are still saved', async (t) => {
+  const user = '{ user: u, permissions: { publish: { deny: ["$JS.API.STREAM.UPDATE.*"] } } }'
+  const servers = await startNats(t, 1, `authorization { users: [${user}] }\nno_auth_user: u`)
+  const ages = { channelRetention: ['value:*=newest:10m'], jetstreamRetentionSeconds: 3600 }
+  const bus = clientOf(t, await start(t, servers, 'node', { ...withValues, ...ages }))
+  await bus.publish('value:1', {})
+  await t.rejects(bus.purge({ channels: 'a' }), { message: /Permissions Violation.*STREAM.UPDATE/ })
+  await t.resolves(bus.publish('value:2', {}))
+})
+
+test('the permissions that the guide lists are enough', async (t) => {
+  const [permissions] = /^permissions \{[^`]*/m.exec(readText('docs/integrations/jetstream.md')) ?? []
+  const servers = await startNats(t, 1, `authorization { users: [{ user: u, ${permissions} }] }\nno_auth_user: u`)
+  const node = await start(t, servers, 'node', { ...withValues, limits: { core: { retentionBytes: 1000 } } })
+  const bus = clientOf(t, node)
+  // NATS asks for a response to its flow control only after several megabytes.
+  for (let n = 0; n < 12; n++) await bus.publish('a', { text: 'x'.repeat(200_000) })
+  await bus.history('a', { from: 'earliest' })
+  await bus.purge({ channels: 'a' })
+  await bus.revoke('eve', { ban: 'forever' })
+  t.notMatch(`${node.status().warnings}`, /permission/i)
+})
+
+test('a stream says whether its last message was deleted', async (t) => {
+  const servers = await startNats(t)
+  const manager = await manage(t, servers)
+  const access = { nats: await loadNats(), connection: {} as NatsConnection, manager }
+  const options: Partial<JetStreamOptions> = { jetstreamPrefix: 'carillon', jetstreamReplicas: 1, channelRetention: [] }
+  await manager.streams.add({ name: 'carillon_main', subjects: ['carillon.db.main.*'] })
+  for (let i = 0; i < 3; i++) await manager.jetstream().publish('carillon.db.main.a')
+  for (const seq of [2, 3]) {
+    await manager.streams.deleteMessage('carillon_main', seq)
+    const stream = await openStream(access, options as JetStreamOptions, { tenant: 'main', creates: false })
+    t.equal(stream?.lacksLast, seq === 3)
+  }
 })
 
 test('a stream says how much time it spans once its size limit drops messages', async (t) => {

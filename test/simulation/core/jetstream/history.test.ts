@@ -2,6 +2,7 @@
 
 import { test } from 'tap'
 import { joinNames, namesIn, patternName } from '../../../../src/core/channels/names.js'
+import { toPublishes } from '../../../../src/core/channels/purges.js'
 import { historyLimits } from '../../../../src/core/jetstream/history.js'
 import { parseCursor, withReported } from '../../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
@@ -338,6 +339,19 @@ test('messages that the stream has deleted are one gap, at the place where they 
   t.strictSame(readAll(node, { last: 3 }, ['a']), [2, 4, 5])
   stream.purge(1)
   t.strictSame(readAll(node, { cursor }, ['a']), ['gap', 1, 2, 'gap', 4, 5])
+  t.end()
+})
+
+test('a subject that an operator has purged gives a cursor one gap, and other channels none after a purge', (t) => {
+  const { site, send, cursor, stream } = withOld(1)
+  for (const n of range(6, 1)) for (const channel of ['gone', 'a']) send(message(channel, n))
+  for (const n of range(6, 1)) stream.remove(2 * n)
+  const node = site.start('restarted')
+  const readBoth = () => ['a', 'gone'].map((channel) => readAll(node, { cursor }, [channel]))
+  t.strictSame(readBoth(), [[0, 'gap', ...range(6, 1)], ['gap']])
+  for (const markers of toPublishes({ tenant: 'main', channels: ['gone'] })) send(markers)
+  node.listen()
+  t.strictSame(readBoth(), [range(7), ['gap']])
   t.end()
 })
 

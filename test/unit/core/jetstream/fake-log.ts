@@ -266,6 +266,7 @@ export class FakeLog {
       duplicateMs,
       maxAgeMs,
       hasMarkers,
+      lacksLast: messages.length > 0 && messages.at(-1)?.seq !== last,
     }
   }
 
