@@ -226,7 +226,9 @@ export class Stream implements ResultHandler {
   follow({ channels, memberships }: Authorized, from: From = 'now'): void {
     this.channels = channels
     try {
-      this.occupied = this.request.occupy(channels, false)?.concat(this.occupied ?? [])
+      // A child stream may have been counted while it was being prepared.
+      if (!this.parent || !this.occupied)
+        this.occupied = this.request.occupy(channels, false)?.concat(this.occupied ?? [])
     } catch (error) {
       this.end(this.request.toRefusal(error))
       return

@@ -2,9 +2,11 @@ import type { Delivery } from '../../src/core/step.js'
 import {
   type Backlog,
   computeOffset,
+  needsConfirmation,
   type Reads,
   type RecoveryLimits,
   recover,
+  resume,
   type StreamPosition,
 } from '../../src/protocols/centrifugo/recovery.js'
 import type { Prng } from '../../src/verify/prng.js'
@@ -32,6 +34,8 @@ export class CentrifugoClient {
   readonly #given = new WeakMap<Delivery, Given>()
   #position: StreamPosition | undefined
   #draining = false
+  /** True if the current subscribe command replaces a subscription on the same connection. */
+  #isReplacing = false
   #subscription: Subscription | undefined
 
   constructor(
@@ -66,6 +70,7 @@ export class CentrifugoClient {
 
   #connect(): void {
     const host = this.#prng.pick(this.#run.world.hosts)
+    this.#isReplacing = false
     if (this.#position) this.#read(host, recover(this.#position, this.#limits), [])
     else this.#follow(host, undefined)
   }
@@ -74,7 +79,8 @@ export class CentrifugoClient {
   #read(host: Host, reads: Reads<Backlog | undefined>, pages: readonly Delivery[]): void {
     const step = reads.next(pages.at(-1))
     if (step.done) {
-      if (step.value) this.#recovered(host, step.value, pages)
+      if (this.#timesOut()) this.#discard(host, step.value)
+      else if (step.value) this.#recovered(host, step.value, pages)
       else this.#notRecovered(host)
       return
     }
@@ -104,6 +110,34 @@ export class CentrifugoClient {
     })
   }
 
+  #timesOut(): boolean {
+    return this.#run.scenario.load.hasTimeouts === true && !this.#draining && this.#prng.chance(0.3)
+  }
+
+  /**
+   * Discards a late reply, as centrifuge-python does, but processes the pushes that follow it. Unless its connection
+   * breaks first, the client subscribes again on it, from the position that it had before those pushes.
+   */
+  #discard(host: Host, backlog: Backlog | undefined): void {
+    const position = this.#position as StreamPosition
+    const { incarnation } = host
+    const isSilent = needsConfirmation(backlog)
+    if (isSilent) this.#subscription = undefined
+    else this.#follow(host, backlog?.cursor)
+    const subscription = this.#subscription
+    this.#run.world.schedule.after(this.#prng.scaled(20, 2000), () => {
+      if (this.#subscription !== subscription) return
+      if (host.incarnation !== incarnation || this.#prng.chance(0.3)) return this.#again()
+      subscription?.cut()
+      this.#subscription = undefined
+      const last = backlog?.messages.at(-1)
+      const offset = this.#position === position ? (last ? computeOffset(last.id) : 0) : (this.#position?.offset ?? 0)
+      const epoch = this.#position?.epoch === position.epoch ? (backlog?.epoch ?? 'now') : 'renewed'
+      this.#isReplacing = true
+      this.#read(host, resume(position, { epoch, offset }, this.#limits), [])
+    })
+  }
+
   #recovered(host: Host, { epoch, messages, cursor }: Backlog, pages: readonly Delivery[]): void {
     const last = pages.at(-1) as Delivery
     if (last.gap) throw new Violation('recovered', `${this.chain.name} is told recovered: true despite a gap`)
@@ -123,6 +157,7 @@ export class CentrifugoClient {
       .stamped()
       .filter((each) => each.payload.channel === this.#channel && !this.chain.seen.has(each))
     if (
+      !this.#isReplacing &&
       scenario.faults.length === 0 &&
       !facts.mayLose(0) &&
       !facts.evicts() &&

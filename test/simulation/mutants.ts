@@ -1361,6 +1361,16 @@ export const mutants = {
     edits: [['computeOffset(id) === offset', 'id !== ""']],
     caughtBy: ['centrifugosplits', 1, 'C2'],
   },
+  /** No push follows a reply with messages until the client has confirmed it. */
+  recoveryConfirmation: {
+    edits: [['!missed || missed.messages.length > 0', '!missed']],
+    caughtBy: ['centrifugolate', 4, 'C4'],
+  },
+  /** A subscribe that replaces a subscription recovers only from the position that was sent last. */
+  recoveryReplacement: {
+    edits: [['position.epoch !== epoch || position.offset !== offset', 'false']],
+    caughtBy: ['centrifugolate', 4, 'C2'],
+  },
   /** The search covers as many messages as a reply may carry. */
   recoverySearch: {
     edits: [['findId(offset, recoveryMessages + 1, true)', 'findId(offset, 1, true)']],

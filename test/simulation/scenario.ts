@@ -54,6 +54,8 @@ export interface Load {
   readonly hasStateFiles?: true
   /** Further clients resume by the positions of Centrifugo's protocol. See `CentrifugoClient`. */
   readonly hasCentrifugo?: true
+  /** Those clients sometimes time out, discard a subscribe reply, and subscribe again. */
+  readonly hasTimeouts?: true
   /** Further clients use channels with this age. See `LongLived`. */
   readonly ageSeconds?: number
 }
@@ -450,6 +452,10 @@ export const profiles: { readonly [name: string]: Tuning } = {
   centrifugo: withCentrifugo,
   centrifugocalm: { ...withCentrifugo, kinds: () => [] },
   centrifugosplits: { ...withCentrifugo, kinds: () => ['partition', 'crash'] },
+  centrifugolate: {
+    ...withCentrifugo,
+    load: (prng) => ({ ...withCentrifugo.load?.(prng), hasTimeouts: true }),
+  },
   centrifugomajority: { ...withCentrifugo, hosts: () => 3, hasMajority: true },
   occupancy: withOccupancy,
   occupancymajority: { ...withOccupancy, hosts: () => 3, hasMajority: true },

@@ -1,5 +1,5 @@
 // Clients of Centrifugo's protocol for tests: the unmodified SDK, and a plain WebSocket that sends any command.
-import { once } from 'node:events'
+import { type EventEmitter, once } from 'node:events'
 import {
   Centrifuge,
   type Options,
@@ -36,13 +36,28 @@ export class SdkSubscription {
   /** The other events, such as `subscribing` and `join`, by the field `type`. */
   readonly events = new Inbox<Json>()
 
-  constructor(readonly subscription: Subscription) {
-    subscription.on('subscribed', (context) => this.confirmations.put(context))
+  /** True while the SDK subscribes again to confirm a recovery. The inboxes omit that, unless it fails. */
+  #isConfirming = false
+
+  constructor(
+    readonly subscription: Subscription,
+    client: Centrifuge,
+  ) {
+    ;(client as unknown as EventEmitter).setMaxListeners(0).on('connecting', () => {
+      this.#isConfirming = false
+    })
+    subscription.on('subscribed', (context) => {
+      if (!this.#isConfirming || !context.recovered) this.confirmations.put(context)
+      this.#isConfirming = false
+    })
     subscription.on('publication', (context) =>
       this.publications.put({ ...context, data: JSON.parse(textOf(context.data)) }),
     )
     for (const type of ['subscribing', 'unsubscribed', 'join', 'leave', 'error'] as const)
-      subscription.on(type, (context: object) => this.events.put({ ...context, type }))
+      subscription.on(type, (context: Json) => {
+        if (context.reason === 'position confirmation') this.#isConfirming = true
+        else this.events.put({ ...context, type })
+      })
     subscription.subscribe()
   }
 
@@ -85,7 +100,7 @@ export class Sdk {
 
   /** Starts a subscription without waiting for its reply. */
   open(channel: string, options: Partial<SubscriptionOptions> = {}): SdkSubscription {
-    return new SdkSubscription(this.client.newSubscription(channel, options))
+    return new SdkSubscription(this.client.newSubscription(channel, options), this.client)
   }
 
   async subscribe(channel: string, options: Partial<SubscriptionOptions> = {}): Promise<SdkSubscription> {

@@ -3,13 +3,20 @@
 import type { Retention } from '../../core/channels/retention.js'
 import type { Delivery, Effect } from '../../core/step.js'
 import type { Authorized } from '../../http/bus-request.js'
-import type { Stream } from '../../http/stream.js'
 import type { Output } from '../../runtime/rope.js'
 import { BusError } from '../../shared/errors.js'
 import type { Params } from './codec.js'
 import { unsubscribeCodes } from './codes.js'
 import { toPublication } from './encoder.js'
-import { type Read, type Reads, readBacklog, recover, type StreamPosition } from './recovery.js'
+import {
+  needsConfirmation,
+  type Read,
+  type Reads,
+  readBacklog,
+  recover,
+  resume,
+  type SentPosition,
+} from './recovery.js'
 import { Subscription, type SubscriptionOwner } from './subscription.js'
 
 /** A position is renewed when the client's last message has reached this fraction of the channel's retention age. */
@@ -24,12 +31,13 @@ const lost = 'lost'
 export class ChannelSubscription extends Subscription {
   #epoch = ''
   #offset = 0
-  /** When the position must be renewed. That is immediately after a recovery, whose messages have an unknown age. */
+  /** When the position must be renewed. */
   #renewMs = 0
   /** Once the client has been told to subscribe again: its exact cursor, or `lost` after a gap. */
   #resumesAt: string | undefined
   /** The fields of the subscribe reply that concern recovery, until that reply is written. */
   #recovery: object | undefined
+  #needsConfirmation = false
 
   constructor(
     owner: SubscriptionOwner,
@@ -39,31 +47,36 @@ export class ChannelSubscription extends Subscription {
     super(owner, channel)
   }
 
-  async start(stream: Stream, authorized: Authorized, params: Params, earlier: unknown): Promise<void> {
+  async start(authorized: Authorized, params: Params, earlier: unknown): Promise<void> {
+    const { stream } = this
     if (!params.recover) return stream.follow(authorized, 'now')
+    // Count the client before the recovery, in the same turn in which its earlier subscription has ended.
+    stream.occupied = this.owner.request.occupy(authorized.channels, false)
     const { context, concerned } = this.owner.request
     const { epoch = '', offset = 0, flag = 0 } = params
-    const position = earlier instanceof ChannelSubscription ? earlier.#refine({ epoch, offset }) : { epoch, offset }
-    const missed = await this.#run(recover(position, context.options))
+    const missed = await this.#run(
+      earlier instanceof ChannelSubscription
+        ? resume({ epoch, offset }, earlier.#sent, context.options)
+        : recover({ epoch, offset }, context.options),
+    )
     if (!missed) context.counters.events.add('gap', `not recovered: ${this.channel}`, concerned)
     if (!missed && flag & rejectUnrecovered) throw new BusError('bad_cursor', 'unrecoverable position')
     // On a channel that retains only its newest message, that message may have replaced the client's last one.
     const backlog = missed ?? (this.retention.isState ? await this.#run(readBacklog('last', context.options)) : missed)
     await this.owner.inTurn(() => {
-      this.owner.checkBacklog()
+      if (backlog?.messages.length) this.owner.checkBacklog()
       const publications = backlog?.messages.map(toPublication) ?? []
       this.counts.delivered += publications.length
       this.#epoch = backlog?.epoch ?? ''
       this.#offset = publications.at(-1)?.offset ?? 0
       this.#recovery = { was_recovering: true, recovered: missed !== undefined, publications }
+      this.#needsConfirmation = needsConfirmation(missed)
       stream.follow(authorized, backlog ? { cursor: backlog.cursor } : 'now')
     })
   }
 
-  /** Replaces the position at which this subscription has ended by its exact cursor, which needs no search. */
-  #refine(position: StreamPosition): StreamPosition {
-    const isOwn = position.epoch === this.#epoch && position.offset === this.#offset
-    return isOwn && this.#resumesAt ? { epoch: this.#resumesAt, offset: 0 } : position
+  get #sent(): SentPosition {
+    return { epoch: this.#epoch, offset: this.#offset, cursor: this.#resumesAt }
   }
 
   /** Executes the reads of a recovery. Other clients are served between two pages. */
@@ -99,14 +112,20 @@ export class ChannelSubscription extends Subscription {
 
   started(cursor: string): void {
     this.#epoch ||= cursor
-    if (this.#offset === 0) this.#renewMs = this.owner.streams.nowMs + this.retention.ageMs
+    this.#renewMs = this.owner.streams.nowMs + this.retention.ageMs
     this.reply({ result: { recoverable: true, positioned: true, epoch: this.#epoch, ...this.#recovery } })
     this.#recovery = undefined
+    if (this.#needsConfirmation) this.#resubscribe(cursor, 'position confirmation')
   }
 
   caughtUp(): void {}
 
   answer(delivery: Delivery): Output {
+    if (this.#resumesAt !== undefined) {
+      // The stream counts these messages as delivered, and so will the subscription that replaces this one.
+      this.counts.delivered -= delivery.messages.length
+      return ''
+    }
     if (delivery.gap) return this.#resubscribe(lost, 'insufficient state')
     const { encoder, streams } = this.owner
     const { frames, offset } = encoder.publications.of(delivery)
@@ -117,13 +136,14 @@ export class ChannelSubscription extends Subscription {
 
   /** The protocol has no heartbeat with a position. Only a new subscribe reply can bring the client a fresh cursor. */
   heartbeat(cursor: string): Output {
-    const isCurrent = this.#offset === 0 && this.#epoch === cursor
+    const isCurrent = this.#resumesAt !== undefined || (this.#offset === 0 && this.#epoch === cursor)
     return isCurrent || this.owner.streams.nowMs < this.#renewMs ? '' : this.#resubscribe(cursor, 'position renewal')
   }
 
+  /** The stream stays open but silent until it is replaced, so the client still counts in the channel's occupancy. */
   #resubscribe(cursor: string, reason: string): Output {
     this.#resumesAt = cursor
-    this.owner.pushUnsubscribe(this.channel, unsubscribeCodes.insufficient, reason)
+    this.owner.pushUnsubscribe(this, unsubscribeCodes.insufficient, reason)
     return ''
   }
 }

@@ -95,3 +95,32 @@ export function* recover(position: StreamPosition, limits: RecoveryLimits): Read
   const start = yield* resolve(position, limits)
   return start === undefined ? undefined : yield* readBacklog(start, limits)
 }
+
+/** The position that a subscription has sent to its client: the epoch of its reply, and its latest offset. */
+export interface SentPosition extends StreamPosition {
+  /** The cursor that this position stands for, once the client has been told to subscribe again. */
+  readonly cursor?: string | undefined
+}
+
+/**
+ * Like `recover`, for a subscribe command that replaces a subscription on the same connection. A client at another
+ * position than `sent` has discarded a reply, or has yet to process messages that a recovery would repeat.
+ */
+export function* resume(
+  position: StreamPosition,
+  sent: SentPosition,
+  limits: RecoveryLimits,
+): Reads<Backlog | undefined> {
+  const { epoch, offset, cursor } = sent
+  if (position.epoch !== epoch || position.offset !== offset) return undefined
+  if (cursor === undefined) return yield* recover(position, limits)
+  // Later messages follow as pushes. In the reply, they would need another confirmation, forever on a busy channel.
+  const page = yield { from: { cursor } }
+  return page && !page.gap ? { epoch: cursor, messages: [], cursor } : undefined
+}
+
+/**
+ * True if no push may follow the reply to this recovery until the client has subscribed again from the reply's position.
+ * An SDK may discard a late reply, and still take the offset of a push. That offset would hide what the reply has said.
+ */
+export const needsConfirmation = (missed: Backlog | undefined): boolean => !missed || missed.messages.length > 0

@@ -3,7 +3,6 @@ import { randomUUID } from 'node:crypto'
 import type { Delivery } from '../../core/step.js'
 import { type Authorized, isUnnamed } from '../../http/bus-request.js'
 import type { HttpRequest } from '../../http/request.js'
-import type { Stream } from '../../http/stream.js'
 import type { Output } from '../../runtime/rope.js'
 import type { Interest } from '../subscribing.js'
 import type { Params } from './codec.js'
@@ -19,9 +18,9 @@ export class RoomSubscription extends Subscription {
   #known: NonNullable<MemberList['members']> = nobody
   #wantsChanges = false
 
-  start(stream: Stream, authorized: Authorized, params: Params): Promise<void> {
+  start(authorized: Authorized, params: Params): Promise<void> {
     this.#wantsChanges = params.join_leave === true
-    stream.follow(authorized, { last: 1 })
+    this.stream.follow(authorized, { last: 1 })
     return Promise.resolve()
   }
 

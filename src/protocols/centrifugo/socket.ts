@@ -23,7 +23,7 @@ import { type Command, type Method, methods, type Params } from './codec.js'
 import { closeCodeOf, closeCodes, refuseUnavailable, toReplyError, unsubscribeCodes } from './codes.js'
 import type { Encoder } from './encoder.js'
 import { chooseMembership, RoomSubscription } from './room-subscription.js'
-import type { SubscriptionOwner } from './subscription.js'
+import type { Subscription, SubscriptionOwner } from './subscription.js'
 
 export interface CentrifugoContext extends SocketContext {
   readonly retention: RetentionRules
@@ -149,7 +149,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     if (method === 'subscribe') return this.#subscribe(id, channel, params)
     if (method === 'publish') return this.#publish(id, channel, params)
     if (method === 'unsubscribe') return this.#unsubscribe(id, channel)
-    const room = this.subscriptions.get(channel)?.transport
+    const room = this.#find(channel)
     if (!(room instanceof RoomSubscription))
       return refuseUnavailable('presence needs a subscription to a channel that begins with presence:')
     this.checkBacklog()
@@ -209,18 +209,24 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     return { client: this.#client, version, ...expiry }
   }
 
+  #find(channel: string): Subscription | undefined {
+    return this.subscriptions.get(channel)?.transport as Subscription | undefined
+  }
+
   /** Resolves when the reply is written. A subscription to the same channel is replaced. */
   #subscribe(id: number, channel: string, params: Params): Promise<void> {
     const { request, subscriptions } = this
     if (params.token) refuseUnavailable("subscription tokens; put the permission into the connection's token")
     if (params.type || params.tf?.length) refuseUnavailable('map subscriptions, shared polls and filters')
-    const earlier = subscriptions.get(channel)?.transport
+    const earlier = this.#find(channel)
+    clearTimeout(earlier?.timer)
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))
     const subscription = isRoom
       ? new RoomSubscription(this, channel)
       : new ChannelSubscription(this, channel, this.context.retention.of(request.tenant, channel))
     const wanted = { ...(isRoom && chooseMembership(request, channel, this.#client)), channels: [channel] }
     const { stream, authorized } = subscriptions.open(channel, wanted, subscription)
+    subscription.stream = stream
     if (String(authorized.channels) !== channel) {
       subscriptions.remove(channel)
       refuseUnavailable("with a Tryton session, only the user's own channel")
@@ -232,13 +238,14 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
         subscriptions.remove(channel)
         this.#refuse(id, outcome)
       }
-      subscription.start(stream, authorized, params, earlier).catch((error) => stream.end(request.toRefusal(error)))
+      subscription.start(authorized, params, earlier).catch((error) => stream.end(request.toRefusal(error)))
     })
   }
 
   /** Ends a subscription. A member of a room leaves it immediately, without the grace period of a lost connection. */
   #unsubscribe(id: number, channel: string): void {
     const [membership] = this.subscriptions.get(channel)?.memberships ?? []
+    clearTimeout(this.#find(channel)?.timer)
     this.subscriptions.remove(channel)
     if (membership) {
       const leave = {
@@ -256,14 +263,14 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    * A subscription that is to be renewed keeps its slot, and with it the cursor from which the client will resume. Some
    * SDKs, such as centrifuge-dart 0.16, subscribe again only on a new connection, so such a client is disconnected.
    */
-  pushUnsubscribe(channel: string, code: number, reason: string): void {
-    const { subscriptions, stream } = this
-    const ended = subscriptions.get(channel)
+  pushUnsubscribe(subscription: Subscription, code: number, reason: string): void {
+    const { stream } = this
+    const { channel } = subscription
+    clearTimeout(subscription.timer)
     if (code === unsubscribeCodes.insufficient) {
-      ended?.close()
-      const check = () => subscriptions.get(channel) === ended && !stream.isClosed && stream.end(notResubscribed)
-      setTimeout(check, this.streams.options.resubscribeMs).unref()
-    } else subscriptions.remove(channel)
+      const reconnect = () => stream.isClosed || stream.end(notResubscribed)
+      subscription.timer = setTimeout(reconnect, this.streams.options.resubscribeMs).unref()
+    } else this.subscriptions.remove(channel)
     this.#write({ push: { channel, unsubscribe: { code, reason } } })
   }
 

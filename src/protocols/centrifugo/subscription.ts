@@ -23,8 +23,8 @@ export interface SubscriptionOwner {
   inTurn<Result>(work: () => Result | Promise<Result>): Promise<Result>
   /** Throws BusError if the client's user has left too much unread, on all of its connections together. */
   checkBacklog(): void
-  /** Stops the messages of a subscription, and pushes `unsubscribe` with this code. */
-  pushUnsubscribe(channel: string, code: number, reason: string): void
+  /** Pushes `unsubscribe` with this code. The subscription must send nothing more. */
+  pushUnsubscribe(subscription: Subscription, code: number, reason: string): void
 }
 
 /** The outcome of a subscribe command: a refusal, or the fields of the protocol's `SubscribeResult`. */
@@ -34,6 +34,10 @@ export abstract class Subscription implements StreamTransport, Format {
   readonly format = this
   /** Writes the reply to the subscribe command, which must precede all pushes. Undefined after that. */
   confirm: ((outcome: Outcome) => void) | undefined
+  /** The stream whose transport this is. It is set before `start`. */
+  declare stream: Stream
+  /** Runs while the client is expected to subscribe again. */
+  timer: NodeJS.Timeout | undefined
 
   constructor(
     protected readonly owner: SubscriptionOwner,
@@ -45,7 +49,7 @@ export abstract class Subscription implements StreamTransport, Format {
   }
 
   /** Starts the stream. `earlier` is the subscription that this one replaces, if any. Rejects with a BusError. */
-  abstract start(stream: Stream, authorized: Authorized, params: Params, earlier: unknown): Promise<void>
+  abstract start(authorized: Authorized, params: Params, earlier: unknown): Promise<void>
   abstract answer(delivery: Delivery): Output
   abstract heartbeat(cursor: string): Output
   abstract started(cursor: string): void
@@ -57,7 +61,8 @@ export abstract class Subscription implements StreamTransport, Format {
     else if (this.confirm) this.reply(why)
     else {
       const { temporary, message } = toReplyError(why)
-      this.owner.pushUnsubscribe(this.channel, unsubscribeCodes[temporary ? 'insufficient' : 'server'], message)
+      this.stream.close()
+      this.owner.pushUnsubscribe(this, unsubscribeCodes[temporary ? 'insufficient' : 'server'], message)
     }
   }
 

@@ -101,16 +101,18 @@ test('a client that does not read its replies makes the node buffer only one of 
   for (let i = 0; i < 4; i++) await server.publish('a', { text: 'x'.repeat(100_000) })
   const client = await PlainClient.connect(t, server.url)
   client.socket.pause()
-  const count = 60
-  const subscribe = { channel: 'a', recover: true }
-  await client.send(Array.from({ length: count }, (_, i) => JSON.stringify({ id: i + 2, subscribe })).join('\n'))
+  const count = 120
+  const commands = [{ unsubscribe: { channel: 'a' } }, { subscribe: { channel: 'a', recover: true } }]
+  await client.send(
+    Array.from({ length: count }, (_, i) => JSON.stringify({ id: i + 2, ...commands[i % 2] })).join('\n'),
+  )
   const [stream] = server.node.http.server.streams.all
   await until('the socket is full', () => stream?.socket.writableNeedDrain)
   // Other clients are served meanwhile, which gives the node time to continue if it would.
   await new Sdk(t, server.url).subscribe('a', { since: { epoch: '', offset: 0 } })
   t.ok(Number(stream?.socket.writableLength) < 900_000, `${stream?.socket.writableLength} bytes are buffered`)
   client.socket.resume()
-  t.match(await client.replies.nth(count), { id: count + 1, subscribe: { recovered: true } })
+  t.match(await client.replies.find(({ id }) => id === count + 1), { subscribe: { recovered: true } })
 })
 
 test('the messages that a recovery collects count towards the memory for requests', async (t) => {
@@ -121,8 +123,10 @@ test('the messages that a recovery collects count towards the memory for request
   )
   for (let i = 0; i < 20; i++) await server.publish('a', { text: 'x'.repeat(10_000) })
   const client = await PlainClient.connect(t, server.url)
-  for (let i = 0; i < 3; i++)
+  for (let i = 0; i < 3; i++) {
     t.match(await client.call({ subscribe: { channel: 'a', recover: true, epoch: 'last:5' } }), { subscribe: Object })
+    await client.call({ unsubscribe: { channel: 'a' } })
+  }
   await client.send('{"id":9,"subscribe":{"channel":"a","recover":true}}')
   t.match(await client.closed, { code: 3013 })
 })
@@ -155,6 +159,7 @@ test('a user with too much unread output gets no further recovery or member list
   const server = new NodeClient(t, await startNode(t))
   const client = await PlainClient.connect(t, server.url)
   await client.call({ subscribe: { channel: 'presence:a' } })
+  await server.publish('a', {})
   const { connections, streams } = server.node.http.server
   connections.unsent.add(streams.all[0]?.request.principal ?? '', 2 ** 30)
   const refused = { error: { code: 111, temporary: true } }

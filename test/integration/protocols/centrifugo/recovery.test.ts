@@ -90,6 +90,7 @@ test('a position of another cluster, or of Centrifugo, is not recovered', async 
     const { subscribe } = await client.call({ subscribe: { channel: 'a', recover: true, ...position } })
     t.match(subscribe, { was_recovering: true, recovered: false, epoch: /^1\./ }, JSON.stringify(position))
     t.strictSame(subscribe.publications, [])
+    await client.call({ unsubscribe: { channel: 'a' } })
   }
 })
 
@@ -108,9 +109,9 @@ test('an epoch may be any start position of the native API', async (t) => {
 
 test('a client whose last value was replaced is told recovered: false, and gets the current value', async (t) => {
   const server = new NodeClient(t, await startNode(t, { channelRetention: ['a=newest:1h'] }))
-  await server.publish('a', { n: 0 })
   const sdk = new Sdk(t, server.url)
-  const subscription = await sdk.subscribe('a', { since: { epoch: 'last', offset: 0 } })
+  const subscription = await sdk.subscribe('a')
+  await server.publish('a', { n: 0 })
   await subscription.numbers(1)
   sdk.client.disconnect()
   for (const n of [1, 2]) await server.publish('a', { n })
