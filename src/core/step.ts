@@ -110,6 +110,8 @@ export interface Poll {
    * `answer`, streaming has stopped, and the subscriber must poll again from the cursor in that answer.
    */
   readonly isStream?: true
+  /** If true, the delivery of a poll for one channel includes `evictedId`. */
+  readonly showsEvicted?: true
   /**
    * If true, each returned message includes its `provenance`: who published it and when. Only operators may see this
    * information.
@@ -221,6 +223,8 @@ export interface Delivery {
   readonly gap?: { readonly reason: GapReason; readonly oldest?: string }
   /** True if further messages are already available after this delivery's cursor. */
   readonly more?: true
+  /** The id of the message that this node has evicted last from the channel. See `Poll.showsEvicted`. */
+  readonly evictedId?: string
 }
 
 export type Effect =

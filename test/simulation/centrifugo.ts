@@ -92,6 +92,7 @@ export class CentrifugoClient {
       from,
       limit: this.#pageLimit,
       waitMs: 0,
+      showsEvicted: true,
     } as const
     const { incarnation } = host
     new Request(this.#run.world, {

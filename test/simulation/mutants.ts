@@ -1180,7 +1180,7 @@ export const mutants = {
   },
   /** A marker lasts for the longest age of any message. */
   markerOutlivesShared: {
-    edits: [['Math.max(this.ages[0], ...', 'Math.max(this.#usual.ageMs, ...']],
+    edits: [['Math.max(this.ages[0], ...', 'Math.max(this.usual.ageMs, ...']],
     caughtBy: 'purgeSparesOtherChannels',
   },
   /** A marker lasts as long as the values that it purges. */

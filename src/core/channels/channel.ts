@@ -7,8 +7,9 @@
 
 import { missing } from '../../shared/missing.js'
 import { Int32Ring } from '../log/arena.js'
-import type { Cursor } from '../log/cursor.js'
+import type { Cursor, IdSource } from '../log/cursor.js'
 import { precedes } from '../log/lamport-order.js'
+import type { Mutable } from '../log/record.js'
 import type { ChannelRef, Entry, MergedFloor, OriginLog, RecordStore } from '../log/record-store.js'
 import type { GapReason, Subscriber } from '../step.js'
 import { binarySearch } from './binary-search.js'
@@ -164,6 +165,8 @@ export class Channel implements ChannelRef {
    * channel then retains no other message.
    */
   hasValue = false
+  /** The message that this node has evicted last from the channel, for as long as it has that message's floor. */
+  lastEvicted: IdSource | undefined
 
   constructor(
     readonly tenant: string,
@@ -249,6 +252,16 @@ export class Channel implements ChannelRef {
     } else this.floors.set(origin, { first, seq, atMs })
   }
 
+  /** Sets `lastEvicted`. It reuses the object, because a full channel evicts a message for each new one. */
+  noteEvicted({ origin, seq, time, positionSource }: Entry): void {
+    this.lastEvicted ??= { origin, seq, time, positionSource }
+    const last: Mutable<IdSource> = this.lastEvicted
+    last.origin = origin
+    last.seq = seq
+    last.time = time
+    last.positionSource = positionSource
+  }
+
   /**
    * Frees memory by removing this channel's floors (highest evicted sequence numbers) that last changed before `atMs`.
    * Each is merged into a floor of its log that many channels share. Merging may cause false reports of missed
@@ -277,6 +290,7 @@ export class Channel implements ChannelRef {
   /** Forgets which sequence numbers this channel has evicted from the given node's log. */
   forget(origin: OriginLog): void {
     this.floors.delete(origin)
+    if (this.lastEvicted?.origin === origin) this.lastEvicted = undefined
     if (this.floors.size === 0) this.floors = noFloors
   }
 }

@@ -404,8 +404,10 @@ export class Channels extends ChannelRegistry {
     const { origin, seq, lastValue } = entry
     const isMarked =
       origin.slot < 0 || (lastValue && (lastValue.original || seq <= Math.max(origin.evictedUpTo, origin.expiredUpTo)))
-    if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.nowMs && !isReplaced)))
+    if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.nowMs && !isReplaced))) {
       this.#raise(channel, entry.origin, entry.seq, this.nowMs)
+      channel.noteEvicted(entry)
+    }
     if (channel.metIn !== this.#pass) this.#losers.push(channel)
     channel.metIn = this.#pass
     const { channelRef } = entry

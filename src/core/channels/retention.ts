@@ -58,7 +58,8 @@ export class RetentionRules {
   /** A hash that differs between nodes unless they agree on which channels are long-lived. */
   readonly fingerprint: string
   readonly #rules: readonly (Retention & RetentionRule)[]
-  readonly #usual: Retention
+  /** The retention of the channels that no rule matches. */
+  readonly usual: Retention
   readonly #lease: Retention
   readonly #list: Retention
 
@@ -70,7 +71,7 @@ export class RetentionRules {
     this.#rules = channelRetention
       .flatMap((text) => parseRetentionRule(text) ?? [])
       .map((rule) => ({ ageMs, streamAgeMs: rule.ageMs ?? streamAgeMs, ...rule }))
-    this.#usual = { count: retentionCount, ageMs, streamAgeMs, isState: false }
+    this.usual = { count: retentionCount, ageMs, streamAgeMs, isState: false }
     // Retain presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough.
     // A proxy may keep the user's old connection open for that long, and the node must not renew the membership for
     // that connection.
@@ -83,7 +84,7 @@ export class RetentionRules {
   }
 
   get hasLongLived(): boolean {
-    return this.ages[0] > this.#usual.ageMs
+    return this.ages[0] > this.usual.ageMs
   }
 
   /** The floor of an `OriginLog` that concerns all channels which are not long-lived. */
@@ -92,7 +93,7 @@ export class RetentionRules {
   }
 
   isLongLived({ ageMs }: Retention): boolean {
-    return ageMs > this.#usual.ageMs
+    return ageMs > this.usual.ageMs
   }
 
   /**
@@ -100,11 +101,11 @@ export class RetentionRules {
    */
   of(tenant: string, name: string): Retention {
     if (isLeaseTenant(tenant)) return this.#lease
-    if (tenant === revocationTenant) return { ...this.#usual, count: 1, isState: true, lastsMs: keptMsOf(name) }
+    if (tenant === revocationTenant) return { ...this.usual, count: 1, isState: true, lastsMs: keptMsOf(name) }
     if (isMarkerName(name)) return this.#ofMarker(tenant, targetOf(name))
     if (isPatternName(name))
       return { count: 0, ageMs: Math.min(...this.allOf(tenant, name).map(({ ageMs }) => ageMs)), isState: false }
-    return isPresenceName(name) ? this.#list : (this.#rules.find(({ glob }) => glob.matches(name)) ?? this.#usual)
+    return isPresenceName(name) ? this.#list : (this.#rules.find(({ glob }) => glob.matches(name)) ?? this.usual)
   }
 
   /**
@@ -113,7 +114,7 @@ export class RetentionRules {
    */
   #ofMarker(tenant: string, target: string): Retention {
     const lastsMs = Math.max(this.ages[0], ...this.allOf(tenant, target).map((rule) => rule.lastsMs ?? 0))
-    return { ...this.#usual, count: 1, isState: true, lastsMs }
+    return { ...this.usual, count: 1, isState: true, lastsMs }
   }
 
   /** Returns the rule of a channel, or the rules of all channels that a pattern may match. */
@@ -128,6 +129,6 @@ export class RetentionRules {
       // A rule that matches the pattern's own text matches all the pattern's channels, so later rules do not apply.
       if (glob.matches(pattern)) return rules
     }
-    return [...rules, this.#usual]
+    return [...rules, this.usual]
   }
 }

@@ -120,11 +120,14 @@ export const formatCursor = (cursor: Cursor): string => format(cursor, cursor.se
 /** Returns a position as text, which is a valid cursor. */
 export const formatPosition = ({ time, origins, seqs }: Position): string => format({ origins }, seqs, time)
 
+/** The fields of a record from which its id is computed. */
+export type IdSource = Pick<Entry, 'origin' | 'seq' | 'time' | 'positionSource'>
+
 /**
  * Returns the id of a message, which is the cursor just after it. Ids are computed on demand instead of stored, because
  * they are rarely needed after delivery.
  */
-export const formatId = (entry: Entry): string => {
+export const formatId = (entry: IdSource): string => {
   const { origin, seq, positionSource } = entry
   if (origin.cachedIdSeq === seq) return origin.cachedId
   if (positionSource === undefined) return ''

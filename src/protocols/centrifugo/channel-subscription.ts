@@ -19,7 +19,7 @@ import {
 } from './recovery.js'
 import { Subscription, type SubscriptionOwner } from './subscription.js'
 
-/** A position is renewed when the client's last message has reached this fraction of the channel's retention age. */
+/** A position is renewed when the client's last message has reached this fraction of `positionAgeMs`. */
 export const renewalShare = 1 / 3
 
 /** The bit of a subscribe command's `flag` that asks for an error instead of `recovered: false`. */
@@ -43,6 +43,8 @@ export class ChannelSubscription extends Subscription {
     owner: SubscriptionOwner,
     channel: string,
     private readonly retention: Retention,
+    /** The age at which an epoch is renewed. A client may then stay away for the whole age of its channel. */
+    private readonly positionAgeMs: number,
   ) {
     super(owner, channel)
   }
@@ -105,14 +107,24 @@ export class ChannelSubscription extends Subscription {
       }
       const subscriber = { needsBarrier, principal, settle }
       const poll = (): void =>
-        context.bus.step({ type: 'poll', subscriber, tenant, channels: [this.channel], from, limit, bytes, waitMs: 0 })
+        context.bus.step({
+          type: 'poll',
+          subscriber,
+          tenant,
+          channels: [this.channel],
+          from,
+          limit,
+          bytes,
+          waitMs: 0,
+          showsEvicted: true,
+        })
       poll()
     })
   }
 
   started(cursor: string): void {
     this.#epoch ||= cursor
-    this.#renewMs = this.owner.streams.nowMs + this.retention.ageMs
+    this.#renewMs = this.owner.streams.nowMs + this.positionAgeMs
     this.reply({ result: { recoverable: true, positioned: true, epoch: this.#epoch, ...this.#recovery } })
     this.#recovery = undefined
     if (this.#needsConfirmation) this.#resubscribe(cursor, 'position confirmation')
@@ -130,7 +142,7 @@ export class ChannelSubscription extends Subscription {
     const { encoder, streams } = this.owner
     const { frames, offset } = encoder.publications.of(delivery)
     this.#offset = offset
-    this.#renewMs = streams.nowMs + Math.floor(this.retention.ageMs * renewalShare)
+    this.#renewMs = streams.nowMs + Math.floor(this.positionAgeMs * renewalShare)
     return frames
   }
 

@@ -48,13 +48,17 @@ export const computeOffset = (id: string): number =>
 /** How many of the newest messages are searched first. Most clients have missed only a few. */
 const shortSearches = [8, 64]
 
-/** Searches the newest `count` messages for the one with this offset, and returns its id. */
+/**
+ * Searches the newest `count` messages for the one with this offset, and returns its id. The message that was evicted
+ * last counts, too: its client has missed nothing but retained messages.
+ */
 function* findId(offset: number, count: number, needsBarrier: boolean): Reads<string | undefined> {
   let page = yield { from: { last: count }, needsBarrier }
   for (let left = count; page; page = yield { from: { cursor: page.cursor } }) {
-    const found = page.messages.findLast(({ id }) => computeOffset(id) === offset)
+    const ids = [...(page.evictedId ? [page.evictedId] : []), ...page.messages.map(({ id }) => id)]
+    const found = ids.findLast((id) => computeOffset(id) === offset)
     left -= page.messages.length
-    if (found || !page.more || left <= 0) return found?.id
+    if (found || !page.more || left <= 0) return found
   }
   return undefined
 }

@@ -221,9 +221,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const earlier = this.#find(channel)
     clearTimeout(earlier?.timer)
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))
+    const retention = this.context.retention.of(request.tenant, channel)
+    const positionAgeMs = Math.min(retention.ageMs, this.context.retention.usual.ageMs)
     const subscription = isRoom
       ? new RoomSubscription(this, channel)
-      : new ChannelSubscription(this, channel, this.context.retention.of(request.tenant, channel))
+      : new ChannelSubscription(this, channel, retention, positionAgeMs)
     const wanted = { ...(isRoom && chooseMembership(request, channel, this.#client)), channels: [channel] }
     const { stream, authorized } = subscriptions.open(channel, wanted, subscription)
     subscription.stream = stream

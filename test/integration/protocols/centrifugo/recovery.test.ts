@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import { computeOffset } from '../../../../src/protocols/centrifugo/recovery.js'
 import { encodings, PlainClient, Sdk } from '../../../support/centrifugo.js'
-import { holdTimeouts } from '../../../support/clock.js'
+import { advanceClocks, holdTimeouts } from '../../../support/clock.js'
 import { NodeClient } from '../../../support/node-client.js'
 import { expectStatus } from '../../../support/request.js'
 import { poll, publish, startNode, startNodes } from '../../../support/test-nodes.js'
@@ -57,6 +57,8 @@ test('beyond a limit or an eviction, a client is told recovered: false, and cont
     ['11 messages', {}, 11, 0, false],
     ['4 kB', {}, 4, 1000, true],
     ['6 kB', {}, 6, 1000, false],
+    ['a full channel', { retentionCount: 3 }, 3, 0, true],
+    ['one evicted message', { retentionCount: 3 }, 4, 0, false],
     ['an eviction', { retentionCount: 3 }, 5, 0, false],
   ] as const
   for (const [name, options, missed, size, recovered] of cases)
@@ -223,4 +225,43 @@ test('a client that ignores the request to subscribe again is made to reconnect,
   expireDeadlines()
   t.match(await ignoring.closed, { code: 3011 })
   t.match(await obeying.call({ subscribe }), { subscribe: Object })
+})
+
+test('a client recovers after its last message has reached the maximum age', async (t) => {
+  const server = new NodeClient(t, await startNode(t, { channelRetention: ['a=100:1h'] }))
+  const sdk = new Sdk(t, server.url)
+  const subscription = await sdk.subscribe('a')
+  await publishAll(server, [0, 1])
+  await subscription.numbers(2)
+  sdk.client.disconnect()
+  advanceClocks(3_600_000)
+  await until('both messages are evicted', async () => (await server.count('evicted')) === 2)
+  await publishAll(server, [2])
+  sdk.client.connect()
+  t.match(await subscription.confirmations.nth(1), { recovered: true })
+  t.strictSame(await subscription.numbers(3), [0, 1, 2])
+})
+
+test('the position on a long-lived channel is renewed as early as on any other', async (t) => {
+  const options = { retentionSeconds: 5, channelRetention: ['a=100:24h'], limits: { http: heartbeats } }
+  const server = new NodeClient(t, await startNode(t, options))
+  const { events } = await new Sdk(t, server.url).subscribe('a')
+  await server.publish('other', {})
+  await passTime(server, heartbeats.heartbeatIntervalMs)
+  t.match(await events.nth(1), { type: 'subscribing', reason: 'position renewal' })
+})
+
+test('a client that has missed a purged message is told recovered: false', async (t) => {
+  const server = new NodeClient(t, await startNode(t))
+  for (const missed of [0, 1]) {
+    const sdk = new Sdk(t, server.url)
+    const subscription = await sdk.subscribe('a')
+    await publishAll(server, [0])
+    await subscription.numbers(1)
+    sdk.client.disconnect()
+    if (missed > 0) await publishAll(server, [1])
+    await expectStatus(server.post('purge', JSON.stringify({ channels: ['a'] })))
+    sdk.client.connect()
+    t.match(await subscription.confirmations.nth(1), { recovered: missed === 0 })
+  }
 })
