@@ -195,7 +195,9 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     } catch (error) {
       const refusal = this.request.toRefusal(error)
       // An SDK disconnects for good after a permanent error reply. A reconnect lets it start over with its new token.
-      return toReplyError(refusal).temporary ? this.#refuse(id, refusal) : this.end(refusal, closeCodes.expired)
+      if (!toReplyError(refusal).temporary) return this.end(refusal, closeCodes.expired)
+      // After a temporary error, an SDK retries too late or never. So reply with what remains of the current token.
+      this.countRefusal(refusal)
     }
     this.#write({ id, refresh: this.#describeSession() })
     await this.subscriptions.authorize()

@@ -3,6 +3,7 @@ import { type Test, test } from 'tap'
 import { httpDefaults } from '../../../../src/http/limits.js'
 import { signToken, type TokenClaims } from '../../../../src/index.js'
 import { refreshLimits } from '../../../../src/protocols/centrifugo/socket.js'
+import { BusError } from '../../../../src/shared/errors.js'
 import { encodings, PlainClient, Sdk, textOf } from '../../../support/centrifugo.js'
 import { advanceClocks, holdTimeouts } from '../../../support/clock.js'
 import { NodeClient } from '../../../support/node-client.js'
@@ -238,4 +239,19 @@ test('after the connect command, memory is charged to the user instead of the ad
   await client.call({ connect: { token: await tokenOf(ann) }, padding })
   await client.call({ subscribe: { channel: 'a' }, padding })
   t.equal(users.at(-1), 'ann')
+})
+
+/** Makes the node unable to check tokens, as if their keys could not be fetched. */
+const loseKeys = ({ node }: NodeClient): void => {
+  const admit = () => Promise.reject(new BusError('auth_unavailable', 'no keys'))
+  Object.assign(node.http.server.context.authenticator ?? {}, { admit })
+}
+
+test('if a refreshed token cannot be checked, the client is asked again before its current one expires', async (t) => {
+  const server = await start(t)
+  const client = await PlainClient.connect(t, server.url, await tokenOf(ann, 100))
+  loseKeys(server)
+  const { refresh } = await client.call({ refresh: { token: await tokenOf(ann) } })
+  t.ok(refresh.expires && refresh.ttl <= 75, `${refresh.ttl} s`)
+  t.match(await client.call({ subscribe: { channel: 'a' } }), { subscribe: Object })
 })
