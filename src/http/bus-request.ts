@@ -193,13 +193,37 @@ export abstract class BusRequest implements ResultHandler {
   }
 
   /**
+   * Returns the permissions of a token for one subscription, or undefined without access control. Rejects with a
+   * BusError unless the token is valid for the client's user and tenant.
+   */
+  async admitSubscription(token: string): Promise<Identity | undefined> {
+    const { tenant, clientAddress } = this
+    const { address } = this.connection
+    const headers = { authorization: `Bearer ${token}` }
+    const caller = { permission: 'subscribe', tenant, headers, address, clientAddress } as const
+    try {
+      const grant = await this.context.authenticator?.admit(caller)
+      // A login session is not self-contained, and only a connection's session is checked again.
+      if (grant && (grant.user !== this.identity.user || !grant.isSelfContained))
+        throw new BusError('forbidden', "a subscription token must be a token with the sub of the connection's user")
+      return grant
+    } catch (error) {
+      return this.deny('subscribe', error)
+    }
+  }
+
+  /**
    * Checks that the client may subscribe to the `wanted` channels, and returns the channels to subscribe it to. Throws
    * BusError if it may not.
    */
-  authorizeChannels(wanted: readonly string[], memberships?: readonly Membership[]): readonly string[] {
+  authorizeChannels(
+    wanted: readonly string[],
+    memberships?: readonly Membership[],
+    identity = this.identity,
+  ): readonly string[] {
     let channels = wanted
     try {
-      channels = checkAccess(this.identity, { channels, memberships })
+      channels = checkAccess(identity, { channels, memberships })
     } catch (error) {
       this.deny('subscribe', error, wanted)
     }

@@ -217,6 +217,8 @@ export const httpDefaults = {
    * message may be larger by `maxMessageBytes`. A larger one closes the socket with code 1009.
    */
   connectBytes: 64 * 1024,
+  /** The maximum size in bytes of a Centrifugo client's token for one subscription. */
+  subscriptionTokenBytes: 1400,
   /** The most messages that a Centrifugo client can recover. One that has missed more is told `recovered: false`. */
   recoveryMessages: 1000,
   /** The same limit in bytes. The reply is one WebSocket message, which some SDKs limit to 1 MiB. */

@@ -237,21 +237,26 @@ export class HttpServer {
    */
   #confirmClients(isAffected = (_request: HttpRequest) => true): void {
     const { workQueue, counters, authenticator } = this.context
-    const confirm = async (request: HttpRequest, end: (refusal: ErrorResponse) => void): Promise<void> => {
+    const confirm = async (
+      request: HttpRequest,
+      { identity }: HttpRequest | Stream,
+      end: (refusal: ErrorResponse) => void,
+    ): Promise<void> => {
       try {
-        await authenticator?.confirm?.(request.identity, request.tenant)
+        await authenticator?.confirm?.(identity, request.tenant)
       } catch (error) {
         if (!(error instanceof BusError)) counters.internalError(error)
         request.reportAccess('connected', undefined, error)
         end(toErrorResponse(error))
       }
     }
-    for (const stream of this.streams.all.filter(({ request }) => isAffected(request)))
-      workQueue.defer(() => void confirm(stream.request, (refusal) => stream.isClosed || stream.end(refusal)))
+    for (const stream of this.streams)
+      if (stream.hasCredentials && isAffected(stream.request))
+        workQueue.defer(() => void confirm(stream.request, stream, (refusal) => stream.isClosed || stream.end(refusal)))
     for (const { protocol } of this.connections) {
       const request = protocol instanceof HttpProtocol ? protocol.request : undefined
       if (request && request.identity !== anonymous && isAffected(request))
-        workQueue.defer(() => void confirm(request, (refusal) => request.revoke(refusal)))
+        workQueue.defer(() => void confirm(request, request, (refusal) => request.revoke(refusal)))
     }
   }
 

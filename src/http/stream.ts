@@ -148,6 +148,8 @@ export class Stream implements ResultHandler {
   #endReason = 'the connection was closed'
   /** The tracked user and channels in whose occupancy this stream counts. */
   occupied: readonly TrackedName[] | undefined
+  /** The permissions of a subscription that has a token of its own. They apply in place of the connection's. */
+  grant: Identity | undefined
 
   /**
    * Creates a stream for the HTTP request that opened it. If the stream is one of several subscriptions on a
@@ -200,7 +202,12 @@ export class Stream implements ResultHandler {
    * depend.
    */
   get identity(): Identity {
-    return this.request.identity
+    return this.grant ?? this.request.identity
+  }
+
+  /** True if this stream ends when `identity` expires or is revoked. Other streams end with their connection. */
+  get hasCredentials(): boolean {
+    return !this.parent || this.grant !== undefined
   }
 
   /** This stream, plus its child streams: one for each further subscription that shares its connection. */
@@ -645,8 +652,8 @@ export class Streams {
     return !parent && isUnready(this.bus) && (wasRefused || !this.bus.serves)
   }
 
-  #hasExpired({ parent, identity: { untilMs } }: Stream): boolean {
-    return !parent && untilMs !== undefined && this.nowMs >= untilMs
+  #hasExpired({ hasCredentials, identity: { untilMs } }: Stream): boolean {
+    return hasCredentials && untilMs !== undefined && this.nowMs >= untilMs
   }
 
   /** True if the stream needs a heartbeat before the next check, or within `earlyMs` after it. */

@@ -1,6 +1,7 @@
 // What every protocol on a client's WebSocket shares: pings, publishes in flight, checks of a login session, the
 // accounting of refusals, and closing. A front end extends `ClientSocket` with the format of its frames.
 import type { WebSocketServer } from 'ws'
+import type { Identity } from '../http/access/authenticator.js'
 import { BusRequest } from '../http/bus-request.js'
 import type { ErrorResponse } from '../http/errors.js'
 import type { HttpRequest } from '../http/request.js'
@@ -36,7 +37,8 @@ export type PublishListener = (result: string | ErrorResponse) => void
 /** A publish request that arrived as a frame on a WebSocket. */
 class SocketPublish extends BusRequest {
   constructor(
-    { context, connection, headers, tenant, identity }: HttpRequest,
+    { context, connection, headers, tenant }: HttpRequest,
+    identity: Identity,
     private readonly done: PublishListener,
   ) {
     super(context, connection, headers, tenant)
@@ -158,15 +160,20 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
    * Checks the client's credentials for a publish of `bytes` bytes, and calls `send`, which parses the messages and
    * passes them to `BusRequest.publish`. Throws BusError if too many publishes are in flight.
    */
-  protected publish(bytes: number, send: (request: BusRequest) => void, done: PublishListener): void {
-    const { context, identity } = this.request
+  protected publish(
+    bytes: number,
+    send: (request: BusRequest) => void,
+    done: PublishListener,
+    identity = this.request.identity,
+  ): void {
+    const { context } = this.request
     if (this.#publishing >= context.options.pipelineMax) {
       const message = 'too many publishes are in flight on this WebSocket'
       throw new BusError('too_many_requests', message, { limit: 'pipeline' })
     }
     this.#publishing++
     context.counters.requests++
-    const request = new SocketPublish(this.request, (result) => {
+    const request = new SocketPublish(this.request, identity, (result) => {
       this.#publishing--
       this.stream.wasRefused ||= typeof result !== 'string' && result.code === 'not_ready'
       done(result)

@@ -38,6 +38,8 @@ export interface Interest {
   readonly presence_session?: string | undefined
   /** The member's profile that other members of the room see, such as a display name, as the text of a JSON object. */
   readonly info?: string | undefined
+  /** See `Stream.grant`. */
+  readonly grant?: Identity | undefined
 }
 
 /** Reads a JSON object, and returns its source text without parsing it. */
@@ -111,7 +113,7 @@ const createMemberships = (
 export const authorize = (request: BusRequest, interest: Interest): Authorized => {
   const memberships = createMemberships(request, interest)
   return {
-    channels: request.authorizeChannels(resolveNames(interest, request.context.options), memberships),
+    channels: request.authorizeChannels(resolveNames(interest, request.context.options), memberships, interest.grant),
     memberships,
   }
 }

@@ -53,6 +53,7 @@ export class SubscriptionSet<Key> {
     const authorized = this.#allowance.take(wanted)
     const stream = new Stream(streams, parent.request, transport, parent)
     stream.channels = authorized.channels
+    stream.grant = wanted.grant
     this.#all.set(key, stream)
     streams.add(stream)
     return { stream, authorized }
@@ -76,7 +77,7 @@ export class SubscriptionSet<Key> {
       await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.principal))
       if (stream.isClosed) continue
       try {
-        checkAccess(request.identity, stream)
+        checkAccess(stream.identity, stream)
       } catch (error) {
         request.reportAccess('connected', stream.channels, error)
         stream.end(request.toRefusal(error))

@@ -66,6 +66,8 @@ export class ChannelSubscription extends Subscription {
     // On a channel that retains only its newest message, that message may have replaced the client's last one.
     const backlog = missed ?? (this.retention.isState ? await this.#run(readBacklog('last', context.options)) : missed)
     await this.owner.inTurn(() => {
+      // The subscription's token may have expired or been revoked during the reads.
+      if (stream.isClosed) return
       if (backlog?.messages.length) this.owner.checkBacklog()
       const publications = backlog?.messages.map(toPublication) ?? []
       this.counts.delivered += publications.length

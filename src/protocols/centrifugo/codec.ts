@@ -11,6 +11,7 @@ export type Params = Readonly<ReturnType<typeof paramFields.read>>
 export const methods = [
   'connect',
   'refresh',
+  'sub_refresh',
   'subscribe',
   'unsubscribe',
   'publish',

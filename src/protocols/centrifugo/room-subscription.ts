@@ -1,8 +1,8 @@
 // A subscription to a presence room. It makes the client a member, and turns the room's lists into joins and leaves.
 import { randomUUID } from 'node:crypto'
 import type { Delivery } from '../../core/step.js'
+import type { Identity } from '../../http/access/authenticator.js'
 import { type Authorized, isUnnamed } from '../../http/bus-request.js'
-import type { HttpRequest } from '../../http/request.js'
 import type { Output } from '../../runtime/rope.js'
 import type { Interest } from '../subscribing.js'
 import type { Params } from './codec.js'
@@ -49,7 +49,7 @@ export class RoomSubscription extends Subscription {
  * Returns how a client joins a room: as the user of its token, or else under the id of its connection. A client that
  * may not join only watches.
  */
-export const chooseMembership = ({ identity }: HttpRequest, channel: string, client: string): Interest => {
+export const chooseMembership = (identity: Identity, channel: string, client: string): Interest => {
   const member = isUnnamed(identity) ? client : identity.user
   try {
     identity.checkPublish?.(channel)

@@ -4,6 +4,7 @@ import { randomUUID } from 'node:crypto'
 import { isPresenceName } from '../../core/channels/names.js'
 import type { RetentionRules } from '../../core/channels/retention.js'
 import type { NewMessage } from '../../core/log/record.js'
+import type { Identity } from '../../http/access/authenticator.js'
 import { isForwarded } from '../../http/access/client-address.js'
 import type { BusRequest } from '../../http/bus-request.js'
 import { checkReady, createErrorResponse, type ErrorResponse, shedding } from '../../http/errors.js'
@@ -36,6 +37,14 @@ export interface CentrifugoContext extends SocketContext {
  * `earlyMs` before it expires. `maxSeconds` keeps the delay within the range of every SDK's timers.
  */
 export const refreshLimits = { share: 0.75, earlyMs: 30_000, maxSeconds: 7 * 86_400 }
+
+/** Returns the fields of a reply that tell an SDK when to refresh a token. */
+const describeExpiry = (identity: Identity | undefined): object => {
+  const { share, earlyMs, maxSeconds } = refreshLimits
+  const leftMs = (identity?.untilMs ?? Number.POSITIVE_INFINITY) - performance.now()
+  const seconds = Math.floor(Math.max(leftMs * share, leftMs - earlyMs) / 1000)
+  return Number.isFinite(leftMs) ? { expires: true, ttl: Math.max(1, Math.min(seconds, maxSeconds)) } : {}
+}
 
 const notResubscribed = createErrorResponse('moved', 'reconnect to renew a subscription')
 
@@ -146,6 +155,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const { channel = '' } = params
     if (method === 'connect') return this.#connect(id, params)
     if (method === 'refresh') return this.#refresh(id, params)
+    if (method === 'sub_refresh') return this.#refreshSubscription(id, channel, params)
     if (method === 'subscribe') return this.#subscribe(id, channel, params)
     if (method === 'publish') return this.#publish(id, channel, params)
     if (method === 'unsubscribe') return this.#unsubscribe(id, channel)
@@ -204,11 +214,35 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   }
 
   #describeSession(): object {
-    const { share, earlyMs, maxSeconds } = refreshLimits
-    const leftMs = (this.request.identity.untilMs ?? Number.POSITIVE_INFINITY) - performance.now()
-    const seconds = Math.floor(Math.max(leftMs * share, leftMs - earlyMs) / 1000)
-    const expiry = Number.isFinite(leftMs) && { expires: true, ttl: Math.max(1, Math.min(seconds, maxSeconds)) }
-    return { client: this.#client, version, ...expiry }
+    return { client: this.#client, version, ...describeExpiry(this.request.identity) }
+  }
+
+  /**
+   * Replaces the token of a subscription. The reply is never an error, after which an SDK would unsubscribe for good or
+   * retry too late. A refused token makes the client subscribe again instead.
+   */
+  async #refreshSubscription(id: number, channel: string, { token = '' }: Params): Promise<void> {
+    const stream = this.subscriptions.get(channel)
+    let refusal: ErrorResponse | undefined
+    try {
+      if (stream?.grant) {
+        const grant = await this.#admitSubscription(token)
+        this.request.authorizeChannels(stream.channels, stream.memberships, grant)
+        stream.grant = grant
+      }
+    } catch (error) {
+      refusal = this.request.toRefusal(error)
+      this.countRefusal(refusal)
+    }
+    this.#write({ id, sub_refresh: describeExpiry(stream?.grant) })
+    if (refusal && !toReplyError(refusal).temporary && !stream?.isClosed) stream?.end(refusal)
+  }
+
+  #admitSubscription(token: string): Promise<Identity | undefined> {
+    const { subscriptionTokenBytes } = this.request.context.options
+    if (Buffer.byteLength(token) > subscriptionTokenBytes)
+      refuse(`a subscription token is at most ${subscriptionTokenBytes} bytes: grant only its own channel`)
+    return this.request.admitSubscription(token)
   }
 
   #find(channel: string): Subscription | undefined {
@@ -216,10 +250,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   }
 
   /** Resolves when the reply is written. A subscription to the same channel is replaced. */
-  #subscribe(id: number, channel: string, params: Params): Promise<void> {
+  async #subscribe(id: number, channel: string, params: Params): Promise<void> {
     const { request, subscriptions } = this
-    if (params.token) refuseUnavailable("subscription tokens; put the permission into the connection's token")
     if (params.type || params.tf?.length) refuseUnavailable('map subscriptions, shared polls and filters')
+    const grant = params.token ? await this.#admitSubscription(params.token) : undefined
+    if (this.stream.isClosed) return
     const earlier = this.#find(channel)
     clearTimeout(earlier?.timer)
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))
@@ -228,17 +263,21 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const subscription = isRoom
       ? new RoomSubscription(this, channel)
       : new ChannelSubscription(this, channel, retention, positionAgeMs)
-    const wanted = { ...(isRoom && chooseMembership(request, channel, this.#client)), channels: [channel] }
+    const wanted = {
+      ...(isRoom && chooseMembership(grant ?? request.identity, channel, this.#client)),
+      channels: [channel],
+      grant,
+    }
     const { stream, authorized } = subscriptions.open(channel, wanted, subscription)
     subscription.stream = stream
     if (String(authorized.channels) !== channel) {
       subscriptions.remove(channel)
       refuseUnavailable("with a Tryton session, only the user's own channel")
     }
-    return new Promise((resolve) => {
+    await new Promise<void>((resolve) => {
       subscription.confirm = (outcome) => {
         resolve()
-        if ('result' in outcome) return this.#write({ id, subscribe: outcome.result })
+        if ('result' in outcome) return this.#write({ id, subscribe: { ...outcome.result, ...describeExpiry(grant) } })
         subscriptions.remove(channel)
         this.#refuse(id, outcome)
       }
@@ -248,7 +287,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
 
   /** Ends a subscription. A member of a room leaves it immediately, without the grace period of a lost connection. */
   #unsubscribe(id: number, channel: string): void {
-    const [membership] = this.subscriptions.get(channel)?.memberships ?? []
+    const { memberships: [membership] = [], grant } = this.subscriptions.get(channel) ?? {}
     clearTimeout(this.#find(channel)?.timer)
     this.subscriptions.remove(channel)
     if (membership) {
@@ -258,7 +297,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
         presence_session: membership.presenceSession,
         leave: true,
       } as const
-      this.#send(0, (source) => toMemberUpdate(leave, source, {}), ignore)
+      this.#send(0, (source) => toMemberUpdate(leave, source, {}), ignore, grant)
     }
     this.#write({ id, unsubscribe: {} })
   }
@@ -291,12 +330,17 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     )
   }
 
-  #send(bytes: number, toMessage: (source: DedupKeySource) => NewMessage, done: PublishListener): void {
+  #send(
+    bytes: number,
+    toMessage: (source: DedupKeySource) => NewMessage,
+    done: PublishListener,
+    grant?: Identity,
+  ): void {
     const send = (request: BusRequest): void => {
       const messages = [toMessage(createDedupKeySource(request))]
       request.publish({ messages, ack: 'all', minReplicas: 1, format: () => '' })
     }
-    this.publish(bytes, send, done)
+    this.publish(bytes, send, done, grant)
   }
 
   protected ping(): void {

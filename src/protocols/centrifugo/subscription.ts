@@ -60,9 +60,11 @@ export abstract class Subscription implements StreamTransport, Format {
     if (why === 'slow' || why.code === 'draining' || why.code === 'not_ready') this.owner.stream.end(why)
     else if (this.confirm) this.reply(why)
     else {
+      // After `insufficient`, the SDK subscribes again. An expired token is refused then, so it fetches another.
       const { temporary, message } = toReplyError(why)
+      const mayReturn = temporary || why.code === 'unauthorized'
       this.stream.close()
-      this.owner.pushUnsubscribe(this, unsubscribeCodes[temporary ? 'insufficient' : 'server'], message)
+      this.owner.pushUnsubscribe(this, unsubscribeCodes[mayReturn ? 'insufficient' : 'server'], message)
     }
   }
 

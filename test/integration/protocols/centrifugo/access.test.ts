@@ -1,5 +1,6 @@
 // Authentication, permissions and limits for clients of Centrifugo's protocol.
 import { type Test, test } from 'tap'
+import { createErrorResponse } from '../../../../src/http/errors.js'
 import { httpDefaults } from '../../../../src/http/limits.js'
 import { signToken, type TokenClaims } from '../../../../src/index.js'
 import { refreshLimits } from '../../../../src/protocols/centrifugo/socket.js'
@@ -254,4 +255,126 @@ test('if a refreshed token cannot be checked, the client is asked again before i
   const { refresh } = await client.call({ refresh: { token: await tokenOf(ann) } })
   t.ok(refresh.expires && refresh.ttl <= 75, `${refresh.ttl} s`)
   t.match(await client.call({ subscribe: { channel: 'a' } }), { subscribe: Object })
+})
+
+const chat = { sub: 'ann', subscribe: ['chat'] }
+
+for (const encoding of encodings)
+  test(`${encoding}: a subscription token grants a channel, and is refreshed`, async (t) => {
+    const server = await start(t, { limits: { http: { streamCheckMs: 20 } } })
+    const refresh = holdTimeouts(t, (ms) => ms > 900_000 && ms < 1_000_000)
+    const lifetimes = [1000, 3600]
+    const sdk = new Sdk(t, server.url, encoding, { token: await tokenOf(ann) })
+    const subscription = await sdk.subscribe('chat', { getToken: () => tokenOf(chat, lifetimes.shift()) })
+    const stream = [...server.node.http.server.streams].find(({ grant }) => grant)
+    const first = stream?.grant
+    refresh()
+    await until('the token is replaced', () => stream?.grant !== first)
+    await administer(server, '/main/bus/publish', { channel: 'chat', message: { n: 1 } })
+    t.strictSame(await subscription.numbers(1), [1])
+    t.equal(subscription.events.items.length, 1)
+    await t.rejects(sdk.publish('chat', {}), { code: 103 })
+  })
+
+test('a subscription token must be valid, and be for the same user, tenant and channel', async (t) => {
+  const client = await PlainClient.connect(t, (await start(t)).url, await tokenOf(ann))
+  const cases = [
+    ['nonsense', 109],
+    ['x'.repeat(httpDefaults.subscriptionTokenBytes), 109],
+    ['x'.repeat(httpDefaults.subscriptionTokenBytes + 1), 107],
+    [await tokenOf({ ...chat, sub: 'bo' }), 103],
+    [await tokenOf({ subscribe: ['chat'] }), 103],
+    [await tokenOf({ ...chat, tenants: ['other'] }), 103],
+    [await tokenOf({ ...chat, subscribe: ['other'] }), 103],
+  ] as const
+  for (const [token, code] of cases)
+    t.match(await client.call({ subscribe: { channel: 'chat', token } }), { error: { code } })
+})
+
+test('a login session is no subscription token', async (t) => {
+  const node = await embed(t, { listen: '127.0.0.1:0', authenticate: () => ann })
+  const client = await PlainClient.connect(t, node.url)
+  t.match(await client.call({ subscribe: { channel: 'a', token: 'x' } }), { error: { code: 103 } })
+})
+
+test("a subscription outlives a refresh of the connection's token, and ends when its own expires", async (t) => {
+  const server = await start(t, { limits: { http: { streamCheckMs: 20 } } })
+  const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
+  const token = await tokenOf(chat, 100)
+  t.match(await client.call({ subscribe: { channel: 'chat', token } }), { subscribe: { expires: true } })
+  await client.call({ refresh: { token: await tokenOf(ann) } })
+  advanceClocks(100_000)
+  t.match(await client.replies.find(({ push }) => push), { push: { unsubscribe: { code: 2500, reason: /expired/ } } })
+  await administer(server, '/main/bus/publish', { channel: 'chat', message: {} })
+  t.match(await client.call({ subscribe: { channel: 'chat', token } }), { error: { code: 109 } })
+  t.notOk(client.replies.items.some(({ push }) => push?.pub))
+})
+
+test('a subscription whose token expires during its recovery leaves no subscriber behind', async (t) => {
+  const server = await start(t)
+  const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
+  const { streams, context } = server.node.http.server
+  const step = context.bus.step.bind(context.bus)
+  let followed = 0
+  context.bus.step = (input) => {
+    step(input)
+    if (input.type !== 'poll') return
+    if (input.isStream) followed++
+    else [...streams].find(({ grant }) => grant)?.end(createErrorResponse('unauthorized', 'the token has expired'))
+  }
+  const subscribe = { channel: 'chat', token: await tokenOf(chat), recover: true }
+  t.match(await client.call({ subscribe }), { error: { code: 109 } })
+  await client.call({ rpc: {} })
+  t.equal(followed, 0)
+})
+
+test('a revoked subscription token ends only its subscription', async (t) => {
+  const server = await start(t)
+  const token = await tokenOf(chat)
+  const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
+  await client.call({ subscribe: { channel: 'chat', token } })
+  // A revocation covers all earlier tokens of a user, so exempt the connection's token from it.
+  const { authenticator } = server.node.http.server.context
+  const confirm = authenticator?.confirm?.bind(authenticator)
+  const connection = server.node.http.server.streams.all[0]?.identity
+  Object.assign(authenticator ?? {}, {
+    confirm: (...given: Parameters<NonNullable<typeof confirm>>) =>
+      given[0] === connection ? undefined : confirm?.(...given),
+  })
+  await administer(server, '/main/bus/revoke', { user: 'ann' })
+  t.match(await client.replies.find(({ push }) => push), { push: { unsubscribe: { code: 2500, reason: /revoked/ } } })
+  t.match(await client.call({ subscribe: { channel: 'chat', token } }), { error: { code: 109 } })
+})
+
+test('a refused refresh ends a subscription, and one that cannot be checked does not', async (t) => {
+  const server = await start(t)
+  const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
+  const refresh = async (token: string) => {
+    const count = client.replies.items.length
+    const { sub_refresh } = await client.call({ sub_refresh: { channel: 'chat', token } })
+    await client.call({ rpc: {} })
+    return [sub_refresh.ttl <= 75, client.replies.items.slice(count).find(({ push }) => push)?.push.unsubscribe.code]
+  }
+  const subscribe = { channel: 'chat', token: await tokenOf(chat, 100) }
+  await client.call({ subscribe })
+  t.strictSame(await refresh(await tokenOf(ann)), [true, 2000])
+  await client.call({ subscribe })
+  t.strictSame(await refresh('nonsense'), [true, 2500])
+  await client.call({ subscribe })
+  loseKeys(server)
+  t.strictSame(await refresh(await tokenOf(chat)), [true, undefined])
+})
+
+test('a subscription token lets its user join and leave a room', async (t) => {
+  const server = await start(t)
+  const room = 'presence:room'
+  const watching = new Sdk(t, server.url, 'json', { token: await tokenOf({ sub: 'bo', subscribe: [room] }) })
+  const { events } = await watching.subscribe(room, { joinLeave: true })
+  const sdk = new Sdk(t, server.url, 'json', { token: await tokenOf(ann) })
+  const token = await tokenOf({ sub: 'ann', subscribe: [room], publish: [room] })
+  const { subscription } = await sdk.subscribe(room, { token })
+  t.match(await events.nth(1), { type: 'join', info: { user: 'ann' } })
+  subscription.unsubscribe()
+  t.match(await events.nth(2), { type: 'leave' })
+  t.equal(server.node.http.server.context.counters.refusals.get('forbidden'), undefined)
 })

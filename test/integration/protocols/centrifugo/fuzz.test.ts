@@ -19,6 +19,7 @@ const methods: Record<string, readonly [number, Record<string, number>]> = {
   presence: [8, { channel: 1 }],
   presence_stats: [9, { channel: 1 }],
   refresh: [14, { token: 1 }],
+  sub_refresh: [15, { channel: 1, token: 2 }],
   history: [10, { channel: 1 }],
   send: [12, { data: 1 }],
   rpc: [13, { data: 1 }],

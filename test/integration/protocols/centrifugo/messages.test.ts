@@ -51,11 +51,8 @@ for (const encoding of encodings) {
     await t.rejects(sdk.client.rpc('method', data), notAvailable)
     await t.rejects(subscription.history({ limit: 1 }), notAvailable)
     await t.rejects(subscription.presence(), notAvailable)
-    const refused = [
-      sdk.open('b', { token: 'token' }),
-      sdk.open('c', { tagsFilter: { key: 'a', cmp: 'eq', val: 'b' } }),
-    ]
-    for (const { events } of refused) t.match(await events.nth(1), { type: 'unsubscribed', code: 108 })
+    const { events } = sdk.open('c', { tagsFilter: { key: 'a', cmp: 'eq', val: 'b' } })
+    t.match(await events.nth(1), { type: 'unsubscribed', code: 108 })
     const deltas = await sdk.subscribe('d', { delta: 'fossil' })
     await server.publish('d', { n: 1 })
     t.strictSame(await deltas.numbers(1), [1], 'a client that offers deltas gets whole messages')
