@@ -1,22 +1,15 @@
 // A subscription to the messages of one channel. It recovers what the client has missed, and then tracks the position
 // that the client's SDK remembers, so that it can renew that position before it becomes useless.
 import type { Retention } from '../../core/channels/retention.js'
-import type { Delivery, Effect } from '../../core/step.js'
+import type { Delivery } from '../../core/step.js'
 import type { Authorized } from '../../http/bus-request.js'
 import type { Output } from '../../runtime/rope.js'
 import { BusError } from '../../shared/errors.js'
 import type { Params } from './codec.js'
 import { unsubscribeCodes } from './codes.js'
 import { toPublication } from './encoder.js'
-import {
-  needsConfirmation,
-  type Read,
-  type Reads,
-  readBacklog,
-  recover,
-  resume,
-  type SentPosition,
-} from './recovery.js'
+import { runReads } from './reads.js'
+import { needsConfirmation, readBacklog, recover, resume, type SentPosition } from './recovery.js'
 import { Subscription, type SubscriptionOwner } from './subscription.js'
 
 /** A position is renewed when the client's last message has reached this fraction of `positionAgeMs`. */
@@ -56,7 +49,9 @@ export class ChannelSubscription extends Subscription {
     stream.occupied = this.owner.request.occupy(authorized.channels, false)
     const { context, concerned } = this.owner.request
     const { epoch = '', offset = 0, flag = 0 } = params
-    const missed = await this.#run(
+    const missed = await runReads(
+      this.owner,
+      this.channel,
       earlier instanceof ChannelSubscription
         ? resume({ epoch, offset }, earlier.#sent, context.options)
         : recover({ epoch, offset }, context.options),
@@ -64,7 +59,9 @@ export class ChannelSubscription extends Subscription {
     if (!missed) context.counters.events.add('gap', `not recovered: ${this.channel}`, concerned)
     if (!missed && flag & rejectUnrecovered) throw new BusError('bad_cursor', 'unrecoverable position')
     // On a channel that retains only its newest message, that message may have replaced the client's last one.
-    const backlog = missed ?? (this.retention.isState ? await this.#run(readBacklog('last', context.options)) : missed)
+    const backlog =
+      missed ??
+      (this.retention.isState ? await runReads(this.owner, this.channel, readBacklog('last', context.options)) : missed)
     await this.owner.inTurn(() => {
       // The subscription's token may have expired or been revoked during the reads.
       if (stream.isClosed) return
@@ -81,47 +78,6 @@ export class ChannelSubscription extends Subscription {
 
   get #sent(): SentPosition {
     return { epoch: this.#epoch, offset: this.#offset, cursor: this.#resumesAt }
-  }
-
-  /** Executes the reads of a recovery. Other clients are served between two pages. */
-  async #run<Result>(reads: Reads<Result>): Promise<Result> {
-    const { owner } = this
-    let step = reads.next()
-    while (!step.done) {
-      const read = step.value
-      owner.reader.charge(read.heldBytes ?? 0)
-      const page = await owner.inTurn(() => this.#read(read))
-      step = await owner.inTurn(() => reads.next(page))
-    }
-    return step.value
-  }
-
-  /** Resolves with one page, or with undefined if its cursor is invalid. Rejects with a BusError. */
-  #read({ from, needsBarrier = false }: Read): Promise<Delivery | undefined> {
-    const { tenant, memoryPrincipal: principal, context } = this.owner.request
-    const { pollLimitMax: limit, pageBytes: bytes } = context.options
-    return new Promise((resolve, reject) => {
-      const settle = (effect: Effect): void => {
-        if (effect.type === 'answer') resolve(effect.delivery)
-        else if (effect.type === 'deferred') this.owner.inTurn(poll).catch(reject)
-        else if (effect.type === 'refuse' && effect.code === 'bad_cursor') resolve(undefined)
-        else if (effect.type === 'refuse') reject(new BusError(effect.code, effect.reason, effect))
-      }
-      const subscriber = { needsBarrier, principal, settle }
-      const poll = (): void =>
-        context.bus.step({
-          type: 'poll',
-          subscriber,
-          tenant,
-          channels: [this.channel],
-          from,
-          limit,
-          bytes,
-          waitMs: 0,
-          showsEvicted: true,
-        })
-      poll()
-    })
   }
 
   started(cursor: string): void {

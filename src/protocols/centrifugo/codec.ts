@@ -15,6 +15,7 @@ export const methods = [
   'subscribe',
   'unsubscribe',
   'publish',
+  'history',
   'presence',
   'presence_stats',
 ] as const
@@ -56,6 +57,10 @@ const paramFields = new Fields({
   epoch: text('epoch'),
   offset: integer('offset', Number.MAX_SAFE_INTEGER),
   join_leave: boolean('join_leave'),
+  /** The number of messages that `history` returns. -1 asks for all. */
+  limit: optional((reader) => readInteger(reader, 'limit', { min: -(2 ** 31), max: 2 ** 31 })),
+  reverse: boolean('reverse'),
+  since: optional(readRaw),
   /** A filter by tags. */
   tf: optional(readRaw),
   /** A set of bits that turn on features of a subscription. */

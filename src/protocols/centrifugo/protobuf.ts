@@ -10,11 +10,12 @@ const schema = `
 
   message Command {
     uint32 id = 1; Token connect = 4; Subscribe subscribe = 5; Channel unsubscribe = 6; Publish publish = 7;
-    Channel presence = 8; Channel presence_stats = 9; Token refresh = 14; SubRefresh sub_refresh = 15;
+    Channel presence = 8; Channel presence_stats = 9; History history = 10; Token refresh = 14; SubRefresh sub_refresh = 15;
   }
   message Token { string token = 1; }
   message SubRefresh { string channel = 1; string token = 2; }
   message Channel { string channel = 1; }
+  message History { string channel = 1; int32 limit = 7; bytes since = 8; bool reverse = 9; }
   message Publish { string channel = 1; bytes data = 2; int32 type = 3; }
   message Subscribe {
     string channel = 1; string token = 2; bool recover = 3; string epoch = 6; uint64 offset = 7;
@@ -24,7 +25,7 @@ const schema = `
   message Reply {
     uint32 id = 1; Error error = 2; Push push = 4; Session connect = 5; Subscribed subscribe = 6;
     Empty unsubscribe = 7; Empty publish = 8; Presence presence = 9; Counts presence_stats = 10; Session refresh = 14;
-    Expiry sub_refresh = 15;
+    Newest history = 11; Expiry sub_refresh = 15;
   }
   message Empty {}
   message Expiry { bool expires = 1; uint32 ttl = 2; }
@@ -34,6 +35,7 @@ const schema = `
     bool recoverable = 3; string epoch = 6; repeated Publication publications = 7; bool recovered = 8;
     bool expires = 1; uint32 ttl = 2; bool positioned = 10; bool was_recovering = 12;
   }
+  message Newest { repeated Publication publications = 1; string epoch = 2; }
   message Presence { map<string, Member> presence = 1; }
   message Counts { uint32 num_clients = 1; uint32 num_users = 2; }
 

@@ -23,6 +23,7 @@ import { ChannelSubscription } from './channel-subscription.js'
 import { type Command, type Method, methods, type Params } from './codec.js'
 import { closeCodeOf, closeCodes, refuseUnavailable, toReplyError, unsubscribeCodes } from './codes.js'
 import type { Encoder } from './encoder.js'
+import { readHistory } from './reads.js'
 import { chooseMembership, RoomSubscription } from './room-subscription.js'
 import type { Subscription, SubscriptionOwner } from './subscription.js'
 
@@ -45,6 +46,8 @@ const describeExpiry = (identity: Identity | undefined): object => {
   const seconds = Math.floor(Math.max(leftMs * share, leftMs - earlyMs) / 1000)
   return Number.isFinite(leftMs) ? { expires: true, ttl: Math.max(1, Math.min(seconds, maxSeconds)) } : {}
 }
+
+const onlyOwnChannel = "with a Tryton session, only the user's own channel"
 
 const notResubscribed = createErrorResponse('moved', 'reconnect to renew a subscription')
 
@@ -141,7 +144,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const { token = '' } = command.connect ?? command.refresh ?? {}
     if (Buffer.byteLength(token) > maxHeaderBytes) refuse(`a token is at most ${maxHeaderBytes} bytes`)
     if (isLate && method === 'connect') return this.end(shedding)
-    if (this.mustCheckSession && (method === 'subscribe' || method === 'publish')) await this.checkSession()
+    if (this.mustCheckSession && (method === 'subscribe' || method === 'publish' || method === 'history'))
+      await this.checkSession()
     try {
       if (isLate && method === 'publish') this.#refuse(id, shedding)
       else if (method) await this.#run(method, id, command[method] as Params)
@@ -158,6 +162,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     if (method === 'sub_refresh') return this.#refreshSubscription(id, channel, params)
     if (method === 'subscribe') return this.#subscribe(id, channel, params)
     if (method === 'publish') return this.#publish(id, channel, params)
+    if (method === 'history') return this.#history(id, channel, params)
     if (method === 'unsubscribe') return this.#unsubscribe(id, channel)
     const room = this.#find(channel)
     if (!(room instanceof RoomSubscription))
@@ -272,7 +277,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     subscription.stream = stream
     if (String(authorized.channels) !== channel) {
       subscriptions.remove(channel)
-      refuseUnavailable("with a Tryton session, only the user's own channel")
+      refuseUnavailable(onlyOwnChannel)
     }
     await new Promise<void>((resolve) => {
       subscription.confirm = (outcome) => {
@@ -283,6 +288,16 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       }
       subscription.start(authorized, params, earlier).catch((error) => stream.end(request.toRefusal(error)))
     })
+  }
+
+  /** The token of a current subscription to the channel also grants its history. */
+  async #history(id: number, channel: string, params: Params): Promise<void> {
+    const { request } = this
+    const stream = this.subscriptions.get(channel)
+    const grant = stream?.isClosed ? undefined : stream?.grant
+    const channels = request.authorizeChannels([checkChannel(channel, request.context.options)], undefined, grant)
+    if (String(channels) !== channel) refuseUnavailable(onlyOwnChannel)
+    this.#write({ id, history: await readHistory(this, channel, params) })
   }
 
   /** Ends a subscription. A member of a room leaves it immediately, without the grace period of a lost connection. */

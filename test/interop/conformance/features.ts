@@ -90,6 +90,11 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
     t.match(after.confirmations.items, [{ recovered: true }])
     await bus.publish(at('a'), { n: 101 })
     t.strictSame(await after.numbers(101), numbers(101, 1))
+    const { publications } = await after.subscription.history({ limit: 2, reverse: true })
+    t.strictSame(
+      publications.map((each) => each.offset),
+      [100, 99].map((i) => after.publications.items[i].offset),
+    )
     const { events, subscription } = await second.subscribe(room, { joinLeave: true })
     await until('the member', async () => (await subscription.presenceStats()).numUsers === 1)
     t.match(Object.values((await subscription.presence()).clients), [{ user: at('ann') }])

@@ -193,6 +193,7 @@ test("an embedded node's login session is checked again before each subscribe", 
   const client = await PlainClient.connect(t, node.url, undefined, { headers: { cookie: 'session=1' } })
   t.match(await client.call({ subscribe: { channel: 'a' } }), { subscribe: Object })
   claims = { ...ann, subscribe: ['a'], info: { name: 'changed' } }
+  t.match(await client.call({ history: { channel: 'b', limit: 1, reverse: true } }), { error: { code: 103 } })
   t.match(await client.call({ subscribe: { channel: 'b' } }), { error: { code: 103 } })
   claims = undefined
   await client.send('{"id":9,"subscribe":{"channel":"a"}}')
@@ -208,6 +209,7 @@ test("a Tryton session reads only its user's own channel", async (t) => {
     headers: { cookie: `tryton_session=admin:5:${key}` },
   })
   t.match(await client.call({ subscribe: { channel: 'user:7' } }), { error: { code: 108 } })
+  t.match(await client.call({ history: { channel: 'user:7', limit: 1, reverse: true } }), { error: { code: 108 } })
   t.match(await client.call({ subscribe: { channel: 'user:5' } }), { subscribe: Object })
 })
 
@@ -377,4 +379,16 @@ test('a subscription token lets its user join and leave a room', async (t) => {
   subscription.unsubscribe()
   t.match(await events.nth(2), { type: 'leave' })
   t.equal(server.node.http.server.context.counters.refusals.get('forbidden'), undefined)
+})
+
+test("history needs the permission in the connection's token, or in that of a current subscription", async (t) => {
+  const server = await start(t)
+  const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
+  const read = (channel: string) => client.call({ history: { channel, limit: 1, reverse: true } })
+  t.match(await read('a'), { history: Object })
+  t.match(await read('chat'), { error: { code: 103 } })
+  await client.call({ subscribe: { channel: 'chat', token: await tokenOf(chat) } })
+  t.match(await read('chat'), { history: Object })
+  await client.call({ sub_refresh: { channel: 'chat', token: 'nonsense' } })
+  t.match(await read('chat'), { error: { code: 103 } })
 })

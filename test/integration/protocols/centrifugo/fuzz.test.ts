@@ -10,7 +10,7 @@ import { until } from '../../../support/until.js'
 
 type Value = string | number | boolean | Buffer
 
-/** The number of each method, and the numbers of its fields. The last three methods are not supported. */
+/** The number of each method, and the numbers of its fields. The last two methods are not supported. */
 const methods: Record<string, readonly [number, Record<string, number>]> = {
   connect: [4, { token: 1, data: 2 }],
   subscribe: [5, { channel: 1, token: 2, recover: 3, epoch: 6, offset: 7, join_leave: 11, tf: 13, flag: 14, type: 15 }],
@@ -20,7 +20,7 @@ const methods: Record<string, readonly [number, Record<string, number>]> = {
   presence_stats: [9, { channel: 1 }],
   refresh: [14, { token: 1 }],
   sub_refresh: [15, { channel: 1, token: 2 }],
-  history: [10, { channel: 1 }],
+  history: [10, { channel: 1, limit: 7, reverse: 9 }],
   send: [12, { data: 1 }],
   rpc: [13, { data: 1 }],
 }
@@ -32,6 +32,8 @@ const values: Record<string, readonly Value[]> = {
   offset: [0, 0, 1, 2 ** 53 - 1, 2 ** 60],
   recover: [true, true, false],
   join_leave: [true, false],
+  limit: [0, 1, 5, 2000],
+  reverse: [true, true, false],
   flag: [0, 1, 2, 3],
 }
 

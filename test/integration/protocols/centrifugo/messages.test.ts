@@ -1,6 +1,6 @@
 // Publishing and subscribing with Centrifugo's SDK.
 import { test } from 'tap'
-import { encodings, PlainClient, Sdk } from '../../../support/centrifugo.js'
+import { encodings, PlainClient, Sdk, textOf } from '../../../support/centrifugo.js'
 import { NodeClient } from '../../../support/node-client.js'
 import { expectStatus } from '../../../support/request.js'
 import { startNode } from '../../../support/test-nodes.js'
@@ -102,3 +102,31 @@ test('a second subscribe replaces the first, and a connection has a limit of sub
     ['a', 'c'],
   )
 })
+
+for (const encoding of encodings)
+  test(`${encoding}: history returns the newest messages and the position after them, but nothing purged`, async (t) => {
+    const server = new NodeClient(
+      t,
+      await startNode(t, { retentionCount: 4, limits: { http: { recoveryBytes: 5000 } } }),
+    )
+    const sdk = new Sdk(t, server.url, encoding)
+    const read = (options: object, channel = 'a') => sdk.client.history(channel, { reverse: true, ...options })
+    const list = async (limit: number) =>
+      (await read({ limit })).publications.map(({ data }) => JSON.parse(textOf(data)).n)
+    t.strictSame(await list(3), [])
+    for (let n = 0; n < 6; n++) await server.publish('a', { n })
+    t.strictSame(await list(3), [5, 4, 3])
+    t.strictSame(await list(1000), [5, 4, 3, 2])
+    const { epoch, offset } = await read({ limit: 1 })
+    await server.publish('a', { n: 6 })
+    t.strictSame(await (await sdk.subscribe('a', { since: { epoch, offset } })).numbers(1), [6])
+    for (const options of [{}, { limit: -1 }, { limit: 1, reverse: false }, { limit: 1, since: { epoch, offset } }])
+      await t.rejects(read(options), { code: 108 })
+    await t.rejects(read({ limit: 1 }, 'presence:a'), { code: 108 })
+    await t.rejects(read({ limit: 1001 }), { code: 106 })
+    await server.publish('a', { text: 'x'.repeat(5000) })
+    await t.rejects(read({ limit: 1 }), { code: 106 })
+    await expectStatus(server.post('purge', JSON.stringify({ channels: ['a'] })))
+    await server.publish('a', { n: 7 })
+    t.strictSame(await list(3), [7])
+  })
