@@ -47,6 +47,12 @@ const noAttributes = {}
 const toJsonBytes = (value: unknown): Buffer | undefined =>
   value === undefined ? undefined : Buffer.from(JSON.stringify(value))
 
+/** Converts an element of a room's member list into an entry of `MemberList.members`. */
+export const toMemberEntry = ({ id, info, state }: { id: string; info: unknown; state: unknown }): [string, Member] => [
+  id,
+  { user: id, client: id, conn_info: toJsonBytes(info), chan_info: toJsonBytes(state) },
+]
+
 export class Encoder {
   /** The pushes for the messages of a delivery, and the offset of the last one. */
   readonly publications = new LastResult(({ messages }: Delivery) => {
@@ -70,11 +76,7 @@ export class Encoder {
     const cached = this.#lists.get(message.tail)
     if (cached) return cached
     const { count, members } = JSON.parse(toPayload(message).toString())
-    const toEntry = ({ id, info, state }: { id: string; info: unknown; state: unknown }) => [
-      id,
-      { user: id, client: id, conn_info: toJsonBytes(info), chan_info: toJsonBytes(state) },
-    ]
-    const list: MemberList = { count, members: members && new Map(members.map(toEntry)) }
+    const list: MemberList = { count, members: members && new Map(members.map(toMemberEntry)) }
     this.#lists.set(message.tail, list, { size: message.tail.length })
     return list
   }

@@ -6,14 +6,14 @@ import { type Authorized, isUnnamed } from '../../http/bus-request.js'
 import type { Output } from '../../runtime/rope.js'
 import type { Interest } from '../subscribing.js'
 import type { Params } from './codec.js'
-import type { MemberList } from './encoder.js'
+import { type MemberList, toMemberEntry } from './encoder.js'
 import { Subscription } from './subscription.js'
 
 const nobody = new Map<string, never>()
 const emptyRoom: MemberList = { count: 0, members: nobody }
 
 export class RoomSubscription extends Subscription {
-  list = emptyRoom
+  #list = emptyRoom
   /** The members in the latest list that had more than a count. */
   #known: NonNullable<MemberList['members']> = nobody
   #wantsChanges = false
@@ -22,6 +22,15 @@ export class RoomSubscription extends Subscription {
     this.#wantsChanges = params.join_leave === true
     this.stream.follow(authorized, { last: 1 })
     return Promise.resolve()
+  }
+
+  /** The room's members. A client that has just joined is among them, although the room's next list is still due. */
+  get list(): MemberList {
+    const { count, members } = this.#list
+    const [own] = this.stream.memberships ?? []
+    if (!own || !members || members.has(own.id)) return this.#list
+    const entry = toMemberEntry(JSON.parse(Buffer.from(own.entry, 'latin1').toString()))
+    return { count: count + 1, members: new Map([...members, entry]) }
   }
 
   started(): void {}
@@ -35,8 +44,8 @@ export class RoomSubscription extends Subscription {
   answer({ messages }: Delivery): Output {
     const { encoder } = this.owner
     const [message, before] = [messages.at(-1), this.#known]
-    this.list = message ? encoder.parseList(message) : emptyRoom
-    this.#known = this.list.members ?? before
+    this.#list = message ? encoder.parseList(message) : emptyRoom
+    this.#known = this.#list.members ?? before
     return this.#wantsChanges && !this.confirm ? encoder.encodeChanges(this.channel, before, this.#known) : ''
   }
 

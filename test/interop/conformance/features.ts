@@ -96,7 +96,6 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
       [100, 99].map((i) => after.publications.items[i].offset),
     )
     const { events, subscription } = await second.subscribe(room, { joinLeave: true })
-    await until('the member', async () => (await subscription.presenceStats()).numUsers === 1)
     t.match(Object.values((await subscription.presence()).clients), [{ user: at('ann') }])
     // Only a later join is sure to be an event, because the first member list may already have the subscriber.
     place.client({ ...claims, sub: at('bo') }, elsewhere).presence(at('room'), { member: at('bo') })

@@ -392,3 +392,15 @@ test("history needs the permission in the connection's token, or in that of a cu
   await client.call({ sub_refresh: { channel: 'chat', token: 'nonsense' } })
   t.match(await read('chat'), { error: { code: 103 } })
 })
+
+test('a member is listed as soon as it has subscribed', async (t) => {
+  const channel = 'presence:room'
+  const token = await tokenOf({ sub: 'änn', subscribe: [channel], publish: [channel], info: { name: 'Änn' } })
+  const client = await PlainClient.connect(t, (await start(t)).url, token)
+  const commands = ['subscribe', 'presence', 'presence_stats']
+  await client.send(commands.map((method, i) => JSON.stringify({ id: i + 2, [method]: { channel } })).join('\n'))
+  t.match((await client.replies.first(4)).slice(2), [
+    { presence: { presence: { änn: { user: 'änn', conn_info: { name: 'Änn' } } } } },
+    { presence_stats: { num_users: 1 } },
+  ])
+})
