@@ -147,6 +147,7 @@ export const httpDefaults = {
   shedding: sheddingDefaults,
   /**
    * The maximum number of publishes in flight on one WebSocket. Further publishes get the error `too_many_requests`.
+   * Those of a Centrifugo client wait instead.
    */
   pipelineMax: 256,
   /**

@@ -65,6 +65,8 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
   protected subscriptions: Subscriptions | undefined
   /** The number of publishes on this socket to which the node has not responded yet. */
   #publishing = 0
+  /** Resolves the promise of `awaitPipeline`. */
+  #whenPublished: (() => void) | undefined
   /** True if the client has sent anything since the node last pinged it. */
   #isResponsive = true
   /**
@@ -156,6 +158,14 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     else await this.subscriptions?.authorize()
   }
 
+  /** Returns a promise if too many publishes are in flight. It resolves when another one may follow. */
+  protected awaitPipeline(): Promise<void> | undefined {
+    if (this.#publishing < this.request.context.options.pipelineMax) return undefined
+    return new Promise((resolve) => {
+      this.#whenPublished = resolve
+    })
+  }
+
   /**
    * Checks the client's credentials for a publish of `bytes` bytes, and calls `send`, which parses the messages and
    * passes them to `BusRequest.publish`. Throws BusError if too many publishes are in flight.
@@ -177,6 +187,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
       this.#publishing--
       this.stream.wasRefused ||= typeof result !== 'string' && result.code === 'not_ready'
       done(result)
+      this.#whenPublished?.()
     })
     try {
       const pending = request.authenticate('publish', { known: identity })

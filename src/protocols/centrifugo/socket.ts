@@ -144,6 +144,9 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const { token = '' } = command.connect ?? command.refresh ?? {}
     if (Buffer.byteLength(token) > maxHeaderBytes) refuse(`a token is at most ${maxHeaderBytes} bytes`)
     if (isLate && method === 'connect') return this.end(shedding)
+    // An SDK has no limit on its publishes in flight, and does not retry. An unsubscribe may publish a leave.
+    const pipeline = method === 'publish' || method === 'unsubscribe' ? this.awaitPipeline() : undefined
+    if (pipeline) await pipeline
     if (this.mustCheckSession && (method === 'subscribe' || method === 'publish' || method === 'history'))
       await this.checkSession()
     try {

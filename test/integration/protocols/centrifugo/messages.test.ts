@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { encodings, PlainClient, Sdk, textOf } from '../../../support/centrifugo.js'
 import { NodeClient } from '../../../support/node-client.js'
 import { expectStatus } from '../../../support/request.js'
-import { startNode } from '../../../support/test-nodes.js'
+import { startNode, startNodes } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
 for (const encoding of encodings) {
@@ -130,3 +130,15 @@ for (const encoding of encodings)
     await server.publish('a', { n: 7 })
     t.strictSame(await list(3), [7])
   })
+
+test('publishes beyond the limit in flight wait, and keep their order', async (t) => {
+  const [node] = await startNodes(t, 2, { limits: { http: { pipelineMax: 1 } } })
+  const sdk = new Sdk(t, node?.url ?? '')
+  const subscription = await sdk.subscribe('a')
+  const numbers = Array.from({ length: 20 }, (_, n) => n)
+  sdk.client.startBatching()
+  const published = numbers.map((n) => sdk.publish('a', { n }))
+  setImmediate(() => sdk.client.stopBatching())
+  await Promise.all(published)
+  t.strictSame(await subscription.numbers(numbers.length), numbers)
+})
