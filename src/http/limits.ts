@@ -220,6 +220,8 @@ export const httpDefaults = {
   connectBytes: 64 * 1024,
   /** The maximum size in bytes of a Centrifugo client's token for one subscription. */
   subscriptionTokenBytes: 1400,
+  /** How long a Centrifugo client waits for the error if the token of its connect command is refused. */
+  refusedTokenMs: 1000,
   /** The most messages that a Centrifugo client can recover. One that has missed more is told `recovered: false`. */
   recoveryMessages: 1000,
   /** The same limit in bytes. The reply is one WebSocket message, which some SDKs limit to 1 MiB. */

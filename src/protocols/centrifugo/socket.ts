@@ -192,7 +192,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       const refusal = request.toRefusal(error)
       this.#state = 'refused'
       if (refusal.code !== 'unauthorized') this.end(refusal)
-      else if (token) this.#refuse(id, refusal)
+      // centrifuge-python has no backoff after a socket that has opened, so only a late reply slows it down.
+      else if (token) setTimeout(() => this.#refuse(id, refusal), streams.options.refusedTokenMs).unref()
       else this.end(refusal, closeCodes.invalidToken)
       return
     }

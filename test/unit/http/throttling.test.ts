@@ -1,5 +1,6 @@
 // Who is charged for input, and what happens to a client that wastes CPU time or memory. The clock is stopped, except
 // that checking a token takes 5 ms.
+
 import { createServer } from 'node:http'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { type Test, test } from 'tap'
@@ -13,6 +14,7 @@ import {
   unmeasuredMs,
 } from '../../../src/http/connections/charges.js'
 import type { HttpOptions } from '../../../src/http/limits.js'
+import { httpDefaults } from '../../../src/http/limits.js'
 import { sheddingDefaults, throttledWeight } from '../../../src/runtime/work-queue.js'
 import { holdTimeouts } from '../../support/clock.js'
 import { frame } from '../../support/raw-socket.js'
@@ -523,10 +525,14 @@ test("a proxy's new connection for a throttled client waits before its head is p
 
 test('after a refused connect, the further commands of a Centrifugo client are not run', async (t) => {
   const { connect, deliver, settle, bus } = setUp(t)
+  const endDelay = holdTimeouts(t, (ms) => ms === httpDefaults.refusedTokenMs)
   const socket = await connect(hostile).send(centrifugo())
   // The stub takes the word after `Bearer` as the user, so a token that begins with a space is invalid.
   const subscribe = '{"id":2,"subscribe":{"channel":"a"}}'
   for (const text of [`{"id":1,"connect":{"token":" x"}}\n${subscribe}`, subscribe]) deliver(socket, frame(1, text))
+  await settle()
+  t.notMatch(socket.text, '"id":1', 'the error is delayed')
+  endDelay()
   await settle()
   t.match(socket.text, '"id":1,"error"')
   t.notMatch(socket.text, '"id":2')
