@@ -214,10 +214,15 @@ export const httpDefaults = {
    */
   frameBytes: 8 * 2 ** 20,
   /**
-   * The maximum size in bytes of a message from a Centrifugo client that has not authenticated yet. After that, a
-   * message may be larger by `maxMessageBytes`. A larger one closes the socket with code 1009.
+   * The most that is read of a message from a Centrifugo client that has not authenticated yet. Later messages may be
+   * larger by `maxMessageBytes`. A larger one closes the socket with code 1009.
    */
   connectBytes: 64 * 1024,
+  /**
+   * The maximum size in bytes of the message that begins with a successful connect command. It suffices for
+   * `subscriptionsPerConnection` subscribe commands, each with the longest channel, token and cursor.
+   */
+  reconnectBytes: 8 * 2 ** 20,
   /** The maximum size in bytes of a Centrifugo client's token for one subscription. */
   subscriptionTokenBytes: 1400,
   /** How long a Centrifugo client waits for the error if the token of its connect command is refused. */

@@ -14,12 +14,12 @@ import { missing } from '../../shared/missing.js'
 import type { ConnectionHandler } from '../connections/connection.js'
 import { chargedHeadBytes, type HttpRequest } from '../request.js'
 import type { Stream } from '../stream.js'
+import { MessagePreview, maskBytes } from './preview.js'
 
 /** The first header byte of a text, a binary and a pong frame, with the FIN bit set and no extension bits. */
 const [wholeText, wholeBinary, wholePong] = [0x81, 0x82, 0x8a]
 const shortMax = 125
 const mediumMax = 0xffff
-const maskBytes = 4
 
 /**
  * Returns the header of a frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section 5.2).
@@ -67,6 +67,10 @@ export interface FrameListener {
   readonly deadlineMs?: number | undefined
   /** The current size limit of a message in bytes, if it is below the port's `frameBytes`. */
   readonly maxBytes?: number
+  /** If defined, no more than this many bytes of a message are read until `preview` has allowed it. */
+  readonly previewBytes?: number | undefined
+  /** Receives the start of a longer message. Resolves with true if the rest may be read, and must not reject. */
+  preview?(start: Buffer): Promise<boolean>
 }
 
 /**
@@ -146,6 +150,7 @@ export class FrameReader implements ConnectionHandler {
   /** The size in bytes of the message that the listener is still handling. Undefined if there is none. */
   #busyBytes: number | undefined
   #link: WebSocketLink | undefined
+  #preview: MessagePreview | undefined
 
   constructor(
     readonly request: HttpRequest,
@@ -198,8 +203,8 @@ export class FrameReader implements ConnectionHandler {
     const isMedium = isMessage && second === 0xfe
     const start = isMedium ? 8 : 6
     const length = isMedium && input.length >= start ? input.readUInt16BE(2) : second - 0x80
-    const { maxBytes = this.request.context.options.frameBytes } = this.listener
-    const lengthMax = Math.min(isMedium ? mediumMax : shortMax, maxBytes)
+    const { maxBytes = this.request.context.options.frameBytes, previewBytes = maxBytes } = this.listener
+    const lengthMax = Math.min(isMedium ? mediumMax : shortMax, previewBytes)
     if ((!isMessage && first !== wholePong) || length < 0 || length > lengthMax) return undefined
     if (start + length > input.length) return undefined
     const data = Buffer.allocUnsafe(length)
@@ -228,12 +233,16 @@ export class FrameReader implements ConnectionHandler {
       this.#missing = parseRemainingLength(this.#head)
       this.#payloadBytes += Math.max(0, (this.#missing ?? 0) - maskBytes)
     }
-    const { maxBytes = Number.POSITIVE_INFINITY } = this.listener
+    const { maxBytes = Number.POSITIVE_INFINITY, previewBytes = Number.POSITIVE_INFINITY } = this.listener
     if (this.#payloadBytes > maxBytes) {
       this.#stop(new BusError('too_large', `a message is at most ${maxBytes} bytes`))
       return size
     }
-    const taken = Math.min(this.#missing ?? 0, size - end)
+    const taken = Math.min(this.#missing ?? 0, size - end, previewBytes - (this.#preview?.text.length ?? 0))
+    if (Number.isFinite(previewBytes) && !this.#isControl) {
+      this.#preview ??= new MessagePreview()
+      this.#preview.add(bytes.subarray(end, end + taken), taken === this.#missing)
+    }
     end += taken
     if (this.#missing !== undefined) this.#missing -= taken
     if (this.#missing === 0) this.#endFrame()
@@ -242,14 +251,29 @@ export class FrameReader implements ConnectionHandler {
     this.#keptBytes = isComplete ? 0 : this.#keptBytes + end - at
     this.#keptParts = isComplete ? 0 : this.#keptParts + 1
     this.#deadlineMs = isComplete ? undefined : (this.#deadlineMs ?? this.#timeLimit())
+    if (isComplete) this.#preview = undefined
     this.#openLink().emit('data', Buffer.from(bytes.subarray(at, end)))
+    if (this.#preview?.text.length === previewBytes) void this.#showPreview(this.#preview)
     return end
+  }
+
+  /** If the listener refuses the message, the connection stays paused until the client's deadline. */
+  async #showPreview({ text }: MessagePreview): Promise<void> {
+    const { connection } = this.request
+    connection.pause()
+    const mayContinue = await this.listener.preview?.(Buffer.from(text, 'latin1'))
+    this.#preview = undefined
+    if (!this.isOpen) connection.end()
+    else if (mayContinue) connection.resume()
+  }
+
+  get #isControl(): boolean {
+    return ((this.#head[0] ?? 0) & 0x08) !== 0
   }
 
   #endFrame(): void {
     const [first = 0] = this.#head
-    const isControl = (first & 0x08) !== 0
-    if (!isControl) this.#isFragmented = (first & 0x80) === 0
+    if (!this.#isControl) this.#isFragmented = (first & 0x80) === 0
     this.#head = []
     this.#missing = undefined
   }
@@ -306,7 +330,7 @@ export class FrameReader implements ConnectionHandler {
   charge(responseBytes = 0): void {
     const { request } = this
     const busyBytes = Math.max(0, (this.#busyBytes ?? 0) + responseBytes - freeBusyBytes)
-    const bytes = this.#keptBytes + this.#waitingBytes + busyBytes
+    const bytes = this.#keptBytes + this.#waitingBytes + busyBytes + 2 * (this.#preview?.text.length ?? 0)
     if (request.connection.ended || (bytes === 0 && !this.#hold)) return
     try {
       this.#hold ??= request.context.inbound.openAccount(request, (error) => this.#stop(error))

@@ -2,7 +2,7 @@
 import type { RetentionRules } from '../../core/channels/retention.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import type { Streams } from '../../http/stream.js'
-import { checkUpgrade, chooseSubprotocol, upgrade } from '../../http/websocket/upgrade.js'
+import { checkUpgrade, chooseSubprotocol, createFrameParser, upgrade } from '../../http/websocket/upgrade.js'
 import { createSocketContext } from '../client-socket.js'
 import { jsonCodec } from './codec.js'
 import { Encoder } from './encoder.js'
@@ -21,7 +21,9 @@ export const centrifugoRoute = (streams: Streams, retention: RetentionRules): Ro
     binary ??= import('./protobuf.js').then(({ protobufCodec }) => new Encoder(protobufCodec))
     return await binary
   }
-  const context: CentrifugoContext = { ...createSocketContext(streams, 'centrifugo'), retention, loadEncoder }
+  const { frameBytes, reconnectBytes } = streams.options
+  const parser = createFrameParser({ ...streams.options, frameBytes: Math.max(frameBytes, reconnectBytes) })
+  const context: CentrifugoContext = { ...createSocketContext(streams, 'centrifugo'), parser, retention, loadEncoder }
   const handle = (request: HttpRequest): void => {
     checkUpgrade(request)
     streams.checkCapacity(request)

@@ -70,6 +70,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    */
   #state: 'new' | 'connecting' | 'refused' | 'connected' = 'new'
   #client = ''
+  /** True if the connect command has been executed, while the rest of its message is still arriving. */
+  #hasPreviewed = false
   /** The next step of the current command, while it waits for the client to read. */
   #whenDrained: (() => void) | undefined
 
@@ -83,8 +85,33 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   }
 
   get maxBytes(): number {
-    const { connectBytes, maxMessageBytes } = this.request.context.options
+    const { connectBytes, maxMessageBytes, reconnectBytes } = this.request.context.options
+    if (this.#state === 'new' || this.#hasPreviewed) return reconnectBytes
     return this.#state === 'connected' ? connectBytes + maxMessageBytes : connectBytes
+  }
+
+  get previewBytes(): number | undefined {
+    return this.#state === 'new' ? this.request.context.options.connectBytes : undefined
+  }
+
+  /** centrifuge-js sends all its subscriptions with the connect command, which must succeed before they are read. */
+  async preview(start: Buffer): Promise<boolean> {
+    try {
+      this.encoder ??= await this.context.loadEncoder(this.request)
+      await this.inTurn(() => this.#handle(this.#decodeFirst(start), false))
+    } catch (error) {
+      this.overrun(error)
+    }
+    this.#hasPreviewed = this.#state === 'connected'
+    return this.#hasPreviewed
+  }
+
+  #decodeFirst(start: Buffer): Command {
+    try {
+      return this.encoder.codec.decode(start, this.request.context.options).next().value ?? {}
+    } catch {
+      throw new BusError('too_large', `the first command must be a connect of at most ${start.length} bytes`)
+    }
   }
 
   async received(data: Buffer, _isBinary: boolean, isLate: boolean): Promise<void> {
@@ -92,6 +119,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     try {
       this.encoder ??= await this.context.loadEncoder(this.request)
       const commands = this.encoder.codec.decode(data, this.request.context.options)
+      if (this.#hasPreviewed) commands.next()
+      this.#hasPreviewed = false
       const next = (): Promise<boolean> | false => {
         const { value } = commands.next()
         return value ? this.#handle(value, isLate).then(() => true) : false

@@ -1,7 +1,8 @@
 // The life cycle of a connection in Centrifugo's protocol: framing, deadlines, pings, backpressure and shutdown.
 import { test } from 'tap'
 import { httpDefaults } from '../../../../src/http/limits.js'
-import { PlainClient, Sdk } from '../../../support/centrifugo.js'
+import { signToken } from '../../../../src/index.js'
+import { encodings, PlainClient, Sdk } from '../../../support/centrifugo.js'
 import { advanceClocks } from '../../../support/clock.js'
 import { compare } from '../../../support/compare.js'
 import { NodeClient } from '../../../support/node-client.js'
@@ -52,7 +53,7 @@ test('a connection that has not authenticated has a deadline and a small size li
   const connected = new PlainClient(t, server.url)
   await connected.send(padded(1000, connect))
   const [silent, large, fragmented] = [0, 1, 2].map(() => new PlainClient(t, server.url)) as PlainClient[]
-  await large?.send(padded(1001, connect))
+  await large?.send(connect.padStart(1001))
   await until('the socket is open', () => fragmented?.socket.readyState === 1)
   for (let i = 0; i < 3; i++) fragmented?.socket.send(' '.repeat(400), { fin: false })
   t.match(await large?.closed, { code: 1009, reason: /at most 1000 bytes/ })
@@ -165,4 +166,51 @@ test('a user with too much unread output gets no further recovery or member list
   const refused = { error: { code: 111, temporary: true } }
   t.match(await client.call({ subscribe: { channel: 'a', recover: true } }), refused)
   t.match(await client.call({ presence: { channel: 'presence:a' } }), refused)
+})
+
+/** No valid cursor is longer. */
+const longestEpoch = 'x'.repeat(6144)
+
+test('the longest subscribe commands of a full connection fit into its first message', (t) => {
+  const { channelBytes, subscriptionTokenBytes, subscriptionsPerConnection, connectBytes, reconnectBytes } =
+    httpDefaults
+  const subscribe = {
+    channel: '"'.repeat(channelBytes),
+    token: 'x'.repeat(subscriptionTokenBytes),
+    epoch: longestEpoch,
+  }
+  const flags = { recover: true, offset: 2 ** 52, flag: 3, positioned: true, recoverable: true, join_leave: true }
+  const { length } = `${JSON.stringify({ id: 2 ** 31, subscribe: { ...subscribe, ...flags } })}\n`
+  compare(t, connectBytes + subscriptionsPerConnection * length, '<=', reconnectBytes)
+  t.end()
+})
+
+for (const encoding of encodings)
+  test(`${encoding}: an SDK connects with many long epochs, also if its first token is refused`, async (t) => {
+    const jwtSecret = 'k'.repeat(32)
+    const options = { auth: 'jwt', jwtSecret, maxMessageBytes: 20_000, maxBatchBytes: 20_000 } as const
+    const server = new NodeClient(t, await startNode(t, { ...options, limits: { http: { refusedTokenMs: 0 } } }))
+    const getToken = () => signToken({ sub: 'ann', subscribe: '*' }, jwtSecret)
+    const sdk = new Sdk(t, server.url, encoding, { token: 'nonsense', getToken })
+    const all = Array.from({ length: 50 }, (_, i) => sdk.open(`a${i}`, { since: { epoch: longestEpoch, offset: 0 } }))
+    for (const { confirmations } of all) await confirmations.nth(0)
+    t.match(sdk.events.items, [{ event: 'connecting' }, { error: { code: 109 } }, { event: 'connected' }])
+  })
+
+test('a long first message may be fragmented, and only it may exceed the usual size', async (t) => {
+  const http = { connectBytes: 1000, reconnectBytes: 50_000 }
+  const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 10_000, limits: { http } }))
+  const [client, large] = [new PlainClient(t, server.url), new PlainClient(t, server.url)]
+  await large.send(`${connect}\n{}`.padEnd(50_001))
+  t.match(await large.closed, { code: 1009 })
+  await until('the socket is open', () => client.socket.readyState === 1)
+  for (const part of [connect.slice(0, 7), `${connect.slice(7)}\n`, ' '.repeat(2000)]) {
+    client.socket.send(part, { fin: false })
+    client.socket.ping('ping')
+  }
+  t.match(await client.replies.nth(0), { connect: Object })
+  client.socket.send('{"id":2,"subscribe":{"channel":"a"}}'.padEnd(40_000))
+  t.match(await client.replies.nth(1), { subscribe: Object })
+  await client.send('{}'.padEnd(11_001))
+  t.match(await client.closed, { code: 1009 })
 })

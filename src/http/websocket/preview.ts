@@ -1,0 +1,24 @@
+// Collects the start of a WebSocket message that is still arriving. The `ws` library shows only complete messages.
+
+export const maskBytes = 4
+
+/** The unmasked payload of the frames that have been added (RFC 6455, section 5.3). */
+export class MessagePreview {
+  /** One character for each byte. */
+  text = ''
+  #mask: number[] = []
+  #offset = 0
+
+  /** Adds the next bytes that follow the length field of the current frame. */
+  add(part: Buffer, endsFrame: boolean): void {
+    const start = maskBytes - this.#mask.length
+    this.#mask.push(...part.subarray(0, start))
+    const payload = Buffer.from(part.subarray(start))
+    for (let i = 0; i < payload.length; i++)
+      payload[i] = (payload[i] as number) ^ (this.#mask[this.#offset++ % maskBytes] as number)
+    this.text += payload.toString('latin1')
+    if (!endsFrame) return
+    this.#mask = []
+    this.#offset = 0
+  }
+}
