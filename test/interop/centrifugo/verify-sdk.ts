@@ -1,5 +1,6 @@
 // Runs `carillon verify` with all faults, and beside it centrifuge-js in both encodings: unmodified, behind HAProxy, and
-// with tokens that expire. The checker of `verify` judges what the SDK has told its application.
+// with connection and subscription tokens that expire. The checker of `verify` judges what the SDK has told its
+// application.
 import { randomBytes } from 'node:crypto'
 import type { Test } from 'tap'
 import { WebSocket } from 'ws'
@@ -44,7 +45,7 @@ interface Failure {
 class Guest {
   readonly lines: HistoryRecord[] = []
   readonly failures: Failure[] = []
-  readonly counts = { tokens: 0, connections: 0, recoveries: 0, renewals: 0 }
+  readonly counts = { tokens: 0, subscriptionTokens: 0, connections: 0, recoveries: 0, renewals: 0 }
   readonly ready: Promise<unknown>
   /** True once it has the last message, or has been told of a loss after that message was published. */
   isDone = false
@@ -68,10 +69,12 @@ class Guest {
         this.on('upgrade', ({ headers }) => noteNode(headers['x-node']))
       }
     }
-    const getToken = async () => {
-      this.counts.tokens++
-      return await signToken({ sub: `${encoding} ${channel}`, subscribe: '*' }, jwtSecret, { expiresIn: tokenSeconds })
+    const silent = `${context.room}-silent`
+    const grant = (subscribe: string, count: 'tokens' | 'subscriptionTokens') => async () => {
+      this.counts[count]++
+      return await signToken({ sub: `${encoding} ${channel}`, subscribe }, jwtSecret, { expiresIn: tokenSeconds })
     }
+    const getToken = grant(silent, 'tokens')
     const timing = { minReconnectDelay: 100, maxReconnectDelay: 2000, timeout: 5000 }
     const sdk = new Sdk(t, url, encoding, { websocket, getToken, ...timing })
     sdk.client.on('connected', () => this.counts.connections++)
@@ -79,7 +82,10 @@ class Guest {
       'disconnected',
       ({ code, reason }) => code === 0 || t.fail(`disconnected for good: ${code} ${reason}`),
     )
-    this.ready = Promise.all([channel, `${context.room}-silent`].map((name) => this.#subscribe(sdk, name)))
+    this.ready = Promise.all([
+      this.#subscribe(sdk, channel, { getToken: grant(channel, 'subscriptionTokens') }),
+      this.#subscribe(sdk, silent),
+    ])
   }
 
   get #at() {
@@ -87,8 +93,8 @@ class Guest {
     return { at: this.context.recorder.now, subscriber, node: this.#node, transport: 'centrifuge-js' }
   }
 
-  #subscribe(sdk: Sdk, channel: string): Promise<unknown> {
-    const subscription = sdk.client.newSubscription(channel)
+  #subscribe(sdk: Sdk, channel: string, options = {}): Promise<unknown> {
+    const subscription = sdk.client.newSubscription(channel, options)
     let sinceMs = 0
     subscription.on('subscribing', ({ reason }) => reason === 'position renewal' && this.counts.renewals++)
     subscription.on('subscribed', ({ wasRecovering, recovered, streamPosition }) => {
@@ -185,12 +191,14 @@ export const verifySdk = async (t: Test, { seconds, retentionSeconds, tokenSecon
     'each recovered: false has a cause',
   )
   compare(t, sum('tokens'), '>=', 2 * guests.length, 'tokens were refreshed')
+  compare(t, sum('subscriptionTokens'), '>=', 2 * guests.length, 'subscription tokens were refreshed')
   const deliveries = guests.flatMap((guest) => guest.lines).filter(({ type }) => type === 'deliver').length
   const figures = {
     deliveries,
     connections: sum('connections'),
     recoveries: sum('recoveries'),
     renewals: sum('renewals'),
+    subscriptionTokens: sum('subscriptionTokens'),
   }
   t.comment(JSON.stringify({ seed, ...figures, notRecovered: failures.length, faults: own.faults }))
 }
