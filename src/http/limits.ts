@@ -231,7 +231,7 @@ export const httpDefaults = {
   recoveryMessages: 1000,
   /** The same limit in bytes. The reply is one WebSocket message, which some SDKs limit to 1 MiB. */
   recoveryBytes: 512 * 1024,
-  /** How long a Centrifugo client has to subscribe again when it is told to. After that, it is made to reconnect. */
+  /** How long a Centrifugo client has to subscribe again once it has read that request. Then it must reconnect. */
   resubscribeMs: 5000,
   /** The maximum number of fragments of one WebSocket message. A message with more closes the socket with code 1008. */
   fragmentsMax: 4096,

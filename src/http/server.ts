@@ -237,13 +237,10 @@ export class HttpServer {
    */
   #confirmClients(isAffected = (_request: HttpRequest) => true): void {
     const { workQueue, counters, authenticator } = this.context
-    const confirm = async (
-      request: HttpRequest,
-      { identity }: HttpRequest | Stream,
-      end: (refusal: ErrorResponse) => void,
-    ): Promise<void> => {
+    const confirm = async (client: HttpRequest | Stream, end: (refusal: ErrorResponse) => void): Promise<void> => {
+      const request = 'request' in client ? client.request : client
       try {
-        await authenticator?.confirm?.(identity, request.tenant)
+        await authenticator?.confirm?.(client.identity, request.tenant)
       } catch (error) {
         if (!(error instanceof BusError)) counters.internalError(error)
         request.reportAccess('connected', undefined, error)
@@ -252,11 +249,11 @@ export class HttpServer {
     }
     for (const stream of this.streams)
       if (stream.hasCredentials && isAffected(stream.request))
-        workQueue.defer(() => void confirm(stream.request, stream, (refusal) => stream.isClosed || stream.end(refusal)))
+        workQueue.defer(() => void confirm(stream, (refusal) => stream.isClosed || stream.end(refusal)))
     for (const { protocol } of this.connections) {
       const request = protocol instanceof HttpProtocol ? protocol.request : undefined
       if (request && request.identity !== anonymous && isAffected(request))
-        workQueue.defer(() => void confirm(request, request, (refusal) => request.revoke(refusal)))
+        workQueue.defer(() => void confirm(request, (refusal) => request.revoke(refusal)))
     }
   }
 

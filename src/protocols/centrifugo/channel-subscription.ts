@@ -113,7 +113,7 @@ export class ChannelSubscription extends Subscription {
   /** The stream stays open but silent until it is replaced, so the client still counts in the channel's occupancy. */
   #resubscribe(cursor: string, reason: string): Output {
     this.#resumesAt = cursor
-    this.owner.pushUnsubscribe(this, unsubscribeCodes.insufficient, reason)
+    this.owner.pushUnsubscribe(this.channel, unsubscribeCodes.insufficient, reason)
     return ''
   }
 }

@@ -57,10 +57,7 @@ export const readHistory = async (owner: SubscriptionOwner, channel: string, par
   if (!backlog) throw new BusError('too_large', 'the history is too large, or partly evicted: lower the limit')
   return await owner.inTurn(() => {
     owner.checkBacklog()
-    return {
-      publications: backlog.messages.slice(-limit).reverse().map(toPublication),
-      epoch: backlog.cursor,
-      offset: 0,
-    }
+    const publications = backlog.messages.slice(-limit).reverse().map(toPublication)
+    return { publications, epoch: backlog.cursor, offset: 0 }
   })
 }

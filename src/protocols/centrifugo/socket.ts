@@ -25,7 +25,7 @@ import { closeCodeOf, closeCodes, refuseUnavailable, toReplyError, unsubscribeCo
 import type { Encoder } from './encoder.js'
 import { readHistory } from './reads.js'
 import { chooseMembership, RoomSubscription } from './room-subscription.js'
-import type { Subscription, SubscriptionOwner } from './subscription.js'
+import type { SubscriptionOwner } from './subscription.js'
 
 export interface CentrifugoContext extends SocketContext {
   readonly retention: RetentionRules
@@ -70,6 +70,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    */
   #state: 'new' | 'connecting' | 'refused' | 'connected' = 'new'
   #client = ''
+  /** The channels to which the client has been told to subscribe again, and the timer for that. */
+  readonly #renewing = new Set<string>()
+  #timer: NodeJS.Timeout | undefined
+  /** The number of pings without a pong. */
+  #pings = 0
   /** True if the connect command has been executed, while the rest of its message is still arriving. */
   #hasPreviewed = false
   /** The next step of the current command, while it waits for the client to read. */
@@ -167,7 +172,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const method = methods.find((name) => command[name])
     if ((this.#state === 'new') !== (method === 'connect')) refuse('the first command, and no other, must be connect')
     // A command without an id expects no reply. It is a pong, or a message for an application's handler.
-    if (id === 0) return method && refuse(`${method} needs an id`)
+    if (id === 0) return method ? refuse(`${method} needs an id`) : this.#takePong()
     // A token is kept like a request's header, so it has the same limit.
     const { maxHeaderBytes } = this.request.context.options
     const { token = '' } = command.connect ?? command.refresh ?? {}
@@ -196,7 +201,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     if (method === 'publish') return this.#publish(id, channel, params)
     if (method === 'history') return this.#history(id, channel, params)
     if (method === 'unsubscribe') return this.#unsubscribe(id, channel)
-    const room = this.#find(channel)
+    const room = this.subscriptions.get(channel)?.transport
     if (!(room instanceof RoomSubscription))
       return refuseUnavailable('presence needs a subscription to a channel that begins with presence:')
     this.checkBacklog()
@@ -283,18 +288,14 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     return this.request.admitSubscription(token)
   }
 
-  #find(channel: string): Subscription | undefined {
-    return this.subscriptions.get(channel)?.transport as Subscription | undefined
-  }
-
   /** Resolves when the reply is written. A subscription to the same channel is replaced. */
   async #subscribe(id: number, channel: string, params: Params): Promise<void> {
     const { request, subscriptions } = this
     if (params.type || params.tf?.length) refuseUnavailable('map subscriptions, shared polls and filters')
     const grant = params.token ? await this.#admitSubscription(params.token) : undefined
     if (this.stream.isClosed) return
-    const earlier = this.#find(channel)
-    clearTimeout(earlier?.timer)
+    const earlier = subscriptions.get(channel)?.transport
+    this.#renewing.delete(channel)
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))
     const retention = this.context.retention.of(request.tenant, channel)
     const positionAgeMs = Math.min(retention.ageMs, this.context.retention.usual.ageMs)
@@ -336,8 +337,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   /** Ends a subscription. A member of a room leaves it immediately, without the grace period of a lost connection. */
   #unsubscribe(id: number, channel: string): void {
     const { memberships: [membership] = [], grant } = this.subscriptions.get(channel) ?? {}
-    clearTimeout(this.#find(channel)?.timer)
-    this.subscriptions.remove(channel)
+    this.#remove(channel)
     if (membership) {
       const leave = {
         channel,
@@ -354,15 +354,29 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    * A subscription that is to be renewed keeps its slot, and with it the cursor from which the client will resume. Some
    * SDKs, such as centrifuge-dart 0.16, subscribe again only on a new connection, so such a client is disconnected.
    */
-  pushUnsubscribe(subscription: Subscription, code: number, reason: string): void {
-    const { stream } = this
-    const { channel } = subscription
-    clearTimeout(subscription.timer)
-    if (code === unsubscribeCodes.insufficient) {
-      const reconnect = () => stream.isClosed || stream.end(notResubscribed)
-      subscription.timer = setTimeout(reconnect, this.streams.options.resubscribeMs).unref()
-    } else this.subscriptions.remove(channel)
+  pushUnsubscribe(channel: string, code: number, reason: string): void {
     this.#write({ push: { channel, unsubscribe: { code, reason } } })
+    if (code === unsubscribeCodes.insufficient) {
+      this.#renewing.add(channel)
+      this.ping()
+    } else this.#remove(channel)
+  }
+
+  /**
+   * A client's time to subscribe again begins with the pong which shows that it has processed the request. Before that
+   * it may just be slow, and centrifuge-python repeats messages if it reconnects while a handler is running.
+   */
+  #takePong(): void {
+    this.#pings = Math.max(0, this.#pings - 1)
+    clearTimeout(this.#timer)
+    const check = () =>
+      this.#pings > 0 || this.#renewing.size === 0 || this.stream.isClosed || this.stream.end(notResubscribed)
+    if (this.#renewing.size > 0) this.#timer = setTimeout(check, this.streams.options.resubscribeMs).unref()
+  }
+
+  #remove(channel: string): void {
+    this.#renewing.delete(channel)
+    this.subscriptions.remove(channel)
   }
 
   #publish(id: number, channel: string, { data = Buffer.alloc(0), type }: Params): void {
@@ -392,6 +406,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   }
 
   protected ping(): void {
+    this.#pings++
     this.#write({})
   }
 

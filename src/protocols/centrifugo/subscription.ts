@@ -24,7 +24,7 @@ export interface SubscriptionOwner {
   /** Throws BusError if the client's user has left too much unread, on all of its connections together. */
   checkBacklog(): void
   /** Pushes `unsubscribe` with this code. The subscription must send nothing more. */
-  pushUnsubscribe(subscription: Subscription, code: number, reason: string): void
+  pushUnsubscribe(channel: string, code: number, reason: string): void
 }
 
 /** The outcome of a subscribe command: a refusal, or the fields of the protocol's `SubscribeResult`. */
@@ -36,8 +36,6 @@ export abstract class Subscription implements StreamTransport, Format {
   confirm: ((outcome: Outcome) => void) | undefined
   /** The stream whose transport this is. It is set before `start`. */
   declare stream: Stream
-  /** Runs while the client is expected to subscribe again. */
-  timer: NodeJS.Timeout | undefined
 
   constructor(
     protected readonly owner: SubscriptionOwner,
@@ -64,7 +62,7 @@ export abstract class Subscription implements StreamTransport, Format {
       const { temporary, message } = toReplyError(why)
       const mayReturn = temporary || why.code === 'unauthorized'
       this.stream.close()
-      this.owner.pushUnsubscribe(this, unsubscribeCodes[mayReturn ? 'insufficient' : 'server'], message)
+      this.owner.pushUnsubscribe(this.channel, unsubscribeCodes[mayReturn ? 'insufficient' : 'server'], message)
     }
   }
 

@@ -1,15 +1,11 @@
 // A client of Centrifugo's protocol may discard a late subscribe reply, and still process the pushes that follow it.
 import { type Test, test } from 'tap'
 import { PlainClient } from '../../../support/centrifugo.js'
-import { holdTimeouts } from '../../../support/clock.js'
 import { NodeClient } from '../../../support/node-client.js'
 import { startNode, type TestOptions } from '../../../support/test-nodes.js'
 
-const resubscribeMs = 77_000
-
 const setUp = async (t: Test, options: TestOptions = {}) => {
-  holdTimeouts(t, (ms) => ms === resubscribeMs)
-  const server = new NodeClient(t, await startNode(t, { ...options, limits: { http: { resubscribeMs } } }))
+  const server = new NodeClient(t, await startNode(t, options))
   const epoch = await server.publish('a', { n: 0 })
   const client = await PlainClient.connect(t, server.url)
   const subscribe = async (position: object) =>

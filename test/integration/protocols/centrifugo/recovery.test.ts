@@ -217,12 +217,20 @@ test('a client that ignores the request to subscribe again is made to reconnect,
   const server = new NodeClient(t, await startNode(t, { retentionCount: 2, limits: { http: { resubscribeMs } } }))
   const obeying = await PlainClient.connect(t, server.url)
   const ignoring = await PlainClient.connect(t, server.url)
+  const slow = await PlainClient.connect(t, server.url)
   const subscribe = { channel: 'a' }
-  for (const client of [obeying, ignoring]) await client.call({ subscribe })
+  for (const client of [obeying, ignoring, slow]) await client.call({ subscribe })
+  await slow.call({ subscribe: { channel: 'b', recover: true, epoch: '_' } })
   await publishAll(server, range(0, 5))
-  for (const { replies } of [obeying, ignoring]) await replies.find(({ push }) => push?.unsubscribe)
+  // The slow client has processed only the first of its two requests.
+  for (const client of [obeying, ignoring, slow]) {
+    await client.replies.find(({ push }) => push?.unsubscribe && push.channel === 'a')
+    await client.send('{}')
+    await client.call({ rpc: {} })
+  }
   await obeying.call({ subscribe })
   expireDeadlines()
+  t.match(await slow.call({ subscribe }), { subscribe: Object })
   t.match(await ignoring.closed, { code: 3011 })
   t.match(await obeying.call({ subscribe }), { subscribe: Object })
 })
