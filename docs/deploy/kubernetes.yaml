@@ -17,7 +17,8 @@ spec:
       app.kubernetes.io/instance: "carillon"
   policyTypes: [Ingress]
   ingress:
-    - ports: [{ port: client }]
+    # 15008 is the tunnel of Istio's ambient mode. Without that mesh, nothing listens there.
+    - ports: [{ port: client }, { port: health }, { port: 15008 }]
     - ports: [{ port: peer }]
       from:
         - podSelector:
@@ -60,8 +61,9 @@ spec:
     app.kubernetes.io/component: member
   ports:
     # ingress-nginx uses the first port when no pod is ready.
-    - { name: client, port: 7400, targetPort: client }
-    - { name: peer, port: 7500, targetPort: peer }
+    - { name: client, port: 7400, targetPort: client, appProtocol: https }
+    # A service mesh must pass peer connections on as they are, to the pod that a node has dialed.
+    - { name: peer, port: 7500, targetPort: peer, appProtocol: tcp }
 ---
 # A fixed address at which a new node finds a member, even while DNS still lists only replaced pods.
 apiVersion: v1
@@ -79,7 +81,7 @@ spec:
     app.kubernetes.io/instance: "carillon"
     app.kubernetes.io/component: member
   ports:
-    - { name: peer, port: 7500, targetPort: peer }
+    - { name: peer, port: 7500, targetPort: peer, appProtocol: tcp }
 ---
 # The Service for clients, which routes only to nodes that are ready.
 apiVersion: v1
@@ -96,7 +98,9 @@ spec:
     app.kubernetes.io/name: carillon
     app.kubernetes.io/instance: "carillon"
   ports:
-    - { name: https, port: 7400, targetPort: client }
+    - name: https
+      port: 7400
+      targetPort: client
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -136,15 +140,26 @@ spec:
         runAsUser: 1000
         seccompProfile:
           type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: member
+                  app.kubernetes.io/instance: carillon
+                  app.kubernetes.io/name: carillon
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels:
-              app.kubernetes.io/name: carillon
-              app.kubernetes.io/instance: "carillon"
-              app.kubernetes.io/component: member
+      - labelSelector:
+          matchLabels:
+            app.kubernetes.io/component: member
+            app.kubernetes.io/instance: carillon
+            app.kubernetes.io/name: carillon
+        maxSkew: 1
+        topologyKey: topology.kubernetes.io/zone
+        whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: carillon
           image: "registry.example.org/carillon:1.0.0-rc.2"
@@ -170,6 +185,8 @@ spec:
               value: "jwt"
             - name: CARILLON_CLUSTER
               value: "carillon.$(POD_NAMESPACE)"
+            - name: CARILLON_HEALTH_LISTEN
+              value: "0.0.0.0:7402"
             - name: CARILLON_JOIN
               value: "carillon-peers:7500,carillon-seed:7500"
             - name: CARILLON_JWT_SECRET_FILE
@@ -194,27 +211,28 @@ spec:
               value: "/etc/carillon-tls/tls.crt"
             - name: CARILLON_TLS_KEY
               value: "/etc/carillon-tls/tls.key"
-            - name: CARILLON_TRUST_PROXY
-              value: "10.0.0.0/8,172.16.0.0/12,192.168.0.0/16"
             - name: CARILLON_URL
               value: "https://$(POD_IP):7400"
           ports:
             - { name: client, containerPort: 7400 }
+            - { name: health, containerPort: 7402 }
             - { name: peer, containerPort: 7500 }
-          startupProbe:
-            httpGet: { path: /livez, port: client, scheme: HTTPS }
-            periodSeconds: 1
-            failureThreshold: 60
-          # These two probes use the admin port, which also responds while a reconnect storm fills the client port.
+          # The health port also responds while a reconnect storm fills the client port.
           livenessProbe:
-            exec: { command: [carillon, health, --live, --timeout, "5"] }
+            httpGet: { path: /livez, port: health }
+            failureThreshold: 3
             periodSeconds: 10
-            timeoutSeconds: 8
-          readinessProbe:
-            exec: { command: [carillon, health, --timeout, "3"] }
-            periodSeconds: 3
             timeoutSeconds: 5
+          readinessProbe:
+            httpGet: { path: /readyz, port: health }
             failureThreshold: 2
+            periodSeconds: 3
+            timeoutSeconds: 3
+          startupProbe:
+            httpGet: { path: /livez, port: health }
+            failureThreshold: 60
+            periodSeconds: 1
+            timeoutSeconds: 1
           lifecycle:
             # Gives the Service time to stop routing clients to this pod before the node stops.
             preStop:
@@ -227,8 +245,10 @@ spec:
               memory: 512Mi
           securityContext:
             allowPrivilegeEscalation: false
+            capabilities:
+              drop:
+              - ALL
             readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: secrets, mountPath: /etc/carillon, readOnly: true }
             - { name: tls, mountPath: /etc/carillon-tls, readOnly: true }
@@ -239,10 +259,14 @@ spec:
         - name: tls
           secret: { secretName: "carillon-tls", defaultMode: 288 }
   volumeClaimTemplates:
-    - metadata:
+    # The API server adds apiVersion, kind and volumeMode, and Argo CD would report that as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: state
       spec:
         accessModes: [ReadWriteOnce]
+        volumeMode: Filesystem
         resources:
           requests:
             storage: 2Gi

@@ -1,5 +1,5 @@
 // The HTTP routes about the node itself: health checks, `/cluster`, `/metrics`, admin queries and the web pages.
-// `ClientPort` mounts these routes on the client port and on the admin port. Only admins see the node's full state.
+// `ClientPort` mounts these routes on the client, admin and health ports. Only admins see the node's full state.
 // Other clients learn at most the URLs of the nodes, and clients behind a proxy do not learn even the URLs.
 
 import type { NodeId } from '../core/log/node-id.js'
@@ -110,6 +110,21 @@ export class Admin {
     return [...routes, example]
   }
 
+  /**
+   * The routes of `--health-listen`. They give no reason, which can name internal addresses, even to a local client:
+   * behind a sidecar proxy, every client looks local.
+   */
+  get healthPortRoutes(): readonly Route[] {
+    return this.#healthRoutes(() => false)
+  }
+
+  #healthRoutes(showsReason: (request: HttpRequest) => boolean): readonly Route[] {
+    return [
+      route('/livez', () => this.#liveness()),
+      route('/readyz', (request) => this.#readiness(request, showsReason(request))),
+    ]
+  }
+
   #routes(isAdmin: IsAdmin, showsReason = (_request: HttpRequest) => true): readonly Route[] {
     const forAdmins =
       (show: (request: HttpRequest) => PageView | Promise<PageView>, needsKey = false) =>
@@ -123,8 +138,7 @@ export class Admin {
     const remove = forAdmins((request) => this.#remove(request), true)
     const inspect = (answer: Inspection[string]) => forAdmins(async (request) => asJson(await answer(request)), true)
     return [
-      route('/livez', () => this.#liveness()),
-      route('/readyz', (request) => this.#readiness(request, showsReason(request))),
+      ...this.#healthRoutes(showsReason),
       route('/cluster', async (request) => this.#cluster(request, await isAdmin(request))),
       route('/cluster/nodes', nodes),
       route('/cluster/members', remove, ['DELETE']),

@@ -30,15 +30,15 @@ const flagsOfContainer = (): readonly string[] => {
 
 /**
  * Returns the URL of the node on this machine, derived from the same flags, variables and file that configure that
- * node. The admin port is preferred, because a flood of clients cannot fill its accept queue.
+ * node. The health and admin ports are preferred, because a flood of clients cannot fill their accept queues.
  */
 const ownUrl = (): string => {
   const start = addNodeFlags(new Command().addOption(configOption)).allowUnknownOption().allowExcessArguments()
   const flags = start.parse(flagsOfContainer(), { from: 'user' }).opts()
-  const { listen, adminListen, tlsCert } = { ...defaults, ...givenOptions(flags, process.env) }
-  const { host = '', port = 0 } = parseAddress(adminListen || listen) ?? {}
+  const { listen, adminListen, healthListen, tlsCert } = { ...defaults, ...givenOptions(flags, process.env) }
+  const { host = '', port = 0 } = parseAddress(healthListen || adminListen || listen) ?? {}
   const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host
-  const isPlain = tlsCert === '' || (adminListen !== '' && isLoopback(host))
+  const isPlain = tlsCert === '' || healthListen !== '' || (adminListen !== '' && isLoopback(host))
   return `${isPlain ? 'http' : 'https'}://${formatAddress({ host: reachable, port })}`
 }
 

@@ -43,6 +43,8 @@ const node = {
     help: 'Public URL of this node, if it differs from --listen.' },
   adminListen: { kind: 'address', default: '', blank: true,
     help: 'Separate address for metrics and status, without authentication.' },
+  healthListen: { kind: 'address', default: '', blank: true,
+    help: 'Separate address that serves only /livez and /readyz, without TLS.' },
   workers: { kind: 'processes', default: 0, min: 0, max: 256,
     help: 'Number of worker processes that serve clients on the same port. auto uses the number of CPU cores minus one. 0 serves clients in the main process.' },
   name: { kind: 'text', default: '', blank: true, max: 128,

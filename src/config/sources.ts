@@ -265,6 +265,7 @@ export const clusterOptions: readonly OptionName[] = [
   'advertise',
   'url',
   'adminListen',
+  'healthListen',
   'tlsCert',
   'tlsKey',
   'peerCa',

@@ -40,8 +40,8 @@ export interface HttpServerOptions {
   readonly authenticator?: Authenticator | undefined
   readonly tls?: Tls | undefined
   /**
-   * The request counters of the client port, given only when this server is the admin port, so that both ports share
-   * them. Their presence also makes this server refuse CORS requests from other nodes' status pages.
+   * The request counters of the client port, given only when this server is the admin or health port, so that all ports
+   * share them. Their presence also makes this server refuse CORS requests from other nodes' status pages.
    */
   readonly privateCounters?: Counters
 }

@@ -8,6 +8,7 @@ import { RetentionRules } from '../core/channels/retention.js'
 import { capacityMargin } from '../core/channels/usage.js'
 import { type CoreOptions, coreDefaults } from '../core/options.js'
 import type { HttpOptions } from '../http/limits.js'
+import type { Route } from '../http/request.js'
 import { HttpServer, type HttpServerOptions } from '../http/server.js'
 import type { TransportCounts } from '../http/stream.js'
 import { centrifugoRoute } from '../protocols/centrifugo/route.js'
@@ -23,17 +24,18 @@ export interface ClientPortOptions extends AdminParts, Omit<HttpServerOptions, '
   /** The options of the node's core, which say how long each channel retains its messages. */
   readonly core?: CoreOptions
   readonly adminListen?: Address | undefined
+  readonly healthListen?: Address | undefined
   /** Enables the routes that concern the whole cluster, such as `/clients`. */
   readonly inspected?: Inspected
 }
 
 /**
- * The settings in which the admin port differs from the client port. It allows only a few connections, because only
- * operators use it, and no cross-origin requests.
+ * The settings in which the admin and health ports differ from the client port. They allow only a few connections,
+ * because only operators and probes use them, and no cross-origin requests.
  */
-const adminLimits: Partial<HttpOptions> = { maxConnections: 64, corsOrigins: [] }
+const privateLimits: Partial<HttpOptions> = { maxConnections: 64, corsOrigins: [] }
 
-/** The HTTP server for clients, with all protocols mounted on it, and the optional admin port. */
+/** The HTTP server for clients, with all protocols mounted on it, and the optional admin and health ports. */
 export class ClientPort {
   readonly server: HttpServer
   readonly admin: Admin
@@ -45,7 +47,8 @@ export class ClientPort {
    * application that embeds it.
    */
   isReachable = false
-  readonly #adminPort: { readonly server: HttpServer; readonly address: Address } | undefined
+  /** The admin and health ports. Each has its own accept queue, which a reconnect storm of clients cannot fill. */
+  readonly #privatePorts: { readonly server: HttpServer; readonly address: Address }[] = []
 
   constructor({
     bus,
@@ -53,6 +56,7 @@ export class ClientPort {
     core = coreDefaults,
     authenticator,
     adminListen,
+    healthListen,
     tls,
     inspected,
     ...parts
@@ -69,16 +73,16 @@ export class ClientPort {
       ...(inspected ? [revokeRoute, purgeRoute].map((route) => route(this.server, inspected.surveys)) : []),
       ...this.admin.clientPortRoutes,
     ])
-    if (!adminListen) return
-    const server = new HttpServer({
-      bus,
-      options: { ...options, ...adminLimits },
-      // An admin port on loopback uses plain HTTP: TLS would protect nothing there, and would complicate scripts.
-      tls: isLoopback(adminListen.host) ? undefined : tls,
-      privateCounters: context.counters,
-    })
-    server.context.router.add(this.admin.adminPortRoutes)
-    this.#adminPort = { server, address: adminListen }
+    const addPort = (address: Address, routes: readonly Route[], tls?: Tls): void => {
+      const own = { ...options, ...privateLimits }
+      const server = new HttpServer({ bus, options: own, tls, privateCounters: context.counters })
+      server.context.router.add(routes)
+      this.#privatePorts.push({ server, address })
+    }
+    // An admin port on loopback uses plain HTTP: TLS would protect nothing there, and would complicate scripts.
+    if (adminListen) addPort(adminListen, this.admin.adminPortRoutes, isLoopback(adminListen.host) ? undefined : tls)
+    // Health is no secret, and a TLS handshake would cost more CPU time than the probe itself.
+    if (healthListen) addPort(healthListen, this.admin.healthPortRoutes)
   }
 
   /**
@@ -88,16 +92,14 @@ export class ClientPort {
   async listen(addresses: readonly string[], port: number): Promise<{ readonly port: number }> {
     this.port = addresses.length === 0 ? port : await this.server.listen(addresses, { port })
     this.isReachable = this.port !== 0
-    if (this.#adminPort) {
-      const { server, address } = this.#adminPort
+    for (const { server, address } of this.#privatePorts)
       await server.listen(await resolveAddresses(address.host), { port: address.port })
-    }
     return { port: this.port }
   }
 
   applyConfig(options: HttpOptions, tls: Tls | undefined): void {
     this.server.applyConfig(options, tls)
-    this.#adminPort?.server.applyConfig({ ...options, ...adminLimits }, tls)
+    for (const { server } of this.#privatePorts) server.applyConfig({ ...options, ...privateLimits }, tls)
   }
 
   /**
@@ -106,7 +108,7 @@ export class ClientPort {
    */
   async close(graceMs: number): Promise<void> {
     this.server.context.authenticator?.close?.()
-    await Promise.all([this.server.close(graceMs), this.#adminPort?.server.close(0)])
+    await Promise.all([this.server.close(graceMs), ...this.#privatePorts.map(({ server }) => server.close(0))])
   }
 
   counters(): Numbers {

@@ -128,6 +128,7 @@ export class NodeRuntime implements NodeHandle {
       authenticator: this.#authenticator,
       options: Object.assign(http, { clusterIds: identifyCluster(options, secrets) }),
       adminListen: parseAddress(options.adminListen),
+      healthListen: parseAddress(options.healthListen),
       tls: secrets.tls,
     })
     this.monitor = new Monitor(this, limits.monitor, siblings?.move ?? ((moves) => this.http.server.move(moves)))

@@ -154,9 +154,9 @@ export class Workers implements Siblings {
     // have.
     const name = `${node.name} ${worker.name}`.slice(-(specOf('name').max ?? missing()))
     const listen = formatAddress({ ...checkAddress(options.listen), port: node.http.port })
-    // Only the main process, and no worker, opens the admin port and connects to the databases of Tryton (an ERP
-    // system).
-    const own = { ...options, name, listen, adminListen: '', stateFile: '', trytonListen: [] }
+    // Only the main process, and no worker, opens the admin and health ports, and connects to the databases of Tryton
+    // (an ERP system).
+    const own = { ...options, name, listen, adminListen: '', healthListen: '', stateFile: '', trytonListen: [] }
     const role = { part: 'worker', member, processes: this.#processes.length + 1 } as const
     worker.send({ role, options: own, files: secrets.files, ticketSecret: this.#ticketSecret } satisfies PrimaryMessage)
   }

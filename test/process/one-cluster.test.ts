@@ -28,7 +28,7 @@ cluster.fork().on('exit', (code) => process.exit(code))
 test('node:cluster shares no port between two nodes', async (t) => {
   const folder = t.testdir({ 'two.mjs': twoProcesses, 'pm2.mjs': likePm2 })
   const script = (name: string, ...args: string[]) => run([join(folder, name), ...args], '', {}, process.execPath)
-  for (const option of ['listen', 'peerListen', 'adminListen'])
+  for (const option of ['listen', 'peerListen', 'adminListen', 'healthListen'])
     t.match(await script('two.mjs', option, `${host}:${await freePort()}`), { stdout: 'EADDRINUSE,started' }, option)
   t.match(await script('pm2.mjs'), { code: 2, stderr: /use fork mode/ })
 })

@@ -5,11 +5,17 @@ image:
   repository: ""
   # tag defaults to the chart's appVersion.
   tag: ""
+  # digest pins the image, whatever the tag points to. Example: sha256:0123...
+  digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
+# nameOverride replaces the chart's name in names and labels. Set it only in a new release.
+nameOverride: ""
 # fullnameOverride replaces the name of the Service, which is also the prefix of all other names.
 fullnameOverride: ""
+# commonLabels are added to all objects and pods.
+commonLabels: {}
 
 # replicaCount is the number of cluster members. The quorum is a majority of them, so 2 is rejected
 # unless you use JetStream.
@@ -31,11 +37,26 @@ config:
   api-key-file: /etc/carillon/api-keys
   # Messages per second for each user. API keys are exempt.
   publish-rate: 20
-  # The networks of the ingress controller, whose X-Forwarded-For header is trusted.
-  trust-proxy: [10.0.0.0/8, 172.16.0.0/12, 192.168.0.0/16]
+  # No proxy is trusted by default. An Ingress or HTTPRoute needs trust-proxy: the networks from which your proxy connects.
 
 # extraEnv adds environment variables, such as options that come from another Secret.
 extraEnv: []
+extraEnvFrom: []
+# These are added to each pod. extraVolumeMounts apply to the node's container.
+extraVolumes: []
+extraVolumeMounts: []
+initContainers: []
+extraContainers: []
+# extraObjects are further manifests of the release, such as an ExternalSecret. They are not templates.
+extraObjects: []
+
+serviceAccount:
+  create: false
+  # name defaults to the name of the Service if create is true, and otherwise to the namespace's default account.
+  name: ""
+  annotations: {}
+# A node does not use the Kubernetes API, but a sidecar may.
+automountServiceAccountToken: false
 
 # ipv6 must be true if the primary address of a pod is an IPv6 address.
 ipv6: false
@@ -50,6 +71,14 @@ persistence:
 observers:
   # replicaCount is the number of non-voting replicas, which add capacity for subscribers.
   replicaCount: 0
+  autoscaling:
+    # enabled adds a HorizontalPodAutoscaler, which replaces replicaCount.
+    enabled: false
+    minReplicas: 1
+    maxReplicas: 10
+    targetCPUUtilizationPercentage: 70
+  # Each of these keys, if you add it here, replaces the top-level value for observers:
+  # resources, nodeSelector, tolerations, affinity, topologySpreadConstraints and priorityClassName.
 
 jetstream:
   # servers makes the nodes store messages in NATS JetStream. Example: nats://nats:4222
@@ -58,15 +87,20 @@ jetstream:
 
 service:
   type: ClusterIP
+  port: 7400
   annotations: {}
+  # These keys, if you add them here, are passed to the Service: nodePort, externalTrafficPolicy, loadBalancerClass,
+  # loadBalancerSourceRanges and ipFamilyPolicy.
 
 ingress:
   enabled: false
   className: ""
+  # controller defaults to className. If it is empty or contains "nginx", the Ingress gets the annotations of ingress-nginx.
+  controller: ""
   host: ""
   # tlsSecret names the Secret with the public certificate of the host.
   tlsSecret: ""
-  # annotations add to or replace the chart's timeout and buffering annotations, which are those of ingress-nginx.
+  # annotations add to or replace the chart's own.
   annotations: {}
 
 httpRoute:
@@ -80,6 +114,8 @@ httpRoute:
 networkPolicy:
   # enabled lets only this release's pods reach the peer port.
   enabled: true
+  # extraIngress adds rules, for example for the port of a sidecar.
+  extraIngress: []
 
 podDisruptionBudget:
   # enabled lets Kubernetes evict only one member at a time.
@@ -112,6 +148,20 @@ resources:
   limits:
     memory: 1Gi
 
+# The timing of the probes, which request /livez and /readyz on the health port.
+startupProbe:
+  periodSeconds: 1
+  timeoutSeconds: 1
+  failureThreshold: 60
+livenessProbe:
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 3
+readinessProbe:
+  periodSeconds: 3
+  timeoutSeconds: 3
+  failureThreshold: 2
+
 # terminationGracePeriodSeconds must exceed drain-timeout by more than 5 seconds.
 terminationGracePeriodSeconds: 30
 
@@ -124,8 +174,28 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
+# securityContext applies to the node's container.
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# workloadAnnotations are added to the StatefulSet and to the Deployment of observers.
+workloadAnnotations: {}
 podAnnotations: {}
 podLabels: {}
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+runtimeClassName: ""
+dnsConfig: {}
+
+# Pods prefer different hosts, unless affinity has the key podAntiAffinity.
 affinity: {}
+# Pods prefer different zones. A constraint without a labelSelector counts the members, or the observers, of this release.
+# Hosts are not listed here, because the scheduler ignores all constraints on a host that lacks one of their labels.
+topologySpreadConstraints:
+  - maxSkew: 1
+    topologyKey: topology.kubernetes.io/zone
+    whenUnsatisfiable: ScheduleAnyway

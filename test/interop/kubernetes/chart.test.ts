@@ -9,13 +9,19 @@ import { compare } from '../../support/compare.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { requirePackage } from '../debian.js'
 import { manifest, optionsOf } from '../packaging/repository.js'
-import { chart, expandVariables, guideValues, render, runHelm } from './chart.js'
+import { chart, expandVariables, findValues, guideValues, type Manifest, render, runHelm } from './chart.js'
 
 const readOptions = (values: object, ip = '10.0.0.1') =>
   optionsOf(['start'], expandVariables(render(values)['StatefulSet/carillon'], 'carillon-0', ip))
 
 const jetstream = { servers: 'nats://nats:4222' }
 const observers = { replicaCount: 2 }
+
+/** Returns the pod specs of members and observers. */
+const renderPods = (values: Manifest): Manifest[] => {
+  const objects = render({ ...values, observers: { ...observers, ...values.observers } })
+  return ['StatefulSet/carillon', 'Deployment/carillon-observer'].map((name) => objects[name].spec.template.spec)
+}
 
 const checkGenerated = (t: Test, path: string, text: string): void => {
   if (process.env['CARILLON_RECORD_DOCS']) writeFileSync(fromRoot(path), text)
@@ -59,6 +65,9 @@ test('wrong values are refused', (t) => {
     [{ config: { corsOrigin: '*' } }, /corsOrigin/],
     [{ config: { 'cors-orign': '*' } }, /config.cors-orign is not an option/],
     [{ config: { listen: '0.0.0.0:80' } }, /config.listen is set by the chart/],
+    [{ config: { 'health-listen': '' } }, /config.health-listen is set by the chart/],
+    [{ livenessProbe: { exec: {} } }, /exec/],
+    [{ image: { ...guideValues.image, digest: 'latest' } }, /digest/],
     [{ config: null }, /an empty config/],
     [{ config: { quorum: 4 } }, /above replicaCount/],
     [{ jetstream: { servers: 'nats://user:password@nats' } }, /jetstream.servers/],
@@ -98,12 +107,16 @@ test('the default objects fit together', (t) => {
   for (const name of Object.keys(expandVariables(set, 'a', '10.0.0.1')))
     t.ok(name.startsWith('POD_') || optionNames.map(toVariableName).includes(name), name)
   for (const address of readOptions({}).join) {
-    const { publishNotReadyAddresses, selector } = objects[`Service/${address.split(':')[0]}`].spec
+    const { publishNotReadyAddresses, selector, ports } = objects[`Service/${address.split(':')[0]}`].spec
     t.ok(publishNotReadyAddresses, 'else the first nodes would not find each other')
     t.has(metadata.labels, selector)
+    t.has(ports.at(-1), { targetPort: 'peer', appProtocol: 'tcp' }, 'else a sidecar would route peers as HTTP')
   }
   const { podSelector, ingress } = objects['NetworkPolicy/carillon'].spec
-  t.strictSame(ingress, [{ ports: [{ port: 'client' }] }, { ports: [{ port: 'peer' }], from: [{ podSelector }] }])
+  t.strictSame(ingress, [
+    { ports: [{ port: 'client' }, { port: 'health' }, { port: 15008 }] },
+    { ports: [{ port: 'peer' }], from: [{ podSelector }] },
+  ])
   t.has(metadata.labels, podSelector.matchLabels)
   t.strictSame(objects['PodDisruptionBudget/carillon'].spec.selector, set.spec.selector)
   const pause = Number(spec.containers[0].lifecycle.preStop.exec.command[1])
@@ -135,6 +148,150 @@ test('the optional objects belong to their release', (t) => {
     t.match(expr, 'namespace="default", service="shop-carillon"', alert)
   execFileSync(requirePackage('prometheus'), ['check', 'rules', 'rules'], {
     cwd: t.testdir({ rules: JSON.stringify(spec) }),
+  })
+  t.end()
+})
+
+test('probes start no process, use the health port, and take their timing from the values', (t) => {
+  const readinessProbe = { periodSeconds: 7, timeoutSeconds: 6, failureThreshold: 5, initialDelaySeconds: 4 }
+  for (const { containers } of renderPods({ readinessProbe })) {
+    const [container] = containers
+    t.strictSame(container.readinessProbe, { httpGet: { path: '/readyz', port: 'health' }, ...readinessProbe })
+    for (const probe of ['startupProbe', 'livenessProbe'])
+      t.strictSame(container[probe].httpGet, { path: '/livez', port: 'health' })
+  }
+  t.has(readOptions({}), { healthListen: '0.0.0.0:7402', adminListen: '127.0.0.1:7401' })
+  t.equal(readOptions({ ipv6: true }, 'fd00::1').healthListen, '[::]:7402')
+  t.end()
+})
+
+test('pods prefer different zones, and different hosts also in a cluster without zones', (t) => {
+  const nodeAffinity = { preferredDuringSchedulingIgnoredDuringExecution: [] }
+  const pods = renderPods({ affinity: { nodeAffinity } })
+  for (const [i, component] of ['member', 'observer'].entries()) {
+    const names = { 'app.kubernetes.io/name': 'carillon', 'app.kubernetes.io/instance': 'carillon' }
+    const labelSelector = { matchLabels: { ...names, 'app.kubernetes.io/component': component } }
+    t.strictSame(pods[i].topologySpreadConstraints, [
+      { maxSkew: 1, topologyKey: 'topology.kubernetes.io/zone', whenUnsatisfiable: 'ScheduleAnyway', labelSelector },
+    ])
+    const term = { weight: 100, podAffinityTerm: { topologyKey: 'kubernetes.io/hostname', labelSelector } }
+    const podAntiAffinity = { preferredDuringSchedulingIgnoredDuringExecution: [term] }
+    t.strictSame(pods[i].affinity, { nodeAffinity, podAntiAffinity })
+  }
+  const own = {
+    affinity: { podAntiAffinity: {} },
+    topologySpreadConstraints: [{ topologyKey: 'rack', labelSelector: { matchLabels: { a: 'b' } } }],
+  }
+  const [{ affinity, topologySpreadConstraints }] = renderPods(own)
+  t.strictSame({ affinity, topologySpreadConstraints }, own)
+  t.end()
+})
+
+test('the usual values reach the pods, and observers may have their own', (t) => {
+  const digest = `sha256:${'0'.repeat(64)}`
+  const same = {
+    priorityClassName: 'high',
+    runtimeClassName: 'gvisor',
+    dnsConfig: { options: [{ name: 'ndots', value: '2' }] },
+    initContainers: [{ name: 'init' }],
+    automountServiceAccountToken: true,
+    nodeSelector: { pool: 'a' },
+  }
+  const own = { resources: { limits: { memory: '4Gi' } }, nodeSelector: { spot: 'yes' }, priorityClassName: 'low' }
+  const [member, observer] = renderPods({
+    ...same,
+    image: { repository: 'carillon', tag: '1', digest },
+    serviceAccount: { name: 'push' },
+    securityContext: { runAsUser: 7 },
+    extraEnvFrom: [{ secretRef: { name: 'more' } }],
+    extraVolumes: [{ name: 'nats', secret: { secretName: 'nats' } }],
+    extraVolumeMounts: [{ name: 'nats', mountPath: '/etc/nats' }],
+    extraContainers: [{ name: 'sidecar' }],
+    observers: own,
+  })
+  t.has(member, { ...same, serviceAccountName: 'push' })
+  const [node, sidecar] = member.containers
+  t.has(node, {
+    image: `carillon:1@${digest}`,
+    envFrom: [{ secretRef: { name: 'more' } }],
+    securityContext: { runAsUser: 7, readOnlyRootFilesystem: true },
+    resources: { limits: { memory: '1Gi' } },
+  })
+  t.strictSame([sidecar.name, member.volumes.at(-1).name, node.volumeMounts.at(-1).name], ['sidecar', 'nats', 'nats'])
+  const { nodeSelector, priorityClassName, containers } = observer
+  t.strictSame({ resources: containers[0].resources, nodeSelector, priorityClassName }, own)
+  t.end()
+})
+
+test('the usual values reach the other objects', (t) => {
+  const annotations = { a: 'b' }
+  const service = { type: 'LoadBalancer', externalTrafficPolicy: 'Local', ipFamilyPolicy: 'PreferDualStack' }
+  const objects = render(
+    {
+      ...guideValues,
+      nameOverride: 'push',
+      commonLabels: { team: 'web' },
+      workloadAnnotations: annotations,
+      serviceAccount: { create: true, annotations },
+      service: { ...service, port: 443, nodePort: 30443 },
+      observers: { autoscaling: { enabled: true, maxReplicas: 4 } },
+      networkPolicy: { extraIngress: [{ ports: [{ port: 4143 }] }] },
+      extraObjects: ['a', 'b'].map((name) => ({ apiVersion: 'v1', kind: 'Secret', metadata: { name } })),
+    },
+    'push',
+  )
+  const { 'Secret/a': a, 'Secret/b': b, ...own } = objects
+  t.ok(a && b)
+  for (const [name, { metadata }] of Object.entries(own)) t.has(metadata.labels, { team: 'web' }, name)
+  for (const name of ['ServiceAccount/push', 'StatefulSet/push', 'Deployment/push-observer'])
+    t.strictSame(objects[name].metadata.annotations, annotations, name)
+  const set = objects['StatefulSet/push']
+  t.equal(set.spec.template.spec.serviceAccountName, 'push')
+  t.notOk(set.spec.selector.matchLabels.team, 'a selector cannot change later')
+  t.has(expandVariables(set, 'a', '10.0.0.1'), { CARILLON_LISTEN: '[::]:7400', CARILLON_ADVERTISE: '10.0.0.1:7500' })
+  t.has(objects['Service/push'].spec, { ...service, ports: [{ port: 443, nodePort: 30443 }] })
+  t.equal(objects['Ingress/push'].spec.rules[0].http.paths[0].backend.service.port.number, 443)
+  t.equal(objects['HTTPRoute/push'].spec.rules[0].backendRefs[0].port, 443)
+  t.strictSame(objects['NetworkPolicy/push'].spec.ingress.at(-1), { ports: [{ port: 4143 }] })
+  const scaleTargetRef = { kind: 'Deployment', name: 'push-observer' }
+  t.has(objects['HorizontalPodAutoscaler/push-observer'].spec, { scaleTargetRef, maxReplicas: 4 })
+  t.notOk('replicas' in objects['Deployment/push-observer'].spec, 'else each upgrade would undo the scaling')
+  t.end()
+})
+
+test('no proxy is trusted by default, and an Ingress or HTTPRoute needs a choice', (t) => {
+  t.has(readOptions({}), { trustProxy: { length: 0 }, proxyHops: 0 })
+  const { ingress, httpRoute } = guideValues
+  for (const values of [{ ingress }, { httpRoute }, { ingress, config: { 'trust-proxy': [], 'proxy-hops': 0 } }])
+    t.throws(() => render(values), /set config.trust-proxy to the networks from which/)
+  t.equal(readOptions({ ingress, config: { 'proxy-hops': 1 } }).proxyHops, 1)
+  t.end()
+})
+
+test('only ingress-nginx gets the annotations of nginx', (t) => {
+  const alb = findValues('className: alb')
+  const annotationsOf = (ingress: object) =>
+    render({ ...alb, ingress: { ...alb.ingress, ...ingress } })['Ingress/carillon'].metadata.annotations
+  t.strictSame(annotationsOf({}), alb.ingress.annotations)
+  t.equal(readOptions(alb).keepAliveTimeout, 340)
+  for (const ingress of [{ className: '' }, { className: 'public', controller: 'nginx' }])
+    t.has(annotationsOf(ingress), { 'nginx.ingress.kubernetes.io/backend-protocol': 'HTTPS' })
+  t.end()
+})
+
+test('the fields that the API server would add to lists are rendered, so that Argo CD stays in sync', (t) => {
+  const objects = render(guideValues)
+  t.has(objects['StatefulSet/carillon'].spec.volumeClaimTemplates, [
+    { apiVersion: 'v1', kind: 'PersistentVolumeClaim', spec: { volumeMode: 'Filesystem' } },
+  ])
+  t.has(objects['HTTPRoute/carillon'].spec, {
+    parentRefs: [{ group: 'gateway.networking.k8s.io', kind: 'Gateway', name: 'public' }],
+    rules: [
+      {
+        matches: [{ path: { type: 'PathPrefix', value: '/' } }],
+        backendRefs: [{ group: '', kind: 'Service', weight: 1 }],
+      },
+    ],
   })
   t.end()
 })

@@ -14,11 +14,14 @@ const guide = 'docs/operations/kubernetes.md'
 /** A Kubernetes object, or a part of one. */
 export type Manifest = ReturnType<typeof JSON.parse>
 
-/** All values that the guide shows. */
-export const guideValues: Manifest = Object.assign(
-  {},
-  ...codeBlocks(read(guide)).flatMap(({ language, code }) => (language === 'yaml' ? parse(code) : [])),
-)
+/** The values that the guide shows, without those for other platforms. */
+export const guideValues: Manifest = {}
+for (const { language, code } of codeBlocks(read(guide)))
+  if (language === 'yaml' && !/className: alb|istio/.test(code))
+    for (const [key, value] of Object.entries<object>(parse(code))) guideValues[key] = { ...guideValues[key], ...value }
+
+/** Returns the values of the guide's block that contains this text. */
+export const findValues = (text: string): Manifest => parse(blockWith(guide, text))
 
 /** Runs Helm with these values, and returns its output. Throws if it fails. */
 export const runHelm = (args: readonly string[], values: object = {}): string =>

@@ -1,85 +1,16 @@
-// Runs real nodes from the chart's pod template, and replaces them as a StatefulSet does. Each pod gets a new loopback
-// address, and DNS keeps listing the first three for ever.
-import { randomInt } from 'node:crypto'
-import { mkdirSync, readFileSync } from 'node:fs'
+// Runs real nodes from the chart's pod template, and replaces them as a StatefulSet does.
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { type Test, test } from 'tap'
+import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
-import { Cli, run } from '../../support/cli.js'
+import { run } from '../../support/cli.js'
 import { host } from '../../support/free-port.js'
-import { ask } from '../../support/request.js'
-import { scratchFolder } from '../../support/scratch-folder.js'
 import { openService } from '../../support/service.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { until, waitLimitMs } from '../../support/until.js'
-import { expandVariables, findCommands, type Manifest, render, runShell } from './chart.js'
-
-const home = scratchFolder()
-const subnet = `127.74.${randomInt(256)}`
-const records = { 'carillon-seed': [`${subnet}.200`], 'carillon-peers': [1, 2, 3].map((i) => `${subnet}.${i}`) }
-let podCount = 0
-
-class Pod {
-  readonly ip = `${subnet}.${++podCount}`
-  readonly env: Record<string, string>
-  readonly cli: Cli
-  readonly #container: Manifest
-  isReady = false
-
-  constructor(
-    t: Test,
-    workload: Manifest,
-    readonly name: string,
-  ) {
-    const { containers, volumes } = workload.spec.template.spec
-    this.#container = containers[0]
-    // Without namespaces, the pod's own addresses and mounts must be replaced.
-    let text = JSON.stringify(expandVariables(workload, name, this.ip)).replace(
-      /"(0\.0\.0\.0|127\.0\.0\.1):/g,
-      `"${this.ip}:`,
-    )
-    for (const mount of this.#container.volumeMounts) {
-      const secret = volumes.find((volume: Manifest) => volume.name === mount.name)?.secret.secretName
-      const folder = secret ? join(home, 'carillon-secrets', secret) : join(home, name)
-      mkdirSync(folder, { recursive: true })
-      text = text.replaceAll(`"${mount.mountPath}/`, `"${folder}/`)
-    }
-    this.env = JSON.parse(text)
-    const dns = {
-      NODE_OPTIONS: `--import ${new URL('stale-dns.js', import.meta.url)}`,
-      DNS_RECORDS: JSON.stringify(records),
-    }
-    this.cli = new Cli([...this.#container.args, '--tethered'], { ...this.env, ...dns }, 'tethered')
-    t.teardown(() => this.cli.kill())
-  }
-
-  async passes(probe: string): Promise<boolean> {
-    const { exec, httpGet } = this.#container[probe]
-    if (exec) return (await run(exec.command.slice(1), '', this.env)).code === 0
-    const { containerPort } = this.#container.ports.find(({ name }: Manifest) => name === httpGet.port)
-    const url = `${httpGet.scheme}://${this.ip}:${containerPort}${httpGet.path}`
-    return (await runShell(home, `curl --silent --insecure --fail ${url}`)).stdout !== ''
-  }
-
-  async status(): Promise<Manifest> {
-    // Callers poll, and would otherwise take the CPU from the nodes.
-    await sleep(150)
-    return JSON.parse((await ask(`http://${this.ip}:7401`, 'GET', '/cluster').catch(() => ({ text: '{}' }))).text)
-  }
-
-  async whenReady(): Promise<void> {
-    // The probe starts a process, so it runs only when it is likely to pass.
-    const isReady = async () => (await this.status()).ready === true && this.passes('readinessProbe')
-    this.isReady = await until('ready', isReady).catch(() => Promise.reject(new Error(this.cli.stderr)))
-  }
-
-  async stop(): Promise<void> {
-    this.isReady = false
-    this.cli.process.kill('SIGTERM')
-    await this.cli.ended
-  }
-}
+import { findCommands, render, runShell } from './chart.js'
+import { home, Pod, subnet } from './pod.js'
 
 test('the nodes of the chart roll from 3 to 5 and back under load, with stale DNS', async (t) => {
   await runShell(home, findCommands('openssl rand'))

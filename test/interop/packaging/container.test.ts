@@ -94,6 +94,13 @@ test('HEALTHCHECK: 0 while the node is ready; 1 when it is not ready or unreacha
   t.match(dead, { code: 1, stderr: /is unreachable/ })
 })
 
+// test/soak/packaging/probes.test.ts measures what this costs.
+test('HEALTHCHECK: runs once a minute, and Compose adds no check of its own', (t) => {
+  t.ok(all(final, 'HEALTHCHECK')[0]?.flags.includes('--interval=60s'))
+  for (const file of ['compose.yaml', 'docs/deploy/compose.jetstream.yaml']) t.notMatch(textOf(file), 'healthcheck')
+  t.end()
+})
+
 test('HEALTHCHECK: follows the flags and variables of the node, also to TLS', async (t) => {
   const folder = t.testdir()
   const { cert, key } = new Authority(folder, 'ca').issue('node')

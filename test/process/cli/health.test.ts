@@ -34,3 +34,11 @@ test('--live passes for a node that is not ready, and the admin port is preferre
   t.match(await run(['health', '--timeout', '60'], '', env), { code: 1, stderr: /is not ready \(503\)/ })
   t.equal((await run(['health', '--live', '--timeout', '60'], '', env)).code, 0)
 })
+
+test('the health port is preferred, and has no TLS', async (t) => {
+  const healthListen = `127.0.0.1:${await freePort()}`
+  const { cert, key } = new Authority(t.testdir({}), 'ca').issue('node')
+  await startNode(t, { healthListen, tlsCert: cert, tlsKey: key })
+  const env = { CARILLON_LISTEN: '127.0.0.1:1', CARILLON_HEALTH_LISTEN: healthListen, CARILLON_TLS_CERT: cert }
+  t.match(await run(['health', '--live', '--timeout', '60'], '', env), { code: 0, stderr: '' })
+})

@@ -26,8 +26,8 @@ const refusal = (given: { readonly [name: string]: unknown }): string => {
   return 'taken'
 }
 
-test('a node has at most 82 options', (t) => {
-  t.ok(optionNames.length <= 82, `${optionNames.length} options`)
+test('a node has at most 83 options', (t) => {
+  t.ok(optionNames.length <= 83, `${optionNames.length} options`)
   t.end()
 })
 

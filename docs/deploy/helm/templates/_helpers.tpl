@@ -1,12 +1,17 @@
+{{- define "carillon.name" -}}
+{{ .Values.nameOverride | default .Chart.Name }}
+{{- end }}
+
 {{/* The prefix of all names. A StatefulSet's name may have 52 characters. */}}
 {{- define "carillon.fullname" -}}
-{{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) -}}
+{{- $chart := include "carillon.name" . -}}
+{{- $name := contains $chart .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $chart) -}}
 {{- .Values.fullnameOverride | default $name | trunc 52 | trimSuffix "-" -}}
 {{- end }}
 
 {{/* Selects the members and observers of this release. */}}
 {{- define "carillon.selectorLabels" -}}
-app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/name: {{ include "carillon.name" . }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
@@ -21,11 +26,27 @@ app.kubernetes.io/component: member
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
 {{- end }}
 
 {{/* The scheme of the client port, which is also its name in the Service. */}}
 {{- define "carillon.scheme" -}}
 {{ .Values.tls.enabled | ternary "https" "http" }}
+{{- end }}
+
+{{/* Empty if the pods use the namespace's default account. */}}
+{{- define "carillon.serviceAccountName" -}}
+{{ .Values.serviceAccount.name | default (.Values.serviceAccount.create | ternary (include "carillon.fullname" .) "") }}
+{{- end }}
+
+{{/* Fails unless the values name the proxy. Otherwise all clients without a token would share the proxy's limits. */}}
+{{- define "carillon.requireTrustedProxy" -}}
+{{- $config := .Values.config | default dict }}
+{{- if not (or (get $config "trust-proxy") (int (get $config "proxy-hops"))) }}
+{{- fail "set config.trust-proxy to the networks from which your ingress controller or Gateway connects: the pod network if it runs in the cluster, or the subnets of a cloud load balancer. Add 127.0.0.6 behind an Istio sidecar. Whoever is in these networks can forge client addresses, so keep them narrow. See docs/operations/kubernetes.md#trust-the-proxy" }}
+{{- end }}
 {{- end }}
 
 {{/* Not empty if members have a state file. */}}
@@ -36,12 +57,14 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{/* The options of a node that follow from the values. Takes the root context plus `component`. */}}
 {{- define "carillon.options" -}}
 {{- $name := include "carillon.fullname" . -}}
-{{- $any := .Values.ipv6 | ternary "[::]" "0.0.0.0" -}}
+{{- $isDualStack := .Values.service.ipFamilyPolicy | default "" | hasSuffix "DualStack" -}}
+{{- $any := or .Values.ipv6 $isDualStack | ternary "[::]" "0.0.0.0" -}}
 {{- $ip := .Values.ipv6 | ternary "[$(POD_IP)]" "$(POD_IP)" -}}
 name: $(POD_NAME)
 listen: "{{ $any }}:7400"
 url: "{{ include "carillon.scheme" . }}://{{ $ip }}:7400"
 admin-listen: 127.0.0.1:7401
+health-listen: "{{ $any }}:7402"
 {{- if .Values.tls.enabled }}
 tls-cert: /etc/carillon-tls/tls.crt
 tls-key: /etc/carillon-tls/tls.key

@@ -1,5 +1,21 @@
 {{/* The pod template. Takes the root context plus `component`, which is member or observer. */}}
 {{- define "carillon.pod" -}}
+{{- $values := deepCopy .Values }}
+{{- if eq .component "observer" }}
+{{- range $key, $value := omit .Values.observers "replicaCount" "autoscaling" }}
+{{- $_ := set $values $key (deepCopy $value) }}
+{{- end }}
+{{- end }}
+{{- $labels := include "carillon.selectorLabels" . | fromYaml | merge (dict "app.kubernetes.io/component" .component) }}
+{{- $selector := dict "matchLabels" $labels }}
+{{- range $values.topologySpreadConstraints }}
+{{- $_ := set . "labelSelector" (.labelSelector | default $selector) }}
+{{- end }}
+{{- $affinity := $values.affinity | default dict }}
+{{- if not (hasKey $affinity "podAntiAffinity") }}
+{{- $term := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector) }}
+{{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
+{{- end -}}
 metadata:
   labels:
     {{- include "carillon.labels" . | nindent 4 }}
@@ -14,27 +30,23 @@ metadata:
 spec:
   # Otherwise Kubernetes sets variables such as CARILLON_PORT for the Service.
   enableServiceLinks: false
-  automountServiceAccountToken: false
+  automountServiceAccountToken: {{ .Values.automountServiceAccountToken }}
+  {{- with include "carillon.serviceAccountName" . }}
+  serviceAccountName: {{ quote . }}
+  {{- end }}
   terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
   securityContext:
     {{- toYaml .Values.podSecurityContext | nindent 4 }}
-  {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "affinity" }}
-  {{- with $value }}
-  {{ $key }}:
-    {{- toYaml . | nindent 4 }}
+  affinity:
+    {{- toYaml $affinity | nindent 4 }}
+  {{- range $key := list "topologySpreadConstraints" "nodeSelector" "tolerations" "priorityClassName" "runtimeClassName" "dnsConfig" "imagePullSecrets" "initContainers" }}
+  {{- with get $values $key }}
+  {{- dict $key . | toYaml | nindent 2 }}
   {{- end }}
   {{- end }}
-  topologySpreadConstraints:
-    - maxSkew: 1
-      topologyKey: kubernetes.io/hostname
-      whenUnsatisfiable: ScheduleAnyway
-      labelSelector:
-        matchLabels:
-          {{- include "carillon.selectorLabels" . | nindent 10 }}
-          app.kubernetes.io/component: {{ .component }}
   containers:
     - name: carillon
-      image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+      image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       args: [start]
       env:
@@ -47,7 +59,7 @@ spec:
         - name: POD_IP
           valueFrom:
             fieldRef: { fieldPath: status.podIP }
-        {{- range $option, $_ := pick (.Values.config | default dict) "name" "listen" "peer-listen" }}
+        {{- range $option, $_ := pick (.Values.config | default dict) "name" "listen" "peer-listen" "health-listen" }}
         {{- fail (printf "config.%s is set by the chart, whose Services and probes depend on it: remove it" $option) }}
         {{- end }}
         {{- $knownOptions := regexSplit `\s+` (.Files.Get "files/options.txt") -1 }}
@@ -67,33 +79,30 @@ spec:
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- with .Values.extraEnvFrom }}
+      envFrom:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       ports:
         - { name: client, containerPort: 7400 }
+        - { name: health, containerPort: 7402 }
         - { name: peer, containerPort: 7500 }
-      startupProbe:
-        httpGet: { path: /livez, port: client, scheme: {{ include "carillon.scheme" . | upper }} }
-        periodSeconds: 1
-        failureThreshold: 60
-      # These two probes use the admin port, which also responds while a reconnect storm fills the client port.
-      livenessProbe:
-        exec: { command: [carillon, health, --live, --timeout, "5"] }
-        periodSeconds: 10
-        timeoutSeconds: 8
-      readinessProbe:
-        exec: { command: [carillon, health, --timeout, "3"] }
-        periodSeconds: 3
-        timeoutSeconds: 5
-        failureThreshold: 2
+      # The health port also responds while a reconnect storm fills the client port.
+      {{- range $probe, $path := dict "startupProbe" "/livez" "livenessProbe" "/livez" "readinessProbe" "/readyz" }}
+      {{ $probe }}:
+        httpGet: { path: {{ $path }}, port: health }
+        {{- with get $values $probe }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- end }}
       lifecycle:
         # Gives the Service time to stop routing clients to this pod before the node stops.
         preStop:
           exec: { command: [sleep, "5"] }
       resources:
-        {{- toYaml .Values.resources | nindent 8 }}
+        {{- toYaml $values.resources | nindent 8 }}
       securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities: { drop: [ALL] }
+        {{- toYaml .Values.securityContext | nindent 8 }}
       volumeMounts:
         - { name: secrets, mountPath: /etc/carillon, readOnly: true }
         {{- if .Values.tls.enabled }}
@@ -102,11 +111,20 @@ spec:
         {{- if and (eq .component "member") (include "carillon.hasState" .) }}
         - { name: state, mountPath: /var/lib/carillon }
         {{- end }}
+        {{- with .Values.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    {{- with .Values.extraContainers }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
   volumes:
     - name: secrets
       secret: { secretName: {{ .Values.existingSecret | quote }}, defaultMode: 288 } # 0440
     {{- if .Values.tls.enabled }}
     - name: tls
       secret: { secretName: {{ .Values.tls.existingSecret | quote }}, defaultMode: 288 }
+    {{- end }}
+    {{- with .Values.extraVolumes }}
+    {{- toYaml . | nindent 4 }}
     {{- end }}
 {{- end }}

@@ -11,25 +11,31 @@ nginx.ingress.kubernetes.io/proxy-body-size: "0"
 nginx.ingress.kubernetes.io/default-backend: {{ include "carillon.fullname" . }}-peers
 {{- end }}
 {{- if .Values.ingress.enabled }}
+{{- $host := required "set ingress.host, such as push.example.org" .Values.ingress.host }}
+{{- include "carillon.requireTrustedProxy" . }}
+{{- $isNginx := coalesce .Values.ingress.controller .Values.ingress.className "nginx" | contains "nginx" }}
+{{- $annotations := $isNginx | ternary (include "carillon.ingressAnnotations" . | fromYaml) dict }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ include "carillon.fullname" . }}
   labels:
     {{- include "carillon.labels" . | nindent 4 }}
+  {{- with mergeOverwrite $annotations .Values.ingress.annotations }}
   annotations:
-    {{- mergeOverwrite (include "carillon.ingressAnnotations" . | fromYaml) .Values.ingress.annotations | toYaml | nindent 4 }}
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   {{- with .Values.ingress.className }}
   ingressClassName: {{ . | quote }}
   {{- end }}
   {{- with .Values.ingress.tlsSecret }}
   tls:
-    - hosts: [{{ $.Values.ingress.host | quote }}]
+    - hosts: [{{ $host | quote }}]
       secretName: {{ . | quote }}
   {{- end }}
   rules:
-    - host: {{ required "set ingress.host, such as push.example.org" .Values.ingress.host | quote }}
+    - host: {{ $host | quote }}
       http:
         paths:
           - path: /
@@ -37,5 +43,5 @@ spec:
             backend:
               service:
                 name: {{ include "carillon.fullname" . }}
-                port: { number: 7400 }
+                port: { number: {{ .Values.service.port }} }
 {{- end }}

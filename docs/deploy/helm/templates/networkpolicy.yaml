@@ -12,10 +12,14 @@ spec:
       {{- include "carillon.selectorLabels" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{ port: client }]
+    # 15008 is the tunnel of Istio's ambient mode. Without that mesh, nothing listens there.
+    - ports: [{ port: client }, { port: health }, { port: 15008 }]
     - ports: [{ port: peer }]
       from:
         - podSelector:
             matchLabels:
               {{- include "carillon.selectorLabels" . | nindent 14 }}
+    {{- with .Values.networkPolicy.extraIngress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-{{- if .Values.observers.replicaCount }}
+{{- if or .Values.observers.replicaCount .Values.observers.autoscaling.enabled }}
 {{- if .Values.jetstream.servers }}
 {{- fail "JetStream has no observers: raise replicaCount instead" }}
 {{- end }}
@@ -8,8 +8,14 @@ metadata:
   name: {{ include "carillon.fullname" . }}-observer
   labels:
     {{- include "carillon.labels" . | nindent 4 }}
+  {{- with .Values.workloadAnnotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
+  {{- if not .Values.observers.autoscaling.enabled }}
   replicas: {{ .Values.observers.replicaCount }}
+  {{- end }}
   selector:
     matchLabels:
       {{- include "carillon.selectorLabels" . | nindent 6 }}

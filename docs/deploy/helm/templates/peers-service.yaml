@@ -12,5 +12,6 @@ spec:
     {{- include "carillon.memberLabels" . | nindent 4 }}
   ports:
     # ingress-nginx uses the first port when no pod is ready.
-    - { name: client, port: 7400, targetPort: client }
-    - { name: peer, port: 7500, targetPort: peer }
+    - { name: client, port: 7400, targetPort: client, appProtocol: {{ include "carillon.scheme" . }} }
+    # A service mesh must pass peer connections on as they are, to the pod that a node has dialed.
+    - { name: peer, port: 7500, targetPort: peer, appProtocol: tcp }

@@ -11,5 +11,5 @@ spec:
   selector:
     {{- include "carillon.memberLabels" . | nindent 4 }}
   ports:
-    - { name: peer, port: 7500, targetPort: peer }
+    - { name: peer, port: 7500, targetPort: peer, appProtocol: tcp }
 {{- end }}

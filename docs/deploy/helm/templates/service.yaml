@@ -10,8 +10,13 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  type: {{ .Values.service.type }}
+  {{- omit .Values.service "annotations" "port" "nodePort" | toYaml | nindent 2 }}
   selector:
     {{- include "carillon.selectorLabels" . | nindent 4 }}
   ports:
-    - { name: {{ include "carillon.scheme" . }}, port: 7400, targetPort: client }
+    - name: {{ include "carillon.scheme" . }}
+      port: {{ .Values.service.port }}
+      targetPort: client
+      {{- with .Values.service.nodePort }}
+      nodePort: {{ . }}
+      {{- end }}

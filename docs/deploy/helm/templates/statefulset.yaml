@@ -19,6 +19,10 @@ metadata:
   name: {{ include "carillon.fullname" . }}
   labels:
     {{- include "carillon.labels" . | nindent 4 }}
+  {{- with .Values.workloadAnnotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
 spec:
   serviceName: {{ include "carillon.fullname" . }}-peers
   replicas: {{ .Values.replicaCount }}
@@ -31,10 +35,14 @@ spec:
     {{- include "carillon.pod" (merge (dict "component" "member") .) | nindent 4 }}
   {{- if include "carillon.hasState" . }}
   volumeClaimTemplates:
-    - metadata:
+    # The API server adds apiVersion, kind and volumeMode, and Argo CD would report that as a difference.
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: state
       spec:
         accessModes: [ReadWriteOnce]
+        volumeMode: Filesystem
         {{- with .Values.persistence.storageClass }}
         storageClassName: {{ . | quote }}
         {{- end }}
