@@ -202,7 +202,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     if (method === 'history') return this.#history(id, channel, params)
     if (method === 'unsubscribe') return this.#unsubscribe(id, channel)
     const room = this.subscriptions.get(channel)?.transport
-    if (!(room instanceof RoomSubscription))
+    if (!(room instanceof RoomSubscription) || room.stream.isClosed)
       return refuseUnavailable('presence needs a subscription to a channel that begins with presence:')
     this.checkBacklog()
     const { count, members } = room.list
@@ -292,10 +292,18 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   async #subscribe(id: number, channel: string, params: Params): Promise<void> {
     const { request, subscriptions } = this
     if (params.type || params.tf?.length) refuseUnavailable('map subscriptions, shared polls and filters')
-    const grant = params.token ? await this.#admitSubscription(params.token) : undefined
+    let grant: Identity | undefined
+    try {
+      if (params.token) grant = await this.#admitSubscription(params.token)
+    } catch (error) {
+      // The earlier subscription ends, but keeps its position for an attempt with another token.
+      subscriptions.get(channel)?.close()
+      throw error
+    } finally {
+      this.#renewing.delete(channel)
+    }
     if (this.stream.isClosed) return
     const earlier = subscriptions.get(channel)?.transport
-    this.#renewing.delete(channel)
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))
     const retention = this.context.retention.of(request.tenant, channel)
     const positionAgeMs = Math.min(retention.ageMs, this.context.retention.usual.ageMs)

@@ -312,6 +312,35 @@ test("a subscription outlives a refresh of the connection's token, and ends when
   t.notOk(client.replies.items.some(({ push }) => push?.pub))
 })
 
+test('a client whose subscription token is refused at a renewal keeps its connection', async (t) => {
+  const resubscribeMs = 654_321
+  const expireDeadlines = holdTimeouts(t, (ms) => ms === resubscribeMs)
+  const server = await start(t, { limits: { http: { resubscribeMs } } })
+  const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
+  const subscribe = { channel: 'chat', token: await tokenOf(chat), recover: true, epoch: '_' }
+  const { epoch } = (await client.call({ subscribe })).subscribe
+  await client.replies.find(({ push }) => push?.unsubscribe)
+  await client.send('{}')
+  t.match(await client.call({ subscribe: { channel: 'chat', token: 'nonsense' } }), { error: { code: 109 } })
+  expireDeadlines()
+  t.strictSame(
+    [...server.node.http.server.streams].map(({ channels }) => channels),
+    [[]],
+    'only the stream of the connection remains',
+  )
+  t.match(await client.call({ subscribe: { ...subscribe, epoch } }), { subscribe: { recovered: true } })
+})
+
+test('presence is refused once the token of its subscription has ended', async (t) => {
+  const channel = 'presence:room'
+  const client = await PlainClient.connect(t, (await start(t)).url, await tokenOf(ann))
+  await client.call({ subscribe: { channel, token: await tokenOf({ sub: 'ann', subscribe: [channel] }) } })
+  t.match(await client.call({ presence: { channel } }), { presence: Object })
+  await client.call({ sub_refresh: { channel, token: 'nonsense' } })
+  for (const method of ['presence', 'presence_stats'])
+    t.match(await client.call({ [method]: { channel } }), { error: { code: 108 } })
+})
+
 test('a subscription whose token expires during its recovery leaves no subscriber behind', async (t) => {
   const server = await start(t)
   const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
