@@ -25,7 +25,7 @@ export const readerLimits = {
 type StreamEvent = BusEvent<StreamMessage>
 
 /** The stream calls `pull` only when its queue is empty, so an error never discards chunks that came before it. */
-class Source {
+class Source<Item extends Chunk> {
   readonly #sequence = new Sequence()
   /** Ends the subscription. Its reason is what a waiting `pull` throws. */
   readonly #stopped = new AbortController()
@@ -48,7 +48,7 @@ class Source {
     if (signal?.aborted) this.cancel(signal.reason)
   }
 
-  async pull(controller: { enqueue(chunk: Chunk): void; close(): void }): Promise<void> {
+  async pull(controller: { enqueue(chunk: Item): void; close(): void }): Promise<void> {
     const { signal } = this.#stopped
     const sequence = this.#sequence
     let chunks: readonly Chunk[] | undefined
@@ -63,7 +63,7 @@ class Source {
       if (chunks) this.#heardMs = performance.now()
     }
     this.#heardMs = Number.POSITIVE_INFINITY
-    for (const chunk of chunks ?? []) controller.enqueue(chunk)
+    for (const chunk of chunks ?? []) controller.enqueue(chunk as Item)
     if (!sequence.outcome) return
     this.cancel(sequence.outcome === 'done' ? undefined : new StreamError(sequence.outcome, this.channel))
     if (sequence.outcome === 'done') controller.close()
@@ -129,9 +129,10 @@ export const readStream = <Item extends Chunk = string>(
 ): ReadableStream<Item> & AsyncIterable<Item> => {
   if (typeof channel !== 'string') throw new TypeError('channel must be a name')
   if (!(startTimeoutMs > 0)) throw new TypeError('startTimeoutMs must be above 0')
-  const stream = new ReadableStream<Item>(new Source(bus, channel, startTimeoutMs, signal), { highWaterMark: 0 })
+  const stream = new ReadableStream<Item>(new Source<Item>(bus, channel, startTimeoutMs, signal), { highWaterMark: 0 })
   // Safari's streams cannot be iterated.
-  return Object.assign(stream, Symbol.asyncIterator in stream ? {} : { [Symbol.asyncIterator]: () => iterate(stream) })
+  if (!Reflect.has(stream, Symbol.asyncIterator)) Reflect.set(stream, Symbol.asyncIterator, () => iterate(stream))
+  return stream as ReadableStream<Item> & AsyncIterable<Item>
 }
 
 async function* iterate<Item>(stream: ReadableStream<Item>): AsyncGenerator<Item> {
