@@ -28,7 +28,7 @@ const allowed = [
   /^src\/python\/pyproject\.toml$/,
   /^src\/python\/carillon\/\w+\.py$/,
   /^src\/python\/carillon\/py\.typed$/,
-  /^docs\/deploy\/(carillon\.service|kubernetes\.yaml)$/,
+  /^docs\/deploy\/(carillon\.service|kubernetes\.yaml|compose\.jetstream\.yaml)$/,
   /^docs\/deploy\/helm\/(Chart\.yaml|values\.yaml|values\.schema\.json|files\/(alerts\.yml|grafana\.json|options\.txt))$/,
   /^docs\/deploy\/helm\/templates\/[\w-]+\.(yaml|tpl|txt)$/,
   /^docs\/deploy\/((tryton-)?(nginx\.conf|haproxy\.cfg)|Caddyfile|traefik(-routes)?\.yml)$/,

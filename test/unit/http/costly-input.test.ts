@@ -67,6 +67,7 @@ test('streams whose tokens expire together end in several turns', async (t) => {
       transport: { counts },
       end,
       identity,
+      hasCredentials: true,
       request,
       socket: { writableLength: 0, cork() {}, uncork() {} },
     }
