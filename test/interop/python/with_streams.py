@@ -339,7 +339,7 @@ class Reading(unittest.TestCase):
             reader.check(newer)
         self.assertTrue(reader.has_more())
         reader.check(nothing)
-        self.assertRaisesRegex(carillon.StreamError, 'no longer retained', reader.has_more)
+        self.assertRaisesRegex(carillon.StreamError, 'evicted or purged', reader.has_more)
 
     def test_a_reader_waits_through_an_outage(self):
         def fail(*args):
