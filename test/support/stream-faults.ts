@@ -9,13 +9,13 @@ import type { TestProcess } from './node-processes.js'
 import { fc, seed } from './seed.js'
 import { Reading, textOf } from './streams.js'
 import { TcpProxy } from './tcp-proxy.js'
-import { unhurried } from './unhurried.js'
 import { until } from './until.js'
 
 /** The flags of each node. Channels that begin with `tight` lose their start. */
 export const streamFlags = ['--channel-retention', 'tight:*=4', '--suspect-timeout', '3']
 
 const roundMs = 1500
+const publishTimeoutMs = Number.POSITIVE_INFINITY
 const moment = fc.integer({ min: 0, max: roundMs })
 const chunk = fc.oneof(fc.string({ unit: 'grapheme' }), fc.record({ n: fc.nat() }))
 
@@ -38,7 +38,14 @@ export const checkStreams = async (t: Test, nodes: readonly TestProcess[], round
   for (const [i, proxy] of proxies.entries()) proxy.lay(nodes[i]?.port ?? 0)
   const servers = proxies.map(({ port }) => `http://127.0.0.1:${port}`)
   const client = (transport: 'ws' | 'sse' | 'poll' = 'ws') => {
-    const bus = connect({ ...unhurried, servers, transport, discover: false, backoff: { firstMs: 100, maxMs: 500 } })
+    // An attempt keeps its default time limit, as in an application. After a cut, a request may get no response at all.
+    const bus = connect({
+      publishTimeoutMs,
+      servers,
+      transport,
+      discover: false,
+      backoff: { firstMs: 100, maxMs: 500 },
+    })
     t.teardown(() => bus.close())
     return bus
   }
