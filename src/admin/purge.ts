@@ -51,7 +51,8 @@ const checkNames = (request: HttpRequest, channels: readonly string[], patterns:
   for (const name of [...channels, ...patterns]) {
     if (isPresenceName(checkChannel(name, request.context.options)))
       refuse('a presence room cannot be purged: revoke the user, who then leaves the room')
-    // A permission that matches the text of a pattern also matches all its channels.
+    // A pattern is checked like a channel name. That is enough: a permission that matches the text `user:42:*` also
+    // matches every channel that begins with `user:42:`.
     request.identity.checkPublish?.(name)
   }
   return names

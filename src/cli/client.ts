@@ -8,6 +8,7 @@ import {
   type ConnectOptions,
   connect,
   RefusedError,
+  type Revoked,
   type SubscriptionStatus,
   UnreachableError,
 } from '../client/index.js'
@@ -74,4 +75,13 @@ export const statusReporter = (channels: readonly string[]): ((status: Subscript
     at = server
     waits = 0
   }
+}
+
+/** Fails with exit status 1 if a node has not confirmed or saved a change. `what` names the change in the message. */
+export const requireConfirmation = ({ missing, unsaved }: Revoked, what: string): void => {
+  const problems = [
+    missing.length > 0 && `not confirmed by ${missing.join(', ')}. Those nodes apply the ${what} when they rejoin.`,
+    unsaved?.length && `not saved to disk by ${unsaved.join(', ')}. Read the logs of those nodes.`,
+  ].filter(Boolean)
+  if (problems.length > 0) throw new CommandError(1, problems.join('\ncarillon: '))
 }

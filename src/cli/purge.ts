@@ -1,6 +1,6 @@
 // `carillon purge`: removes the retained messages and last values of channels from all nodes.
 import { type Command, Option } from 'commander'
-import { awaitOutcome, clientFor } from './client.js'
+import { awaitOutcome, clientFor, requireConfirmation } from './client.js'
 import { addServerFlags, createCommand } from './flags.js'
 import { type InspectFlags, surveySeconds } from './inspect.js'
 import { CommandError, print } from './terminal.js'
@@ -18,13 +18,9 @@ const purge = async (flags: PurgeFlags): Promise<void> => {
   const client = clientFor({ servers, tenant })
   const call = client.purge({ channels, patterns }, { timeoutMs: timeout * 1000 })
   const result = await awaitOutcome(call).finally(() => client.close())
-  const [answered, missing] = [result.answered.join(', '), result.missing.join(', ')]
+  const answered = result.answered.join(', ')
   await print(json ? JSON.stringify(result) : `Purged ${names} in tenant ${tenant}.\nConfirmed by ${answered}.`)
-  const problems = [
-    missing && `not confirmed by ${missing}. Those nodes apply the purge when they rejoin.`,
-    result.unsaved?.length && `not saved to disk by ${result.unsaved.join(', ')}. Read the logs of those nodes.`,
-  ].filter(Boolean)
-  if (problems.length > 0) throw new CommandError(1, problems.join('\ncarillon: '))
+  requireConfirmation(result, 'purge')
 }
 
 export const command = (): Command =>

@@ -4,7 +4,7 @@ import { formatCount, visible } from '../admin/page/format.js'
 import { parseSeconds } from '../config/validate.js'
 import { allTenants } from '../core/channels/revocations.js'
 import type { RevocationList } from '../shared/inspection.js'
-import { awaitOutcome, clientFor } from './client.js'
+import { awaitOutcome, clientFor, requireConfirmation } from './client.js'
 import { addServerFlags, createCommand } from './flags.js'
 import { type InspectFlags, inspect, surveySeconds } from './inspect.js'
 import { CommandError, formatTable, joinBlocks, print, say } from './terminal.js'
@@ -49,15 +49,11 @@ const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<voi
   const call = lift ? client.liftBan(user, { timeoutMs }) : client.revoke(user, { ban, timeoutMs })
   const result = await awaitOutcome(call).finally(() => client.close())
   const where = tenant === allTenants ? 'all tenants' : `tenant ${tenant}`
-  const [answered, missing] = [result.answered.join(', '), result.missing.join(', ')]
+  const answered = result.answered.join(', ')
   await print(json ? JSON.stringify(result) : `${describe(user, flags)}, in ${where}.\nConfirmed by ${answered}.`)
   if (ban && !result.saved)
     say('carillon: the ban is lost if all nodes stop, unless they use --state-file or JetStream with file storage')
-  const problems = [
-    missing && `not confirmed by ${missing}. Those nodes apply the change when they rejoin.`,
-    result.unsaved?.length && `not saved to disk by ${result.unsaved.join(', ')}. Read the logs of those nodes.`,
-  ].filter(Boolean)
-  if (problems.length > 0) throw new CommandError(1, problems.join('\ncarillon: '))
+  requireConfirmation(result, 'change')
 }
 
 export const command = (): Command =>

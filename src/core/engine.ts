@@ -110,7 +110,10 @@ export interface ReplicatedLog {
   announces?(tenant: string): boolean
   /** True if this node may still write leases of this tenant, but does not see those that are written. */
   isStale?(tenant: string): boolean
-  /** True if the log has dropped leases of this tenant that this node has never seen, and that may still be valid. */
+  /**
+   * True if this node may not know all connected users of the tenant, because the log dropped unexpired leases before
+   * this node read them.
+   */
   lacksLeases?(tenant: string): boolean
   /**
    * Returns the message store of a tenant, or undefined if the tenant is not open at this node. If `open` is true, the

@@ -171,7 +171,10 @@ export class StreamReader {
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
   }
 
-  /** Why this node must not serve the tenant, if its subscribers would miss what another node confirms. */
+  /**
+   * An error message if another node uses a different stream for this tenant. This node must then refuse the tenant,
+   * because its subscribers would miss the other node's messages.
+   */
   get conflict(): string | undefined {
     const rival = this.#rival
     if (!rival?.isConfirmed || rival.untilMs < this.#nowMs || rival.id === this.stream?.id) return undefined

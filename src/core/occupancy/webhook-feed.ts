@@ -30,7 +30,7 @@ export interface WebhookBatch {
   readonly body: string
 }
 
-/** The events from one `reset` until the next. */
+/** One unbroken period of sending. It begins with a `reset` event, and ends when the endpoint needs the state again. */
 interface Term {
   /** The position in the log at which the term began. It is the first part of each version. */
   readonly position: number
@@ -164,7 +164,7 @@ function* watchAll(table: OccupancyTable): Term['changes'] {
   }
 }
 
-/** Yields the differences between the table and `known`, and updates `known`. */
+/** Yields an event for each name whose occupancy differs from what the endpoint was told, and records it in `known`. */
 function* compareBuckets(table: OccupancyTable, known: Map<string, KnownBucket>, isFirst: boolean) {
   for (const [scope, index] of table.listBuckets()) {
     const key = `${index} ${scope}`

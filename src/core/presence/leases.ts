@@ -228,7 +228,8 @@ export class Leases {
       // Rewrite the lease immediately if the user's entry has changed, for instance because a new token carries
       // different `info`. Other members should not have to wait for the next renewal to see it.
       if (news === 'asked' && lease?.tail !== localSession.entry) localSession.dueMs = nowMs
-      // Any node may have shortened the lease since this node last saw it, so a stale copy decides nothing.
+      // While this node receives no lease updates, another node may have shortened the lease unnoticed. So renew it
+      // several times in each grace period, whatever the local copy says.
       if (isBlind) localSession.dueMs = localSession.renewedUntilMs - ttlMs + presenceGraceMs / blindRenewals
       if (localSession.dueMs <= nowMs) {
         write(ttlMs)

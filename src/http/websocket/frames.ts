@@ -67,7 +67,7 @@ export interface FrameListener {
   readonly deadlineMs?: number | undefined
   /** The current size limit of a message in bytes, if it is below the port's `frameBytes`. */
   readonly maxBytes?: number
-  /** If defined, no more than this many bytes of a message are read until `preview` has allowed it. */
+  /** If defined, reading a longer WebSocket message stops after this many bytes, until `preview` allows the rest. */
   readonly previewBytes?: number | undefined
   /** Receives the start of a longer message. Resolves with true if the rest may be read, and must not reject. */
   preview?(start: Buffer): Promise<boolean>
