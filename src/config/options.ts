@@ -92,7 +92,7 @@ const jetstream = {
   jetstreamStorage: { kind: 'choice', default: 'file', choices: ['file', 'memory'],
     advanced: true, help: 'Storage type for new streams.' },
   jetstreamRetentionSeconds: { kind: 'seconds', default: 0, min: 0, max: 31_536_000,
-    advanced: true, help: 'How long JetStream retains messages. 0 uses --retention-seconds.' },
+    advanced: true, help: 'How long clients can read messages from JetStream. 0 uses --retention-seconds.' },
   jetstreamRetentionBytes: { kind: 'bytes', default: core.retentionBytes, min: mib, max: 1024 * gib,
     advanced: true, help: 'Maximum size of each stream. The NATS servers reserve this much space.' },
   jetstreamCredentials: { kind: 'text', reload: true, default: '', blank: true,

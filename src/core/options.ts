@@ -77,7 +77,7 @@ export const coreDefaults = {
   /** Rules that override `retentionCount` for matching channels. See `parseRetentionRule`. */
   channelRetention: [] as readonly string[],
   retentionMs: 300_000,
-  /** `--jetstream-retention-seconds`: how long JetStream retains the messages of a channel without an age, or 0. */
+  /** `--jetstream-retention-seconds`: how long a channel without an age is readable on JetStream, or 0. */
   streamRetentionMs: 0,
   retentionBytes: 256 * 2 ** 20,
   /**

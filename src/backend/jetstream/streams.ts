@@ -119,10 +119,10 @@ export const openStream = async (
   if (info && info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
   if (!info) return undefined
-  // Record the creation time, and raise the age if a rule needs more. If that fails, the next check tries again.
+  // Record the creation time, and raise the age if this node needs more. If that fails, the next check tries again.
   const description = `Carillon: ${describeTenant(tenant)}, created ${createdOf(info)}`
   const { max_age: age } = info.config
-  const max_age = age && Math.max(age, ruleAgeMsOf(options, tenant) * nanosPerMs)
+  const max_age = age && Math.max(age, ageMsOf(options, tenant) * nanosPerMs)
   if ((description !== info.config.description || max_age > age) && !access.denied?.has('$JS.API.STREAM.UPDATE.*')) {
     const updated = access.manager.streams.update(name, { description, max_age }).catch(() => {})
     if (info.state.last_seq === 0) await updated
@@ -136,15 +136,17 @@ export const openStream = async (
   return { ...stream, lacksLast, hasMarkers: info.state.subjects?.[markers] !== undefined }
 }
 
-/** Returns for how long a stream must retain messages because of `--channel-retention` or of bans, or 0. */
-const ruleAgeMsOf = ({ channelRetention, retentionSeconds }: JetStreamOptions, tenant: string): number => {
+/** Returns for how long a tenant's stream must retain messages. */
+const ageMsOf = (options: JetStreamOptions, tenant: string): number => {
+  const { channelRetention, retentionSeconds, jetstreamRetentionSeconds, presenceTimeout } = options
   if (tenant === valueTenantOf(revocationTenant)) return revocationLimits.keptMs.ban
   if (kindOf(tenant) === 'values') return longestAgeMs(channelRetention, 'lastsMs')
-  if (kindOf(tenant) !== 'public') return 0
+  if (kindOf(tenant) === 'leases') return Math.ceil(2 * presenceTimeout * 1000)
+  const keptMs = Math.ceil((jetstreamRetentionSeconds || retentionSeconds) * 1000)
+  if (kindOf(tenant) === 'revocations') return keptMs
   // The position of a Centrifugo client can be over half a retention period old when it leaves. Nodes deliver nothing
   // from this margin, but need it to tell that the client has missed nothing.
-  const [ageMs, usualMs] = [longestAgeMs(channelRetention, 'ageMs'), Math.ceil(retentionSeconds * 1000)]
-  return ageMs > usualMs ? ageMs + usualMs : ageMs
+  return Math.max(keptMs, longestAgeMs(channelRetention, 'ageMs')) + Math.ceil(retentionSeconds * 1000)
 }
 
 /**
@@ -192,18 +194,12 @@ const leaseShare = 1 / 8
  * oldest would lift bans.
  */
 const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConfig> => {
-  const ruleAgeMs = ruleAgeMsOf(options, tenant)
+  const max_age = ageMsOf(options, tenant) * nanosPerMs
   const kind = kindOf(tenant)
   const isSmall = kind === 'leases' || kind === 'revocations' || tenant === valueTenantOf(revocationTenant)
   const max_bytes = Math.ceil(options.jetstreamRetentionBytes * (isSmall ? leaseShare : 1))
-  if (kind === 'values') return { max_age: ruleAgeMs * nanosPerMs, max_bytes, max_msgs_per_subject: 1, discard: 'new' }
-  const keptSeconds = options.jetstreamRetentionSeconds || options.retentionSeconds
-  const maxAgeMs = Math.ceil((kind === 'leases' ? 2 * options.presenceTimeout : keptSeconds) * 1000)
-  return {
-    max_age: Math.max(maxAgeMs, ruleAgeMs) * nanosPerMs,
-    max_bytes,
-    duplicate_window: Math.min(maxAgeMs, options.duplicateWindowMs) * nanosPerMs,
-  }
+  if (kind === 'values') return { max_age, max_bytes, max_msgs_per_subject: 1, discard: 'new' }
+  return { max_age, max_bytes, duplicate_window: Math.min(max_age, options.duplicateWindowMs * nanosPerMs) }
 }
 
 /**

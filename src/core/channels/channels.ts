@@ -473,6 +473,7 @@ export class Channels extends ChannelRegistry {
         for (let entry = this.oldest(origin, ageMs, mayPass); entry; entry = this.oldest(origin, ageMs, mayPass)) {
           if (entry.acceptedAtMs > nowMs - ageMs) break
           if (!eviction.mayContinue()) return
+          if (ageMs >= this.options.retentionMs) origin.agedUpTo = Math.max(origin.agedUpTo, entry.seq)
           this.evict(entry, Number.POSITIVE_INFINITY)
         }
     this.dedupKeys.expire(nowMs, eviction)

@@ -28,7 +28,7 @@ export interface Retention {
    */
   readonly lastsMs?: number
   /** On JetStream, the age from which a message is no longer read from the stream. Undefined if there is no limit. */
-  readonly streamAgeMs?: number | undefined
+  readonly streamAgeMs?: number
 }
 
 type RetentionRule = Omit<Retention, 'ageMs'> & { readonly glob: Glob; readonly ageMs?: number }
@@ -65,9 +65,7 @@ export class RetentionRules {
 
   constructor(options: CoreOptions) {
     const { channelRetention, retentionCount, retentionMs: ageMs, presenceTimeoutMs } = options
-    // Channels without an age get all that the stream has, unless it keeps messages longer for the sake of a rule.
-    const keptMs = options.streamRetentionMs || ageMs
-    const streamAgeMs = longestAgeMs(channelRetention, 'ageMs') > keptMs ? keptMs : undefined
+    const streamAgeMs = options.streamRetentionMs || ageMs
     this.#rules = channelRetention
       .flatMap((text) => parseRetentionRule(text) ?? [])
       .map((rule) => ({ ageMs, streamAgeMs: rule.ageMs ?? streamAgeMs, ...rule }))

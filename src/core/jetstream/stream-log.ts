@@ -65,8 +65,6 @@ export class StreamLog {
    * result, for the poll that it has just examined.
    */
   lastRead = 0
-  /** The log position at which this node began to read. Earlier messages were deleted or older than it retains. */
-  loadedAfter = 0
   #defersAll = false
   /** The age of the message that is being committed, in milliseconds, by the clock of the NATS servers. */
   #ageMs = 0
@@ -150,6 +148,7 @@ export class StreamLog {
   take({ seq, storedMs, batch }: StreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
     const messages = batch?.messages ?? []
     this.#ageMs = now.wall - storedMs
+    if (ageMs > this.context.options.retentionMs) this.origin.agedUpTo = endOf(seq)
     const seen = endOf(batch?.seen ?? 0)
     const complete = completeDedupKeys(seen)
     const taken = messages.map((message, i): CommittedMessage => {
@@ -215,7 +214,7 @@ export class StreamLog {
 
   /**
    * Returns a log position up to which all messages are too old for the poll's channels, or 0. It saves a search of the
-   * stream, which may keep a day of messages for the sake of other channels.
+   * stream, which keeps older messages as a margin, and maybe a day of them for the sake of other channels.
    */
   agedUpTo(request: Subscribe): number {
     const { retentionMs } = this.context.options
@@ -223,7 +222,7 @@ export class StreamLog {
       request,
       ({ streamAgeMs = Number.POSITIVE_INFINITY }) => streamAgeMs <= retentionMs,
     )
-    return isShortLived ? Math.max(this.loadedAfter, this.origin.expiredUpTo) : 0
+    return isShortLived ? Math.max(this.origin.agedUpTo, this.origin.expiredUpTo) : 0
   }
 
   /**

@@ -33,11 +33,11 @@ export const interruption = { afterMs: 1000, recoveryMs: 3000 }
  */
 export const outageMs = 15_000
 /**
- * How much extra history a node reads when it loads a stream, in milliseconds before the start of the retention period.
- * A retained message may duplicate a slightly older one, and the node must see that original to recognize the
- * duplicate.
+ * How much history a node reads when it loads a stream. It exceeds the retention period for two reasons. A retained
+ * message may duplicate a slightly older one, which the node must see. And a Centrifugo client that has left within that
+ * period may name a message that was half a period and a heartbeat old by then.
  */
-const marginMs = 60_000
+const loadMs = (retentionMs: number): number => 1.5 * retentionMs + 60_000
 /**
  * The time limit for a tenant's initial load from JetStream. After it, the node's readiness check counts the tenant as
  * unavailable.
@@ -449,7 +449,7 @@ export class StreamReader {
     this.#consumerMs = this.#nowMs
     // Compute the start time from the timestamp of the stream's last message, and not from this node's clock, which may
     // be wrong.
-    const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - context.options.retentionMs - marginMs)
+    const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - loadMs(context.options.retentionMs))
     this.#ask({ type: 'read', tenant: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
   }
 
@@ -529,7 +529,7 @@ export class StreamReader {
     // Every live lease is written again within half of the presence timeout.
     if (kindOf(this.tenant.name) === 'leases' && this.stream?.spanMs !== undefined)
       this.#completeFromMs = this.#nowMs + this.tenant.context.options.presenceTimeoutMs / 2 - this.stream.spanMs
-    if (this.next === 0) log.loadedAfter = endOf(seq - 1)
+    if (this.next === 0) log.origin.agedUpTo = endOf(seq - 1)
     else shared.counters.stream_holes += seq - this.next
     this.next = seq
     log.restore(this.#takeSaved(endOf(seq - 1)), seq - 1)

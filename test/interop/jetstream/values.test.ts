@@ -104,6 +104,17 @@ test('a full stream evicts no value, and streams get the longest age of the rule
   t.ok((await daysOf('main')) > 4, 'no node lowers an age')
 })
 
+test('a stream keeps messages for one retention period longer than clients can read them', async (t) => {
+  const servers = await startNats(t)
+  const manager = await manage(t, servers)
+  const secondsOf = async (): Promise<number> =>
+    (await manager.streams.info(formatStreamName('carillon', 'main'))).config.max_age / 1e9
+  await (await start(t, servers, 'first')).bus.publish('chat', {})
+  t.equal(await secondsOf(), 600)
+  await (await start(t, servers, 'second', { jetstreamRetentionSeconds: 3600 })).bus.publish('chat', {})
+  await until('the age is raised', async () => (await secondsOf()) === 3900)
+})
+
 test('a node loads tenants and bans while NATS has no room for a stream or a message', async (t) => {
   const account =
     'accounts { A { jetstream { max_streams: 4, max_file: 2MB }, users: [{ user: u }] } }\nno_auth_user: u'

@@ -409,6 +409,22 @@ test('the stream is not searched if memory has all that a read could find', (t) 
   t.end()
 })
 
+test('messages that the stream keeps only as a margin are neither delivered nor fetched', (t) => {
+  const { site, node, start, send } = begin({ channelRetention: [] })
+  const before = now(node)
+  for (const n of range(4)) {
+    t.match(send(message('a', n)), { ok: true })
+    site.pass(1.5 * minuteMs, 1000)
+  }
+  for (const at of [node, start()]) {
+    t.strictSame(read(at, 'earliest', ['a']), ['gap', 1, 2, 3])
+    t.strictSame(read(at, { last: 5 }, ['a']), [1, 2, 3])
+    t.strictSame(read(at, before, ['a']), ['gap', 1, 2, 3])
+    t.equal(fetchesOf(at), 0)
+  }
+  t.end()
+})
+
 test('a value does not overtake the older messages of a read that takes several responses', (t) => {
   const { site, node, send } = begin({ retentionCount: 1 })
   const before = now(node)

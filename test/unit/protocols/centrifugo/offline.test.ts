@@ -46,28 +46,36 @@ test('a client recovers after all nodes were replaced, unless a message that it 
   t.end()
 })
 
-/** The age exceeds what a node loads when it opens a tenant, so the last message is found only in the stream. */
-const longLived = { ...options, channelRetention: ['a=100:100s'] }
+/** A node loads all that matters for the default age. With the others, the last message is found only in the stream. */
+const ages = {
+  'the default age': { retentionMs: 300_000 },
+  'the age of a rule': { retentionMs: 100_000, channelRetention: ['a=100:300s'] },
+  'the age of the stream': { retentionMs: 100_000, streamRetentionMs: 300_000 },
+}
 
-for (const count of [0, 2])
-  test(`on JetStream, a client recovers ${count} messages at a node that has just loaded the tenant`, (t) => {
-    const cluster = new SimulatedCluster()
-    const first = cluster.start('a', longLived)
-    const publish = (channel = 'a'): string | undefined => {
-      const publisher = first.publish(message(channel, 1))
-      cluster.pass(100)
-      const outcome = first.outcomes.get(publisher)
-      return outcome?.ok ? outcome.ids[0] : undefined
-    }
-    const [older, last] = [publish(), publish(), publish('other')]
-    cluster.pass(3000)
-    const missed = Array.from({ length: count }, () => publish())
-    cluster.pass(97_500, 500)
-    publish('other')
-    const node = cluster.start('b', longLived)
-    cluster.pass(600)
-    const ask: Ask = (from, more) => node.ask(from, ['a'], more)
-    t.strictSame(recoverAfter(last, ask), missed)
-    t.equal(recoverAfter(older, ask), undefined)
-    t.end()
-  })
+for (const [age, retention] of Object.entries(ages))
+  for (const count of [0, 2])
+    test(`on JetStream, a client that was away for ${age} recovers ${count} messages at any node`, (t) => {
+      const cluster = new SimulatedCluster()
+      const first = cluster.start('a', retention)
+      const publish = (channel = 'a'): string | undefined => {
+        const publisher = first.publish(message(channel, 1))
+        cluster.pass(100)
+        const outcome = first.outcomes.get(publisher)
+        return outcome?.ok ? outcome.ids[0] : undefined
+      }
+      const [older, last] = [publish(), publish(), publish('other')]
+      // The client leaves just before its position would be renewed.
+      cluster.pass(retention.retentionMs / 2 + 25_000, 500)
+      const missed = Array.from({ length: count }, () => publish())
+      cluster.pass(297_500, 500)
+      publish('other')
+      const loaded = cluster.start('b', retention)
+      cluster.pass(600)
+      for (const node of [first, loaded]) {
+        const ask: Ask = (from, more) => node.ask(from, ['a'], more)
+        t.strictSame(recoverAfter(last, ask), missed)
+        t.equal(recoverAfter(older, ask), undefined)
+      }
+      t.end()
+    })
