@@ -14,7 +14,7 @@ export const reportLevels = {
   view_proposed: 'debug',
   /** A user's ban was lifted. */
   ban_lifted: 'info',
-  /** A client has sent a bad request, or was disconnected. Repeats are counted in `unreported`. */
+  /** A client has sent a bad request, or was disconnected. `unreported` counts repeats that were not logged. */
   http_client_error: 'info',
   /** `--jwks-url` responds again. */
   keys_available: 'info',
@@ -36,7 +36,7 @@ export const reportLevels = {
   stopped: 'info',
   /** The node receives the notifications of a Tryton database. */
   tryton_listening: 'info',
-  /** trytond checks sessions again. */
+  /** The Tryton server (trytond) responds again. */
   trytond_available: 'info',
   /** A connection to a peer was closed. */
   unlinked: 'info',
@@ -56,13 +56,13 @@ export const reportLevels = {
   purge_incomplete: 'warn',
   /** This node's clock differs from that of most other nodes. */
   clock_skew: 'warn',
-  /** The last member has stopped before a joining node had copied its messages. */
+  /** The last cluster member stopped before a joining node had copied its messages. */
   handover_incomplete: 'warn',
   /** The NATS user lacks the permission for a subject. */
   jetstream_denied: 'warn',
   /** NATS is unreachable. */
   jetstream_disconnected: 'warn',
-  /** NATS refuses a request until an operator acts, for example because it is full or too old. */
+  /** NATS refuses a request until an operator acts, for example because its storage is full or its version too old. */
   jetstream_refused: 'warn',
   /** Idempotency keys were evicted early, so a late retry may be stored twice. */
   keys_evicted: 'warn',
@@ -72,7 +72,7 @@ export const reportLevels = {
   keys_unavailable: 'warn',
   /** Another node has crashed or stopped responding. */
   member_lost: 'warn',
-  /** A member acknowledges messages too slowly, and is excluded. */
+  /** A node acknowledges messages too slowly, and is excluded from the cluster. */
   member_stalled: 'warn',
   /** Messages were evicted early, because memory is full. */
   messages_evicted: 'warn',
@@ -92,13 +92,13 @@ export const reportLevels = {
   peer_secret_missing: 'warn',
   /** A peer does not read fast enough, and its send buffer is full. */
   peer_too_slow: 'warn',
-  /** Records of producers were evicted early, so a late retry may be stored twice. */
+  /** Producer sequence numbers were evicted early, so a late retry may be stored twice. */
   producers_evicted: 'warn',
   /** Requests of Tryton clients come through a proxy that is not in `--trust-proxy`. */
   proxy_not_trusted: 'warn',
   /** A setting that must be equal on all nodes differs. */
   config_mismatch: 'warn',
-  /** The last member has stopped without a state file, so bans and last values are lost. */
+  /** The last cluster member stopped without a state file, so bans and last values are lost. */
   state_discarded: 'warn',
   /** A JetStream stream cannot be read. The node retries. */
   stream_lost: 'warn',
@@ -124,7 +124,7 @@ export const reportLevels = {
   http_internal_error: 'error',
   /** The node has found its state inconsistent, and stops. Please report this bug. */
   invariant_broken: 'error',
-  /** Acknowledged messages may be lost, as after a majority has crashed. Every subscriber receives a gap. */
+  /** Acknowledged messages may be lost, for example after most nodes crash. Every subscriber receives a gap. */
   memory_lost: 'error',
   /** The node stops because of a bug. Please report it. */
   node_failed: 'error',
