@@ -67,6 +67,10 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
     ['--quorum', options.observe.length > 0 ? irrelevant : digest(options.quorum)],
     [trackingSettings, digest([options.trackChannels.toSorted(), options.trackUsers])],
     ['--webhook-url or its secrets', webhookUrl === '' ? irrelevant : digest([webhookUrl, webhookSecrets])],
+    [
+      '--jetstream-retention-seconds',
+      options.jetstream === '' ? irrelevant : digest(options.jetstreamRetentionSeconds),
+    ],
   ])
 }
 

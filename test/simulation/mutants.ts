@@ -1288,6 +1288,11 @@ export const mutants = {
     edits: [['if (hasHoles(page.stream) &&', 'if (false &&']],
     caughtBy: 'markerHidesStream',
   },
+  /** A node that has loaded such a hole gives other channels no gap for it, even if their cursors are old. */
+  streamOldHole: {
+    edits: [['meetsHole ? 0 : this.agedUpTo(request)', 'this.agedUpTo(request)']],
+    caughtBy: 'oldHoleSparesOthers',
+  },
   /** A channel that has begun after the purge gets no such gap from `earliest`. */
   streamNewChannel: {
     edits: [['hasHoles(page.stream) && !this.start.isFresh', 'hasHoles(page.stream)']],

@@ -27,7 +27,7 @@ export interface Retention {
    * channel. It applies to the messages that this node accepts from publishers.
    */
   readonly lastsMs?: number
-  /** On JetStream, the age from which a message is no longer read from the stream. Undefined if there is no limit. */
+  /** On JetStream, the age from which a message is no longer read from the stream. Undefined for presence. */
   readonly streamAgeMs?: number
 }
 

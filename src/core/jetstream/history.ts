@@ -267,7 +267,8 @@ class HistoryRead {
     this.#beganMs = context.results.nowMs
     this.pageMs = this.#beganMs
     this.tip = log.origin.committed
-    this.#firstOffset = Math.max(log.reached(start), endOf(0), start.isFresh ? log.agedUpTo(request) : 0)
+    const skipsAged = start.isFresh && !request.showsEvicted
+    this.#firstOffset = Math.max(log.reached(start), endOf(0), skipsAged ? log.agedUpTo(request) : 0)
     this.#excused = reported?.time === 0 && !start.missed ? (reported.seqs[0] ?? 0) : 0
     const count = start.missed ? 0 : (last ?? reported?.time)
     this.#last = count ? { count, upTo: endOf(seqAfter(reported?.seqs[0] ?? this.tip) - 1) } : undefined
@@ -501,7 +502,8 @@ class HistoryRead {
     if (!lastValue && this.request.showsEvicted) this.#evicted = Math.max(this.#evicted, offset)
     const value = channels.find(this.tenant.name, channel)?.value
     const isOldDeletion = value?.seq === offset && ageMs > Math.max(ttlMs ?? ageMs, 4 * context.options.retentionMs)
-    if (this.start.isFresh || this.#last || offset <= this.#excused || (value && !isOldDeletion)) return []
+    const expectsIt = !this.start.isFresh || (this.start.isEarliest && !lastValue)
+    if (!expectsIt || this.#last || offset <= this.#excused || (value && !isOldDeletion)) return []
     this.#gap ??= 'evicted'
     this.#excused = this.tip
     return []
@@ -527,7 +529,7 @@ class HistoryRead {
    */
   #widen({ first }: StreamDescription): boolean {
     if (!this.#last || this.#globs.length > 0) return false
-    this.#found.endWindow(this.#low <= Math.max(this.#firstOffset, endOf(first - 1)))
+    this.#found.endWindow(this.#evicted > 0 || this.#low <= Math.max(this.#firstOffset, endOf(first - 1)))
     if (!this.#isSearching) this.#offset = this.#last.upTo
     else this.#openWindow(this.#low, (seqAfter(this.#high) - seqAfter(this.#low)) * historyLimits.window.growth)
     return this.#isSearching

@@ -200,7 +200,10 @@ export class StreamLog {
     if (start.reported?.time && !start.missed) return start
     // The node has all last values in memory.
     if (this.#hasOnly(request, ({ lastsMs }) => lastsMs !== undefined)) return undefined
-    const offset = Math.max(this.reached(start), endOf(first - 1), this.agedUpTo(request))
+    // In the rings, the hole that a purge has left is a floor for all channels. Only the stream can excuse it.
+    const reached = this.reached(start)
+    const meetsHole = !start.isFresh && reached < Math.min(this.origin.evictedUpTo, this.store.channels.purges.latest)
+    const offset = Math.max(reached, endOf(first - 1), meetsHole ? 0 : this.agedUpTo(request))
     if (offset >= this.keptFrom(request) || this.#keepsNewest(request, start, offset)) return undefined
     const isDeleted = ({ losses }: Channel): boolean =>
       (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= offset
@@ -218,10 +221,7 @@ export class StreamLog {
    */
   agedUpTo(request: Subscribe): number {
     const { retentionMs } = this.context.options
-    const isShortLived = this.#hasOnly(
-      request,
-      ({ streamAgeMs = Number.POSITIVE_INFINITY }) => streamAgeMs <= retentionMs,
-    )
+    const isShortLived = this.#hasOnly(request, ({ streamAgeMs = 0 }) => streamAgeMs <= retentionMs)
     return isShortLived ? Math.max(this.origin.agedUpTo, this.origin.expiredUpTo) : 0
   }
 

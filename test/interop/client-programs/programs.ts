@@ -75,7 +75,7 @@ export const programs: readonly Program[] = [
     needs: ['perl'],
     command: ['perl', 'http_tiny.pl'],
     can: httpAndEvents,
-    advice: 'Abort on a second `position` event, because the library retries with a stale event ID.',
+    advice: 'Abort on a second `position` event: it means that the library has retried with a stale event ID.',
   },
   {
     name: 'PHP: streams (`fopen`)',

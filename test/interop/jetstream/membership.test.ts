@@ -21,8 +21,10 @@ test('on JetStream, nodes even out their load, compare their settings, leave and
   await until('everybody has the message once', () => crowd.wronged.length === 0)
   t.strictSame(crowd.left, [])
 
-  const c = await startProcess(t, ['--jetstream', jetstream, '--name', 'c', '--retention-count', '5', ...suspectFlags])
+  const different = ['--retention-count', '5', '--jetstream-retention-seconds', '900']
+  const c = await startProcess(t, ['--jetstream', jetstream, '--name', 'c', ...different, ...suspectFlags])
   await until('a warns', () => String(a.status().warnings).includes('those of c in --retention-count'))
+  t.match(String(a.status().warnings), '--jetstream-retention-seconds')
   await c.cli.kill()
   await until('c is suspected', () => [a, b].every((node) => node.status().members[2]?.state === 'suspect'))
   t.equal((await run(['remove', 'c', '--server', b.url])).code, 0)

@@ -419,9 +419,21 @@ test('messages that the stream keeps only as a margin are neither delivered nor 
   for (const at of [node, start()]) {
     t.strictSame(read(at, 'earliest', ['a']), ['gap', 1, 2, 3])
     t.strictSame(read(at, { last: 5 }, ['a']), [1, 2, 3])
+    t.strictSame(read(at, { last: 5 }, ['a', 'presence:room']), [1, 2, 3])
     t.strictSame(read(at, before, ['a']), ['gap', 1, 2, 3])
     t.equal(fetchesOf(at), 0)
   }
+  t.end()
+})
+
+test('a read from earliest gets a gap for messages in the margin, also if the cache had evicted them', (t) => {
+  const { site, node, send } = begin({ channelRetention: [], retentionCount: 1 })
+  for (const n of range(4)) {
+    send(message('a', n))
+    site.pass(1.5 * minuteMs, 1000)
+  }
+  t.strictSame(read(node, 'earliest', ['a']), ['gap', 1, 2, 3])
+  t.strictSame(read(node, { recentMs: hourMs }, ['a']), [1, 2, 3])
   t.end()
 })
 

@@ -16,9 +16,10 @@ const erasedMs = retentionMs + eraseLimits.graceMs + 2000
 
 const begin = (options: Partial<CoreOptions> = {}) => {
   const site = new SimulatedCluster()
-  site.log.maxAgeMs = 86_400_000
+  const { streamRetentionMs = 86_400_000 } = options
+  site.log.maxAgeMs = (streamRetentionMs || retentionMs) + retentionMs
   const stream = site.log.stream('main')
-  const start = (): SimulatedNode => site.start('node', { retentionMs, ...options })
+  const start = (): SimulatedNode => site.start('node', { retentionMs, streamRetentionMs, ...options })
   const node = start()
   const send = (messages: readonly NewMessage[], at = node): void => {
     at.publish(messages)
@@ -139,6 +140,17 @@ export const newChannelHasNoGap: Scenario = () => {
   site.pageMs = historyLimits.sliceMs
   site.log.pageSize = 1
   return expectAll(...quick, ...check())
+}
+
+export const oldHoleSparesOthers: Scenario = () => {
+  const { site, start, publish, purge, now } = begin({ streamRetentionMs: 0 })
+  publish('first')
+  const before = now()
+  publish('u')
+  purge('u')
+  site.pass(erasedMs, 1000)
+  publish('other')
+  return expectAll([read(start(), ['other'], before), 'other'], [read(start(), ['u'], before), 'purged'])
 }
 
 export const retriedPurgeErasesNoMore: Scenario = () => {

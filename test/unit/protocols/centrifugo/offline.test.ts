@@ -49,13 +49,14 @@ test('a client recovers after all nodes were replaced, unless a message that it 
 /** A node loads all that matters for the default age. With the others, the last message is found only in the stream. */
 const ages = {
   'the default age': { retentionMs: 300_000 },
+  'the default age, with a small cache': { retentionMs: 300_000, retentionCount: 1 },
   'the age of a rule': { retentionMs: 100_000, channelRetention: ['a=100:300s'] },
   'the age of the stream': { retentionMs: 100_000, streamRetentionMs: 300_000 },
 }
 
 for (const [age, retention] of Object.entries(ages))
   for (const count of [0, 2])
-    test(`on JetStream, a client that was away for ${age} recovers ${count} messages at any node`, (t) => {
+    test(`on JetStream, a client that was away recovers ${count} messages at any node: ${age}`, (t) => {
       const cluster = new SimulatedCluster()
       const first = cluster.start('a', retention)
       const publish = (channel = 'a'): string | undefined => {
