@@ -437,6 +437,14 @@ test('a read from earliest gets a gap for messages in the margin, also if the ca
   t.end()
 })
 
+test('the shorter ages of other channels and values hide nothing from a read of the stream', (t) => {
+  const { site, node, send } = begin({ channelRetention: ['v:*=newest:1s', 'short=100:1m'], retentionCount: 1 })
+  for (const name of ['a', 'a', 'v:1', 'short']) send(message(name, name))
+  site.pass(1.5 * minuteMs, 1000)
+  t.strictSame(read(node, 'earliest', ['a', 'v:1']), ['a', 'a'])
+  t.end()
+})
+
 test('a value does not overtake the older messages of a read that takes several responses', (t) => {
   const { site, node, send } = begin({ retentionCount: 1 })
   const before = now(node)
@@ -458,15 +466,15 @@ test('nodes apply the ages that are shorter than that of the stream', (t) => {
     t.strictSame(read(at, before, ['short', 'a'], 1), ['gap', 'a', shared])
   }
   for (let i = 0; i < 60; i++) {
-    site.pass(minuteMs, 3000)
-    send(message('busy', i))
+    site.pass(minuteMs, 1000)
+    t.match(send(message('busy', i)), { ok: true })
   }
   for (const at of [node, start()]) {
     const fetches = fetchesOf(at)
     t.strictSame(read(at, 'earliest', ['unused']), [])
+    t.strictSame(read(at, before, ['a']), ['gap'])
     t.equal(fetchesOf(at), fetches, 'a short age needs no search of the stream')
     t.strictSame(read(at, before, ['long']), ['long', shared])
-    t.strictSame(read(at, before, ['a']), ['gap'])
     t.strictSame(read(at, before, ['a', 'long'], 1), ['gap', 'long', shared])
     t.strictSame(read(at, { last: 5 }, ['a', 'long'], 1), ['long', shared])
   }
@@ -480,8 +488,8 @@ test('channels without an age have --jetstream-retention-seconds', (t) => {
   const before = now(node)
   send(message('a', 1))
   for (let i = 0; i < 30; i++) {
-    site.pass(minuteMs, 3000)
-    send(message('busy', i))
+    site.pass(minuteMs, 1000)
+    t.match(send(message('busy', i)), { ok: true })
   }
   for (const at of [node, start()]) t.strictSame(read(at, before, ['a']), [1])
   site.pass(hourMs, minuteMs)

@@ -150,7 +150,13 @@ export const oldHoleSparesOthers: Scenario = () => {
   purge('u')
   site.pass(erasedMs, 1000)
   publish('other')
-  return expectAll([read(start(), ['other'], before), 'other'], [read(start(), ['u'], before), 'purged'])
+  const late = start()
+  return expectAll(
+    [read(late, ['other'], { last: 9 }), 'other'],
+    [late.engine.status(late.now).counters['stream_fetches'] ?? 0, 0],
+    [read(late, ['other'], before), 'other'],
+    [read(late, ['u'], before), 'purged'],
+  )
 }
 
 export const retriedPurgeErasesNoMore: Scenario = () => {

@@ -1,5 +1,6 @@
 // A client that was away for almost the age of its channel, at a node that has never had its last message.
 import { test } from 'tap'
+import { historyLimits } from '../../../../src/core/jetstream/history.js'
 import type { Delivery, From, Subscribe } from '../../../../src/core/step.js'
 import { computeOffset, recover } from '../../../../src/protocols/centrifugo/recovery.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
@@ -80,3 +81,19 @@ for (const [age, retention] of Object.entries(ages))
       }
       t.end()
     })
+
+test('on JetStream, the search for a position ends at the first message that is too old', (t) => {
+  const cluster = new SimulatedCluster()
+  const node = cluster.start('a', { retentionMs: 2000, retentionCount: 1, channelRetention: ['long=1:1d'] })
+  const publish = (count: number): void => {
+    for (let n = 0; n < count; n++, node.listen()) node.publish(message('a', n))
+  }
+  publish(2 * historyLimits.window.first)
+  cluster.pass(3000)
+  publish(2)
+  cluster.log.pageSize = Number.POSITIVE_INFINITY
+  const delivery = node.ask({ last: 8 }, ['a'], { showsEvicted: true })
+  t.match(delivery, { messages: { length: 2 }, evictedId: String })
+  t.equal(node.engine.status(node.now).counters['stream_fetches'], 1)
+  t.end()
+})
