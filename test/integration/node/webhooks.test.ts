@@ -119,6 +119,11 @@ test('nodes warn if their endpoints differ, and pause if they track different na
   t.match(await metricsOf(first), 'failing 1')
 })
 
+test('--track-users alone is enough for webhooks', async (t) => {
+  const { options } = await startEndpoint(t)
+  await t.resolves(startNode(t, { ...options, auth: 'jwt', jwtSecret: 'k'.repeat(32), trackUsers: true }))
+})
+
 test('incomplete options are refused, and a node without them sends and announces nothing', async (t) => {
   const { options } = await startEndpoint(t)
   for (const [name, value] of Object.entries(options))

@@ -2,6 +2,8 @@ import { connect } from '@nats-io/transport-node'
 import { test } from 'tap'
 import { StreamConsumer } from '../../../src/backend/jetstream/consumer.js'
 import { loadNats } from '../../../src/backend/jetstream/nats.js'
+import { ask } from '../../support/request.js'
+import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage, startNats, urlsOf } from './nats.js'
 
@@ -21,4 +23,34 @@ test('a probe finds a consumer gone only when it is', async (t) => {
   await manager.streams.delete('carillon_main')
   await until('it is gone', () => consumer.probe())
   t.ok(events.includes('gone'))
+})
+
+test('a node probes one consumer of a server, and the others only if that one is gone', async (t) => {
+  const started: StreamConsumer[] = []
+  const probed: StreamConsumer[] = []
+  let isGone = false
+  const { start } = StreamConsumer.prototype
+  t.capture(StreamConsumer.prototype, 'start', async function (this: StreamConsumer) {
+    const result = await start.call(this)
+    started.push(this)
+    return result
+  })
+  t.capture(StreamConsumer.prototype, 'probe', function (this: StreamConsumer) {
+    probed.push(this)
+    return Promise.resolve(isGone)
+  })
+  const node = await startNode(t, { jetstream: urlsOf(await startNats(t)) })
+  await until('it is ready', () => node.ready)
+  for (const tenant of ['a', 'b', 'c'])
+    await ask(node.url, 'POST', `/${tenant}/bus/publish`, { channel: 'a', message: {} })
+  // Only the servers of a NATS cluster tell their names, so name them here.
+  const [alone, ...together] = started.slice(-3)
+  for (const each of started) each.server = undefined
+  for (const each of together) each.server = 'one'
+  Object.assign(alone ?? {}, { server: 'other' })
+  probed.length = 0
+  await until('two rounds of probes', () => probed.length >= 4)
+  t.equal(new Set(probed).size, 2)
+  isGone = true
+  await until('all are probed', () => new Set(probed).size === 3)
 })

@@ -396,6 +396,15 @@ test('a refused refresh ends a subscription, and one that cannot be checked does
   t.strictSame(await refresh(await tokenOf(chat)), [true, undefined])
 })
 
+test('a subscription that the node has ended for good no longer counts towards the limit', async (t) => {
+  const server = await start(t, { limits: { http: { subscriptionsPerConnection: 1 } } })
+  const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
+  await client.call({ subscribe: { channel: 'chat', token: await tokenOf(chat) } })
+  await client.call({ sub_refresh: { channel: 'chat', token: await tokenOf(ann) } })
+  t.match(await client.replies.find(({ push }) => push), { push: { unsubscribe: { code: 2000 } } })
+  t.match(await client.call({ subscribe: { channel: 'a' } }), { subscribe: Object })
+})
+
 test('a subscription token lets its user join and leave a room', async (t) => {
   const server = await start(t)
   const room = 'presence:room'

@@ -45,6 +45,16 @@ export const purgeTakesOnlyEarlier: Scenario = () => {
   )
 }
 
+/** The purge comes before the next sweep, so it finds the expired value. */
+export const expiredValueIsNoLoss: Scenario = () => {
+  const { net, a } = begin('a')
+  const start = now(a)
+  send(a, [message('v:1', 'brief', { ttlMs: 5 })])
+  net.pass(10)
+  purge(a, ['v:1'])
+  return expectAll([read(a, ['v:1'], start), ''])
+}
+
 export const evictionAfterPurge: Scenario = () => {
   const { a } = begin('a', { retentionCount: 1 })
   purge(a, ['u'])
