@@ -119,7 +119,7 @@ export const openStream = async (
   if (info && info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
   if (!info) return undefined
-  // Record the creation time, and raise the age if this node needs more. If that fails, the next check tries again.
+  // Record the creation time, and raise `max_age` to what this node's flags need. The next call retries a failure.
   const description = `Carillon: ${describeTenant(tenant)}, created ${createdOf(info)}`
   const { max_age: age } = info.config
   const max_age = age && Math.max(age, ageMsOf(options, tenant) * nanosPerMs)

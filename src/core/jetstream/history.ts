@@ -267,6 +267,7 @@ class HistoryRead {
     this.#beganMs = context.results.nowMs
     this.pageMs = this.#beganMs
     this.tip = log.origin.committed
+    // Centrifugo's recovery needs the id of the newest expired message, so its search cannot skip expired messages.
     const skipsAged = start.isFresh && !request.showsEvicted
     this.#firstOffset = Math.max(log.reached(start), endOf(0), skipsAged ? log.agedUpTo(request) : 0)
     this.#excused = reported?.time === 0 && !start.missed ? (reported.seqs[0] ?? 0) : 0

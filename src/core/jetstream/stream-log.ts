@@ -200,7 +200,8 @@ export class StreamLog {
     if (start.reported?.time && !start.missed) return start
     // The node has all last values in memory.
     if (this.#hasOnly(request, ({ lastsMs }) => lastsMs !== undefined)) return undefined
-    // In the rings, the hole that a purge has left is a floor for all channels. Only the stream can excuse it.
+    // NATS deletes purged messages. A cursor before such a hole would get a gap from memory, whatever its channels are.
+    // A read of the stream gives that gap only to the purged channels.
     const reached = this.reached(start)
     const meetsHole = !start.isFresh && reached < Math.min(this.origin.evictedUpTo, this.store.channels.purges.latest)
     const offset = Math.max(reached, endOf(first - 1), meetsHole ? 0 : this.agedUpTo(request))

@@ -646,7 +646,7 @@ export class OriginLog {
   evictedUpTo = 0
   /** Like `evictedUpTo`, but not for long-lived channels (see `RetentionRules`). It stays 0 without such channels. */
   expiredUpTo = 0
-  /** The records up to this sequence number are known to be older than `--retention-seconds`. It is not a floor. */
+  /** Records up to this sequence number are older than `--retention-seconds`. JetStream reads may skip them. */
   agedUpTo = 0
   /**
    * Floors that replace the discarded log of the dead node `forgotten`. `seq` is the first record of this log that was
