@@ -59,6 +59,8 @@ test('no seed violates a guarantee', async (t) => {
   tasks.push(...tasksFor('agesshort', 940_018, 1))
   // A subscriber has read all of a log that was discarded early, and resumes at a node that joined afterwards.
   tasks.push(...tasksFor('lives', 9_600_004, 1))
+  // A joining node gives up on a view change that a weak member has delayed.
+  tasks.push(...tasksFor('weakmajority', 9_700_008, 1))
   let runs = 0
   const on = ({ verdict, unsteady }: Done): undefined => {
     runs++

@@ -132,10 +132,7 @@ export class ViewChange {
     return this.frozen || this.#differsSinceMs !== undefined
   }
 
-  /**
-   * Leaves the current view and abandons any view change in progress, in order to catch up with `leader`. To the other
-   * nodes, this looks as if their messages were lost.
-   */
+  /** Leaves the current view and abandons any view change in progress, in order to catch up with `leader`. */
   stepOut(leader: PeerState): void {
     // This node is about to copy from a separately founded cluster, so subscribers must be told that they may have
     // missed messages (rule R11). Record that now: if the node being copied crashes, the next view change cannot tell
@@ -162,7 +159,7 @@ export class ViewChange {
   /**
    * True if this node is in a view change that it must not abandon yet. `leader` is the node from which it would
    * otherwise catch up. This node may abandon the view change once `leader` has moved on to a later view, or the
-   * proposer has been silent for a long time.
+   * view change has taken a long time.
    */
   isBusyWithout(leader: PeerState | undefined): boolean {
     const { options, catchUp } = this.mesh
@@ -403,8 +400,13 @@ export class ViewChange {
   }
 
   onSync(from: NodeId, sync: Sync): void {
-    if (!this.frozen || this.isCopying || from !== sync.id.proposer || !sameView(sync.id, this.promised)) return
+    if (!this.frozen || from !== sync.id.proposer || !sameView(sync.id, this.promised)) return
     if (!sync.members.includes(this.mesh.self) || !sync.members.includes(from)) return
+    // This node has abandoned the view change. Say so, or the members would stay frozen until the proposal times out.
+    if (this.isCopying) {
+      this.mesh.send([from], { type: 'nack', id: sync.id, ballot: 0 })
+      return
+    }
     if (!this.#sync) {
       this.#sync = sync
       this.#decisions = collectDecisions(sync, this.view, this.mesh.self)

@@ -112,6 +112,24 @@ test('a member that is leaving refuses a proposal', (t) => {
   t.end()
 })
 
+test('the members do not wait for a joining node that has given up on their view change', (t) => {
+  const net = new SimulatedNetwork()
+  const [a = missing(), b = missing()] = net.start(['a', 'b'])
+  const c = net.add('c', { founder: false })
+  // The joining node gives up after 2 s, and the proposer waits for a living member for 3 s.
+  net.lose = (from, _to, { type }) => from === b && type === 'state'
+  net.link(a, c)
+  net.until(() => a.state === 'frozen')
+  const publisher = a.publish(message('a', 1))
+  net.pass(2500)
+  t.equal(a.outcomes.get(publisher), undefined)
+  net.lose = () => false
+  net.pass(400)
+  t.equal(a.outcomes.get(publisher)?.ok, true)
+  net.until(() => c.view === 'abc')
+  t.end()
+})
+
 test('only a member of a proposal can refuse it', (t) => {
   const { frame, say, later } = pauseAt('state')
   say({ type: 'nack', id: later, ballot: 50 })
