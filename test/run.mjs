@@ -45,6 +45,13 @@ const suites = {
   },
 }
 
+/**
+ * The soak tests that mostly wait or run in virtual time. They run first, in this order and `lightJobs` at once. Every
+ * other soak test needs the whole machine.
+ */
+const lightFiles = ['last-values', 'webhooks', 'occupancy', 'ages'].map((name) => `test/soak/${name}.test.ts`)
+const lightJobs = 3
+
 /** Runs the tests in a new process after each change, because a build error must not end the watch. Never returns. */
 const watchTests = async (names) => {
   let wake = () => {}
@@ -117,8 +124,8 @@ const tally = ({ output, status }) => {
   return { passed: count('pass'), failed: Math.max(count('fail') + skipped + count('todo'), isBroken ? 1 : 0) }
 }
 
-/** Runs the processes in their order, as many at once as all their suites allow. Returns their tallies. */
-const runAll = async (processes) => {
+/** Runs the processes in their order, `jobs` at once. Returns their tallies. `isAlone` prints all of their output. */
+const runAll = async (processes, jobs, isAlone) => {
   const queue = [...processes]
   const results = []
   const work = async () => {
@@ -127,13 +134,13 @@ const runAll = async (processes) => {
       const result = await runProcess(next)
       const { passed, failed } = tally(result)
       results.push({ ...next, passed, failed })
-      if (processes.length === 1 || next.suite === suites.measure) console.log(result.output)
+      if (isAlone || next.suite === suites.measure) console.log(result.output)
       else if (failed > 0) console.log(result.output.replace(/^ *(ok \d+(?!.* # (SKIP|TODO)).*|1\.\.\d+|)\n/gm, ''))
       const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
       console.log(`${failed > 0 ? 'FAIL' : 'ok  '} ${seconds.padStart(6)} s  ${next.name}${next.part}`)
     }
   }
-  await Promise.all(Array.from({ length: Math.min(...processes.map(({ suite }) => suite.jobs)) }, work))
+  await Promise.all(Array.from({ length: jobs }, work))
   return results
 }
 
@@ -166,7 +173,11 @@ if (process.env.CARILLON_TEST_SEED === 'random') {
 }
 const processes = (names.length > 0 ? names : ['quick']).flatMap(select)
 await buildForTests()
-const results = await runAll(processes)
+const light = lightFiles.flatMap((file) => processes.filter(({ files }) => files[0] === file))
+const others = processes.filter((each) => !light.includes(each))
+const jobs = Math.min(...processes.map(({ suite }) => suite.jobs))
+const isAlone = processes.length === 1
+const results = [...(await runAll(light, lightJobs, isAlone)), ...(await runAll(others, jobs, isAlone))]
 
 for (const { name, suite } of results.filter(({ failed }) => failed > 0)) {
   const env = { CARILLON_TEST_SEED: 1, ...suite.env, ...process.env }
