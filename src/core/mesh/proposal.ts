@@ -84,6 +84,10 @@ export class TargetView {
   }
 }
 
+/** The longest time for which a proposer keeps up one proposal. */
+export const proposalLimitMs = ({ proposeMs, suspectTimeoutMs }: CoreOptions): number =>
+  Math.max(10 * proposeMs, 2 * suspectTimeoutMs)
+
 /** The highest sequence number that any member reports for one log, and a member that reports it. */
 interface Furthest {
   readonly seq: number
@@ -131,12 +135,9 @@ export class Proposal {
    * Returns the members that have not responded to the proposal in time. A member of the current view that is known to
    * be alive gets the longer timeout `suspectTimeoutMs` (rule R9).
    */
-  overdue(
-    nowMs: number,
-    { proposeMs, suspectTimeoutMs }: CoreOptions,
-    isLivingMember: (id: NodeId) => boolean,
-  ): NodeId[] {
-    if (nowMs - this.startedMs > Math.max(10 * proposeMs, 2 * suspectTimeoutMs)) return this.silent
+  overdue(nowMs: number, options: CoreOptions, isLivingMember: (id: NodeId) => boolean): NodeId[] {
+    if (nowMs - this.startedMs > proposalLimitMs(options)) return this.silent
+    const { proposeMs, suspectTimeoutMs } = options
     const waitedMs = nowMs - this.movedMs
     if (waitedMs <= (this.sync ? 3 * proposeMs : proposeMs)) return []
     return this.silent.filter((id) => waitedMs > suspectTimeoutMs || !isLivingMember(id))

@@ -22,7 +22,7 @@ import {
   type ViewId,
 } from '../peer-messages.js'
 import { type CatchUp, collectDecisions, type Decision } from './catch-up.js'
-import { isMate, Proposal, TargetView } from './proposal.js'
+import { isMate, Proposal, proposalLimitMs, TargetView } from './proposal.js'
 
 /** A difference between the view and the reachable nodes must last this long before a new view is proposed. */
 const debounceMs = 100
@@ -162,13 +162,18 @@ export class ViewChange {
    * view change has taken a long time.
    */
   isBusyWithout(leader: PeerState | undefined): boolean {
-    const { options, catchUp } = this.mesh
+    const { options, catchUp, detector } = this.mesh
     if (!this.frozen || this.isCopying) return false
     if (leader && compareViews(leader.state.view, this.promised) > 0) return false
     // If this node is able to propose a view itself, it does not abandon the stalled view change: `#rescue` will soon
     // replace the stalled proposal with one from this node.
     const mayPropose = !leader && !catchUp.leader && this.tooFew === undefined
-    return mayPropose || this.#proposal !== undefined || this.#nowMs - this.#promisedMs < 2 * options.proposeMs
+    // A joining node that has reported `synced` stays as long as the proposer may install the view. Otherwise the
+    // members would begin a view in which they wait for this node, and could commit nothing.
+    const isCountedOn =
+      this.hasSteppedOut && this.#synced && detector.isAlive(detector.get(this.promised.proposer), this.#nowMs)
+    const limitMs = isCountedOn ? proposalLimitMs(options) : 2 * options.proposeMs
+    return mayPropose || this.#proposal !== undefined || this.#nowMs - this.#promisedMs < limitMs
   }
 
   get #wanted(): NodeId[] {

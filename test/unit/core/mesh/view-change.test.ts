@@ -2,6 +2,7 @@
 import { test } from 'tap'
 import { parseCursor } from '../../../../src/core/log/cursor.js'
 import { ticksPerMs } from '../../../../src/core/log/lamport-order.js'
+import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Direct, PeerMessage, ViewId } from '../../../../src/core/peer-messages.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
@@ -112,21 +113,88 @@ test('a member that is leaving refuses a proposal', (t) => {
   t.end()
 })
 
-test('the members do not wait for a joining node that has given up on their view change', (t) => {
+/** Lets a node join two members, and returns when their view change begins. */
+const beginJoin = (options: Partial<CoreOptions> = {}) => {
   const net = new SimulatedNetwork()
-  const [a = missing(), b = missing()] = net.start(['a', 'b'])
-  const c = net.add('c', { founder: false })
-  // The joining node gives up after 2 s, and the proposer waits for a living member for 3 s.
-  net.lose = (from, _to, { type }) => from === b && type === 'state'
-  net.link(a, c)
-  net.until(() => a.state === 'frozen')
-  const publisher = a.publish(message('a', 1))
+  const [proposer = missing(), slow = missing()] = net.start(['a', 'b'], options)
+  const joiner = net.add('c', { ...options, founder: false })
+  /** Loses the slow member's responses of this type. */
+  const withhold = (withheld: Step['type'] | undefined): void => {
+    net.lose = (from, _to, { type }) => from === slow && type === withheld
+  }
+  withhold('state')
+  net.link(proposer, joiner)
+  net.until(() => proposer.state === 'frozen')
+  return { net, proposer, slow, joiner, withhold }
+}
+
+// A joining node normally gives up on a view change after 2 s, but the proposer waits 3 s for a living member.
+for (const [type, stateMs] of [
+  ['state', 2400],
+  ['synced', 600],
+] as const)
+  test(`a member's late ${type} does not leave the members waiting for a joining node`, (t) => {
+    const { net, proposer, joiner, withhold } = beginJoin()
+    const publisher = proposer.publish(message('a', 1))
+    net.pass(stateMs)
+    withhold('synced')
+    net.pass(2400 - stateMs)
+    t.equal(proposer.outcomes.get(publisher), undefined)
+    withhold(undefined)
+    net.pass(400)
+    t.equal(proposer.outcomes.get(publisher)?.ok, true)
+    net.until(() => joiner.view === 'abc')
+    t.end()
+  })
+
+test('a joining node does not wait for the install of a dead proposer', (t) => {
+  const { net, proposer, slow, joiner, withhold } = beginJoin()
+  withhold('synced')
+  net.pass(300)
+  for (const node of [proposer, slow]) net.kill(node)
+  net.pass(6000)
+  t.equal(joiner.state, 'ready')
+  t.end()
+})
+
+for (const [type, limitMs] of [
+  ['state', 2000],
+  ['synced', 10_000],
+] as const)
+  test(`a joining node that has sent its ${type} waits ${limitMs} ms for a living proposer`, (t) => {
+    const { net, proposer, slow, joiner, withhold } = beginJoin({ quorum: 2 })
+    withhold(type)
+    net.pass(300)
+    // Without the other two nodes, the proposer has no quorum, and so installs no view.
+    net.kill(slow)
+    let hasCopiedAgain = false
+    net.lose = (from, _to, frame) => {
+      hasCopiedAgain ||= from === joiner && frame.type === 'fetch' && frame.taken === 0
+      return from === proposer && frame.type === 'propose'
+    }
+    net.pass(limitMs - 500)
+    t.notOk(hasCopiedAgain)
+    net.pass(500)
+    t.ok(hasCopiedAgain)
+    t.end()
+  })
+
+test('a member with clients does not wait that long if it finds a greater view', (t) => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start(['a', 'b', 'c', 'd', 'e'])
+  const [majority, minority] = [nodes.slice(0, 3), nodes.slice(3)]
+  const [proposer = missing(), member = missing()] = minority
+  let isSynced = false
+  net.lose = (from, _to, { type }) => {
+    isSynced ||= from === member && type === 'synced'
+    return isSynced && from === proposer && type !== 'heartbeat'
+  }
+  for (const one of majority) for (const other of minority) net.cut(one, other)
+  net.until(() => isSynced)
+  for (const one of majority) net.heal(one, member)
   net.pass(2500)
-  t.equal(a.outcomes.get(publisher), undefined)
-  net.lose = () => false
-  net.pass(400)
-  t.equal(a.outcomes.get(publisher)?.ok, true)
-  net.until(() => c.view === 'abc')
+  t.match(member.view, /^abc/)
+  t.equal(member.state, 'ready')
   t.end()
 })
 
