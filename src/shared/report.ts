@@ -62,7 +62,7 @@ export const reportLevels = {
   jetstream_denied: 'warn',
   /** NATS is unreachable. */
   jetstream_disconnected: 'warn',
-  /** NATS refuses a request until an operator acts, for example because its storage is full or its version too old. */
+  /** NATS refuses a request, for example because it is full or too old. An operator must fix this. */
   jetstream_refused: 'warn',
   /** Idempotency keys were evicted early, so a late retry may be stored twice. */
   keys_evicted: 'warn',
@@ -80,7 +80,7 @@ export const reportLevels = {
   dns_lookup_failed: 'warn',
   /** The node has stopped serving clients. */
   not_ready: 'warn',
-  /** Notifications of Tryton could not be published, and are lost. */
+  /** Tryton notifications could not be published, and are lost. */
   notifications_dropped: 'warn',
   /** A browser's origin is not in `--cors-origin`. */
   origin_refused: 'warn',
@@ -108,7 +108,7 @@ export const reportLevels = {
   survey_failed: 'warn',
   /** The connection to a Tryton database has failed. */
   tryton_lost: 'warn',
-  /** A notification of Tryton was invalid. */
+  /** A Tryton notification was invalid. */
   tryton_refused: 'warn',
   /** trytond does not respond, so sessions cannot be checked. */
   trytond_unavailable: 'warn',
