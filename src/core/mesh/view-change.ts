@@ -162,16 +162,16 @@ export class ViewChange {
    * view change has taken a long time.
    */
   isBusyWithout(leader: PeerState | undefined): boolean {
-    const { options, catchUp, detector } = this.mesh
+    const { options, catchUp, detector, self } = this.mesh
     if (!this.frozen || this.isCopying) return false
     if (leader && compareViews(leader.state.view, this.promised) > 0) return false
     // If this node is able to propose a view itself, it does not abandon the stalled view change: `#rescue` will soon
     // replace the stalled proposal with one from this node.
     const mayPropose = !leader && !catchUp.leader && this.tooFew === undefined
-    // A joining node that has reported `synced` stays as long as the proposer may install the view. Otherwise the
-    // members would begin a view in which they wait for this node, and could commit nothing.
-    const isCountedOn =
-      this.hasSteppedOut && this.#synced && detector.isAlive(detector.get(this.promised.proposer), this.#nowMs)
+    // A joining node that has reported `synced` stays as long as the view may be installed. Otherwise the members
+    // would begin a view in which they wait for this node, and could commit nothing.
+    const isAlive = (id: NodeId): boolean => id === self || detector.isAlive(detector.get(id), this.#nowMs)
+    const isCountedOn = this.hasSteppedOut && this.#synced && this.#sync?.members.every(isAlive)
     const limitMs = isCountedOn ? proposalLimitMs(options) : 2 * options.proposeMs
     return mayPropose || this.#proposal !== undefined || this.#nowMs - this.#promisedMs < limitMs
   }

@@ -147,31 +147,24 @@ for (const [type, stateMs] of [
     t.end()
   })
 
-test('a joining node does not wait for the install of a dead proposer', (t) => {
-  const { net, proposer, slow, joiner, withhold } = beginJoin()
-  withhold('synced')
-  net.pass(300)
-  for (const node of [proposer, slow]) net.kill(node)
-  net.pass(6000)
-  t.equal(joiner.state, 'ready')
-  t.end()
-})
-
-for (const [type, limitMs] of [
-  ['state', 2000],
-  ['synced', 10_000],
+for (const [lost, failed, limitMs] of [
+  ['state', undefined, 2000],
+  ['page', undefined, 2000],
+  ['synced', undefined, 10_000],
+  ['synced', 'proposer', 2000],
+  ['synced', 'slow', 2000],
 ] as const)
-  test(`a joining node that has sent its ${type} waits ${limitMs} ms for a living proposer`, (t) => {
-    const { net, proposer, slow, joiner, withhold } = beginJoin({ quorum: 2 })
-    withhold(type)
-    net.pass(300)
-    // Without the other two nodes, the proposer has no quorum, and so installs no view.
-    net.kill(slow)
+  test(`a joining node gives up after ${limitMs} ms if each ${lost} is lost (failed: ${failed ?? 'none'})`, (t) => {
+    const { net, joiner, ...members } = beginJoin({ quorum: 2 })
+    // The joining node must fetch this record in the view change.
+    members.slow.publish(message('a', 1))
     let hasCopiedAgain = false
     net.lose = (from, _to, frame) => {
-      hasCopiedAgain ||= from === joiner && frame.type === 'fetch' && frame.taken === 0
-      return from === proposer && frame.type === 'propose'
+      hasCopiedAgain ||= from === joiner && frame.type === 'fetch' && frame.purpose === 'join' && frame.taken === 0
+      return frame.type === 'propose' || frame.type === lost
     }
+    net.pass(300)
+    if (failed) net.kill(members[failed])
     net.pass(limitMs - 500)
     t.notOk(hasCopiedAgain)
     net.pass(500)
