@@ -200,8 +200,8 @@ export class StreamLog {
     if (start.reported?.time && !start.missed) return start
     // The node has all last values in memory.
     if (this.#hasOnly(request, ({ lastsMs }) => lastsMs !== undefined)) return undefined
-    // NATS deletes purged messages. A cursor before such a hole would get a gap from memory, whatever its channels are.
-    // A read of the stream gives that gap only to the purged channels.
+    // A purge leaves a hole in the stream. If served from memory, every subscriber with a cursor before that hole would
+    // get a gap. So read from JetStream, which gives a gap only to the subscribers of the purged channels.
     const reached = this.reached(start)
     const meetsHole = !start.isFresh && reached < Math.min(this.origin.evictedUpTo, this.store.channels.purges.latest)
     const offset = Math.max(reached, endOf(first - 1), meetsHole ? 0 : this.agedUpTo(request))

@@ -168,8 +168,8 @@ export class ViewChange {
     // If this node is able to propose a view itself, it does not abandon the stalled view change: `#rescue` will soon
     // replace the stalled proposal with one from this node.
     const mayPropose = !leader && !catchUp.leader && this.tooFew === undefined
-    // A joining node that has reported `synced` stays as long as the view may be installed. Otherwise the members
-    // would begin a view in which they wait for this node, and could commit nothing.
+    // Once a joining node has told the proposer that it holds all records (`synced`), it waits longer for the new view.
+    // If it gave up, the members would install the view anyway, and could commit nothing without its acknowledgements.
     const isAlive = (id: NodeId): boolean => id === self || detector.isAlive(detector.get(id), this.#nowMs)
     const isCountedOn = this.hasSteppedOut && this.#synced && this.#sync?.members.every(isAlive)
     const limitMs = isCountedOn ? proposalLimitMs(options) : 2 * options.proposeMs
