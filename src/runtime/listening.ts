@@ -74,12 +74,24 @@ export const freePorts = { first: 10_081, end: 32_768 }
 let nextPort = randomInt(freePorts.first, freePorts.end)
 
 /**
- * Checks that nothing listens on the port, and returns the port. For port 0, returns a different free port on each
- * call.
+ * Locks a name for as long as this process runs. Returns false if it is locked already. The lock is a Unix socket in
+ * the abstract namespace of Linux, so other systems have none.
+ */
+const tryLock = async (name: string): Promise<boolean> => {
+  if (process.platform !== 'linux') return true
+  const lock = createServer((socket) => socket.destroy()).listen(`\0carillon ${name}`)
+  const error = await once(lock.unref(), 'listening').catch((thrown) => thrown)
+  return error.code !== 'EADDRINUSE'
+}
+
+/**
+ * Checks that nothing listens on the port, and returns the port. For port 0, returns a free port that no call has
+ * returned before. On Linux, that includes the calls of other running processes.
  */
 export const freePort = async (port: number, address = '127.0.0.1'): Promise<number> => {
   if (port === 0) nextPort = nextPort + 1 < freePorts.end ? nextPort + 1 : freePorts.first
   const wanted = port || nextPort
+  if (port === 0 && !(await tryLock(`chosen ${wanted}`))) return freePort(port, address)
   try {
     const server = createServer().listen({ ...ownPort, port: wanted, host: address })
     await once(server, 'listening')
@@ -93,15 +105,15 @@ export const freePort = async (port: number, address = '127.0.0.1'): Promise<num
 
 /**
  * Checks that the port that the worker processes will share is free, and locks it for as long as this process runs.
- * Without the lock, `reusePort` would let the workers of a second node bind the same port. The lock is a Unix socket in
- * the abstract namespace of Linux.
+ * Without the lock, `reusePort` would let the workers of a second node bind the same port.
  */
 export const reservePort = async (wanted: number, address: string | undefined): Promise<number> => {
   const port = await freePort(wanted, address)
-  if (process.platform !== 'linux') return port
-  const lock = createServer((socket) => socket.destroy()).listen(`\0carillon ${address} ${port}`)
-  await once(lock.unref(), 'listening').catch((error) => {
-    if (error.code === 'EADDRINUSE') throw Object.assign(error, { address, port })
+  if (await tryLock(`${address} ${port}`)) return port
+  throw Object.assign(new Error(`${address}:${port} is in use`), {
+    code: 'EADDRINUSE',
+    syscall: 'listen',
+    address,
+    port,
   })
-  return port
 }

@@ -56,7 +56,12 @@ test('every transport counts, at a member, an observer and workers', async (t) =
 
 test('a reload, a move, a pause between polls and a rolling restart cause no event', async (t) => {
   const slow = { ...options, presenceTimeout: 20, presenceGrace: 6 }
-  const nodes = [...(await startNodes(t, 3, slow))]
+  const nodes: NodeRuntime[] = []
+  for (const name of ['node-1', 'node-2', 'node-3']) {
+    const join = nodes.map(({ address }) => address)
+    nodes.push(await startNode(t, { ...slow, name, listen: `${host}:${await freePort()}`, join }))
+  }
+  await agreed(nodes)
   const urls = nodes.map(({ url }) => url)
   const backend = clientOf(t, urls, backendClaims)
   await untilUserIs(backend, 'nobody', 'offline')

@@ -5,6 +5,7 @@ import { Directory, DirectoryWatch, earlyListsMax } from '../../../src/http/dire
 import { httpDefaults } from '../../../src/http/limits.js'
 import { signToken } from '../../../src/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
+import { freePort, host } from '../../support/free-port.js'
 import { ask, expectStatus } from '../../support/request.js'
 import { Inbox } from '../../support/stream-clients.js'
 import { agreed, poll, reload, secret, startNode, type TestOptions } from '../../support/test-nodes.js'
@@ -54,10 +55,10 @@ for (const [what, differs] of [
   ['secret', { secret: 'x'.repeat(32) }],
 ] as const)
   test(`a publisher keeps its list of nodes current, and stores nothing in a cluster of another ${what}`, async (t) => {
-    const first = await startNode(t, quick)
+    const first = await startNode(t, { ...quick, listen: `${host}:${await freePort()}` })
     const bus = open(t, first, { pingIntervalMs: 20 })
     await bus.publish('warm', {})
-    const second = await join(t, first)
+    const second = await join(t, first, { listen: `${host}:${await freePort()}` })
     await until('it knows the new node', () => bus.publish('warm', {}).then(() => bus.servers.length === 2))
     await Promise.all([first.close(), second.close()])
     const foreign = await startNode(t, { ...quick, ...differs, listen: new URL(second.url).host })

@@ -1,7 +1,10 @@
-// A client port listens at every address of its host.
+// A client port listens at every address of its host, and a free port is chosen only once.
+import { once } from 'node:events'
+import { createServer } from 'node:net'
 import { test } from 'tap'
 import { httpDefaults } from '../../../src/http/limits.js'
 import { ClientPort } from '../../../src/node/client-port.js'
+import { freePort } from '../../../src/runtime/listening.js'
 import { FakeNode } from '../../support/fake-node.js'
 import { testDefaults } from '../../support/limits.js'
 import { RawConnection } from '../../support/raw-connection.js'
@@ -27,3 +30,19 @@ for (const fastPath of [true, false]) {
     await t.rejects(RawConnection.open(port))
   })
 }
+
+test('a chosen port is not chosen by another process, even while nothing listens on it', async (t) => {
+  const lockAsAnotherProcess = (port: number): Promise<unknown> => {
+    const lock = createServer().listen(`\0carillon chosen ${port}`)
+    t.teardown(() => lock.close())
+    return once(lock, 'listening')
+  }
+  const first = await freePort(0)
+  const port = await freePort(0)
+  t.not(port, first)
+  if (process.platform !== 'linux') return
+  await t.rejects(lockAsAnotherProcess(port), { code: 'EADDRINUSE' })
+  // A real process may have chosen the next port already, which has the same effect.
+  await lockAsAnotherProcess(port + 1).catch(() => {})
+  t.not(await freePort(0), port + 1)
+})
