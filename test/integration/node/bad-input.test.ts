@@ -108,7 +108,8 @@ const heldBy = (node: NodeRuntime): object => {
 }
 
 const attackCursors = async (t: Test, node: NodeRuntime): Promise<void> => {
-  const { cursor } = await poll(node, { channels: ['good'], timeout: 0 })
+  // The cursor is fixed, because one in 16 million changes to a random cursor keeps its checksum.
+  const cursor = formatPosition({ time: 1, origins: [1, 2, 3].map(idOf), seqs: [5, 70, 9000] })
   const status = async (bad: string): Promise<number> =>
     (await ask(node.url, 'POST', '/main/bus/poll', { channels: ['good'], cursor: bad, timeout: 0 })).status
   for (let i = 0; i < cursor.length; i++) {
@@ -116,8 +117,7 @@ const attackCursors = async (t: Test, node: NodeRuntime): Promise<void> => {
     const flipped = cursor.slice(0, i) + (cursor[i] === 'x' ? 'y' : 'x') + cursor.slice(i + 1)
     t.equal(await status(flipped), 400, `${node.name}: a cursor changed at ${i}`)
   }
-  const unknown = formatPosition({ time: 1, origins: [idOf(1)], seqs: [5] })
-  t.match(await poll(node, { channels: ['good'], cursor: unknown, timeout: 0 }), { gap: true }, 'of another cluster')
+  t.match(await poll(node, { channels: ['good'], cursor, timeout: 0 }), { gap: true }, 'of another cluster')
   const many = Array.from({ length: coreDefaults.cursorOriginsMax + 1 }, (_, i) => idOf(i))
   t.equal(await status(formatPosition({ time: 1, origins: many, seqs: many.map(() => 1) })), 400, 'too many origins')
 }

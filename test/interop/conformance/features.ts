@@ -200,8 +200,7 @@ export const features: Readonly<Record<string, (t: Test, place: Place) => Promis
       [undefined, sub, sub, undefined, 'eve'],
     )
     const forTryton = await post(way, 'bus', await tokenOf({}), { channels: [channel], last_message: first })
-    t.equal(forTryton.channel, channel)
-    t.notMatch(JSON.stringify(forTryton), /sender|Zo/, 'Tryton gets no sender')
+    t.strictSame(forTryton, { channel, message: { message_id: forTryton.message.message_id } }, 'Tryton gets no sender')
     for (const claims of [{}, { sub: 'x'.repeat(userBytes + 1) }]) {
       const { error } = await post(way, 'bus/publish', await tokenOf({ ...claims, sender: true }), {}, 401)
       t.match(error.message, /sender needs a claim sub|claim sub must have 1 to/)

@@ -1,6 +1,5 @@
 // Runs a real node from the chart's pod template. Each pod gets a new loopback address, and DNS keeps listing the first
 // three for ever.
-import { randomInt } from 'node:crypto'
 import { mkdirSync } from 'node:fs'
 import { get } from 'node:http'
 import { join } from 'node:path'
@@ -13,7 +12,8 @@ import { until } from '../../support/until.js'
 import { expandVariables, type Manifest } from './chart.js'
 
 export const home = scratchFolder()
-export const subnet = `127.74.${randomInt(256)}`
+/** All pods use the same ports, so test files that run at the same time need different subnets. */
+export const subnet = `127.${128 + ((process.pid >> 8) % 128)}.${process.pid % 256}`
 const records = { 'carillon-seed': [`${subnet}.200`], 'carillon-peers': [1, 2, 3].map((i) => `${subnet}.${i}`) }
 let podCount = 0
 

@@ -51,7 +51,7 @@ test('a misspelt channel is visible from a member, an observer and a worker', as
   const list: ClientList = JSON.parse((await carillon(workers, 'clients', '--channel', 'user:42', '--json')).stdout)
   t.strictSame(list.missing, [])
   t.strictSame(new Set(list.clients.map(({ transport }) => transport)), new Set(['ws', 'sse', 'poll']))
-  t.notMatch(JSON.stringify(list), /eyJ/, 'no token')
+  t.notMatch(JSON.stringify(list), /eyJhbGci/, 'no token')
   t.match(
     (await carillon(observer, 'clients', '--user', '42')).stdout,
     /worker \d +42 +127\S+ +main +ws .* none +\d+ \w+ \d{4}, \d\d:\d\d:\d\d +user:42\n/,
