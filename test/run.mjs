@@ -29,7 +29,7 @@ const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
  * only timeout: `test/support/until.ts` derives the limit of a single wait from it.
  */
 const suites = {
-  quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: 4, minutes: 12 },
+  quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: 5, minutes: 12 },
   integration: { files: filesIn('test/integration'), jobs: 3, minutes: 4 },
   process: { files: filesIn('test/process'), jobs: 3, minutes: 8 },
   interop: { files: filesIn('test/interop'), jobs: 3, minutes: 8 },
@@ -66,8 +66,11 @@ const watchTests = async (names) => {
   }
 }
 
-/** How many processes share the unit tests. Sharing halves their time, because modules are loaded and compiled once. */
-const unitShards = 3
+/**
+ * How many processes share the unit tests. Sharing halves their time, because modules are loaded and compiled once.
+ * Neighbouring files use the same modules, so each process gets a contiguous range.
+ */
+const unitShards = 4
 
 /** Returns the processes that run these files of a suite. `name` is the suite or the path that has selected them. */
 const processesOf = (suite, files, name) => {
@@ -75,7 +78,7 @@ const processesOf = (suite, files, name) => {
   const shards = Array.from({ length: shared.length > 0 ? unitShards : 0 }, (_, shard) => ({
     name,
     part: ` (${shard + 1} of ${unitShards})`,
-    files: shared.filter((_, i) => i % unitShards === shard),
+    files: shared.filter((_, i) => Math.floor((i * unitShards) / shared.length) === shard),
   }))
   const others = files.filter((file) => !shared.includes(file)).map((file) => ({ name: file, part: '', files: [file] }))
   return [...shards, ...others].map((each) => ({ ...each, suite }))
@@ -91,17 +94,21 @@ const scriptFor = (files) => {
   return script
 }
 
-/** Returns the flags of Node.js for these files. A large young generation saves CPU time in tests of the pure code. */
-const flagsFor = (files) => [
+/**
+ * Returns the flags of Node.js for these files. A large young generation saves CPU time in tests of the pure code. Quick
+ * tests are too short to gain from inlining, with which V8's optimizing compiler takes a third of their CPU time.
+ */
+const flagsFor = ({ suite, files }) => [
   '--enable-source-maps',
   ...(/^test\/(unit|simulation)\//.test(files[0]) ? ['--min-semi-space-size=64', '--max-semi-space-size=64'] : []),
+  ...(suite === suites.quick ? ['--no-turbo-inlining'] : []),
   ...(files.every(isUnit) ? ['--import=./dist/test/support/unit-guard.js'] : []),
 ]
 
 /** Resolves with the output and the exit status of one process. */
 const runProcess = ({ suite, files }) =>
   new Promise((resolve) => {
-    const child = spawn(process.execPath, [...flagsFor(files), scriptFor(files)], {
+    const child = spawn(process.execPath, [...flagsFor({ suite, files }), scriptFor(files)], {
       env: { TAP_TIMEOUT: `${60 * suite.minutes}`, ...suite.env, ...process.env },
       stdio: ['ignore', 'pipe', 'pipe'],
       // tap ends the process sooner, unless its event loop is blocked.
