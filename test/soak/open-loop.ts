@@ -37,6 +37,10 @@ export class Publishers {
     this.#headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) }
   }
 
+  countConfirmed(): number {
+    return this.statuses.get(200) ?? 0
+  }
+
   /** Keeps many requests in flight, and returns how many were confirmed in a second. */
   async measureCapacity(seconds: number): Promise<number> {
     const endMs = performance.now() + seconds * 1000
@@ -53,11 +57,11 @@ export class Publishers {
    * earlier ones. Returns the reference's capacity.
    */
   async offer(multiple: number, reference: Publishers, seconds: number, attempts: number): Promise<number> {
-    const countConfirmed = (): number => reference.statuses.get(200) ?? 0
-    const first = countConfirmed()
+    const first = reference.countConfirmed()
     let started = 0
     const timer = setInterval(() => {
-      for (; started < multiple * (countConfirmed() - first); started++) this.#batches.push(this.publish(attempts))
+      for (; started < multiple * (reference.countConfirmed() - first); started++)
+        this.#batches.push(this.publish(attempts))
     }, 2)
     return await reference.measureCapacity(seconds).finally(() => clearInterval(timer))
   }

@@ -1,5 +1,5 @@
 // Promise 14 with real processes, which are held to a small share of a core. Each test compares two measurements, so
-// that the speed of the machine does not matter.
+// that the speed of the machine matters little.
 import { once } from 'node:events'
 import { connect as connectTcp } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -75,11 +75,20 @@ const warmUpAccepting = async ({ urls }: Target): Promise<void> => {
   }
 }
 
-/** The least share of the capacity that must be served, and the most seconds for which publishes may fail afterwards. */
 interface Bounds {
+  /** The least share of the capacity that must be served, over the whole overload. */
   readonly goodput: number
+  /** The same, without the first `onsetSeconds`. */
+  readonly sustained?: number
+  /** The most seconds for which publishes may fail afterwards. */
   readonly recovery: number
 }
+
+/**
+ * When an overload begins, the publishers open over a thousand connections, and V8 compiles the code that sheds load.
+ * That costs about half a second of CPU time once, which a node at a tenth of a core pays over 15 s.
+ */
+const onsetSeconds = 20
 
 /**
  * Offers three times the capacity for a minute, and then half of it until the target has recovered. The speed of a
@@ -95,19 +104,27 @@ const overload = async (t: Test, start: (t: Test) => Promise<Target>, attempts: 
   await publishers.offer(0.5, reference, 5, 1)
   const failed = (await publishers.finish()).filter(({ confirmedMs }) => !confirmedMs)
   t.equal(failed.length, 0, 'half the capacity passes')
+  const [roseMs, before] = [performance.now(), reference.countConfirmed()]
+  const onset = sleep(onsetSeconds * 1000).then(() => [performance.now(), reference.countConfirmed()] as const)
   const capacity = await publishers.offer(3, reference, 60, attempts)
-  const fellMs = performance.now()
+  const [fellMs, after] = [performance.now(), reference.countConfirmed()]
   // The load must not pause, because a backlog that sustains itself would drain meanwhile.
   await until('attempts have stopped failing', async () => {
     await publishers.offer(0.5, reference, 1, attempts)
     return performance.now() - Math.max(fellMs, publishers.lastFailureMs) > 2 * attemptTimeoutMs
   })
   const batches = await publishers.finish()
-  const goodput = batches.filter(({ confirmedMs = fellMs }) => confirmedMs < fellMs).length / 60 / capacity
+  const goodputSince = (sinceMs: number, confirmed: number): number =>
+    batches.filter(({ confirmedMs = 0 }) => confirmedMs >= sinceMs && confirmedMs < fellMs).length / (after - confirmed)
+  const [goodput, sustained] = [goodputSince(roseMs, before), goodputSince(...(await onset))]
   const lastFailed = batches.findLast(({ confirmedMs }) => !confirmedMs)?.startMs ?? fellMs
   const recovery = (lastFailed - fellMs) / 1000
-  t.comment(`capacity ${capacity}; goodput ${goodput}; recovery ${recovery} s`, publishers.statuses)
+  t.comment(
+    `capacity ${capacity}; goodput ${goodput}, ${sustained} sustained; recovery ${recovery} s`,
+    publishers.statuses,
+  )
   compare(t, goodput, '>=', bounds.goodput)
+  if (bounds.sustained) compare(t, sustained, '>=', bounds.sustained, 'the goodput after the onset')
   compare(t, recovery, '<=', bounds.recovery, 'the target has recovered')
   t.notMatch(target.said(), /member_lost|member_stalled|not_ready/, 'no node has looked dead')
   // HAProxy takes a node out of rotation for up to a second if a connection times out. That breaks a connection flood:
@@ -156,10 +173,10 @@ const overloadByLibrary = async (t: Test): Promise<void> => {
 type Check = (t: Test) => Promise<void>
 
 const overloads: (readonly [title: string, check: Check])[] = [
-  // One node reaches about 0.8, and runs differ by a tenth.
+  // One node sustains 0.73 to 0.82. The rest goes to reading and answering the two thirds that it rejects.
   ...Object.entries(targets).map(([name, start]): [string, Check] => [
     `goodput holds at three times the capacity: ${name}`,
-    (t) => overload(t, start, 1, { goodput: 0.7, recovery: 5 }),
+    (t) => overload(t, start, 1, { goodput: 0.6, sustained: 0.7, recovery: 5 }),
   ]),
   // Runs have reached 0.65 to 0.81.
   [
