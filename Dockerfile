@@ -13,8 +13,9 @@ COPY bench bench
 ARG SOURCE_COMMIT
 RUN npm run build
 # Remove the development packages, but keep the optional ones that --jetstream and --tryton-listen need.
-RUN npm pkg delete devDependencies peerDependenciesMeta \
-  'peerDependencies[socket.io]' 'peerDependencies[@types/node]' && npm prune --ignore-scripts
+RUN npm pkg delete devDependencies peerDependencies peerDependenciesMeta && \
+  npm pkg set 'dependencies[@nats-io/jetstream]=*' 'dependencies[@nats-io/transport-node]=*' 'dependencies[pg]=*' && \
+  npm prune --ignore-scripts
 
 FROM node:24-bookworm-slim
 # --max-semi-space-size limits the memory that V8 uses for short-lived objects.

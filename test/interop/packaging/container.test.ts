@@ -122,7 +122,8 @@ test('HEALTHCHECK: follows the flags and variables of the node, also to TLS', as
 test('Dockerfile: the image has the packages for JetStream and Tryton, and none for development', (t) => {
   const cwd = t.testdir({ 'package.json': textOf('package.json'), 'package-lock.json': textOf('package-lock.json') })
   const prune = all(build, 'RUN').at(-1)?.words.join(' ')
-  const { status, stderr } = spawnSync('sh', ['-c', `${prune} --package-lock-only --offline`], {
+  // With an empty cache, npm fails if the image would get a package that the lock file does not pin.
+  const { status, stderr } = spawnSync('sh', ['-c', `${prune} --package-lock-only --offline --cache empty`], {
     cwd,
     encoding: 'utf8',
   })
@@ -135,7 +136,9 @@ test('Dockerfile: the image has the packages for JetStream and Tryton, and none 
     'ws',
     'tap',
     'typescript',
+    'ai',
     'socket.io',
+    'socket.io-adapter',
     '@types/node',
   ]
   t.strictSame(
