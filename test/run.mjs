@@ -25,11 +25,17 @@ const production = { CARILLON_TEST_PRODUCTION: '1' }
 const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
 
 /**
+ * How many processes share the unit tests. Sharing halves their time, because modules are loaded and compiled once.
+ * Neighbouring files use the same modules, so each process gets a contiguous range.
+ */
+const unitShards = 4
+
+/**
  * The suites, each named for what its tests need. `jobs` processes run at once, and each may take `minutes`. That is the
  * only timeout: `test/support/until.ts` derives the limit of a single wait from it.
  */
 const suites = {
-  quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: 5, minutes: 12 },
+  quick: { files: ['test/smoke.test.ts', ...filesIn('test/unit')], jobs: unitShards + 1, minutes: 12 },
   integration: { files: filesIn('test/integration'), jobs: 3, minutes: 4 },
   process: { files: filesIn('test/process'), jobs: 3, minutes: 8 },
   interop: { files: filesIn('test/interop'), jobs: 3, minutes: 8 },
@@ -66,12 +72,6 @@ const watchTests = async (names) => {
   }
 }
 
-/**
- * How many processes share the unit tests. Sharing halves their time, because modules are loaded and compiled once.
- * Neighbouring files use the same modules, so each process gets a contiguous range.
- */
-const unitShards = 4
-
 /** Returns the processes that run these files of a suite. `name` is the suite or the path that has selected them. */
 const processesOf = (suite, files, name) => {
   const shared = suite === suites.quick && files.length > unitShards ? files.filter(isUnit) : []
@@ -95,8 +95,8 @@ const scriptFor = (files) => {
 }
 
 /**
- * Returns the flags of Node.js for these files. A large young generation saves CPU time in tests of the pure code. Quick
- * tests are too short to gain from inlining, with which V8's optimizing compiler takes a third of their CPU time.
+ * Returns the flags of Node.js for these files. A large young generation saves CPU time in tests of the pure code. The
+ * quick suite turns inlining off, because V8's optimizing compiler would otherwise take a third of its CPU time.
  */
 const flagsFor = ({ suite, files }) => [
   '--enable-source-maps',

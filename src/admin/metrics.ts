@@ -177,7 +177,7 @@ export const families: readonly Family[] = [
   { type: 'gauge', name: 'carillon_cluster_members', labels: ['state'], read: members,
     help: 'Known nodes, including this one.' },
   { type: 'gauge', name: 'carillon_has_quorum', read: hasQuorum,
-    help: '1 if this node is in a cluster with a majority of the known nodes, and at least --quorum nodes. Nodes that have left do not count.' },
+    help: '1 if this node is in a cluster with a majority of the known nodes, and at least --quorum nodes. Nodes that have left do not count. Always 1 at an observer.' },
   measured('carillon_state_file_failing', 'state_file_failing', '1 if the last write to the file of --state-file has failed.'),
   measured('carillon_webhook_sender', 'webhook_sender', '1 if this node is the one that sends webhooks.'),
   measured('carillon_webhook_failing', 'webhook_failing', '1 if this node sends webhooks, and cannot deliver them.'),

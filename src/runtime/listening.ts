@@ -74,14 +74,15 @@ export const freePorts = { first: 10_081, end: 32_768 }
 let nextPort = randomInt(freePorts.first, freePorts.end)
 
 /**
- * Locks a name for as long as this process runs. Returns false if it is locked already. The lock is a Unix socket in
- * the abstract namespace of Linux, so other systems have none.
+ * Locks a name for as long as this process runs. Throws EADDRINUSE if it is locked already. The lock is a Unix socket
+ * in the abstract namespace of Linux. On other systems, this does nothing.
  */
-const tryLock = async (name: string): Promise<boolean> => {
-  if (process.platform !== 'linux') return true
-  const lock = createServer((socket) => socket.destroy()).listen(`\0carillon ${name}`)
-  const error = await once(lock.unref(), 'listening').catch((thrown) => thrown)
-  return error.code !== 'EADDRINUSE'
+const lock = async (name: string): Promise<void> => {
+  if (process.platform !== 'linux') return
+  const server = createServer((socket) => socket.destroy()).listen(`\0carillon ${name}`)
+  await once(server.unref(), 'listening').catch((error) => {
+    if (error.code === 'EADDRINUSE') throw error
+  })
 }
 
 /**
@@ -91,8 +92,8 @@ const tryLock = async (name: string): Promise<boolean> => {
 export const freePort = async (port: number, address = '127.0.0.1'): Promise<number> => {
   if (port === 0) nextPort = nextPort + 1 < freePorts.end ? nextPort + 1 : freePorts.first
   const wanted = port || nextPort
-  if (port === 0 && !(await tryLock(`chosen ${wanted}`))) return freePort(port, address)
   try {
+    if (port === 0) await lock(`chosen ${wanted}`)
     const server = createServer().listen({ ...ownPort, port: wanted, host: address })
     await once(server, 'listening')
     await new Promise((resolve) => server.close(resolve))
@@ -109,11 +110,6 @@ export const freePort = async (port: number, address = '127.0.0.1'): Promise<num
  */
 export const reservePort = async (wanted: number, address: string | undefined): Promise<number> => {
   const port = await freePort(wanted, address)
-  if (await tryLock(`${address} ${port}`)) return port
-  throw Object.assign(new Error(`${address}:${port} is in use`), {
-    code: 'EADDRINUSE',
-    syscall: 'listen',
-    address,
-    port,
-  })
+  await lock(`${address} ${port}`).catch((error) => Promise.reject(Object.assign(error, { address, port })))
+  return port
 }
