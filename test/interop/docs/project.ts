@@ -9,6 +9,8 @@ const packages = fromRoot('test/interop/client-programs/node_modules')
 /** Makes the folder of a user's project with these files. It has Carillon, Express, React and Vite. */
 export const projectWith = (t: Test, files: { readonly [name: string]: string }): string => {
   requireFile(join(packages, 'vite'), 'vite')
+  // Unless a teardown comes first, tap removes the folder before it runs the teardowns that stop the project's servers.
+  t.teardown(() => {})
   const folder = t.testdir({ 'package.json': '{"type":"module"}', ...files })
   const own = join(folder, 'node_modules/carillon')
   mkdirSync(own, { recursive: true })
