@@ -11,7 +11,7 @@ import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { fromRoot } from '../../support/paths.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
-import { launch, openPage } from './view.js'
+import { discard, launch, openPage } from './view.js'
 
 const browser = await launch(tap)
 
@@ -94,7 +94,7 @@ test('a browser fails over to the next node on every transport', async (t) => {
     const world = await shows('after')
     t.strictSame(world.seen, ['from the page', 'before', 'after'], transport)
     t.match(world.statuses.at(-1), { type: 'connected', server: servers.find((url) => url !== first) })
-    await tab.close()
+    discard(tab)
   }
 })
 

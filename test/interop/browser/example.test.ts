@@ -3,7 +3,7 @@ import type { AddressInfo } from 'node:net'
 import type { Locator } from 'playwright-core'
 import { type Test, test } from 'tap'
 import { TestCluster } from '../../support/node-processes.js'
-import { launch, View } from './view.js'
+import { launch, typeUntilShown, View } from './view.js'
 
 /** Serves a page at another port of this machine. */
 const serve = async (t: Test, html: string): Promise<string> => {
@@ -26,8 +26,7 @@ test('the example page stops a node, and its chat continues', async (t) => {
   }
   await person('Ann').getByText('Connected to node-1').waitFor()
   for (const each of ['Ann', 'Ben']) await person(each).getByText('Online: Ann, Ben').waitFor()
-  await view.page.getByLabel('Message from Ann').fill('b')
-  await person('Ben').getByText('Ann is typing…').waitFor()
+  await typeUntilShown(view.page.getByLabel('Message from Ann'), 'b', person('Ben').getByText('Ann is typing…'))
   await say('Ann', 'before')
   await person('Ben').getByText('Ann is typing…').waitFor({ state: 'hidden' })
   const stopped = (await person('Ben').locator('.stop').textContent())?.replace('Stop ', '')

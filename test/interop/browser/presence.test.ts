@@ -5,7 +5,7 @@ import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { blockWith } from '../docs/markdown.js'
-import { launch, View } from './view.js'
+import { launch, typeUntilShown, View } from './view.js'
 
 test('two pages with the chat of the recipes see each other, and no leave while all nodes restart', async (t) => {
   let html = ''
@@ -35,8 +35,7 @@ test('two pages with the chat of the recipes see each other, and no leave while 
   await bo.shows('li', /^cy: earlier$/)
   await bo.page.reload()
   await bo.shows('#members', /^ann, bo$/)
-  await bo.page.locator('input').fill('hello')
-  await ann.shows('#typing', /^bo is typing/)
+  await typeUntilShown(bo.page.locator('input'), 'hello', ann.page.locator('#typing', { hasText: /^bo is typing/ }))
 
   for (const node of cluster.nodes) {
     await node.stop()
@@ -49,7 +48,7 @@ test('two pages with the chat of the recipes see each other, and no leave while 
   // A member that the restarts had dropped would leave before this one.
   const cy = await open('cy', 'ws')
   for (const view of [ann, bo]) await view.shows('#members', /^ann, bo, cy$/)
-  await cy.close()
+  await cy.page.close()
   for (const view of [ann, bo]) {
     await view.shows('#members', /^ann, bo$/)
     t.strictSame(await view.page.evaluate('left'), ['cy'])

@@ -70,7 +70,7 @@ test('the status page follows a channel, and continues when the node that served
   await row.locator('[data-title=Version]', { hasText: /^\d+\.\d+/ }).waitFor()
   await view.shows('#charts figcaption', /^Subscribers1$/)
   t.strictSame(view.errors, [])
-  await view.close()
+  view.close()
 })
 
 test('pages of members and of observers show observers as ready', async (t) => {
@@ -84,7 +84,7 @@ test('pages of members and of observers show observers as ready', async (t) => {
     await view.shows('#sentence', /^All 2 nodes and 2 observers are ready\.$/)
     await view.shows('#node-rows tr', /web-2ready \(observer\)/)
     await until('one link for each observer', async () => (await view.page.locator('#picture g.link').count()) === 3)
-    await view.close()
+    view.close()
   }
 })
 
@@ -119,7 +119,7 @@ test('with access control, the status page explains refusals and accepts a token
   await view.page.click('#forget')
   t.equal(await view.page.evaluate('sessionStorage.length'), 0)
   t.strictSame(view.errors, [])
-  await view.close()
+  view.close()
 
   const away = await View.open(browser, node.url, { extraHTTPHeaders: { 'X-Forwarded-For': '10.0.0.1' } })
   await away.shows('#sentence', /Enter a token/)
@@ -141,7 +141,7 @@ test('with access control, the status page explains refusals and accepts a token
   await away.shows('#node-rows th', /^node-1$/)
   t.notOk(await away.page.isVisible('#token-form'), 'the token is sent from the first time on')
   t.strictSame(away.errors, [])
-  await away.close()
+  away.close()
 })
 
 const hostile = [
@@ -158,7 +158,7 @@ test('channel names and messages are shown as text, never as HTML', async (t) =>
   const view = await View.open(browser, node.url, { viewport: { width: 360, height: 740 } })
   for (const name of hostile)
     await publish(node, name, { text: `${name}</code><script>alert(2)</script>`, [name]: name })
-  await view.shows('#channel-rows', /abc\\u202egnp\.exe/)
+  await view.shows('#channel-rows th', /^__proto__$/)
   const names = await view.page.locator('#channel-rows th').allTextContents()
   t.strictSame([...names].sort(), hostile.map((name) => name.replace('\u202e', '\\u202e')).sort())
   for (const name of hostile.slice(0, 3)) {
@@ -179,7 +179,7 @@ test('channel names and messages are shown as text, never as HTML', async (t) =>
   t.equal(await view.page.locator('img, iframe, body > script + script').count(), 0)
   t.equal(await view.overhang(), 0, 'and nothing sticks out')
   t.strictSame(view.errors, [])
-  await view.close()
+  view.close()
 })
 
 test('the status page follows a pattern from the newest message of each channel', async (t) => {
@@ -194,7 +194,7 @@ test('the status page follows a pattern from the newest message of each channel'
   await view.page.click('#stop')
   t.notOk(await view.page.isVisible('#tail'))
   t.strictSame(view.errors, [])
-  await view.close()
+  view.close()
 })
 
 test('the status page works on a phone, in dark mode, with a keyboard and with a screen reader', async (t) => {
@@ -221,7 +221,7 @@ test('the status page works on a phone, in dark mode, with a keyboard and with a
     const ground = await view.page.evaluate('getComputedStyle(document.body).backgroundColor')
     t.equal(ground, colorScheme === 'dark' ? 'rgb(13, 17, 23)' : 'rgb(243, 245, 248)')
     t.strictSame(view.errors, [])
-    await view.close()
+    view.close()
   }
 })
 
@@ -251,7 +251,7 @@ test('the status page ranks the channels of the cluster, and finds a user at ano
     t.strictSame(await view.flaws(), [])
     t.equal(await view.overhang(), 0)
   }
-  await view.close()
+  view.close()
 })
 
 test('at --admin-listen, the status page shows the state and names the client port', async (t) => {
@@ -267,7 +267,7 @@ test('at --admin-listen, the status page shows the state and names the client po
     view.errors.filter((error) => !/blocked by CORS policy|^WebSocket connection .* 404$/.test(error)),
     [],
   )
-  await view.close()
+  view.close()
 })
 
 test('the footer of the status page shows only links that work', async (t) => {
@@ -290,7 +290,7 @@ test('the footer of the status page shows only links that work', async (t) => {
     }
     t.equal(`${await links.allTextContents()}`, expected)
     for (const link of await links.all()) t.ok((await fetch(`${url}/${await link.getAttribute('href')}`)).ok)
-    await view.close()
+    view.close()
   }
 })
 
@@ -302,5 +302,5 @@ test('an open status page finds nodes that join later', async (t) => {
   await startNode(t, { name: 'node-2', secret, join: [founder.address] })
   await view.shows('#sentence', /^All 2 nodes are ready\.$/)
   t.strictSame(view.errors, [])
-  await view.close()
+  view.close()
 })

@@ -113,7 +113,7 @@ test('the example shows each message once and as text, also after a lost connect
   await listOf(far).getByText('<b>hello</b>').waitFor()
   proxy.cut()
   await say(far, 'Ben', 'hello yourself')
-  await listOf(near).getByText('hello yourself').waitFor()
+  for (const page of [near, far]) await listOf(page).getByText('hello yourself').waitFor()
   t.strictSame(await listOf(near).allTextContents(), ['<b>hello</b>', 'Benhello yourself'])
   t.strictSame(await listOf(far).allTextContents(), ['<b>hello</b>', 'Benhello yourself'])
   t.strictSame(errors, [])

@@ -5,7 +5,14 @@ import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import axe from 'axe-core'
-import { type Browser, type BrowserContext, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
+import {
+  type Browser,
+  type BrowserContext,
+  type BrowserContextOptions,
+  chromium,
+  type Locator,
+  type Page,
+} from 'playwright-core'
 import type { Test } from 'tap'
 import { until, waitLimitMs } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
@@ -43,10 +50,21 @@ const createPage = async (browser: Browser, options?: BrowserContextOptions): Pr
   return await context.newPage()
 }
 
+/**
+ * Closes a page that is no longer needed. Does not wait, because Chromium sometimes never confirms it, and Playwright
+ * has no timeout for that. Such a page ends with the browser.
+ */
+export const discard = (page: Page): void => {
+  page
+    .context()
+    .close()
+    .catch(() => {})
+}
+
 /** Opens an empty page that closes when the test ends. It shares no state with others, so tests can share a browser. */
 export const openPage = async (t: Test, browser: Browser, options?: BrowserContextOptions): Promise<Page> => {
   const page = await createPage(browser, options)
-  t.teardown(() => page.context().close())
+  t.teardown(() => discard(page))
   return page
 }
 
@@ -91,6 +109,13 @@ export const showInFirefox = (t: Pick<Test, 'teardown'>, url: string): void => {
   t.teardown(createCleanup(child, 'SIGKILL', folder))
 }
 
+/** Keeps typing until a typing indicator shows. A single signal would expire unseen if the machine stalled. */
+export const typeUntilShown = (input: Locator, text: string, indicator: Locator): Promise<boolean> =>
+  until(`${indicator} shows`, async () => {
+    for (const typed of [`${text}.`, text]) await input.fill(typed)
+    return indicator.isVisible()
+  })
+
 /** The status page in a browser window. */
 export class View {
   private constructor(
@@ -106,7 +131,7 @@ export class View {
     page.on('console', (message) => {
       // The browser also reports unreachable nodes and refusals, which are expected.
       const isExpected =
-        /^(Failed to load resource|WebSocket connection to \S+ failed: (HTTP Auth|Error in connection))/
+        /^(Failed to load resource|WebSocket connection to \S+ failed: (HTTP Auth|Error in connection|.* code: 503$))/
       if (message.type() === 'error' && !isExpected.test(message.text())) errors.push(message.text())
     })
     page.on('dialog', (dialog) => {
@@ -153,7 +178,7 @@ export class View {
     return violations.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`))
   }
 
-  async close(): Promise<void> {
-    await this.page.context().close()
+  close(): void {
+    discard(this.page)
   }
 }

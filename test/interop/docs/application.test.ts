@@ -11,7 +11,7 @@ import { limitsEnv, suspectFlags, testDefaults } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { expectStatus } from '../../support/request.js'
 import { until } from '../../support/until.js'
-import { launch, View } from '../browser/view.js'
+import { launch, typeUntilShown, View } from '../browser/view.js'
 import { codeBlocks, read } from './markdown.js'
 import { exampleFiles, exampleProject } from './project.js'
 
@@ -99,8 +99,7 @@ test('two users get everything once, while tokens expire and a node is stopped a
   const { url, folder, printedKey } = await startApplication(t)
   const ann = await logIn(t, url, 'Ann')
   const bo = await logIn(t, url, 'Bo')
-  await bo.page.fill('input', 'h')
-  await ann.shows('.typing', /^Bo is typing…$/)
+  await typeUntilShown(bo.page.locator('input'), 'h', ann.page.locator('.typing', { hasText: /^Bo is typing…$/ }))
   await ann.page.waitForSelector('.typing:empty', { state: 'attached' })
   t.pass('a signal appears and ends')
 
@@ -128,7 +127,7 @@ test('two users get everything once, while tokens expire and a node is stopped a
   const stop = status.page.getByRole('region', { name: 'Ann', exact: true }).getByRole('button', { name: 'Stop' })
   await stop.click()
   await status.shows('.person h3 + p', /^Reconnected/)
-  await status.close()
+  status.close()
   await talkUntilTwoRefreshes()
 
   // The backend publishes the message, but the browser gets an error. Bo then sends the restored text again.

@@ -11,7 +11,7 @@ import { compare } from '../../support/compare.js'
 import { TestCluster } from '../../support/node-processes.js'
 import { carillon as built, fromRoot } from '../../support/paths.js'
 import { until, waitLimitMs } from '../../support/until.js'
-import { launch, openPage } from '../browser/view.js'
+import { discard, launch, openPage } from '../browser/view.js'
 import { requirePackage } from '../debian.js'
 import { type CodeBlock, codeBlocks, documents, read, root } from './markdown.js'
 
@@ -200,6 +200,6 @@ test('the pages in the documents update', async (t) => {
       return (await page.textContent('body'))?.includes(text)
     })
     t.pass(document)
-    await page.close()
+    discard(page)
   }
 })

@@ -37,13 +37,13 @@ for (const proxy of ['nginx', 'haproxy'] as const) {
     await example.page.getByLabel('Message from Ann').press('Enter')
     await example.shows('.messages li', /hello/)
     t.strictSame(example.errors, [], 'the example')
-    await example.close()
+    example.close()
 
     const status = await View.open(browser, `${base}/`)
     await status.shows('#sentence', /./)
     await status.follow('demo')
     await status.shows('#tail li', /hello/)
     t.strictSame(status.errors, [], 'the status page')
-    await status.close()
+    status.close()
   })
 }
