@@ -2,6 +2,7 @@ import { connect, type Socket } from 'node:net'
 import { test } from 'tap'
 import { Cli } from '../support/cli.js'
 import { carillon } from '../support/paths.js'
+import { until } from '../support/until.js'
 
 test('a node without free file descriptors reports it once and runs on', async (t) => {
   const program = [process.execPath, carillon]
@@ -19,7 +20,8 @@ test('a node without free file descriptors reports it once and runs on', async (
   const [line = ''] = await cli.shows(/.*descriptors_exhausted.*/, 'stderr')
   t.match(JSON.parse(line), { level: 50, advice: /ulimit -n/ })
   for (const socket of sockets) socket.destroy()
-  t.equal((await fetch(`${url}/livez`)).status, 200)
+  const reply = await until('a descriptor is free', () => fetch(`${url}/livez`).catch(() => undefined))
+  t.equal(reply.status, 200)
   cli.process.kill('SIGTERM')
   const { code, stderr } = await cli.ended
   t.equal(code, 0)

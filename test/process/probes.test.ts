@@ -1,33 +1,51 @@
 import { once } from 'node:events'
-import { readFileSync } from 'node:fs'
-import { test } from 'tap'
+import { join } from 'node:path'
+import { type Test, test } from 'tap'
+import { noticeMs } from '../../src/node/drain.js'
 import { freePort, host } from '../support/free-port.js'
 import { startProcess } from '../support/node-processes.js'
-import { askAnew } from '../support/request.js'
+import { askAnew, type Reply } from '../support/request.js'
 import { EventReader } from '../support/stream-clients.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
+/**
+ * Stops a new node, and sends requests to it once its `/readyz` fails. Returns undefined if the requests took longer than
+ * the node promises to serve.
+ */
+const askWhileStopping = async (t: Test, workers: number): Promise<readonly Reply[] | undefined> => {
+  const node = await startProcess(t, ['--workers', `${workers}`, '--max-streaming-connections', '10'])
+  await node.answers('/readyz', 200)
+  await node.workers(workers)
+  t.match(
+    await node.status(),
+    { limits: { streaming_connections: 10 * (workers || 1) } },
+    'limits count in each worker',
+  )
+  const endMs = performance.now() + noticeMs
+  node.cli.process.kill('SIGTERM')
+  const first = await until('/readyz fails', async () => {
+    const reply = await askAnew(node.port, '/readyz')
+    return reply.status !== 200 && reply
+  })
+  const others = await Promise.all([
+    askAnew(node.adminPort, '/readyz'),
+    askAnew(node.port, '/livez'),
+    node.tryPublish(),
+  ])
+  const isInTime = performance.now() < endMs
+  t.match(await node.cli.ended, { code: 0 })
+  if (!isInTime) t.comment('too late:', first, others)
+  return isInTime ? [first, ...others] : undefined
+}
+
 for (const workers of [0, 2])
   test(`a stopping node with ${workers} workers fails /readyz on each port, and then still serves`, async (t) => {
-    const node = await startProcess(t, ['--workers', `${workers}`, '--max-streaming-connections', '10'])
-    await node.answers('/readyz', 200)
-    await node.workers(workers)
-    t.match(
-      await node.status(),
-      { limits: { streaming_connections: 10 * (workers || 1) } },
-      'limits count in each worker',
-    )
-    node.cli.process.kill('SIGTERM')
-    t.match((await node.answers('/readyz', 503)).text, 'draining')
-    const replies = await Promise.all([
-      askAnew(node.adminPort, '/readyz'),
-      askAnew(node.port, '/livez'),
-      node.tryPublish(),
-    ])
-    t.match(replies, [{ status: 503, text: /draining/ }, { status: 200 }, { status: 200 }])
-    t.match(await node.cli.ended, { code: 0 })
+    // A stall of the machine can make one attempt late.
+    const replies = (await askWhileStopping(t, workers)) ?? (await askWhileStopping(t, workers))
+    const draining = { status: 503, text: /draining/ }
+    t.match(replies, [draining, draining, { status: 200 }, { status: 200 }])
   })
 
 test('a worker is not ready as soon as its member is not, and gives its reason', async (t) => {
@@ -65,30 +83,33 @@ test('a member that hangs fails both probes, and a stopped worker does not outli
   )
 })
 
-test('a worker that is not ready leaves new connections to the others', async (t) => {
+/** Returns the statuses of publishes while one of two workers stops, or undefined if it exited before it was seen to stop. */
+const publishWhileWorkerStops = async (t: Test): Promise<readonly number[] | undefined> => {
   const node = await startProcess(t, ['--workers', '2'])
   const [worker = 0] = await node.workers(2)
+  const hasExited = (): boolean => node.cli.stderr.includes('worker_exited')
   process.kill(worker, 'SIGTERM')
-  await until('it is not ready', async () => (await node.status())?.workers?.some(({ ready }) => !ready))
+  await until('it is not ready', async () => hasExited() || (await node.status())?.workers?.some(({ ready }) => !ready))
+  if (hasExited()) return undefined
   const statuses = new Set<number>()
   await until('it has ended', async () => {
     statuses.add((await node.tryPublish()).status)
-    return node.cli.stderr.includes('worker_exited')
+    return hasExited()
   })
   // The system resets a connection that waits at a socket when that closes.
   statuses.delete(0)
-  t.strictSame([...statuses], [200])
+  return [...statuses]
+}
+
+test('a worker that is not ready leaves new connections to the others', async (t) => {
+  // A stall of the machine can make one attempt late.
+  t.strictSame((await publishWhileWorkerStops(t)) ?? (await publishWhileWorkerStops(t)), [200])
 })
 
 test('SIGTERM drains the first worker while the second one still starts', async (t) => {
-  const node = await startProcess(t, ['--workers', '2', '--drain-timeout', '1'])
-  const { pid } = node.cli
-  const startedWorkers = (): readonly number[] =>
-    readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
-      .split(' ')
-      .filter((child) => child !== '' && readFileSync(`/proc/${child}/cmdline`, 'utf8').includes('--tethered'))
-      .map(Number)
-  process.kill(await until('both are forked', () => startedWorkers()[1]), 'SIGSTOP')
+  const hook = "if (require('node:cluster').worker?.id === 2) process.kill(process.pid, 'SIGSTOP')"
+  const env = { NODE_OPTIONS: `--require "${join(t.testdir({ 'hook.cjs': hook }), 'hook.cjs')}"` }
+  const node = await startProcess(t, ['--workers', '2', '--drain-timeout', '1'], env)
   await node.answers('/readyz', 200)
   const reader = new EventReader(node.port, '/main/bus/events?channel=a')
   await reader.events.first(1)

@@ -3,7 +3,7 @@ import { type ChildProcess, type StdioOptions, spawn } from 'node:child_process'
 import { isAbsolute } from 'node:path'
 import { limitsEnv, testDefaults } from './limits.js'
 import { fromRoot } from './paths.js'
-import { until } from './until.js'
+import { until, waitLimitMs } from './until.js'
 
 const bin = 'bin/carillon.ts'
 
@@ -22,6 +22,9 @@ const environmentFor = (args: readonly string[]): NodeJS.ProcessEnv => ({
   ...limitsEnv(),
   ...(startsNodes(args) && { CARILLON_SUSPECT_TIMEOUT: `${testDefaults.suspectTimeout}` }),
 })
+
+/** The arguments of `carillon status` without its default timeout of 2 s, which a busy machine can exceed. */
+export const patientStatus = ['status', '--timeout', `${Math.min(waitLimitMs / 1000, 600)}`] as const
 
 export interface Ended {
   readonly code: number | null

@@ -1,6 +1,6 @@
 import { test } from 'tap'
 import { connect } from '../../../src/client/index.js'
-import { run } from '../../support/cli.js'
+import { patientStatus, run } from '../../support/cli.js'
 import { TestCluster } from '../../support/node-processes.js'
 import { ask, expectStatus } from '../../support/request.js'
 import { startNats } from './nats.js'
@@ -35,7 +35,7 @@ test('the command line runs and uses a cluster on JetStream', async (t) => {
   })
 
   await t.test('the status names the log and its position', async (t) => {
-    const status = await run(['status', '--server', cluster.urls[0] ?? ''])
+    const status = await run([...patientStatus, '--server', cluster.urls[0] ?? ''])
     t.match(status.stdout, /^node-1 at \S+ is ready/)
     t.match(status.stdout, /^main +carillon_main +following/m)
     const { log } = JSON.parse((await expectStatus(ask(cluster.urls[0] ?? '', 'GET', '/cluster'))).text)

@@ -176,7 +176,7 @@ test('keys outlast the duplicate window of NATS, and foreign messages are skippe
   const first = await send(node, 1, 'k')
   const connection = await connect({ servers: `127.0.0.1:${servers[0]?.port}` })
   t.teardown(() => connection.close())
-  await connection.request('carillon.db.main._', 'somebody else')
+  await connection.request('carillon.db.main._', 'somebody else', { timeout: waitLimitMs })
   // After this, NATS has forgotten the key.
   await sleep(300)
   const other = await startNode(t, { jetstream: servers[0]?.url ?? '', name: 'other' })

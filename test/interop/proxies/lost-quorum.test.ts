@@ -1,7 +1,7 @@
 // The tools report a lost quorum through each proxy, although no node is in rotation.
 import { test } from 'tap'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
-import { run } from '../../support/cli.js'
+import { patientStatus, run } from '../../support/cli.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
 import { launch, View } from '../browser/view.js'
@@ -31,9 +31,9 @@ test('the doctor, status and the status page report a lost quorum behind each pr
     const doctor = await runTool('doctor')
     t.match(doctor, { code: 1, stdout: /^error +No quorum: node-3 has 1 of the 2 nodes/ }, proxy)
     t.notMatch(doctor.stdout, /buffers SSE|A request/, proxy)
-    t.match(await runTool('status'), { code: 3, stdout: /^node-3 .* is not ready: .*--quorum/ }, proxy)
+    t.match(await runTool(...patientStatus), { code: 3, stdout: /^node-3 .* is not ready: .*--quorum/ }, proxy)
     const view = await View.open(browser, url, { extraHTTPHeaders: { authorization: `Bearer ${token}` } })
     await view.shows('#sentence', /not ready: .*--quorum/)
-    await view.page.close()
+    view.close()
   }
 })

@@ -1,6 +1,7 @@
 """The module with three real nodes that keep five messages of a channel."""
 import asyncio
 import base64
+import contextlib
 import datetime
 import functools
 import gc
@@ -190,7 +191,9 @@ class Publish(unittest.TestCase):
         os.kill(PIDS[0], signal.SIGSTOP)
         try:
             with self.assertRaises(carillon.UnknownOutcomeError) as caught:
-                Client(SERVERS[0], token=sign()).publish('unknown', {'n': 1}, timeout=0.5)
+                for _ in range(10):  # After a stall, the timeout can pass before anything is sent.
+                    with contextlib.suppress(carillon.UnreachableError):
+                        Client(SERVERS[0], token=sign()).publish('unknown', {'n': 1}, timeout=0.5)
         finally:
             os.kill(PIDS[0], signal.SIGCONT)
         client.publish('unknown', {'n': 1}, key=caught.exception.key)

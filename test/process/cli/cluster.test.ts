@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { Cli, run } from '../../support/cli.js'
+import { Cli, patientStatus, run } from '../../support/cli.js'
 import { TestCluster } from '../../support/node-processes.js'
 import { until } from '../../support/until.js'
 
@@ -31,8 +31,8 @@ test('carillon cluster runs three nodes that the other commands can use', async 
     const watching = new Cli(['status', '--watch', '0.1', '--server', last])
     t.teardown(() => watching.kill())
     const [table, json] = await Promise.all([
-      run(['status', '--server', two]),
-      run(['status', '--json'], '', { CARILLON_SERVER: one }),
+      run([...patientStatus, '--server', two]),
+      run([...patientStatus, '--json'], '', { CARILLON_SERVER: one }),
     ])
     t.match(table, { code: 0, stderr: '' })
     t.match(table.stdout, /^node-2 /)
@@ -58,12 +58,19 @@ test('carillon cluster runs three nodes that the other commands can use', async 
       await subscriber.shows(new RegExp(`"n":${n}\\b`))
     }
     await publish(1, one)
-    const killed = cluster.pid('node-2')
+    let killed = cluster.pid('node-2')
     process.kill(killed, 'SIGKILL')
     await publish(2, last)
     await subscriber.shows(/reconnected/, 'stderr')
     await cluster.cli.shows(/node-2 .*SIGKILL/, 'stderr')
-    await until('it is back', () => cluster.pid('node-2') !== killed)
+    // A stall can hide the view of two nodes, which ends with the restart. Each further crash delays the restart more.
+    await until('the view of two nodes is printed', async () => {
+      await until('it is back', () => cluster.pid('node-2') !== killed)
+      if (cluster.cli.stdout.includes('(2 of 3)')) return true
+      killed = cluster.pid('node-2')
+      process.kill(killed, 'SIGKILL')
+      return false
+    })
     await cluster.cli.shows(new RegExp(`\\(2 of 3\\)\\n(.*\\n)*ready: ${three}\\n`))
     await publish(3, two)
     subscriber.process.kill('SIGINT')

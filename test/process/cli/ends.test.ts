@@ -1,5 +1,5 @@
 import { type Test, test } from 'tap'
-import { Cli, run } from '../../support/cli.js'
+import { Cli, patientStatus, run } from '../../support/cli.js'
 import { limitsEnv } from '../../support/limits.js'
 import { TestCluster } from '../../support/node-processes.js'
 
@@ -32,7 +32,7 @@ test('the exit status is 3 until a node is ready, 1 if its port is taken, 0 afte
   const [first, second] = await Promise.all([startIsolated(t), startIsolated(t)])
   const { host, port } = new URL(first.url)
   const [status, taken, cluster, publish] = await Promise.all([
-    run(['status', '--server', first.url]),
+    run([...patientStatus, '--server', first.url]),
     run(['start', '--listen', host, '--peer-listen', '127.0.0.1:0']),
     run(['cluster', '--port', port, '--peer-port', '0']),
     run(['publish', 'a', '{}', '--timeout', '5', '--server', first.url]),

@@ -5,6 +5,7 @@ import { Cli } from '../../support/cli.js'
 import { compare } from '../../support/compare.js'
 import { limitsEnv } from '../../support/limits.js'
 import { ask, expectStatus } from '../../support/request.js'
+import { until } from '../../support/until.js'
 
 /** Closes the reader of the process's output, makes it log a line, and returns the statuses of its next responses. */
 const statusesWithoutReader = async (cli: Cli, url: string): Promise<readonly number[]> => {
@@ -60,6 +61,8 @@ for (const format of ['text', 'json']) {
     for (let i = 0; i < 80; i++) await askMany(url, '/nowhere', 250)
     t.equal((await fetch(`${url}/livez`)).status, 200)
     stderr?.resume()
+    // The line of a reload comes after all buffered lines. It is dropped while the buffer is full.
+    await until('the log is read', () => cli.process.kill('SIGHUP') && cli.stderr.includes('reloaded'))
     cli.process.kill('SIGTERM')
     const { code, stderr: log } = await cli.ended
     t.equal(code, 0)

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { Cli, run } from '../../support/cli.js'
+import { Cli, patientStatus, run } from '../../support/cli.js'
 import { TestCluster, type TestProcess, TestProcesses } from '../../support/node-processes.js'
 import { ask } from '../../support/request.js'
 import { until } from '../../support/until.js'
@@ -17,7 +17,7 @@ test('after two crashes, status names the command with which the cluster goes on
   b.start()
   await until('a waits for c', async () => (await a.status())?.unready?.includes('carillon remove node-3'))
   t.match(a.said, /"level":40.*"name":"node-3".*member_lost/, 'a crash is a warning in the log')
-  t.match(await run(['status', '--server', a.url]), { code: 3, stdout: /run: carillon remove node-3$/m })
+  t.match(await run([...patientStatus, '--server', a.url]), { code: 3, stdout: /run: carillon remove node-3$/m })
   t.equal((await run(['remove', 'node-3', '--server', a.url])).code, 0)
   for (const node of [a, b])
     await until(`${node.name} goes on`, async () => (await node.joined(2)) && (await namesAt(node)) === 'node-1,node-2')

@@ -6,7 +6,7 @@ import { defaults, type Options } from '../../../src/config/options.js'
 import { readSecrets } from '../../../src/config/secrets.js'
 import { resolveOptions } from '../../../src/config/validate.js'
 import { ec, pemOf, rsa, secret } from '../../support/auth-server.js'
-import { run } from '../../support/cli.js'
+import { patientStatus, run } from '../../support/cli.js'
 import { TestCluster } from '../../support/node-processes.js'
 
 test('carillon token signs tokens that another library verifies', async (t) => {
@@ -97,6 +97,6 @@ test('with access control, the cluster prints a key with which the other command
   t.match(cli.stdout, 'ready: node-1')
   const [, CARILLON_TOKEN = ''] = await cli.shows(/export CARILLON_TOKEN=(\S+)/)
   const server = ['--server', urls[0] ?? '']
-  t.match(await run(['status', ...server], '', { CARILLON_TOKEN }), { code: 0, stdout: /ready/ })
-  t.match(await run(['status', ...server], '', { CARILLON_TOKEN: '' }), { code: 1, stderr: /CARILLON_TOKEN/ })
+  t.match(await run([...patientStatus, ...server], '', { CARILLON_TOKEN }), { code: 0, stdout: /ready/ })
+  t.match(await run([...patientStatus, ...server], '', { CARILLON_TOKEN: '' }), { code: 1, stderr: /CARILLON_TOKEN/ })
 })

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { FakePostgres } from '../../integration/protocols/tryton/fake-postgres.js'
-import { run } from '../../support/cli.js'
+import { patientStatus, run } from '../../support/cli.js'
 import { ask } from '../../support/request.js'
 import { agreed, startNode, startNodes, statusOf } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
@@ -31,7 +31,7 @@ test('three nodes that listen to one database store each message once and in ord
   await until('all are there', async () => (await kept(two)).length >= total)
   const expected = Array.from({ length: total }, (_, n) => n)
   for (const node of [two, three]) t.strictSame(await kept(node), expected, node.name)
-  const shown = await run(['status', '--server', two.url])
+  const shown = await run([...patientStatus, '--server', two.url])
   t.match(shown.stdout, /DATABASE.*\ntryton +listening +600 /)
   const { feeds } = await statusOf(two)
   t.match(feeds, [{ database: 'tryton', state: 'listening', heard: total, waiting: 0, dropped: 0, losses: 0 }])
