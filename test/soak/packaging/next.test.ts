@@ -122,7 +122,10 @@ test('the recipe for Next.js builds, and its page gets messages', async (t) => {
       [200, 200],
       `${bundler}: a route runs a node`,
     )
-    await view.page.close()
+    await view.page.setExtraHTTPHeaders({ 'x-user': 'nobody' })
+    await view.page.goto(url, { waitUntil: 'commit' })
+    await t.resolves(view.page.waitForURL('**/login'), `${bundler}: a user without a token is sent to the login page`)
+    view.close()
     server.kill('SIGKILL')
     await new Promise((resolve) => server.once('exit', resolve))
   }
