@@ -184,7 +184,7 @@ const publishing = {
   publishRate: { kind: 'count', default: http.publishRate, min: 0, max: 1_000_000_000,
     help: 'Maximum publishes and presence joins per second for each user. Clients without a user ID are limited per IP address. Each 4 KiB counts as one message. 0 means no limit.' },
   publishBurst: { kind: 'count', default: http.publishBurst, min: 1, max: 1_000_000_000,
-    advanced: true, help: 'Burst size for --publish-rate, in messages. A client with its whole burst unused may exceed it in one batch, but must then wait longer to publish again.' },
+    advanced: true, help: 'Burst size for --publish-rate, in messages. A larger batch is accepted only if the token bucket is full, and delays the next publish.' },
   trytonListen: { kind: 'databases', default: [], masked: true,
     advanced: true, help: 'PostgreSQL URLs of trytond databases whose notifications this node publishes (repeatable).' },
 } as const satisfies Specs

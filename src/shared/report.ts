@@ -62,7 +62,7 @@ export const reportLevels = {
   jetstream_denied: 'warn',
   /** NATS is unreachable. */
   jetstream_disconnected: 'warn',
-  /** NATS refuses a request, for example because it is full or too old. An operator must fix this. */
+  /** NATS refuses a request, for example because of full storage or an outdated server version. */
   jetstream_refused: 'warn',
   /** Idempotency keys were evicted early, so a late retry may be stored twice. */
   keys_evicted: 'warn',
