@@ -1,4 +1,5 @@
 import { test } from 'tap'
+import { balancerLimits } from '../../../src/core/balancer.js'
 import { Arena } from '../../../src/core/log/arena.js'
 import { run } from '../../support/cli.js'
 import { Crowd, crowdKinds } from '../../support/crowd.js'
@@ -16,7 +17,15 @@ test('on JetStream, nodes even out their load, compare their settings, leave and
   await until('both are ready', () => members().filter(({ ready }) => ready).length === 2)
   const crowd = new Crowd(t, [a.url])
   await crowd.open(a.url, 40, [crowdKinds.ws, crowdKinds.sse, crowdKinds.poll])
-  await until('the load is even', () => members().every(({ subscribers = 0 }) => subscribers >= 15))
+  // Long polls are balanced separately. With only 13, a round can fail by chance, and the balancer then backs off.
+  const seen = () => [a, b].flatMap((node) => node.status().members)
+  await until('the nodes report their long polls to each other', () =>
+    seen().some(({ self, polls = 0 }) => !self && polls > 0),
+  )
+  const streamsMin = 28 / 2 - balancerLimits.slack
+  await until('the 28 streaming connections are even', () =>
+    members().every(({ subscribers = 0, polls = 0 }) => subscribers - polls >= streamsMin),
+  )
   await crowd.publish()
   await until('everybody has the message once', () => crowd.wronged.length === 0)
   t.strictSame(crowd.left, [])
