@@ -17,11 +17,12 @@ test('on JetStream, nodes even out their load, compare their settings, leave and
   await until('both are ready', () => members().filter(({ ready }) => ready).length === 2)
   const crowd = new Crowd(t, [a.url])
   await crowd.open(a.url, 40, [crowdKinds.ws, crowdKinds.sse, crowdKinds.poll])
-  // Long polls are balanced separately. With only 13, a round can fail by chance, and the balancer then backs off.
   const seen = () => [a, b].flatMap((node) => node.status().members)
   await until('the nodes report their long polls to each other', () =>
     seen().some(({ self, polls = 0 }) => !self && polls > 0),
   )
+  // 27 clients and the crowd's watcher use streaming connections. The 13 long polls need not even out: with so few, a
+  // round of balancing can fail by chance, and the balancer then backs off.
   const streamsMin = 28 / 2 - balancerLimits.slack
   await until('the 28 streaming connections are even', () =>
     members().every(({ subscribers = 0, polls = 0 }) => subscribers - polls >= streamsMin),
