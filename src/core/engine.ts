@@ -164,7 +164,7 @@ export class Engine {
         break
       case 'cancel':
         log.cancel(input.subscriber)
-        this.#leases.release(input.subscriber, this.ready && !input.isMoved)
+        this.#leases.release(input.subscriber, this.ready && !input.isMoved, nowMs)
         break
       case 'tick':
         log.take(input)
@@ -222,7 +222,7 @@ export class Engine {
         this.#results.refuse(request, refusal)
       } else log.subscribe(request)
       if (request.memberships && !this.#effects.slice(earlier).some(({ type }) => type === 'refuse'))
-        this.#leases.hold(request)
+        this.#leases.hold(request, this.#results.nowMs)
     } catch (error) {
       log.cancel(request.subscriber)
       this.#results.contain(error, [request.subscriber])
@@ -291,7 +291,7 @@ export class Engine {
   }
 
   #publishPresence(nowMs: number): void {
-    this.#leases.check(nowMs, this.#ownPublishes, (tenant) => this.#log.leasesOf(tenant)?.isStale === true)
+    this.#leases.check(nowMs, this.#ownPublishes, (tenant) => this.#log.leasesOf(tenant))
     // Do not publish presence member lists just after this process was paused for long. Another node has probably taken
     // over that job, and this node's outdated lists would show users who have left.
     const term = this.#leases.mayBeOutdated(nowMs) ? undefined : this.#log.announcerTerm

@@ -8,6 +8,7 @@ import type { MessageStore } from './delivery/message-store.js'
 import type { Now } from './log/lamport-order.js'
 import type { NodeId } from './log/node-id.js'
 import type { CoreOptions } from './options.js'
+import type { LeaseCopy } from './presence/leases.js'
 import type { Results } from './results.js'
 import type { Status } from './status.js'
 import type { Input, Publish, Subscribe, Subscriber } from './step.js'
@@ -70,13 +71,6 @@ export interface LeaseSource {
   announces(tenant: string): boolean
   /** Returns what is wrong with this node's copy of the leases in this tenant, if anything can be. */
   leasesOf(tenant: string): LeaseCopy | undefined
-}
-
-export interface LeaseCopy {
-  /** True if this node may still write leases, but does not see those that are written. */
-  readonly isStale: boolean
-  /** True if the log dropped unexpired leases before this node read them, so that it may not know all users. */
-  readonly lacksLeases: boolean
 }
 
 /** What the engine passes to the constructor of its replicated log. */

@@ -54,6 +54,9 @@ class Tab {
   readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Incarnation }[] = []
   isOpen = true
   #incarnation: Incarnation | undefined
+  /** How many streams the current presence session has opened, and when a node last accepted one of several. */
+  #streams = 0
+  #reconnectedMs = never
   #published = 0
   #isPublishing = false
   #update: Update | undefined
@@ -138,9 +141,13 @@ class Tab {
   }
 
   #endPresenceSession(): void {
-    const { isCalm, world } = this.presence
-    const isNoticed = this.subscription !== undefined && this.#incarnation !== undefined && isCalm
+    const { isCalm, world, graceMs } = this.presence
+    // Just after a reconnect, a node cannot tell a closed tab from an attempt that has timed out.
+    const isSettled = world.nowMs - this.#reconnectedMs > graceMs + checkMs
+    const isNoticed = this.subscription !== undefined && this.#incarnation !== undefined && isCalm && isSettled
     this.ends.push({ closedMs: world.nowMs, isNoticed, leftMs: notYet })
+    this.#streams = 0
+    this.#reconnectedMs = never
   }
 
   /** Tries one node after the other, as a producer that numbers its messages. */
@@ -221,12 +228,14 @@ class Tab {
       emitted: () => {},
       placed: (_, incarnation) => {
         if (this.subscription === subscription) this.#incarnation = incarnation
+        if (this.#streams > 1) this.#reconnectedMs = world.nowMs
         this.#served()
       },
       got: (delivery) => this.#read(delivery),
       ended: () => this.#again(subscription, prng.between(10, 300)),
     })
     this.subscription = subscription
+    this.#streams++
     world.schedule.after(silenceMs, () => this.#incarnation ?? this.#again(subscription, 0))
   }
 
@@ -315,7 +324,7 @@ class Watcher {
  */
 export class Presence {
   readonly timeoutMs: number
-  readonly #graceMs: number
+  readonly graceMs: number
   readonly #tabs: Tab[] = []
   readonly #watchers: readonly Watcher[]
   /** The periods in which a node was down, paused, cut off or changing its view. */
@@ -332,7 +341,7 @@ export class Presence {
   ) {
     const { presenceTimeoutMs, presenceGraceMs } = { ...coreDefaults, ...world.scenario.core }
     this.timeoutMs = presenceTimeoutMs
-    this.#graceMs = presenceGraceMs
+    this.graceMs = presenceGraceMs
     this.#watchers = [new Watcher(this), new Watcher(this)]
     // Ann stays. The others may have several tabs, at the same time or one after the other.
     for (const [i, id] of ['ann', 'bo', 'bo', 'bo', 'cy', 'cy', 'di'].entries())
@@ -357,7 +366,7 @@ export class Presence {
 
   /** A client that is away for longer may leave. */
   get awayMaxMs(): number {
-    return this.#graceMs - announceMs
+    return this.graceMs - announceMs
   }
 
   troubled(): void {
@@ -402,7 +411,7 @@ export class Presence {
   #holderOf(id: string): Tab | undefined {
     const { nowMs } = this.world
     const stays = (tab: Tab): boolean =>
-      tab.isOpen && tab.servedSinceMs < nowMs - 2 * this.#graceMs && tab.servedMs > nowMs - this.awayMaxMs
+      tab.isOpen && tab.servedSinceMs < nowMs - 2 * this.graceMs && tab.servedMs > nowMs - this.awayMaxMs
     return this.#tabs.find((tab) => tab.id === id && stays(tab))
   }
 
@@ -442,7 +451,7 @@ export class Presence {
       if (isOpen && servedSinceMs < nowMs - announceMs && servedMs > nowMs - this.awayMaxMs)
         throw new Violation('presence', `${id} has been there for ${nowMs - servedSinceMs} ms, and is not listed`)
       for (const update of this.#updates.get(id) ?? [])
-        if (update.confirmedMs < nowMs - this.#graceMs - announceMs) update.erasedMs = Math.min(update.erasedMs, nowMs)
+        if (update.confirmedMs < nowMs - this.graceMs - announceMs) update.erasedMs = Math.min(update.erasedMs, nowMs)
     }
     for (const member of listed) {
       const tabs = this.#tabs.filter(({ id }) => id === member.id)
@@ -460,7 +469,7 @@ export class Presence {
       const isShortened = isNoticed && !this.#troubles.some(({ fromMs }) => Math.abs(fromMs - closedMs) < 2 * checkMs)
       return Math.min(
         this.isLost(keeper, leftMs) ? notYet : leftMs,
-        this.#delayed(closedMs + (isShortened ? this.#graceMs : this.timeoutMs) + 2 * checkMs),
+        this.#delayed(closedMs + (isShortened ? this.graceMs : this.timeoutMs) + 2 * checkMs),
       )
     })
     return Math.max(...endsMs) + announceMs
@@ -469,7 +478,7 @@ export class Presence {
   /** Only the last fault that began before the end of a lease delays the leave. Later ones do not. */
   #delayed(endMs: number): number {
     const trouble = this.#troubles.findLast(({ fromMs }) => fromMs <= endMs)
-    return Math.max(endMs, (trouble?.toMs ?? 0) + this.#graceMs)
+    return Math.max(endMs, (trouble?.toMs ?? 0) + this.graceMs)
   }
 
   /**

@@ -26,6 +26,16 @@ const blindRenewals = 3
  */
 export const recoveryMs = 1500
 
+/** The state of this node's copy of one tenant's leases. */
+export interface LeaseCopy {
+  /** False until this node has read the stored leases. */
+  readonly isLoaded: boolean
+  /** True if this node may still write leases, but does not see those that are written. */
+  readonly isStale: boolean
+  /** True if the log dropped unexpired leases before this node read them, so that it may not know all users. */
+  readonly lacksLeases: boolean
+}
+
 /**
  * One user's presence session in one room, with the subscribers that the session has on this node. This node renews the
  * session's lease.
@@ -53,6 +63,12 @@ interface LocalSession extends Writer {
    * has ended: the outcome is unknown if, for example, NATS was electing a leader.
    */
   renewedUntilMs: number
+  /**
+   * Until this time, a disconnect does not shorten the lease. The client has reconnected after its previous node
+   * stopped or failed, so a disconnect may only mean that the attempt has timed out. It is 0 for all other clients,
+   * and after a later disconnect.
+   */
+  reconnectingUntilMs: number
 }
 
 /**
@@ -134,19 +150,25 @@ export class Leases {
   }
 
   /** Records that a subscriber is now a member of exactly the rooms that its poll names. */
-  hold({ subscriber, tenant, memberships = [] }: Subscribe): void {
-    this.release(subscriber, true)
+  hold({ subscriber, tenant, memberships = [], isStream }: Subscribe, nowMs: number): void {
+    const isNewStream = isStream && !this.#bySubscriber.has(subscriber)
+    const reconnectingUntilMs = isNewStream ? nowMs + this.options.presenceGraceMs : 0
+    this.release(subscriber, true, nowMs)
     if (memberships.length === 0) return
-    const localSessions = memberships.map((membership) => this.#openLocalSession(leaseTenantOf(tenant), membership))
+    const localSessions = memberships.map((each) =>
+      this.#openLocalSession(leaseTenantOf(tenant), each, reconnectingUntilMs),
+    )
     this.#bySubscriber.set(subscriber, localSessions)
     for (const localSession of localSessions) {
       localSession.subscribers.add(subscriber)
       localSession.principal = subscriber.principal
+      if (isNewStream && nowMs < localSession.reconnectingUntilMs)
+        localSession.reconnectingUntilMs = reconnectingUntilMs
       this.#note(localSession, 'asked')
     }
   }
 
-  #openLocalSession(tenant: string, membership: Membership): LocalSession {
+  #openLocalSession(tenant: string, membership: Membership, reconnectingUntilMs: number): LocalSession {
     const { entry } = membership
     const key = detachString(`${tenant}\0${leaseName(membership)}`)
     const localSession = this.#localSessions.get(key) ?? {
@@ -158,6 +180,7 @@ export class Leases {
       news: undefined,
       dueMs: 0,
       renewedUntilMs: 0,
+      reconnectingUntilMs,
       isWriting: false,
     }
     localSession.entry = entry
@@ -169,11 +192,12 @@ export class Leases {
    * Ends a subscriber's memberships. `hasLeft` is true if the client disconnected, which shortens its leases. It is
    * false if this node is sending the client to another node.
    */
-  release(subscriber: Subscriber, hasLeft: boolean): void {
+  release(subscriber: Subscriber, hasLeft: boolean, nowMs: number): void {
     const localSessions = this.#localSessions.size > 0 ? this.#bySubscriber.get(subscriber) : undefined
     if (!localSessions) return
     this.#bySubscriber.delete(subscriber)
     for (const localSession of localSessions) {
+      if (nowMs >= localSession.reconnectingUntilMs) localSession.reconnectingUntilMs = 0
       if (localSession.subscribers.delete(subscriber) && hasLeft) this.#note(localSession, 'closed')
     }
   }
@@ -184,12 +208,15 @@ export class Leases {
   }
 
   /** Writes the leases that are due. It is called several times a second while the node is ready. */
-  check(nowMs: number, out: OwnPublishes, isStale = (_tenant: string): boolean => false): void {
+  check(nowMs: number, out: OwnPublishes, copyOf?: (tenant: string) => LeaseCopy | undefined): void {
     if (nowMs - this.#checkedMs > recoveryMs)
       this.#lastPause = { fromMs: this.#checkedMs, recoveredMs: nowMs + recoveryMs }
     this.#checkedMs = nowMs
     for (const localSession of this.#localSessions.values()) {
-      const isBlind = isStale(localSession.tenant)
+      const copy = copyOf?.(localSession.tenant)
+      // Only the stored lease tells a reconnect from a join.
+      if (copy?.isLoaded === false && nowMs < localSession.reconnectingUntilMs) continue
+      const isBlind = copy?.isStale === true
       if ((isBlind || localSession.dueMs <= nowMs) && !localSession.isWriting)
         this.#check(localSession, nowMs, out, isBlind)
     }
@@ -204,6 +231,8 @@ export class Leases {
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
+    // No lease means a join, and a short lease means that the previous connection was closed normally.
+    if (leftMs <= presenceGraceMs) localSession.reconnectingUntilMs = 0
     const write = (ttlMs: number): void =>
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
     // Joins, disconnects and new entries are charged. If the user is over budget, the change waits until the lease is
@@ -235,6 +264,11 @@ export class Leases {
         write(ttlMs)
         localSession.renewedUntilMs = nowMs + ttlMs
       }
+    } else if (localSession.reconnectingUntilMs > 0) {
+      // The client may have given up on a slow attempt. It keeps its whole lease, so that it has time for another one.
+      // The session is kept, too, because a subscribe request that the log has postponed will be repeated.
+      localSession.dueMs = localSession.reconnectingUntilMs
+      if (localSession.dueMs <= nowMs) this.#localSessions.delete(localSession.key)
     } else if (news === 'closed' && Math.max(leftMs, localSession.renewedUntilMs - nowMs) > presenceGraceMs) {
       // When a client disconnects, its presence lease is not ended, but shortened to expire after the grace period. If
       // the client's session is still connected to another node, that node renews the lease.

@@ -399,7 +399,7 @@ test('a member that has left must vanish in time', (t) => {
   t.end()
 })
 
-test('a leave must be seen sooner than a close, and only a fault of its own node may hide a close', (t) => {
+test('a leave must be seen sooner than a close, and only a failover or a fault of its own node may hide a close', (t) => {
   const killed = () => room().fault('kill', 'node-1', 'begin').fault('kill', 'node-1', 'end').whole()
   const left = (story: Story, ms: number, more: object, transport = 'ws') =>
     story.member('ann', 'left', transport, more).wait(ms).list().end().found
@@ -409,6 +409,8 @@ test('a leave must be seen sooner than a close, and only a fault of its own node
   t.strictSame(left(killed(), 60_000, leave, 'poll'), {}, 'a fault may lose a leave')
   const closedAt = (node: string) => left(killed(), 30_000, { node })
   t.strictSame(['node-1', 'node-2', 'observer-1'].map(closedAt), [{}, { 'stale member': 1 }, {}])
+  const afterFailover = (ms: number) => left(room(), ms, { node: undefined })
+  t.strictSame([66_000, 68_000].map(afterFailover), [{}, { 'stale member': 1 }], 'a reconnect may hide it too')
   const changesTabs = (story: Story) =>
     story.member('ann', 'closed', 'ws', leave).member('ann', 'connected').list().wait(1000).list('ann').end().found
   t.strictSame([room(), killed()].map(changesTabs), [{ 'false leave': 1 }, {}], 'only a fault may hold up the next tab')

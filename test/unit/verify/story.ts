@@ -101,7 +101,7 @@ export class Story {
   }
 
   member(member: string, phase: MemberChange['phase'], transport = 'ws', more: Partial<MemberChange> = {}): this {
-    return this.add({ type: 'member', member, phase, transport, ...more })
+    return this.add({ type: 'member', member, phase, transport, node: 'node-1', ...more })
   }
 
   /** The one watcher sees these members. */

@@ -53,6 +53,37 @@ for (const from of ['the same node', 'another node'])
     t.end()
   })
 
+/** Connects Ann to a new node, for which NATS takes 3 s to respond. Returns a function that disconnects her. */
+const connectWhileLoading = (cluster: SimulatedCluster): (() => void) => {
+  // The node hears of no other node, so it preloads no tenant.
+  cluster.log.onAnnouncement = () => {}
+  const node = cluster.simulatedNode('new', options)
+  cluster.pass(5000)
+  const disconnect = connectAnn(node)
+  const { listen } = node
+  node.listen = () => {}
+  cluster.pass(3000)
+  node.listen = listen
+  cluster.pass(6000)
+  return disconnect
+}
+
+test('a node that is still loading the leases tells a reconnect that times out from a closed tab', (t) => {
+  const staysAfter = (hasFailedOver: boolean): boolean => {
+    const cluster = new SimulatedCluster()
+    const [a, b] = [cluster.start('a', options), cluster.start('b', options)]
+    if (hasFailedOver) connectAnn(b)
+    cluster.pass(35_000)
+    cluster.kill(b)
+    cluster.pass(10_000)
+    connectWhileLoading(cluster)()
+    cluster.pass(20_000)
+    return isListed(a)
+  }
+  t.strictSame([true, false].map(staysAfter), [true, false])
+  t.end()
+})
+
 test('a member list that NATS stores after the list of the next announcer is dropped', (t) => {
   const cluster = new SimulatedCluster()
   const a = cluster.start('a')

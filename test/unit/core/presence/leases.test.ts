@@ -64,6 +64,10 @@ test('a disconnect costs one lease and one list, and an empty room costs nothing
 
 for (const [how, leave] of Object.entries({
   disconnects: (node: SingleNode) => node.step({ type: 'cancel', subscriber: openTab(node, 'tab') }),
+  'gives up on a reconnect': (node: SingleNode) => {
+    node.publish(leaseOf('ann', 45_000, 'tab'))
+    node.step({ type: 'cancel', subscriber: openTab(node, 'tab') })
+  },
   'stops polling': (node: SingleNode) => pollAs(node, 'ann'),
   leaves: (node: SingleNode) => openTab(node, 'tab') && node.publish(leaveOf('ann', 'tab')),
 }))
@@ -123,6 +127,75 @@ test('a member that the balancer has moved keeps its whole lease', (t) => {
   t.end()
 })
 
+const inTab = [{ ...membership('ann'), presenceSession: 'tab' }]
+
+/** Returns a node that lists Ann because of a lease from another node, which has stopped or crashed. */
+const afterFailure = (): SingleNode => {
+  const node = new SingleNode()
+  node.publish(leaseOf('ann', 45_000, 'tab'))
+  node.pass(3000)
+  return node
+}
+
+for (const attempts of [1, 3])
+  test(`a member keeps its whole lease if it reconnects after a failure, and ${attempts} attempts time out`, (t) => {
+    const node = afterFailure()
+    for (let i = 0; i < attempts; i++) {
+      const subscriber = openTab(node, 'tab')
+      node.pass(1000)
+      node.poll('now', [room], { subscriber, isStream: true, memberships: inTab })
+      node.pass(8000)
+      node.step({ type: 'cancel', subscriber })
+    }
+    t.equal(leastDuring(node, 30_000), 1)
+    node.pass(32_000)
+    t.equal(listOf(node)?.count, 0, 'it leaves within the timeout if it does not return')
+    t.end()
+  })
+
+test('a reconnect that times out does not shorten the lease, however late the node gets to the lease', (t) => {
+  const node = afterFailure()
+  const subscriber = openTab(node, 'tab')
+  node.pass(9900)
+  node.step({ type: 'cancel', subscriber })
+  node.ms += 1000
+  t.equal(leastDuring(node, 30_000), 1)
+  t.end()
+})
+
+for (const [what, connect] of Object.entries({
+  'a reconnect that has lasted for the grace period': (node: SingleNode) => {
+    const subscriber = openTab(node, 'tab')
+    node.pass(6000)
+    // A stream that catches up subscribes once for each page, which is not another attempt.
+    node.poll('now', [room], { subscriber, isStream: true, memberships: inTab })
+    node.pass(4000)
+    return subscriber
+  },
+  'a stream that has replaced one at another node': (node: SingleNode) => {
+    const subscriber = openTab(node, 'tab')
+    node.pass(500)
+    node.publish(leaseOf('ann', coreDefaults.presenceGraceMs, 'tab'))
+    node.pass(500)
+    return subscriber
+  },
+  'a stream that has replaced one at the same node': (node: SingleNode) => {
+    const subscriber = openTab(node, 'tab')
+    node.pass(11_000)
+    node.step({ type: 'cancel', subscriber })
+    return openTab(node, 'tab')
+  },
+  'a poll that follows one at another node': (node: SingleNode) =>
+    node.poll('now', [room], { memberships: inTab }).subscriber,
+}))
+  test(`closing ${what} shortens the lease`, (t) => {
+    const node = afterFailure()
+    node.step({ type: 'cancel', subscriber: connect(node) })
+    node.pass(12_000)
+    t.equal(listOf(node)?.count, 0)
+    t.end()
+  })
+
 test('a member that closes its connection between two polls keeps its whole lease', (t) => {
   const node = new SingleNode()
   const subscriber = pollAs(node, 'ann')
@@ -155,11 +228,28 @@ test('a disconnect shortens a lease whose publish has an unknown outcome, and gi
     return publishes.flatMap(({ messages }) => messages.map(({ ttlMs }) => ttlMs))
   }
   const subscriber = { subscription: {} }
-  leases.hold({ subscriber, tenant: 'main', memberships: [membership('ann')] } as Partial<Subscribe> as Subscribe)
+  leases.hold({ subscriber, tenant: 'main', memberships: [membership('ann')] } as Partial<Subscribe> as Subscribe, 0)
   t.strictSame(writtenAt(0), [60_000])
-  leases.release(subscriber, true)
+  leases.release(subscriber, true, 0)
   const retries = Array.from({ length: 100 }, (_, i) => writtenAt(1000 * (i + 1))).flat()
   t.strictSame(retries, Array(49).fill(10_000))
+  t.end()
+})
+
+test('a stream waits for the stored leases before it writes its own, but no longer than the grace period', (t) => {
+  const leases = new Leases(
+    coreDefaults,
+    () => undefined,
+    () => {},
+  )
+  const request = { subscriber: { subscription: {} }, tenant: 'main', isStream: true, memberships: inTab }
+  leases.hold(request as Partial<Subscribe> as Subscribe, 0)
+  const writesAt = (nowMs: number): boolean => {
+    const out = new OwnPublishes()
+    leases.check(nowMs, out, () => ({ isLoaded: false, isStale: false, lacksLeases: false }))
+    return out.take().length > 0
+  }
+  t.equal(Array.from({ length: 20 }, (_, i) => writesAt(1000 * i)).indexOf(true), 10)
   t.end()
 })
 
