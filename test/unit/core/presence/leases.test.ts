@@ -153,6 +153,13 @@ for (const attempts of [1, 3])
     t.end()
   })
 
+test('an attempt that times out keeps the lease, also if the previous one was long ago', (t) => {
+  const node = afterFailure()
+  for (let i = 0; i < 2; i++, node.pass(12_000)) node.step({ type: 'cancel', subscriber: openTab(node, 'tab') })
+  t.equal(leastDuring(node, 5000), 1)
+  t.end()
+})
+
 test('a reconnect that times out does not shorten the lease, however late the node gets to the lease', (t) => {
   const node = afterFailure()
   const subscriber = openTab(node, 'tab')
