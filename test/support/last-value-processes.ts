@@ -35,8 +35,15 @@ export const rollProcesses = async (t: Test, count: number, rounds: number): Pro
   }
   t.equal(seen.message, 0, 'a subscriber gets no value again')
   t.comment(`${seen.gap} gaps, which a busy machine may cause at this short retention time`)
+  const { id: beforeLast } = await bus.publish('other', {})
+  await bus.publish('other', {})
   for (const url of cluster.urls) {
     const reader = open([url])
+    // After four retention periods, any eviction causes a gap for all older cursors. A slow read would meet that gap.
+    await until('the last eviction causes a gap', async () => {
+      await sleep(200)
+      return (await reader.history('sensor:0', { from: beforeLast })).gap
+    })
     const { messages, gap } = await reader.history(sensors, { from: 'last' }).finally(() => reader.close())
     t.equal(gap, undefined)
     t.equal(messages.length, count)
