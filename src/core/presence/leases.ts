@@ -26,13 +26,13 @@ const blindRenewals = 3
  */
 export const recoveryMs = 1500
 
-/** The state of this node's copy of one tenant's leases. */
+/** How complete and how current this node's replica of a tenant's presence leases is. Only JetStream reports it. */
 export interface LeaseCopy {
-  /** False until this node has read the stored leases. */
+  /** False until this node has finished loading the tenant's presence leases from NATS. */
   readonly isLoaded: boolean
-  /** True if this node may still write leases, but does not see those that are written. */
+  /** True if this node has stopped receiving lease updates from NATS. Its own writes may still succeed. */
   readonly isStale: boolean
-  /** True if the log dropped unexpired leases before this node read them, so that it may not know all users. */
+  /** True if NATS discarded valid leases before this node read them, so that the node may miss connected users. */
   readonly lacksLeases: boolean
 }
 
@@ -189,8 +189,8 @@ export class Leases {
   }
 
   /**
-   * Ends a subscriber's memberships. `hasLeft` is true if the client disconnected, which shortens its leases. It is
-   * false if this node is sending the client to another node.
+   * Ends a subscriber's memberships. `hasLeft` is true if the client disconnected, which shortens its leases unless
+   * it has just reconnected (see `reconnectingUntilMs`). It is false if this node is moving the client elsewhere.
    */
   release(subscriber: Subscriber, hasLeft: boolean, nowMs: number): void {
     const localSessions = this.#localSessions.size > 0 ? this.#bySubscriber.get(subscriber) : undefined
@@ -214,7 +214,7 @@ export class Leases {
     this.#checkedMs = nowMs
     for (const localSession of this.#localSessions.values()) {
       const copy = copyOf?.(localSession.tenant)
-      // Only the stored lease tells a reconnect from a join.
+      // Wait for the leases to load. Without its lease, a client that reconnects would look like a new member.
       if (copy?.isLoaded === false && nowMs < localSession.reconnectingUntilMs) continue
       const isBlind = copy?.isStale === true
       if ((isBlind || localSession.dueMs <= nowMs) && !localSession.isWriting)
@@ -231,7 +231,7 @@ export class Leases {
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
-    // No lease means a join, and a short lease means that the previous connection was closed normally.
+    // Only a failover leaves a long lease behind. A new member has no lease, and a normal disconnect shortens it.
     if (leftMs <= presenceGraceMs) localSession.reconnectingUntilMs = 0
     const write = (ttlMs: number): void =>
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
@@ -265,7 +265,8 @@ export class Leases {
         localSession.renewedUntilMs = nowMs + ttlMs
       }
     } else if (localSession.reconnectingUntilMs > 0) {
-      // The client may have given up on a slow attempt. It keeps its whole lease, so that it has time for another one.
+      // The client disconnected just after a failover, perhaps because its reconnect timed out. Do not shorten its
+      // lease, so that it stays in the room while it retries.
       // The session is kept, too, because a subscribe request that the log has postponed will be repeated.
       localSession.dueMs = localSession.reconnectingUntilMs
       if (localSession.dueMs <= nowMs) this.#localSessions.delete(localSession.key)

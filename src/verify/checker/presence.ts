@@ -12,7 +12,7 @@ export const presenceTimes = {
   join: 2000,
   /** The longest time until a member is removed from the lists after its connection has closed. */
   leave: 12_000,
-  /** The longest time until a member is removed from the lists after its last poll, or around a failover. */
+  /** The same as `leave`, for a member that was long polling, whose node has failed, or that has changed nodes. */
   expire: 62_000,
   /** A member that reconnects within this time must not be shown as having left. */
   reconnect: 8000,
@@ -141,7 +141,7 @@ class RoomHistory {
     }
     const disturbances = this.#disturbancesAt(at)
     if (sendsLeave && disturbances.length === 0) return at + presenceTimes.join
-    // A node does not trust a disconnect that closely follows a reconnect from another node.
+    // `node` is undefined if the client has changed nodes. A disconnect soon after that does not shorten its lease.
     if (transport === 'poll' || node === undefined) return at + presenceTimes.expire
     const isNoticed = disturbances.every((span) => this.periods.hasWorked(node, span))
     return at + (isNoticed ? presenceTimes.leave : presenceTimes.expire)
