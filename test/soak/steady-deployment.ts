@@ -1,8 +1,9 @@
 // A deployment as the guides advise it: three members with a majority, an observer, nginx, and tokens that expire. It
 // takes 10,000 messages a second from the client library. After four fifths of the run, a member is killed, and all
-// nodes are restarted in turn. The run needs almost one core.
+// nodes are restarted in turn. The load needs almost one core, and a node that starts under it needs another.
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
+import { cpus } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import type { Test } from 'tap'
@@ -69,11 +70,23 @@ const measure = async (node: TestProcess) => {
   return { node, mib, streams: status?.gauges['streams'] }
 }
 
-const checkLimits = async (t: Test, node: TestProcess): Promise<void> => {
+/** Returns a function that tells whether the machine has had less than half a core to spare, on average since now. */
+const watchSaturation = (): (() => boolean) => {
+  const readIdleMs = (): number => cpus().reduce((sum, { times }) => sum + times.idle, 0)
+  const [startMs, idleMs] = [performance.now(), readIdleMs()]
+  return () => readIdleMs() - idleMs < (performance.now() - startMs) / 2
+}
+
+/** A node is right to shed load on a saturated machine. The library retries, so the application must not notice. */
+const checkLimits = async (t: Test, node: TestProcess, isSaturated = false): Promise<void> => {
   const { counters } = await until(`${node.name} responds`, () => node.status())
   // A request that has overtaken a failed one is sent back to keep the order, and the library repeats both.
   const { limit_publish_queue: sentBack, ...others } = counters
   if (sentBack) t.comment(`${node.name} has made a publisher repeat ${sentBack} requests`)
+  if (isSaturated && others['limit_queue_delay']) {
+    t.comment(`${node.name} has shed ${others['limit_queue_delay']} requests while the machine was saturated`)
+    others['limit_queue_delay'] = 0
+  }
   const reached = Object.entries(others).filter(([name, n]) => /^limit_|^(keys|producers)_evicted/.test(name) && n > 0)
   t.strictSame(reached, [], `${node.name} has reached no limit`)
 }
@@ -115,7 +128,7 @@ export const loadDeployment = async (t: Test): Promise<void> => {
   }
   const restart = async (node: TestProcess, how: 'stop' | 'kill'): Promise<void> => {
     if (hasEnded) return
-    await checkLimits(t, node)
+    await checkLimits(t, node, isSaturated())
     if (node.said) say(`${node.name} has logged:\n${node.said}`)
     await node[how]()
     node.start()
@@ -129,9 +142,12 @@ export const loadDeployment = async (t: Test): Promise<void> => {
   const early = await passFifth(2)
   await passFifth(3)
   const late = await passFifth(4)
+  for (const node of nodes) await checkLimits(t, node)
   // The faults come last, because a restart would hide a leak.
+  const isSaturated = watchSaturation()
   await restart(oldest, 'kill')
   for (const node of nodes) await restart(node, 'stop')
+  const wasSaturated = isSaturated()
   await passFifth(5)
   clients.postMessage('stop')
   const [{ published, tokens, faults, missing, delays }] = await ended
@@ -141,7 +157,7 @@ export const loadDeployment = async (t: Test): Promise<void> => {
   t.equal(missing, 0, 'every message has arrived')
   compare(t, tokens, '>=', 2 * load.subscribers, 'tokens were renewed')
   for (const [i, node] of nodes.entries()) {
-    await checkLimits(t, node)
+    await checkLimits(t, node, wasSaturated)
     compare(t, Number(late[i]), '<=', 1.2 * Number(early[i]), `${node.name} went from ${early[i]} to ${late[i]} MiB`)
   }
 }
