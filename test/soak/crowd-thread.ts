@@ -2,9 +2,11 @@
 //
 // tap tracks every promise of its own thread with async hooks. There, thousands of clients saturate the event loop and
 // miss their own timeouts, which looks like a fault of the nodes.
+import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
-import { Crowd } from '../support/crowd.js'
+import { createNetwork } from '../../bench/network.js'
+import { Crowd, createKinds } from '../support/crowd.js'
 import { until } from '../support/until.js'
 
 /** The `workerData` of the thread. The clients connect to `url`, and the publisher to `nodes`. */
@@ -18,7 +20,10 @@ export interface CrowdPlan {
  * The thread posts `'connected'`, and publishes until it receives any message. It posts this result when every client
  * has every message exactly once, and throws if that does not happen.
  */
-export type CrowdResult = Pick<Crowd, 'left' | 'mostMoves'>
+export interface CrowdResult extends Pick<Crowd, 'left' | 'mostMoves'> {
+  /** The longest time for which this thread has served no client. It tells a slow test from a fault of the nodes. */
+  readonly stallMs: number
+}
 
 const pauseMs = 3000
 
@@ -36,7 +41,11 @@ const broadcast = async (): Promise<void> => {
   await sleep(pauseMs)
 }
 
-await crowd.open(url, clients)
+// With `ws` and `fetch`, a reconnect of all clients blocks this thread for longer than their timeout.
+const kinds = createKinds(createNetwork(() => {}))
+const stalls = monitorEventLoopDelay()
+stalls.enable()
+await crowd.open(url, clients, Object.values(kinds))
 await until('all clients are connected', () => crowd.isReady)
 await broadcast()
 let isOver = false
@@ -46,4 +55,5 @@ parentPort?.once('message', () => {
 parentPort?.postMessage('connected')
 while (!isOver) await broadcast()
 await until('every client has every message once', () => crowd.wronged.length === 0)
-parentPort?.postMessage({ left: crowd.left, mostMoves: crowd.mostMoves } satisfies CrowdResult)
+const stallMs = Math.round(stalls.max / 1e6)
+parentPort?.postMessage({ left: crowd.left, mostMoves: crowd.mostMoves, stallMs } satisfies CrowdResult)

@@ -59,6 +59,7 @@ const setUp = async (t: Test, proxy: ProxyName, edit: Edit) => {
   const finish = async (): Promise<CrowdResult> => {
     crowd.postMessage('finish')
     const [result] = (await once(crowd, 'message')) as [CrowdResult]
+    t.comment(`the clients have stalled for ${result.stallMs} ms at most`)
     t.strictSame(result.left, [], 'no member has left a room')
     return result
   }

@@ -30,10 +30,10 @@ const roomSize = 50
 
 const roomOf = (index: number): string => `presence:crowd:${Math.floor(index / roomSize)}`
 
-const library = (transport: TransportName) => (url: string, index: number) => {
+const library = (transport: TransportName, network: Open) => (url: string, index: number) => {
   const client = createClient(`library, ${transport}`)
   const countingMoves: Open = (effect, tell) =>
-    open(effect, (input) => {
+    network(effect, (input) => {
       const text = input.type === 'frames' ? input.texts.join() : input.type === 'response' ? input.reply.text : ''
       if (text.includes('"moved"')) client.moves++
       tell(input)
@@ -97,14 +97,17 @@ const poller = (isTryton: boolean) => (url: string, _index: number, start: strin
   return client
 }
 
-export const crowdKinds = {
-  ws: library('ws'),
-  sse: library('sse'),
-  poll: library('poll'),
+/** Returns all kinds of clients. Those of the library use this network. */
+export const createKinds = (network: Open) => ({
+  ws: library('ws', network),
+  sse: library('sse', network),
+  poll: library('poll', network),
   eventSource,
   longPoll: poller(false),
   tryton: poller(true),
-}
+})
+
+export const crowdKinds = createKinds(open)
 
 export class Crowd {
   readonly clients: CrowdClient[] = []
