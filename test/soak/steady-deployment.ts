@@ -29,6 +29,8 @@ const retentionSeconds = Math.min(60, Math.round(fifthMs / 1500))
 const load = { subscribers: 100, publishers: 5, tickMs: 200, tokenSeconds: 20 }
 /** A backlog of this many messages is one second. */
 const caughtUp = 10_000
+/** The requests that a node may shed if the restarts saturate the machine. Two busy cores have caused 4 to 11. */
+const shedMax = 100
 
 const [secret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(24).toString('hex')]
 
@@ -78,17 +80,14 @@ const watchSaturation = (): (() => boolean) => {
 }
 
 /** A node is right to shed load on a saturated machine. The library retries, so the application must not notice. */
-const checkLimits = async (t: Test, node: TestProcess, isSaturated = false): Promise<void> => {
+const checkLimits = async (t: Test, node: TestProcess, mayShed = false): Promise<void> => {
   const { counters } = await until(`${node.name} responds`, () => node.status())
   // A request that has overtaken a failed one is sent back to keep the order, and the library repeats both.
-  const { limit_publish_queue: sentBack, ...others } = counters
+  const { limit_publish_queue: sentBack, limit_queue_delay: shed = 0, ...others } = counters
   if (sentBack) t.comment(`${node.name} has made a publisher repeat ${sentBack} requests`)
-  if (isSaturated && others['limit_queue_delay']) {
-    t.comment(`${node.name} has shed ${others['limit_queue_delay']} requests while the machine was saturated`)
-    others['limit_queue_delay'] = 0
-  }
+  compare(t, shed, '<=', mayShed ? shedMax : 0, `${node.name} has shed ${shed} requests`)
   const reached = Object.entries(others).filter(([name, n]) => /^limit_|^(keys|producers)_evicted/.test(name) && n > 0)
-  t.strictSame(reached, [], `${node.name} has reached no limit`)
+  t.strictSame(reached, [], `${node.name} has reached no other limit`)
 }
 
 export const loadDeployment = async (t: Test): Promise<void> => {
@@ -126,15 +125,18 @@ export const loadDeployment = async (t: Test): Promise<void> => {
       samples.push(...(await Promise.all(nodes.map(measure))))
     return nodes.map((each) => median(samples.flatMap(({ node, mib }) => (node === each && mib ? [mib] : []))))
   }
+  let wasSaturated = false
   const restart = async (node: TestProcess, how: 'stop' | 'kill'): Promise<void> => {
     if (hasEnded) return
-    await checkLimits(t, node, isSaturated())
+    await checkLimits(t, node, wasSaturated)
+    const isSaturated = watchSaturation()
     if (node.said) say(`${node.name} has logged:\n${node.said}`)
     await node[how]()
     node.start()
     await untilReady(node)
     say(`${node.name} is back after a ${how}`)
     await until('the clients have caught up', () => hasEnded || Atomics.load(backlog, 0) < caughtUp)
+    wasSaturated ||= isSaturated()
   }
 
   await passFifth(1)
@@ -144,10 +146,8 @@ export const loadDeployment = async (t: Test): Promise<void> => {
   const late = await passFifth(4)
   for (const node of nodes) await checkLimits(t, node)
   // The faults come last, because a restart would hide a leak.
-  const isSaturated = watchSaturation()
   await restart(oldest, 'kill')
   for (const node of nodes) await restart(node, 'stop')
-  const wasSaturated = isSaturated()
   await passFifth(5)
   clients.postMessage('stop')
   const [{ published, tokens, faults, missing, delays }] = await ended
