@@ -196,7 +196,7 @@ const subscribing = {
   presenceTimeout: { kind: 'seconds', default: core.presenceTimeoutMs / 1000, min: 2, max: 3600,
     advanced: true, help: 'How long a room member stays listed after its last poll, or after its node has failed. Capped at --retention-seconds.' },
   presenceGrace: { kind: 'seconds', default: core.presenceGraceMs / 1000, min: 0.5, max: 3600,
-    advanced: true, help: 'How long a room member stays listed after its last connection has closed. Just after a failover, --presence-timeout applies instead.' },
+    advanced: true, help: 'How long a room member stays listed after its last connection has closed. Up to --presence-timeout just after a failover or rebalancing.' },
   trackChannels: { kind: 'patterns', default: core.trackChannels,
     help: 'Count the subscribers of the channels that match these patterns, such as feed:*, for occupancy queries and events.' },
   trackUsers: { kind: 'flag', default: core.trackUsers,
