@@ -174,10 +174,8 @@ test('wrong usage ends with status 2 and prints nothing on standard output', asy
 test('a command that reaches no server exits with status 3, and names each server', async (t) => {
   const server = ['--server', `${nowhere},127.0.0.1:3`]
   const asking = [
-    ['publish', 'a', '{}'],
     ['subscribe', 'a'],
     ['presence', 'a'],
-    ['notify', 'a', '--user', '1'],
   ]
   for (const args of [...asking.map((each) => [...each, '--timeout', '1.5']), ['status']]) {
     const { code, out, errors } = await inside([...args, ...server])
@@ -186,6 +184,14 @@ test('a command that reaches no server exits with status 3, and names each serve
     t.notMatch(errors, 'npm')
     for (const port of [2, 3]) t.match(errors, `http://127.0.0.1:${port}`)
   }
+})
+
+test('a message that no server has stored by the deadline ends the command with status 3', async (t) => {
+  // The long Retry-After leaves one attempt. A later one could be interrupted by the deadline, with an unknown outcome.
+  const { url } = await serve(t, () => ({ status: 503, body: refusal('overloaded', 'busy', { retry_after: 60 }) }))
+  const check = async (...args: string[]): Promise<void> =>
+    void t.match(await run([...args, '--timeout', '5', '--server', url]), { code: 3, stdout: '', stderr: /busy/ })
+  await Promise.all([check('publish', 'a', '{}'), check('notify', 'a', '--user', '1')])
 })
 
 test('publish sends the message as it was written, and prints its id', async (t) => {

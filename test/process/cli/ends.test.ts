@@ -31,11 +31,12 @@ const startIsolated = async (
 test('the exit status is 3 until a node is ready, 1 if its port is taken, 0 after SIGTERM and 130 after SIGINT', async (t) => {
   const [first, second] = await Promise.all([startIsolated(t), startIsolated(t)])
   const { host, port } = new URL(first.url)
-  const [status, taken, cluster, publish] = await Promise.all([
+  const [status, taken, cluster, presence] = await Promise.all([
     run([...patientStatus, '--server', first.url]),
     run(['start', '--listen', host, '--peer-listen', '127.0.0.1:0']),
     run(['cluster', '--port', port, '--peer-port', '0']),
-    run(['publish', 'a', '{}', '--timeout', '5', '--server', first.url]),
+    // Not a publish: if the deadline interrupts its last attempt, the outcome is unknown, and the status is 1.
+    run(['presence', 'a', '--timeout', '5', '--server', first.url]),
   ])
   t.match(status, { code: 3, stdout: /joining/, stderr: /not ready/ })
   t.match(taken, {
@@ -48,7 +49,7 @@ test('the exit status is 3 until a node is ready, 1 if its port is taken, 0 afte
     stdout: '',
     stderr: /--port/,
   })
-  t.match(publish, { code: 3, stdout: '', stderr: /not ready/ })
+  t.match(presence, { code: 3, stdout: '', stderr: /not ready/ })
   first.cli.process.kill('SIGTERM')
   second.cli.process.kill('SIGINT')
   t.equal((await first.cli.ended).code, 0)
