@@ -231,7 +231,7 @@ export class Leases {
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
-    // Only a failover leaves a long lease behind. A new member has no lease, and a normal disconnect shortens it.
+    // A missing or short lease means a new member or a page reload. After a failover or rebalancing, it is long.
     if (leftMs <= presenceGraceMs) localSession.reconnectingUntilMs = 0
     const write = (ttlMs: number): void =>
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
@@ -265,8 +265,8 @@ export class Leases {
         localSession.renewedUntilMs = nowMs + ttlMs
       }
     } else if (localSession.reconnectingUntilMs > 0) {
-      // The client disconnected just after a failover, perhaps because its reconnect timed out. Do not shorten its
-      // lease, so that it stays in the room while it retries.
+      // The client disconnected just after changing nodes, perhaps because its reconnect timed out.
+      // Its presence lease is not shortened, so the client stays in the room while it retries.
       // The session is kept, too, because a subscribe request that the log has postponed will be repeated.
       localSession.dueMs = localSession.reconnectingUntilMs
       if (localSession.dueMs <= nowMs) this.#localSessions.delete(localSession.key)

@@ -141,7 +141,7 @@ class RoomHistory {
     }
     const disturbances = this.#disturbancesAt(at)
     if (sendsLeave && disturbances.length === 0) return at + presenceTimes.join
-    // `node` is undefined if the client has changed nodes. A disconnect soon after that does not shorten its lease.
+    // `node` is undefined if the client has used several nodes. It may then stay listed for the presence timeout.
     if (transport === 'poll' || node === undefined) return at + presenceTimes.expire
     const isNoticed = disturbances.every((span) => this.periods.hasWorked(node, span))
     return at + (isNoticed ? presenceTimes.leave : presenceTimes.expire)
