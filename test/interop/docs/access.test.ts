@@ -35,14 +35,16 @@ test('the printed node and API key serve the whole application', async (t) => {
   await t.resolves(bus.occupancy({ users: ['17'] }))
   await t.rejects(bus.publish('other', {}), { message: /the token or API key has no permission/ })
 
-  await t.test('erasing a user stops a running response', async (t) => {
+  await t.test('erasing a user stops a running response, and purges its last message', async (t) => {
     const stream = writeStream(bus, 'response:42:chat:1')
     const writer = stream.getWriter()
     writer.closed.catch(() => {})
     await writer.write('Hello')
-    await until('it has begun', async () => (await bus.history('response:42:chat:1')).messages.length > 0)
-    await run(blockWith('docs/guides/deleting-data.md', 'bus.purge'), { bus, cancelStream })
-    t.ok(await until('it has stopped', () => stream.signal.aborted))
+    const read = async () => (await bus.history('response:42:chat:1')).messages
+    await until('it has begun', async () => (await read()).length > 0)
+    const wait = t.captureFn(() => until('it has ended', async () => /aborted/.test(JSON.stringify(await read()))))
+    await run(blockWith('docs/guides/deleting-data.md', 'bus.purge'), { bus, cancelStream, setTimeout: wait })
+    t.strictSame([wait.calls.length, stream.signal.aborted, await read()], [1, true, []])
   })
 
   await t.test("a ban stops Centrifugo's client", async (t) => {

@@ -11,7 +11,8 @@ test("the guide's example deletes the messages of one user, and of no other", as
   const channelsOf = (user: number): string[] => [`user:${user}`, `response:${user}:a`, `cancel:response:${user}:a`]
   for (const channel of [42, 421].flatMap(channelsOf)) await bus.publish(channel, {})
   const example = blockWith('docs/guides/deleting-data.md', 'bus.purge').replace(/^import .*/gm, '')
-  await new Function('bus', 'cancelStream', `return (async () => {${example}})()`)(bus, cancelStream)
+  const erase = new Function('bus', 'cancelStream', 'setTimeout', `return (async () => {${example}})()`)
+  await erase(bus, cancelStream, () => {})
   const { messages } = await bus.history({ patterns: '*' })
   t.strictSame(
     messages.map(({ channel }) => channel),
