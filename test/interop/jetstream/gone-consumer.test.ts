@@ -37,7 +37,7 @@ test('a node probes one consumer of a server, and the others only if that one is
   })
   t.capture(StreamConsumer.prototype, 'probe', function (this: StreamConsumer) {
     probed.push(this)
-    return Promise.resolve(isGone)
+    return Promise.resolve(isGone && this.server === 'one')
   })
   const node = await startNode(t, { jetstream: urlsOf(await startNats(t)) })
   await until('it is ready', () => node.ready)
@@ -51,6 +51,9 @@ test('a node probes one consumer of a server, and the others only if that one is
   probed.length = 0
   await until('two rounds of probes', () => probed.length >= 4)
   t.equal(new Set(probed).size, 2)
+  probed.length = 0
   isGone = true
   await until('all are probed', () => new Set(probed).size === 3)
+  // A round probes one consumer of each server, and then both consumers of the first server.
+  t.equal(4 * probed.filter((each) => each === alone).length, probed.length, 'the other server gets no extra probe')
 })

@@ -110,7 +110,8 @@ test('shells complete commands and options', async (t) => {
 test('token warns if the token permits nothing', async (t) => {
   const file = join(t.testdir({ secret: 'a secret that is long enough for it\n' }), 'secret')
   t.match(await run(['token', '--secret-file', file]), { code: 0, stderr: /--publish/ })
-  t.match(await run(['token', '--secret-file', file, '--admin']), { code: 0, stderr: '' })
+  for (const flag of ['--admin', '--revoke', '--occupancy'])
+    t.match(await run(['token', '--secret-file', file, flag]), { code: 0, stderr: '' }, flag)
 })
 
 test('plain text becomes a message', async (t) => {

@@ -197,6 +197,15 @@ for (const encoding of encodings)
     t.match(sdk.events.items, [{ event: 'connecting' }, { error: { code: 109 } }, { event: 'connected' }])
   })
 
+test('the limit of the first message does not apply to later fragmented ones', async (t) => {
+  const http = { connectBytes: 1000, reconnectBytes: 2000 }
+  const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 10_000, limits: { http } }))
+  const client = await PlainClient.connect(t, server.url)
+  client.socket.send('{"id":2,"subscribe":{"channel":"a"}}', { fin: false })
+  client.socket.send(' '.repeat(9000))
+  t.match(await Promise.race([client.replies.nth(1), client.closed]), { subscribe: Object })
+})
+
 test('a long first message may be fragmented, and only it may exceed the usual size', async (t) => {
   const http = { connectBytes: 1000, reconnectBytes: 50_000 }
   const server = new NodeClient(t, await startNode(t, { maxMessageBytes: 10_000, limits: { http } }))

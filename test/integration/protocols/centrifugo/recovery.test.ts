@@ -186,10 +186,9 @@ test('a quiet subscription is renewed, so it recovers after its last message has
 })
 
 test('a position is not renewed before it is due, nor if nothing has happened', async (t) => {
-  const server = new NodeClient(
-    t,
-    await startNode(t, { channelRetention: ['idle=1000:1s'], limits: { http: heartbeats } }),
-  )
+  // This client does not subscribe again, and must not be disconnected for that.
+  const http = { ...heartbeats, resubscribeMs: 3_600_000 }
+  const server = new NodeClient(t, await startNode(t, { channelRetention: ['idle=1000:1s'], limits: { http } }))
   const client = await PlainClient.connect(t, server.url)
   client.replies.each((reply) => Object.keys(reply).length === 0 && client.socket.send('{}'))
   await client.call({ subscribe: { channel: 'quiet' } })
@@ -209,6 +208,9 @@ test('a position is not renewed before it is due, nor if nothing has happened', 
   await server.publish('other', {})
   await passHeartbeat()
   t.match(await client.replies.find(({ push }) => push?.unsubscribe), { push: { channel: 'idle' } })
+  await server.publish('idle', {})
+  await passHeartbeat()
+  t.equal(client.replies.items.filter(({ push }) => push?.unsubscribe).length, 1, 'a renewal is requested only once')
 })
 
 test('a client that ignores the request to subscribe again is made to reconnect, and others are not', async (t) => {

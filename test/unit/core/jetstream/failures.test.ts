@@ -555,3 +555,16 @@ test('nodes agree on a stream that was deleted and created again', (t) => {
   )
   t.end()
 })
+
+test('a node says only once that another node uses a different stream', (t) => {
+  const { site, node } = begin()
+  site.start('two').poll('now', ['a'], { waitMs: 60_000 })
+  site.pass(1000)
+  site.log.onAnnouncement = (sent) => {
+    const tenants = sent.tenants.map((tenant) => ({ ...tenant, stream: 'elsewhere' }))
+    node.line.events.push({ type: 'heard', announcement: { ...sent, tenants } })
+  }
+  site.pass(10_000)
+  t.strictSame(node.reports, ['stream_lost'])
+  t.end()
+})
