@@ -171,4 +171,11 @@ test("the chat route refuses bad requests, and never reaches another user's resp
     await ask('DELETE', 'ann', 'id=c')
     await Promise.all(pending)
   }
+
+  for (const trigger of ['submit-message', 'regenerate-message']) {
+    const body = { messages: [{ role: 'assistant', id: 'm', parts: [] }], trigger }
+    t.has(await (await ask('POST', 'ann', 'id=c', body)).json(), { continues: trigger === 'submit-message' }, trigger)
+    await ask('DELETE', 'ann', 'id=c')
+    await Promise.all(pending)
+  }
 })

@@ -222,6 +222,8 @@ test('a client that ignores the request to subscribe again is made to reconnect,
   const slow = await PlainClient.connect(t, server.url)
   const subscribe = { channel: 'a' }
   for (const client of [obeying, ignoring, slow]) await client.call({ subscribe })
+  // A pong that answers no ping must not count for a later one.
+  await slow.send('{}')
   await slow.call({ subscribe: { channel: 'b', recover: true, epoch: '_' } })
   await publishAll(server, range(0, 5))
   // The slow client has processed only the first of its two requests.

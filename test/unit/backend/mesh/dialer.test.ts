@@ -1,9 +1,11 @@
-// The delays between attempts to restore a link.
+// The attempts to restore a link: their delays, and what their outcomes prove.
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { test } from 'tap'
-import { delayMs } from '../../../../src/backend/mesh/dialer.js'
+import { Dialer, type DialerDependencies, delayMs } from '../../../../src/backend/mesh/dialer.js'
 import { peerDefaults } from '../../../../src/backend/mesh/limits.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { compare } from '../../../support/compare.js'
+import { SingleNode } from '../../../support/single-node.js'
 
 test('a lost link is redialled twice quickly, and then with exponential backoff and jitter', (t) => {
   const delays = (chance: number): number[] => [0, 1, 2, 3, 4, 20, 2000].map((n) => delayMs(n, peerDefaults, chance))
@@ -18,3 +20,26 @@ test('a lost link is redialled twice quickly, and then with exponential backoff 
   )
   t.end()
 })
+
+for (const type of ['nobody', 'failed'] as const)
+  test(`only a refused connection proves that the process behind a silent link has ended: ${type}`, async (t) => {
+    const inputs: string[] = []
+    const dialer = new Dialer({
+      options: peerDefaults,
+      self: { address: '127.0.0.1:1' } as DialerDependencies['self'],
+      step: (input) => void inputs.push(input.type),
+      random: () => 0,
+      linked: () => true,
+      cannotJoin: () => false,
+      blockedMs: () => 0,
+      connect: async () => ({ type }),
+      resolve: async () => [],
+    })
+    t.teardown(() => dialer.close())
+    const peer = new SingleNode().engine.id
+    dialer.learn(peer, '127.0.0.1:2')
+    dialer.linked(peer)
+    dialer.again(peer)
+    await nextTurn()
+    t.equal(inputs.includes('refused'), type === 'nobody')
+  })

@@ -69,6 +69,20 @@ export const markerHidesStream: Scenario = () => {
   )
 }
 
+export const manyMarkersAreErasedInBatches: Scenario = () => {
+  const { site, publish, purge } = begin()
+  const sizes: number[] = []
+  const ask = site.log.ask.bind(site.log)
+  site.log.ask = (line, request, status) => {
+    if (request.type === 'erase') sizes.push(request.markers.length)
+    ask(line, request, status)
+  }
+  publish('first')
+  purge(...Array.from({ length: eraseLimits.count + 1 }, (_, i) => `u${i}`))
+  site.pass(erasedMs + 2000, 1000)
+  return expectAll([sizes.join(), `${eraseLimits.count},1`])
+}
+
 export const eraseAwaitsRetries: Scenario = () => {
   const { site, node, start, send, publish, purge, isStored } = begin()
   const first = message('u', 'secret', { key: 'k' })

@@ -110,6 +110,14 @@ export const orphansAreDropped: Scenario = () => {
   return holder.texts().length > 0 || read(holder, cursor).gap ? 'the copy has entered the new cluster' : undefined
 }
 
+/** The holder also drops such a copy if it founds the new cluster itself. */
+export const founderDropsOrphans: Scenario = () => {
+  const { net, holder } = leaveOrphans({}, 'propose')
+  net.until(() => holder.engine.ready)
+  net.pass(3000)
+  return holder.texts().length > 0 ? 'the copy has entered the new cluster' : undefined
+}
+
 /** A joining node is alone with its copy for a while, but its cluster lives. */
 export const copyIsInterrupted: Scenario = () => {
   const { net, members, cursors } = startOldCluster({})

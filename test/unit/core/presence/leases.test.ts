@@ -524,6 +524,16 @@ test('a user who returns after its lease has expired pays for a join', (t) => {
   t.end()
 })
 
+test('a user who stays pays nothing for the renewals of its lease', (t) => {
+  const node = new SingleNode()
+  enterAll(node, [room])
+  node.pass(1000)
+  const charges = t.capture(OwnPublishes.prototype, 'charge')
+  for (let i = 0; i < 40; i++, node.pass(1000)) enterAll(node, [room])
+  t.equal(charges().filter(({ args }) => args[0] === 'eve').length, 0)
+  t.end()
+})
+
 test('a user who is over budget still joins, stays, and leaves within the timeout', (t) => {
   t.capture(OwnPublishes.prototype, 'isOverBudget', () => true)
   const node = new SingleNode()
