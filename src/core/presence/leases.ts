@@ -231,7 +231,7 @@ export class Leases {
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
-    // A missing or short lease means a new member or a page reload. After a failover or rebalancing, it is long.
+    // Only a client that has changed nodes gets extra time to reconnect. Its lease still outlasts the grace period.
     if (leftMs <= presenceGraceMs) localSession.reconnectingUntilMs = 0
     const write = (ttlMs: number): void =>
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
