@@ -26,7 +26,6 @@ export const closeCodes = {
   tooManyRequests: 3013,
   invalidToken: 3500,
   badRequest: 3501,
-  stale: 3502,
   permissionDenied: 3507,
 } as const
 

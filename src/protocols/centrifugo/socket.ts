@@ -429,8 +429,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     }
     this.countRefusal(why)
     // An SDK ignores the meaning of a close code that has no reason.
-    const isStale = why.code === 'timeout' && this.#state === 'new'
-    this.close(code ?? (isStale ? closeCodes.stale : closeCodeOf(why)), why.message || why.code)
+    this.close(code ?? closeCodeOf(why), why.message || why.code)
   }
 
   #refuse(id: number, refusal: ErrorResponse): void {

@@ -1,5 +1,6 @@
 // The life cycle of a connection in Centrifugo's protocol: framing, deadlines, pings, backpressure and shutdown.
 import { test } from 'tap'
+import { WebSocket } from 'ws'
 import { httpDefaults } from '../../../../src/http/limits.js'
 import { signToken } from '../../../../src/index.js'
 import { encodings, PlainClient, Sdk } from '../../../support/centrifugo.js'
@@ -60,11 +61,27 @@ test('a connection that has not authenticated has a deadline and a small size li
   t.match(await fragmented?.closed, { code: 1009 })
   await Promise.all([connected.replies.nth(0), until('it is open', () => silent?.socket.readyState === 1)])
   advanceClocks(httpDefaults.headerTimeoutMs)
-  t.match(await silent?.closed, { code: 3502 })
+  t.match(await silent?.closed, { code: 3008 })
   await connected.send(padded(101_000, '{"id":2,"subscribe":{"channel":"a"}}'))
   t.match(await connected.replies.nth(1), { subscribe: Object }, 'neither applies after the connect command')
   await connected.send(padded(101_001, '{}'))
   t.match(await connected.closed, { code: 1009 })
+})
+
+test('an SDK reconnects if its connect command has missed the deadline', async (t) => {
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { checkMs: 20 } } }))
+  let hasWithheld = false
+  const websocket = class extends WebSocket {
+    override send(data: string): void {
+      if (hasWithheld) super.send(data)
+      hasWithheld = true
+    }
+  }
+  const { events } = new Sdk(t, server.url, 'json', { websocket })
+  await until('the connect command is withheld', () => hasWithheld)
+  advanceClocks(httpDefaults.headerTimeoutMs)
+  const outcome = await events.find(({ event }) => event === 'connected' || event === 'disconnected')
+  t.equal(outcome.event, 'connected')
 })
 
 test('pings come even while the client is busy, and a client that sends no pong is dropped', async (t) => {
