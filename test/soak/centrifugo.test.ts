@@ -4,7 +4,7 @@ import { verifySdk } from '../interop/centrifugo/verify-sdk.js'
 import { chooseCases, chooseMinutes } from './form.js'
 
 const minutes = chooseMinutes(1)
-const plan = { retentionSeconds: 60, tokenSeconds: 20 }
+const plan = { ages: { retentionSeconds: 60 }, tokenSeconds: 20 }
 
 for (const { quorum, seconds } of chooseCases([
   { quorum: 1, seconds: 60 * minutes },

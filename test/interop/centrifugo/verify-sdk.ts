@@ -6,6 +6,7 @@ import type { Test } from 'tap'
 import { WebSocket } from 'ws'
 import { placementsFor, plansFor } from '../../../src/cli/local-nodes.js'
 import { verdictLines } from '../../../src/cli/verify.js'
+import type { Options } from '../../../src/config/options.js'
 import { signToken } from '../../../src/index.js'
 import type { HistoryRecord } from '../../../src/verify/checker/history.js'
 import { HistoryIndex } from '../../../src/verify/checker/history-index.js'
@@ -24,7 +25,8 @@ import { Site } from '../tryton/site.js'
 
 interface Plan {
   readonly seconds: number
-  readonly retentionSeconds: number
+  /** The node options that decide when messages expire and positions are renewed. */
+  readonly ages: Partial<Pick<Options, 'retentionSeconds' | 'channelRetention' | 'presenceTimeout'>>
   readonly tokenSeconds: number
   readonly quorum: number
 }
@@ -36,6 +38,8 @@ interface Failure {
   readonly subscriber: string
   readonly sinceMs: number
   readonly atMs: number
+  /** What the SDK has told its application in between. */
+  readonly events: readonly string[]
 }
 
 /**
@@ -49,6 +53,7 @@ class Guest {
   readonly ready: Promise<unknown>
   /** True once it has the last message, or has been told of a loss after that message was published. */
   isDone = false
+  readonly #events: { readonly at: number; readonly text: string }[] = []
   #node = ''
   #starts = 0
 
@@ -77,6 +82,7 @@ class Guest {
     const getToken = grant(silent, 'tokens')
     const timing = { minReconnectDelay: 100, maxReconnectDelay: 2000, timeout: 5000 }
     const sdk = new Sdk(t, url, encoding, { websocket, getToken, ...timing })
+    for (const type of ['connecting', 'connected', 'error'] as const) sdk.client.on(type, this.#log(type))
     sdk.client.on('connected', () => this.counts.connections++)
     sdk.client.on(
       'disconnected',
@@ -93,14 +99,24 @@ class Guest {
     return { at: this.context.recorder.now, subscriber, node: this.#node, transport: 'centrifuge-js' }
   }
 
+  #log(type: string) {
+    return (details: object): void => {
+      const { at, node } = this.#at
+      this.#events.push({ at, text: `${at} ${node} ${type} ${JSON.stringify(details)}` })
+    }
+  }
+
   #subscribe(sdk: Sdk, channel: string, options = {}): Promise<unknown> {
     const subscription = sdk.client.newSubscription(channel, options)
     let sinceMs = 0
+    for (const type of ['subscribing', 'error'] as const) subscription.on(type, this.#log(type))
     subscription.on('subscribing', ({ reason }) => reason === 'position renewal' && this.counts.renewals++)
     subscription.on('subscribed', ({ wasRecovering, recovered, streamPosition }) => {
       const { at, subscriber } = this.#at
+      const events = this.#events.filter((each) => each.at >= sinceMs).map(({ text }) => text)
       if (recovered) this.counts.recoveries++
-      else if (wasRecovering) this.failures.push({ subscriber: `${subscriber} on ${channel}`, sinceMs, atMs: at })
+      else if (wasRecovering)
+        this.failures.push({ subscriber: `${subscriber} on ${channel}`, sinceMs, atMs: at, events })
       if (!recovered && channel === this.channel) this.#startOver(wasRecovering, streamPosition?.epoch ?? '')
       sinceMs = at
     })
@@ -130,12 +146,12 @@ class Guest {
   }
 }
 
-export const verifySdk = async (t: Test, { seconds, retentionSeconds, tokenSeconds, quorum }: Plan): Promise<void> => {
+export const verifySdk = async (t: Test, { seconds, ages, tokenSeconds, quorum }: Plan): Promise<void> => {
   const placements = await placementsFor({ nodes: 3 })
   const network = new ProxyNetwork(placements)
   await network.open()
   const access = { auth: 'jwt', jwtSecret, jwtLeeway: 0, apiKey, trustProxy: ['127.0.0.1'] } as const
-  const retention = { retentionSeconds, retentionCount: 100_000, heartbeatInterval: 2 }
+  const retention = { ...ages, retentionCount: 100_000, heartbeatInterval: 2 }
   const options = { logLevel: 'warn', trackChannels: ['verify-*:*'], quorum, ...access, ...retention } as const
   const env = { ...process.env, ...limitsEnv({ ...production.pauseDetection, ...production.loadShedding }) }
   const plans = plansFor(placements, options, { env, proxyPortOf: (name) => network.portOf(name) })
@@ -189,6 +205,7 @@ export const verifySdk = async (t: Test, { seconds, retentionSeconds, tokenSecon
     failures.filter((each) => !hasCause(each)),
     [],
     'each recovered: false has a cause',
+    { faults: history.filter(({ type }) => type === 'fault').map((line) => JSON.stringify(line)) },
   )
   compare(t, sum('tokens'), '>=', 2 * guests.length, 'tokens were refreshed')
   compare(t, sum('subscriptionTokens'), '>=', 2 * guests.length, 'subscription tokens were refreshed')
