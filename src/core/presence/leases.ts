@@ -231,7 +231,8 @@ export class Leases {
     for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
     const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
-    // Only a client that has changed nodes gets extra time to reconnect. Its lease still outlasts the grace period.
+    // A room member gets extra time to reconnect only after it has moved here from another node. Such a member still has
+    // a lease that outlasts the grace period. A new member has no lease, and one that reloads its page has a short one.
     if (leftMs <= presenceGraceMs) localSession.reconnectingUntilMs = 0
     const write = (ttlMs: number): void =>
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
