@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import { copyFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import { test } from 'tap'
 import { limitsEnv } from '../../support/limits.js'
 import { fromRoot } from '../../support/paths.js'
@@ -13,16 +13,24 @@ for (const name of ['iproute2', 'openssl', 'curl']) requirePackage(name)
 /** Only root can create them. */
 const namespaces = ['--mount', '--net', '--pid', '--fork', '--kill-child']
 
-/** A machine with a copy of `/etc`, the three addresses of the guide, and this package where every user can read it. */
+/** The folder that Node.js is installed in. Some builds load their libraries from it. */
+const nodePrefix = dirname(dirname(process.execPath))
+
+/**
+ * A machine with a copy of `/etc` and the three addresses of the guide. Node.js and this package are installed where the
+ * service user can run them, because both may come from a private home folder.
+ */
 const machine = `
-mount -t tmpfs none /mnt
-cp -a /etc /mnt/etc
-mkdir -p /mnt/etc/systemd/system /mnt/carillon/node_modules
-cp -r "${root}package.json" "${root}docs" /mnt/carillon
-cp -r "${fromRoot('dist')}" /mnt/carillon/dist
-chmod -R a+rX /mnt/carillon
-mount --bind "${root}node_modules" /mnt/carillon/node_modules
-mount --bind /mnt/etc /etc
+mount -t tmpfs none /run
+cp -a /etc /run/etc
+mkdir -p /run/etc/systemd/system /run/carillon/node_modules /run/node
+install -D carillon /run/bin/carillon
+cp -r "${root}package.json" "${root}docs" /run/carillon
+cp -r "${fromRoot('dist')}" /run/carillon/dist
+chmod -R a+rX /run/carillon
+mount --bind "${root}node_modules" /run/carillon/node_modules
+mount --bind "${nodePrefix}" /run/node
+mount --bind /run/etc /etc
 ip link set lo up
 for i in 1 2 3; do ip address add 10.0.0.$i/32 dev lo; done
 `
@@ -46,15 +54,16 @@ test('the guide for three machines works, up to TLS', (t) => {
   const folder = t.testdir({})
   const program = (name: string, text: string): void =>
     writeFileSync(join(folder, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 })
-  program('carillon', `exec "${process.execPath}" /mnt/carillon/dist/bin/carillon.js "$@"`)
-  program('npm', 'echo /mnt')
+  const node = join('/run/node', relative(nodePrefix, process.execPath))
+  program('carillon', `exec "${node}" /run/carillon/dist/bin/carillon.js "$@"`)
+  program('npm', 'echo /run')
   copyFileSync(fromRoot('test/interop/docs/systemctl.sh'), join(folder, 'systemctl'))
   const blocks = codeBlocks(read('docs/operations/deployment.md')).filter(
     ({ notRun = '' }) => !notRun.startsWith('installs'),
   )
   writeFileSync(join(folder, 'guide.sh'), machine + blocks.map(commandOf).join(''))
   // Not the variables of the test: they would also load its modules.
-  const env = { PATH: `${folder}:${process.env['PATH']}`, HOME: folder, ...limitsEnv() }
+  const env = { PATH: `/run/bin:${folder}:${process.env['PATH']}`, HOME: folder, ...limitsEnv() }
   const { status, stdout, stderr } = spawnSync('unshare', [...namespaces, 'bash', '-euo', 'pipefail', 'guide.sh'], {
     cwd: folder,
     env,

@@ -11,8 +11,8 @@ nodes() {
     sed -e "s/^name = .*/name = \"$name\"/" -e "/^peer-listen\|^listen/s/10.0.0.1/10.0.0.$i/" \
       -e "/^admin-listen/s/127.0.0.1/127.0.0.$i/" -e "s/a\(-key\)\?\.pem/$name\1.pem/" \
       -e "s/c$name\.pem/ca.pem/" /etc/carillon/carillon.toml > "/etc/carillon/$name.toml"
-    install -d -o carillon /mnt/$name
-    own=${command/\/var\/lib\/carillon//mnt/$name}
+    install -d -o carillon /run/$name
+    own=${command/\/var\/lib\/carillon//run/$name}
     runuser -u carillon -- ${own/carillon.toml/$name.toml} 2> "/etc/carillon/$name.log" &
     echo $! >> "$pids"
   done
