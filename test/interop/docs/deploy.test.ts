@@ -1,4 +1,4 @@
-import { spawnSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import { copyFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { test } from 'tap'
@@ -13,6 +13,12 @@ for (const name of ['iproute2', 'openssl', 'curl']) requirePackage(name)
 /** Only root can create them. */
 const namespaces = ['--mount', '--net', '--pid', '--fork', '--kill-child']
 
+/** The folders of the packages that a node needs to run, relative to the repository. */
+const dependencies = execFileSync('npm', ['ls', '--omit=dev', '--all', '--parseable'], { cwd: root, encoding: 'utf8' })
+  .split('\n')
+  .filter((path) => path.startsWith(`${root}node_modules/`))
+  .map((path) => relative(root, path))
+
 /** The folder that Node.js is installed in. Some builds load their libraries from it. */
 const nodePrefix = dirname(dirname(process.execPath))
 
@@ -21,14 +27,15 @@ const nodePrefix = dirname(dirname(process.execPath))
  * service user can run them, because both may come from a private home folder.
  */
 const machine = `
+umask 022
 mount -t tmpfs none /run
 cp -a /etc /run/etc
-mkdir -p /run/etc/systemd/system /run/carillon/node_modules /run/node
+mkdir -p /run/etc/systemd/system /run/carillon /run/node
 install -D carillon /run/bin/carillon
 cp -r "${root}package.json" "${root}docs" /run/carillon
 cp -r "${fromRoot('dist')}" /run/carillon/dist
+(cd "${root}" && cp -r --parents ${dependencies.join(' ')} /run/carillon)
 chmod -R a+rX /run/carillon
-mount --bind "${root}node_modules" /run/carillon/node_modules
 mount --bind "${nodePrefix}" /run/node
 mount --bind /run/etc /etc
 ip link set lo up
