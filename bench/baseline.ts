@@ -111,7 +111,8 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
       // Do not compare the CPU time of external nodes (`--server`), because it includes their work for real users.
       const isForeign = figure === 'CPU µs/msg' && result.settings.server.length > 0
       if (Math.min(earlier.length, later.length) < runsMin || (isSearch && row > 0) || isForeign) return []
-      const [before, now] = [Math.exp(sign * average(earlier)), Math.exp(sign * average(later))]
+      const before = Math.exp(sign * average(earlier))
+      const now = Math.exp(sign * average(later))
       const rate = isSearch ? undefined : steps[0]?.rate
       return { rate, figure, before, now, change: now / before - 1, ...judgeCosts(earlier, later, threshold) }
     }),

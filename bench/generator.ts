@@ -139,7 +139,8 @@ class LoadGenerator implements Calls {
     const { generators, subscribers, size, index } = this.#job
     const { startAt, seconds } = offer
     const share = this.#isVisiting ? 1 / generators : this.#lanes.length / this.#published.length
-    const [rate, laterRate] = [offer.rate * share, (offer.laterRate ?? offer.rate) * share]
+    const rate = offer.rate * share
+    const laterRate = (offer.laterRate ?? offer.rate) * share
     const pendingMax = this.#isVisiting
       ? subscribers / generators
       : Math.min(limits.pendingMax, limits.pendingBytesMax / size)
@@ -369,7 +370,8 @@ class LoadGenerator implements Calls {
   async #waitUntil(isDone: () => boolean, quietMs: number): Promise<boolean> {
     // Measure the timeout by counting loop iterations rather than by reading the clock. If this process itself is
     // paused, the timeout then does not expire and wrongly blame the nodes.
-    let [progress, checks] = [0, 0]
+    let progress = 0
+    let checks = 0
     while (!isDone()) {
       const now = this.#tally.counts.delivered - this.#pending
       if (now !== progress) [progress, checks] = [now, 0]

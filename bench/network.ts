@@ -116,7 +116,8 @@ class LeanConnection {
     let isComplete = length !== undefined && this.#input.length >= length
     if (isComplete) exchange.body = this.#consume(0, this.#input.length)
     while (length === undefined && !isComplete) {
-      const [start, size] = [this.#input.indexOf('\r\n') + 2, Number.parseInt(this.#input, 16)]
+      const start = this.#input.indexOf('\r\n') + 2
+      const size = Number.parseInt(this.#input, 16)
       if (!(start > 1 && this.#input.length >= start + size + 2)) break
       exchange.body += this.#consume(start, size, 2)
       isComplete = size === 0
@@ -142,7 +143,8 @@ class LeanConnection {
     const texts: string[] = []
     let isClosed = false
     while (this.#input.length >= 2) {
-      const [opcode, short] = [this.#input.charCodeAt(0) & 15, this.#input.charCodeAt(1)]
+      const opcode = this.#input.charCodeAt(0) & 15
+      const short = this.#input.charCodeAt(1)
       const start = short < 126 ? 2 : short === 126 ? 4 : 10
       let size = short < 126 ? short : 0
       for (let i = 2; i < start; i++) size = size * 256 + this.#input.charCodeAt(i)

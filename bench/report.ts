@@ -158,7 +158,8 @@ export const judge = ({ comparisons }: Judged): Comparison['verdict'] =>
  */
 export const describeCheck = ({ runs }: BenchResult): string => {
   const faults = sumFaults(runs.map((run) => run.faults))
-  const [checked, unchecked] = [sum(runs.map((run) => run.checked)), sum(runs.map((run) => run.unchecked))]
+  const checked = sum(runs.map((run) => run.checked))
+  const unchecked = sum(runs.map((run) => run.unchecked))
   const { lost, repeated, reordered, evicted } = faults
   if (checked + lost + evicted === 0) return 'No messages were received, so message loss was not checked.'
   const found = isFaulty(faults)
@@ -175,7 +176,8 @@ export const describeCheck = ({ runs }: BenchResult): string => {
  */
 const describeReplicas = (steps: readonly Step[]): string => {
   const replicas = steps.flatMap((step) => step.replicas)
-  const [fewest, most] = [Math.min(...replicas), Math.max(...replicas)]
+  const fewest = Math.min(...replicas)
+  const most = Math.max(...replicas)
   return replicas.length === 0 ? '' : `${fewest < most ? `${fewest} to ` : ''}${formatCount(most, 'replica')}`
 }
 
@@ -236,7 +238,8 @@ const describeOverload = (result: OverloadResult, { maxP99 }: Settings): string 
 /** Returns the sentences that accompany the tables of a result. */
 export const listNotes = (result: Judged): readonly string[] => {
   const { settings, runs } = result
-  const [steps, shown] = [runs.flatMap((run) => run.steps), selectRows(result).flat()]
+  const steps = runs.flatMap((run) => run.steps)
+  const shown = selectRows(result).flat()
   const otherCores = Math.max(...steps.map((step) => step.otherCores))
   const replicas = describeReplicas(steps)
   const fate = settings.server.length > 0 ? 'stopped responding or was replaced' : 'crashed or lost a worker'

@@ -218,7 +218,8 @@ export class Runner {
     const machineBusy = 1 - (machine.idle - machineBefore.idle) / (machine.all - machineBefore.all)
     const after = await this.#readUsages(seconds)
     const nodes = this.#urls.map((url, i) => {
-      const [usage, { died }] = [after[i] as NodeUsage, this.#result]
+      const usage = after[i] as NodeUsage
+      const { died } = this.#result
       const { incarnation, cpuMs } = (i === kill?.index && kill.usage) || usage
       if (incarnation !== this.#firstUsages[i]?.incarnation && !died.includes(url)) died.push(url)
       return compareUsages(url, before[i] as NodeUsage, { ...usage, incarnation, cpuMs }, elapsedMs)
@@ -282,7 +283,8 @@ export class Runner {
    * benchmark run. Returns true if the nodes evicted messages before subscribers could read them.
    */
   #check(counts: readonly Counts[], { published, failed }: Ledger): boolean {
-    const [result, settings] = [this.#result, this.settings]
+    const result = this.#result
+    const settings = this.settings
     const { workload, subscribers, channels } = settings
     const read = new Set(upTo(subscribers).flatMap((id) => listChannels(settings, id)))
     const evictedBefore = result.faults.evicted

@@ -67,7 +67,9 @@ export const searchRate = async (keepsUp: (rate: number) => Promise<boolean>, fi
     if (tried === descentsMax) return 0
     best = round(best / factorMax ** 2)
   }
-  let [factor, failures, wasGood] = [factorMax, 0, false]
+  let factor = factorMax
+  let failures = 0
+  let wasGood = false
   while (failures < failuresMax && best < rateMax) {
     const rate = round(best * factor)
     const isGood = await keepsUp(rate)

@@ -90,7 +90,8 @@ const spawnAll = async (program: string, args: string[][], port: number, ready: 
 
 const threePorts = (): Promise<[number, number, number]> => Promise.all([freePort(0), freePort(0), freePort(0)])
 
-const [secret, apiKey] = [randomBytes(32).toString('hex'), randomBytes(32).toString('hex')]
+const secret = randomBytes(32).toString('hex')
+const apiKey = randomBytes(32).toString('hex')
 const bearer = (token: string, auth: string): string => (auth === 'jwt' ? `Authorization: Bearer ${token}\r\n` : '')
 
 const carillon = (name: string, nodes: number, workers = 0, auth = 'none'): ComparedServer => ({
@@ -163,7 +164,8 @@ const natsRequest = (subject: string, body: string): string => `PUB ${subject} a
 const nats: ComparedServer = {
   name: 'NATS JetStream',
   async start(folder) {
-    const [ports, peerPorts] = [await threePorts(), await threePorts()]
+    const ports = await threePorts()
+    const peerPorts = await threePorts()
     const routes = peerPorts.map((port) => `nats://${host}:${port}`)
     const args = ports.map((port, i) => {
       const cluster = `--cluster_name bench --cluster ${routes[i]} --routes ${routes}`
@@ -226,7 +228,8 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
    * Once all of these have arrived, the callback publishes the next message.
    */
   const responded = Array.from({ length: publishers }, (_, id) => {
-    let [channel, missing] = [id, 1]
+    let channel = id
+    let missing = 1
     const next = (): string => {
       if (--missing > 0) return ''
       channel = channel + publishers < channels ? channel + publishers : id

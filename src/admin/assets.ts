@@ -108,7 +108,8 @@ const read = (name: string): string => readFileSync(new URL(`../../${name}`, imp
 
 /** Builds the named HTML page with its script and style inlined, so that the page loads no other files. */
 const createDocument = (name: string, title: string, body = read(`page/${name}.html`)): Asset => {
-  const [style, script] = [read(`page/${name}.css`), read(`page/${name}.js`)]
+  const style = read(`page/${name}.css`)
+  const script = read(`page/${name}.js`)
   const headers = headerList({
     'Content-Type': 'text/html; charset=utf-8',
     'Cache-Control': 'no-cache',

@@ -98,7 +98,8 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
  */
 const isMoveToHttps = (from: string, { redirected, url }: Response): boolean => {
   if (!redirected || !from.startsWith('http:') || !url.startsWith('https:')) return false
-  const [before, after] = [new URL(from), new URL(url)]
+  const before = new URL(from)
+  const after = new URL(url)
   return before.hostname === after.hostname && before.pathname + before.search === after.pathname + after.search
 }
 

@@ -58,7 +58,9 @@ export const startWatcher = (
   handler: (name: string, isPresent: boolean) => unknown,
   { signal, onError }: WatchOptions,
 ): Watcher => {
-  const [ready, done, stop] = [deferred(), deferred(), new AbortController()]
+  const ready = deferred()
+  const done = deferred()
+  const stop = new AbortController()
   const known = new Map<number, Set<string>>()
   const end = (error?: CarillonError): Promise<void> => {
     if (error && !stop.signal.aborted) owner.report(error, onError)
@@ -71,7 +73,8 @@ export const startWatcher = (
     owner.call('the handler', () => stop.signal.aborted || handler(name, isPresent), onError)
   const apply = async ({ buckets, complete }: WatchPage): Promise<void> => {
     for (const { id, active, pending } of buckets) {
-      const [names, listed] = [known.get(id) ?? new Set<string>(), new Set([...active, ...pending])]
+      const names = known.get(id) ?? new Set<string>()
+      const listed = new Set([...active, ...pending])
       known.set(id, names)
       for (const name of names) if (complete && !listed.has(name) && names.delete(name)) await emit(name, false)
       for (const name of active) if (!names.has(name) && names.add(name)) await emit(name, true)

@@ -226,7 +226,8 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
    */
   #restoreState(own: ListedMember<Info> | undefined): void {
     if (!own) return
-    const [json, version] = [JSON.stringify(own.state), own.state_version ?? 0]
+    const json = JSON.stringify(own.state)
+    const version = own.state_version ?? 0
     const latest = this.#state
     if (!latest || version >= latest.version || json === latest.json) this.#state = own.state && { json, version }
     // Resend this member's latest state. A failure can be ignored: the next member list will still show the old state,

@@ -33,7 +33,10 @@ export interface Spec {
 
 type Specs = { readonly [name: string]: Spec }
 
-const [kib, mib, gib, million] = [2 ** 10, 2 ** 20, 2 ** 30, 1_000_000]
+const kib = 2 ** 10
+const mib = 2 ** 20
+const gib = 2 ** 30
+const million = 1_000_000
 
 // biome-ignore format: a table with two lines per option
 const node = {

@@ -30,7 +30,8 @@ const isAuthority = (certificate: X509Certificate): boolean => certificate.ca ||
  */
 const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Promise<Tls | undefined> => {
   if (tlsCert === '') return undefined
-  const [cert, key] = [await read(tlsCert), await read(tlsKey)]
+  const cert = await read(tlsCert)
+  const key = await read(tlsKey)
   const [own] = certificatesIn(cert)
   if (!own) return refuse(tlsCert, 'holds no certificate (--tls-cert)')
   const privateKey = privateKeyIn(key)

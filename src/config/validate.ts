@@ -235,7 +235,8 @@ const peerOf = ({ jetstream, peerListen }: Options): Address | undefined =>
 
 /** Refuses options that would give everyone access by accident. */
 const refuseOpenAccess = (options: Options): void => {
-  const [client, peer] = [parseAddress(options.listen), peerOf(options)]
+  const client = parseAddress(options.listen)
+  const peer = peerOf(options)
   if (client && !isLoopback(client.host) && !options.insecure && options.auth === 'none') {
     const advice = 'require tokens with --auth jwt, listen on 127.0.0.1 behind a proxy, or accept it with --insecure'
     refuse('listen', `${options.listen} is open to other machines, and everyone may publish and read: ${advice}`)

@@ -197,7 +197,8 @@ export class Balancer {
     const { startSkew, stopSkew, debounceMs, roundMs, movesPerSecond, forgetMs, allowance } = balancerLimits
     const ids = String(loads.map(({ id }) => id).sort())
     if (ids !== this.#ids) this.#pausedUntilMs = nowMs + balancerLimits.afterChangeMs
-    const [total, { stormGrowth }] = [countAll(loads), balancerLimits]
+    const total = countAll(loads)
+    const { stormGrowth } = balancerLimits
     if (total > this.#peak + stormGrowth) this.#pausedUntilMs = Math.max(this.#pausedUntilMs, nowMs + debounceMs)
     this.#peak = ids === this.#ids ? Math.max(total, this.#peak - stormGrowth) : total
     this.#spent *= ids === this.#ids ? 0.5 ** (1000 / allowance.halfLifeMs) : 0

@@ -136,7 +136,8 @@ export class JsonReader {
 
   /** Decodes the string that was read last. After `nextMember`, that is the member's key. */
   key(): string {
-    const [from, to] = [this.from + 1, this.#to - 1]
+    const from = this.from + 1
+    const to = this.#to - 1
     if (!this.#isEscaped && !this.#isWide) return decodeName(this.bytes, from, to)
     this.#checkUtf8()
     const text = this.bytes.toString('utf8', from, to)
@@ -203,7 +204,8 @@ export class JsonReader {
    * and calls `recover` to read it again.
    */
   attempt<Value>(read: () => Value, recover: (error: unknown) => Value): Value {
-    const [at, depth] = [this.at, this.#depth]
+    const at = this.at
+    const depth = this.#depth
     try {
       return read()
     } catch (error) {

@@ -188,7 +188,8 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
 
   /** Emits an event for each change of membership or readiness since the last call. */
   #watch(): void {
-    const [before, wasReady] = [this.#members, this.#isReady]
+    const before = this.#members
+    const wasReady = this.#isReady
     const members = this.#inner.hasFailed ? [] : this.#inner.status().members
     const inView = members.filter(({ in_view: inView, state }) => inView && state !== 'down' && state !== 'left')
     const now = new Map(inView.map(({ id, name }) => [id as string, name]))

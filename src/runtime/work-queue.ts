@@ -387,7 +387,8 @@ export class WorkQueue {
 
   /** Runs one task, and returns the time at which it ended. */
   #runTask(startMs: number): number {
-    const [account, own] = [this.#next(), this.#own]
+    const account = this.#next()
+    const own = this.#own
     if (!account) return startMs
     this.#waiting--
     this.#running = account.principal

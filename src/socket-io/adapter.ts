@@ -150,7 +150,8 @@ export class CarillonAdapter extends Adapter {
     onAck: (response: unknown) => void,
   ): void {
     const { peers, writer } = this.#shared
-    const [target, others] = [toTarget(opts), peers.count]
+    const target = toTarget(opts)
+    const others = peers.count
     const request = peers.open(target.flags.timeout ?? 0, (ack) => onAck(writer.unpack(ack)[1]))
     this.#emit(packet, target, request.id, (receivers, event, offset) => {
       // Put the acknowledgement id on the packet, because Socket.IO uses that id to remove the sockets' acknowledgement

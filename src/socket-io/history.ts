@@ -78,7 +78,8 @@ export class Replay {
   /** Continues the replay up to the newest batch that this server has read. */
   advance(): void {
     for (;;) {
-      const [entries, next] = [entriesIn(this.#kept), this.#kept.next]
+      const entries = entriesIn(this.#kept)
+      const next = this.#kept.next
       for (; this.#index < entries.length; this.#index++) {
         const entry = entries[this.#index]
         if (entry?.nsp === this.session.nsp) this.#take(entry)
@@ -195,7 +196,8 @@ export class RecoveryHistory {
    */
   replay(session: string, offset: string): Replay | undefined {
     const [key = '', digits] = offset.split('.')
-    const [kept, index] = [this.#byKey.get(key), Number(digits)]
+    const kept = this.#byKey.get(key)
+    const index = Number(digits)
     if (!kept || !entriesIn(kept)[index]) return undefined
     const from = { kept, index }
     const start = this.#trails.get(session)?.positions.findLast((each) => !isAfter(each.kept, each.index, from))

@@ -92,7 +92,8 @@ export class Peers {
    * given, it receives the acknowledgements of clients until `timeoutMs` has passed.
    */
   open(timeoutMs: number, onAck?: Request['onAck']) {
-    const [id, values] = [randomId(), [] as unknown[]]
+    const id = randomId()
+    const values = [] as unknown[]
     const outcome = new Promise<ServerReplies>((resolve) => {
       const finish = (error?: Error): void => {
         resolve(error ? { values, error } : { values })

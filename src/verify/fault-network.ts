@@ -263,7 +263,8 @@ class FaultProxy {
   #connect(incoming: Socket, from: string, head: Buffer): void {
     const outgoing = connect({ port: this.to.peerPort, host, noDelay: true })
     incoming.setNoDelay(true)
-    const [to, faults] = [this.to.name, this.faults]
+    const to = this.to.name
+    const faults = this.faults
     const pipes = [
       new Pipe(incoming, outgoing, wayOf(from, to), faults),
       new Pipe(outgoing, incoming, wayOf(to, from), faults),

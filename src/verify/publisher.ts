@@ -82,7 +82,8 @@ export class CheckedPublisher {
       // that it does not flood the nodes.
       dueMs = Math.max(dueMs + random.wait(everyMs), performance.now() - 1000)
       await sleep(Math.max(0, dueMs - performance.now()))
-      const [channel, also] = [random.pick(context.channels), random.pick(context.channels)]
+      const channel = random.pick(context.channels)
+      const also = random.pick(context.channels)
       const isShared = also !== channel && random.chance(0.2)
       const mode = { ...this.#randomMode(), ...(isShared && { also }) }
       // After giving up on a message, switch to a new producer id (the id under which messages are numbered for

@@ -91,7 +91,8 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
   const ask = surveys.define('clients', async (filter: Filter) => {
     const node = surveys.ownName
     const clients: ConnectedClient[] = []
-    let [total, bytes] = [0, 0]
+    let total = 0
+    let bytes = 0
     const take = (client: OpenClient): void => {
       if (++total > filter.limit || bytes > clientLimits.bytes) return
       const described = describe(server, node, client)

@@ -26,7 +26,8 @@ export const drawPaths = (dots: readonly Dot[], top: number): { line: string; ar
   const paths = { line: '', area: '' }
   for (const [i, { x, value }] of dots.entries()) {
     if (value === undefined) continue
-    const [left, y] = [(100 * x).toFixed(1), (100 - (100 * value) / top).toFixed(1)]
+    const left = (100 * x).toFixed(1)
+    const y = (100 - (100 * value) / top).toFixed(1)
     const isFirst = dots[i - 1]?.value === undefined
     // Start each line with a tiny stroke, so that an isolated point is still drawn as a dot.
     paths.line += isFirst ? `M${left} ${y}h0.01` : `L${left} ${y}`

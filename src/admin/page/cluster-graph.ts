@@ -60,7 +60,8 @@ const drawLink = ({ state, forth, back }: LinkModel, key: string, [a, b]: readon
 export const showGraph = ({ nodes, links }: Model): void => {
   const picture = elementById('picture')
   const box = picture.getBoundingClientRect()
-  const [width, height] = [Math.max(240, Math.round(box.width)), Math.max(100, Math.round(box.height))]
+  const width = Math.max(240, Math.round(box.width))
+  const height = Math.max(100, Math.round(box.height))
   picture.setAttribute('viewBox', `0 0 ${width} ${height}`)
   const { spots, radius } = layout(nodes.length, width, height)
   const spotOf = (i: number): Spot => spots[i] ?? { x: 0, y: 0 }

@@ -14,7 +14,8 @@ const labelHeight = 38
  * middle.
  */
 const stretch = (values: readonly number[], from: number, to: number): readonly number[] => {
-  const [least, most] = [Math.min(...values), Math.max(...values)]
+  const least = Math.min(...values)
+  const most = Math.max(...values)
   if (most - least < 0.01) return values.map(() => (from + to) / 2)
   return values.map((value) => Math.round(from + ((value - least) / (most - least)) * (to - from)))
 }
@@ -36,7 +37,8 @@ export const layout = (count: number, width: number, height: number): { spots: r
 /** Returns the two end points of the line between two nodes. The line stops at the edge of each node's circle. */
 export const between = (a: Spot, b: Spot, radius: number): readonly [Spot, Spot] => {
   const length = Math.hypot(b.x - a.x, b.y - a.y) || 1
-  const [dx, dy] = [((b.x - a.x) / length) * radius, ((b.y - a.y) / length) * radius]
+  const dx = ((b.x - a.x) / length) * radius
+  const dy = ((b.y - a.y) / length) * radius
   const at = (x: number, y: number): Spot => ({ x: Math.round(x * 10) / 10, y: Math.round(y * 10) / 10 })
   return [at(a.x + dx, a.y + dy), at(b.x - dx, b.y - dy)]
 }

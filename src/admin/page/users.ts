@@ -5,7 +5,8 @@ import type { Poller } from './poller.js'
 import { clientTable, describeMissing, describeTotal, eventTable } from './tables.js'
 
 export const enableUserSearch = (poller: Poller): void => {
-  const [news, tables] = [elementById('user-news'), elementById('user-tables')]
+  const news = elementById('user-news')
+  const tables = elementById('user-tables')
   let requests = 0
   elementById('user-form').addEventListener('submit', async (event) => {
     event.preventDefault()

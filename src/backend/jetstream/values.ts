@@ -22,7 +22,8 @@ export const saveValues = async (
   { tenant, ticket, values, expired, purgedBefore, serverMs }: Extract<LogRequest, { type: 'save' }>,
 ): Promise<TenantResult> => {
   const { nats, connection, manager } = access
-  const [prefix, own] = [options.jetstreamPrefix, valueTenantOf(tenant)]
+  const prefix = options.jetstreamPrefix
+  const own = valueTenantOf(tenant)
   const name = formatStreamName(prefix, own)
   const find = async (channel: string) => {
     const subject = formatSubject(prefix, own, channel)
@@ -77,7 +78,8 @@ export const restoreValues = async (
   options: JetStreamOptions,
   { tenant, epoch, from }: Extract<LogRequest, { type: 'restore' }>,
 ): Promise<TenantResult> => {
-  const [prefix, own] = [options.jetstreamPrefix, valueTenantOf(tenant)]
+  const prefix = options.jetstreamPrefix
+  const own = valueTenantOf(tenant)
   // Create a missing stream rather than believe that there are no values: a server that has just started may not know
   // of the stream yet. If NATS has no room for it, then it does not exist.
   const stream = await openStream(access, options, { tenant: own, creates: true }).catch(ignoreFull)

@@ -244,7 +244,8 @@ class RowReader extends BinaryReader {
 
   #lastValue({ time, channel }: StampedBlock): LastValue {
     if (isJoined(channel)) throw badFrame('a last value on several channels')
-    const [untilMs, seq] = [this.integer(), this.integer()]
+    const untilMs = this.integer()
+    const seq = this.integer()
     if (seq === 0) return { untilMs }
     return { untilMs, original: { seq, time: this.integer(time), origin: { id: nodeId.parse(this.text(64)) } } }
   }
@@ -252,7 +253,8 @@ class RowReader extends BinaryReader {
   #columns(flags: number, { channel, tail, dedupKey }: StampedBlock): NonNullable<Block['columns']> {
     if (flags & (has.head | has.lastValue | has.since | has.preceding) || dedupKey?.digest !== undefined)
       throw badFrame('a block of several messages with the details of a single one')
-    const [channels, lengths] = [[channel], [0]]
+    const channels = [channel]
+    const lengths = [0]
     let left = tail.length
     for (let count = this.integer(recordsMax); count > 0; count--) {
       const length = this.integer(left)
@@ -339,7 +341,8 @@ export const parseRecords = (raw: unknown, after: number): StampedBlock[] => {
   const content = parseBlock(second)
   const records: StampedBlock[] = []
   let before = startAfter(after)
-  let [at, count] = [0, 0]
+  let at = 0
+  let count = 0
   while (!rows.isAtEnd) {
     before = rows.row(before, content, at)
     at += before.head.length + before.tail.length

@@ -288,9 +288,11 @@ export class Pool {
   #twoChoices(nodes: readonly PoolNode[]): PoolNode {
     const first = Math.floor(this.#random() * nodes.length)
     const second = (first + 1 + Math.floor(this.#random() * (nodes.length - 1))) % nodes.length
-    const [a, b] = [nodes[first], nodes[second]]
+    const a = nodes[first]
+    const b = nodes[second]
     if (!a || !b) throw new RangeError('there is no node to choose')
-    const [loadA, loadB] = [a.load ?? b.load ?? 0, b.load ?? a.load ?? 0]
+    const loadA = a.load ?? b.load ?? 0
+    const loadB = b.load ?? a.load ?? 0
     return this.#random() * (loadA + loadB + 2) < loadB + 1 ? a : b
   }
 }

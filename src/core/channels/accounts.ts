@@ -208,7 +208,8 @@ export class Accounts {
       const account = this.#open({ tenant, retention }, publisher)
       const { messages, shares } = account
       const wasEmpty = messages.isEmpty
-      let [bytes, heap] = [0, 0]
+      let bytes = 0
+      let heap = 0
       for (let entry = entries[i]; entry && isAlike(entry); entry = entries[++i]) {
         if (count > 0) messages.push(entry)
         else messages.remove(entry)

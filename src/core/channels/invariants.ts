@@ -135,7 +135,8 @@ export const auditPrincipals = (stores: readonly Channels[], usage: Usage): stri
       amount === 0 ? [] : `I12: ${name} of ${principal} is off by ${amount}`,
     )
   }
-  const [none, one] = [() => 0, () => 1]
+  const none = () => 0
+  const one = () => 1
   return [
     ...check('memory', ({ heapBytes }) => heapBytes, chargeOf),
     ...check('channels', one, none),

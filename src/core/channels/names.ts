@@ -53,7 +53,8 @@ export const isPresenceName = (name: string): boolean => name.startsWith(presenc
 export type TenantKind = 'public' | 'leases' | 'revocations' | 'values'
 
 /** The name of an internal tenant ends in one of these control characters. They are stored, and sent to other nodes. */
-const [leasesMark, valuesMark] = [1, 6]
+const leasesMark = 1
+const valuesMark = 6
 
 export const leaseTenantOf = (tenant: string): string => tenant + String.fromCharCode(leasesMark)
 

@@ -120,7 +120,8 @@ export class Purges {
   }
 
   #open(tenant: string, target: string): Marker {
-    const [prefix, isPattern] = [prefixOf(target), isPatternName(target)]
+    const prefix = prefixOf(target)
+    const isPattern = isPatternName(target)
     const name = keyOf(tenant, prefix, isPattern)
     const known = this.#byKey.get(name)
     if (known) return known

@@ -218,7 +218,8 @@ const siftDown = (heap: Head[], from: number): void => {
   let at = from
   for (;;) {
     let child = 2 * at + 1
-    const [left, right] = [heap[child], heap[child + 1]]
+    const left = heap[child]
+    const right = heap[child + 1]
     if (!left) break
     if (right && byOrderPosition(right.entry, left.entry) < 0) child++
     const least = heap[child] as Head
@@ -265,7 +266,8 @@ const readDense = (channels: readonly Channel[], reading: ReadPosition, page: Pa
   const followed = new Set<unknown>(channels)
   const heads = firstUnread(reading)
   const found: Entry[] = []
-  let [left, skipped] = [page.bytes, 0]
+  let left = page.bytes
+  let skipped = 0
   for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
     if (entry.channelRef instanceof SharedChannels || skipped > found.length) return undefined
     if (entry.kept && followed.has(entry.channelRef) && reading.wants(entry, page.step.nowMs)) {

@@ -131,7 +131,8 @@ export class ValueSaver {
     const isFull = (share: number): boolean =>
       offsets.size >= share * saveLimits.count || bytes >= share * saveLimits.bytes
     const add = (channel: string): void => {
-      const [entry, unsaved] = [this.#valueOf(channel), this.unsaved.get(channel)]
+      const entry = this.#valueOf(channel)
+      const unsaved = this.unsaved.get(channel)
       if (!unsaved || offsets.has(channel)) return
       offsets.set(channel, entry?.seq)
       if (entry) values.push(toSaved(entry, unsaved.storedMs))
@@ -148,7 +149,8 @@ export class ValueSaver {
       add(channel)
     }
     if (offsets.size + publishes.length === 0) return
-    const [ticket, { serverMs }] = [shared.takeNumber(), reader]
+    const ticket = shared.takeNumber()
+    const { serverMs } = reader
     const expired = [...offsets].flatMap(([channel, offset]) => (offset === undefined ? channel : []))
     const { purges } = this.tenant.log.store.channels
     const purgedBefore = expired.map((channel) => purges.covering(tenant, channel, 0)?.time ?? 0)

@@ -64,7 +64,8 @@ export class Int32Ring {
    */
   remove(index: number): void {
     const ring = this.#ring
-    const [slot, last] = [this.#slot(index), this.#slot(this.length - 1)]
+    const slot = this.#slot(index)
+    const last = this.#slot(this.length - 1)
     if (slot >= this.#head && (slot > last || index < this.length / 2)) {
       ring.copyWithin(this.#head + 1, this.#head, slot)
       this.#head = this.#slot(1)

@@ -61,7 +61,8 @@ export class CellIndex {
    */
   compact(): void {
     const capacity = 2 * this.#count + leastCapacity
-    const [seqs, cells] = [new Float64Array(capacity), new Int32Array(capacity)]
+    const seqs = new Float64Array(capacity)
+    const cells = new Int32Array(capacity)
     // Usually the oldest records are removed first. The remaining records are then contiguous, and can be copied in one
     // operation.
     let end = this.#end - this.#start === this.#count ? this.#count : 0

@@ -218,7 +218,8 @@ export class Replication {
     if (ackVector.length !== this.#origins.length) return 'an ack vector whose length differs from the size of the view'
     if ((ackVector[this.#matrixClock.indexOf(own.id)] ?? missing()) > own.received)
       return 'an acknowledgement of more messages than were ever sent'
-    let [seq, time] = [first - 1, 0]
+    let seq = first - 1
+    let time = 0
     for (const block of records) {
       if (block.seq !== seq + 1) return 'records with a hole'
       seq = lastSeqOf(block)

@@ -98,7 +98,8 @@ export class OccupancyTable {
     this.#reporters.set(id, reporter)
     this.version = Math.max(this.version, computeVersion(record.origin.id, record.time))
     const { tail, expiresMs } = record
-    const [known, isHeartbeat] = [reporter.leases.get(channel), !tail.startsWith('[')]
+    const known = reporter.leases.get(channel)
+    const isHeartbeat = !tail.startsWith('[')
     if (isHeartbeat) {
       const heartbeat: Heartbeat = JSON.parse(tail)
       // After a process has missed heartbeats, its next one may be a retry from before an outage. That heartbeat does
@@ -202,7 +203,9 @@ export class OccupancyTable {
 
   /** Returns the names in one bucket that match a pattern: those with subscribers, and those that may regain one. */
   list(scope: Scope, index: number, pattern: string): { active: string[]; pending: string[] } {
-    const [glob, active, pending] = [new Glob(pattern), [] as string[], [] as string[]]
+    const glob = new Glob(pattern)
+    const active = [] as string[]
+    const pending = [] as string[]
     for (const [name, listings] of this.#scopes.get(scope)?.get(index)?.names ?? []) {
       this.work++
       if (glob.matches(name)) (listings.some(isActive) ? active : pending).push(name)

@@ -154,7 +154,8 @@ export class OccupancyTracker {
   changed(channel: Channel, nowMs: number): void {
     this.table.apply(channel, nowMs)
     // An earlier write whose outcome was unknown may have overtaken the latest one.
-    const [own, record] = [this.#leases.get(channel.name), channel.ring.at(0)]
+    const own = this.#leases.get(channel.name)
+    const record = channel.ring.at(0)
     if (own && record && record.tail !== own.tail) this.#queue.add(own)
     if (own === this.#heartbeat) this.mayLeave = record?.tail === '"stopped"'
   }

@@ -17,7 +17,9 @@ import type { Stream } from '../stream.js'
 import { MessagePreview, maskBytes } from './preview.js'
 
 /** The first header byte of a text, a binary and a pong frame, with the FIN bit set and no extension bits. */
-const [wholeText, wholeBinary, wholePong] = [0x81, 0x82, 0x8a]
+const wholeText = 0x81
+const wholeBinary = 0x82
+const wholePong = 0x8a
 const shortMax = 125
 const mediumMax = 0xffff
 

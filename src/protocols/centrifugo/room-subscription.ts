@@ -43,7 +43,8 @@ export class RoomSubscription extends Subscription {
   /** Every list is complete, so a gap matters only if no list follows it. The room is then empty. */
   answer({ messages }: Delivery): Output {
     const { encoder } = this.owner
-    const [message, before] = [messages.at(-1), this.#known]
+    const message = messages.at(-1)
+    const before = this.#known
     this.#list = message ? encoder.parseList(message) : emptyRoom
     this.#known = this.#list.members ?? before
     return this.#wantsChanges && !this.confirm ? encoder.encodeChanges(this.channel, before, this.#known) : ''

@@ -21,7 +21,8 @@ export const compactHead = (
   let changes = ''
   let differs = false
   for (let i = 0; i < id.length; i++) {
-    const [code, before] = [id.charCodeAt(i), previous.id.charCodeAt(i)]
+    const code = id.charCodeAt(i)
+    const before = previous.id.charCodeAt(i)
     if ((code === dot) !== (before === dot)) return undefined
     differs = code !== dot && (differs || code !== before)
     if (differs || code === dot) changes += id[i]

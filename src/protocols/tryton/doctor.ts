@@ -113,7 +113,8 @@ const checkProxies = async (ask: SendProbe, url: string, path: string): Promise<
   const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(marked)?.[1] ?? 0)
   if (count === 0)
     return [failure('Set num_proxies = 1 under [web] in trytond.conf, so that trytond sees client addresses.')]
-  const [own, given] = [new URL(location, url), new URL(url)]
+  const own = new URL(location, url)
+  const given = new URL(url)
   const scheme = new Array(count).fill(given.protocol.slice(0, -1)).join(', ')
   const found = [ok(`trytond.conf has num_proxies = ${count}. It must equal the actual number of proxies.`)]
   if (own.protocol !== given.protocol)

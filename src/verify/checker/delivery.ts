@@ -61,7 +61,8 @@ export const doubles = (index: HistoryIndex): Finding => {
   for (const subscriber of index.subscribers.values())
     for (const [name, deliveries] of subscriber.of) {
       checked += deliveries.length
-      const [first, last] = [deliveries[0], deliveries.at(-1)]
+      const first = deliveries[0]
+      const last = deliveries.at(-1)
       if (!first || !last || deliveries.length < 2) continue
       const message = index.messages.get(name)
       const isOneId = new Set(deliveries.map(({ id }) => id)).size < deliveries.length

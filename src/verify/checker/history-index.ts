@@ -283,7 +283,8 @@ export class HistoryIndex {
    * encodes what its subscriber has received so far, so `id` may be ahead of `other` and still name the same message.
    */
   covers(id: string, other: string): boolean {
-    const [mine, theirs] = [parseCursor(id, originsMax), parseCursor(other, originsMax)]
+    const mine = parseCursor(id, originsMax)
+    const theirs = parseCursor(other, originsMax)
     if (!mine || !theirs || mine.time !== theirs.time) return id === other
     return theirs.origins.every(
       (origin, i) => (mine.seqs[mine.origins.indexOf(origin)] ?? 0) >= (theirs.seqs[i] ?? missing()),

@@ -73,7 +73,8 @@ const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly
  * restart in between.
  */
 const isSameIncarnation = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): boolean => {
-  const [first, second] = [a.attempts[0], b.attempts[0]]
+  const first = a.attempts[0]
+  const second = b.attempts[0]
   if (!first || !second || a.attempts.length > 1 || b.attempts.length > 1) return false
   if (first.sent.node !== second.sent.node || a.acknowledged.length + b.acknowledged.length < 2) return false
   return index.start.nodes.includes(first.sent.node) && !index.periods.dead(a.sentAt, b.settledAt).has(first.sent.node)
