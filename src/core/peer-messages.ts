@@ -1,6 +1,6 @@
 // The messages that nodes send each other, as the core sees them. `backend/wire/codec.ts` encodes them for the network.
 //
-// Members exchange heartbeats, batches of records, the five steps of a view change, and streams of missing records.
+// Members exchange heartbeats, batches of records, the five steps of a view change, and transfers of missing records.
 // Observers exchange the messages in the second half of this file with their source, the node that they follow. The
 // protocol tolerates the loss of any message, because each message is retransmitted until it has had its effect.
 import type { Outcome } from '../shared/errors.js'
@@ -336,7 +336,7 @@ export interface Fetch {
    * The number that the requesting node has given to this catch-up transfer. A request with a higher number replaces
    * the node's previous transfer.
    */
-  readonly stream: number
+  readonly transfer: number
   /**
    * Acknowledges pages: the `number` of the last page that the requesting node has applied, or 0 if it has received
    * none.
@@ -367,7 +367,7 @@ export interface Fetch {
  */
 export interface Page {
   readonly type: 'page'
-  readonly stream: number
+  readonly transfer: number
   /** The serial number of this page. The sender uses a single counter for all of its transfers. */
   readonly number: number
   /**
@@ -513,7 +513,7 @@ export interface SourceClocks {
 /** Tells an observer that its catch-up is finished: it now has every record that the sender has committed. */
 export interface Following {
   readonly type: 'following'
-  readonly stream: number
+  readonly transfer: number
   readonly memberHeartbeat: MemberHeartbeat
   /** For each node's log, the sequence number up to which it is committed at the node that the observer copies from. */
   readonly committed: readonly LogEnd[]

@@ -42,7 +42,7 @@ const fail = (incarnation: Incarnation, what: string): never => {
 export class LongLived {
   readonly #sent = new Map<string, Sent>()
   readonly #readers: Reader[]
-  /** The catch-up streams whose latest page has left floors to be sent, with the time of that page. */
+  /** The transfers whose latest page has left floors to be sent, with the time of that page. */
   readonly #unfinished = new Map<string, number>()
 
   constructor(
@@ -66,8 +66,8 @@ export class LongLived {
     if (input.type !== 'received') return
     const { from, message } = input.message.type === 'relay' ? input.message : input
     if (message.type !== 'page') return
-    // While a node is joining, a later stream from the same sender must complete a broken one.
-    const copy = `${id} ${engine.ready ? message.stream : from}`
+    // While a node is joining, a later transfer from the same sender must complete a broken one.
+    const copy = `${id} ${engine.ready ? message.transfer : from}`
     if (message.isComplete) this.#unfinished.delete(copy)
     else if (message.parts.some(({ lost, since }) => lost > since)) this.#unfinished.set(copy, this.run.world.nowMs)
   }

@@ -1,4 +1,4 @@
-// Rolling restarts on a network with jitter, on which catch-up streams often break before they have sent their floors.
+// Rolling restarts on a network with jitter, on which transfers often break before they have sent their floors.
 import { test } from 'tap'
 import { Prng } from '../../src/verify/prng.js'
 import { MemoryDisk } from '../support/memory-disk.js'

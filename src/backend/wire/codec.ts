@@ -333,11 +333,11 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
   ],
   synced: [7, shape<'synced'>({ id: viewId })],
   install: [8, shape<'install'>({ id: viewId })],
-  fetch: [9, shape<'fetch'>({ stream: count, taken: count, purpose, have: logEnds, until: logEnds })],
+  fetch: [9, shape<'fetch'>({ transfer: count, taken: count, purpose, have: logEnds, until: logEnds })],
   page: [
     10,
     shape<'page'>({
-      stream: count,
+      transfer: count,
       number: count,
       previous: count,
       remaining: count,
@@ -352,7 +352,7 @@ const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number,
     15,
     where(
       shape<'following'>({
-        stream: count,
+        transfer: count,
         memberHeartbeat,
         committed: logEnds,
         lost: list(count, originsMax),

@@ -195,7 +195,7 @@ export abstract class ClusterLog {
     store.channels.removeForgotten(false)
     tombstones.clear()
     this.staging.clear()
-    this.receiver.streams.clear()
+    this.receiver.transfers.clear()
     this.sender.end()
     orderedLog.lastTime = 0
     orderedLog.lastOrigin = ''

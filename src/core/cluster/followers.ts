@@ -26,7 +26,7 @@ import type { LogContext } from '../replicated-log.js'
 import type { Tombstones } from './tombstones.js'
 
 /**
- * The interface through which `Followers` accesses the local node, a member or an observer, whose commits it streams to
+ * The interface through which `Followers` accesses the local node, a member or an observer, whose commits it sends to
  * observers.
  */
 interface FollowedNode extends Pick<LogContext, 'options' | 'now' | 'self' | 'results'> {
@@ -136,9 +136,9 @@ export class Followers implements CommitListener {
    * Registers an observer to receive every commit from now on. This must happen in the same engine step that sends the
    * page which completes the observer's catch-up, so that the observer cannot miss a commit in between.
    */
-  add(observer: NodeId, stream: number): void {
+  add(observer: NodeId, transfer: number): void {
     if (this.log.refusal) return
-    this.log.results.emit({ type: 'send', to: [observer], message: this.#state(stream) })
+    this.log.results.emit({ type: 'send', to: [observer], message: this.#state(transfer) })
     // If this is the first follower, clear the buffer of unsent commits. Anything in it is left over from earlier
     // followers, and is out of date.
     if (this.#followers.size === 0) this.#clear()
@@ -150,11 +150,11 @@ export class Followers implements CommitListener {
     this.#bytes = 0
   }
 
-  #state(stream: number): Following {
+  #state(transfer: number): Following {
     const { orderedLog, tombstones, clockTimes, viewMembers } = this.log
     return {
       type: 'following',
-      stream,
+      transfer,
       memberHeartbeat: this.log.memberHeartbeat(),
       committed: orderedLog.origins.map(({ id, committed }) => [id, committed]),
       lost: orderedLog.origins.map((origin) => origin.floorFor()),

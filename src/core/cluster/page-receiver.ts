@@ -1,4 +1,4 @@
-// The receiving side of catch-up: requests streams of pages from other nodes, acknowledges the pages, and tracks how
+// The receiving side of catch-up: requests transfers of pages from other nodes, acknowledges the pages, and tracks how
 // far this node is behind.
 //
 // Members (`mesh/catch-up.ts`) and observers (`observer/observer-log.ts`) decide which node to copy from, and when the
@@ -22,13 +22,13 @@ interface ReceiverContext extends Pick<LogContext, 'options' | 'now'> {
   send(to: readonly NodeId[], fetch: Fetch): void
 }
 
-export interface IncomingStream {
+export interface IncomingTransfer {
   readonly request: Fetch
-  /** The `number` of the last page that this node has accepted from the stream. */
+  /** The `number` of the last page that this node has accepted from the transfer. */
   taken: number
   readonly openedMs: number
   /**
-   * The time from opening the stream until its first page arrived. That page is empty, so this is the network
+   * The time from opening the transfer until its first page arrived. That page is empty, so this is the network
    * round-trip time to the sender.
    */
   roundTripMs: number
@@ -42,12 +42,12 @@ export interface IncomingStream {
   currentUntilMs: number
 }
 
-/** The catch-up streams that this node receives, at most one from each peer. */
+/** The transfers that this node receives, at most one from each peer. */
 export class PageReceiver {
-  readonly streams = new Map<NodeId, IncomingStream>()
+  readonly transfers = new Map<NodeId, IncomingTransfer>()
   #opened = 0
   #isFar = false
-  /** The number of records that are left to copy, as the sender reported in the latest frame of the catch-up stream. */
+  /** The number of records that are left to copy, as the sender reported in the latest frame of the transfer. */
   #remaining = 0
   /**
    * The number of records that were left to copy at the last progress check. `isLosing` is true if that number had not
@@ -60,63 +60,63 @@ export class PageReceiver {
   /** The time at which `tick` must repeat a request. */
   get nextMs(): number {
     let askedMs = Number.POSITIVE_INFINITY
-    for (const stream of this.streams.values()) askedMs = Math.min(askedMs, stream.askedMs)
+    for (const transfer of this.transfers.values()) askedMs = Math.min(askedMs, transfer.askedMs)
     return askedMs + this.log.options.retransmitMs
   }
 
   /**
-   * Opens a catch-up stream from this peer, replacing any earlier stream from the same peer. `Fetch` describes the
+   * Opens a transfer from this peer, replacing any earlier transfer from the same peer. `Fetch` describes the
    * arguments.
    */
   open(peer: NodeId, purpose: Fetch['purpose'], have: readonly LogEnd[], until: readonly LogEnd[] = []): void {
-    const request: Fetch = { type: 'fetch', stream: ++this.#opened, taken: 0, purpose, have, until }
+    const request: Fetch = { type: 'fetch', transfer: ++this.#opened, taken: 0, purpose, have, until }
     const times = { openedMs: this.log.now.ms, roundTripMs: 0, askedMs: 0, currentUntilMs: 0 }
-    const stream = { request, taken: 0, isComplete: false, ...times }
-    this.streams.set(peer, stream)
-    this.#ask(peer, stream)
+    const transfer = { request, taken: 0, isComplete: false, ...times }
+    this.transfers.set(peer, transfer)
+    this.#ask(peer, transfer)
   }
 
   /**
-   * Repeats the request of each stream on which no page has arrived for `retransmitMs`, because the request or a page
+   * Repeats the request of each transfer on which no page has arrived for `retransmitMs`, because the request or a page
    * may have been lost.
    */
   tick(): void {
     const { now, options } = this.log
-    for (const [peer, stream] of this.streams)
-      if (now.ms >= stream.askedMs + options.retransmitMs) this.#ask(peer, stream)
+    for (const [peer, transfer] of this.transfers)
+      if (now.ms >= transfer.askedMs + options.retransmitMs) this.#ask(peer, transfer)
   }
 
-  #ask(peer: NodeId, stream: IncomingStream): void {
-    const { request, taken } = stream
-    stream.askedMs = this.log.now.ms
+  #ask(peer: NodeId, transfer: IncomingTransfer): void {
+    const { request, taken } = transfer
+    transfer.askedMs = this.log.now.ms
     this.log.send([peer], taken === 0 ? request : { ...request, taken, have: [], until: [] })
   }
 
   /**
-   * Stages the records of a page, and acknowledges it. Returns `broken` if an earlier page is missing; the stream is
+   * Stages the records of a page, and acknowledges it. Returns `broken` if an earlier page is missing; the transfer is
    * then closed, and the caller must open a new one. `isCommitting` is as in `Staging.add`.
    */
   take(from: NodeId, page: Page, isCommitting: boolean): 'taken' | 'ignored' | 'broken' {
     const { staging, options, now } = this.log
-    const stream = this.streams.get(from)
-    if (stream?.request.stream !== page.stream || page.number <= stream.taken) return 'ignored'
-    if (page.previous !== stream.taken || !staging.add(page, from, isCommitting)) {
-      this.streams.delete(from)
+    const transfer = this.transfers.get(from)
+    if (transfer?.request.transfer !== page.transfer || page.number <= transfer.taken) return 'ignored'
+    if (page.previous !== transfer.taken || !staging.add(page, from, isCommitting)) {
+      this.transfers.delete(from)
       return 'broken'
     }
-    if (stream.taken === 0) stream.roundTripMs = now.ms - stream.openedMs
-    this.#isFar = stream.request.purpose === 'join' && stream.roundTripMs >= options.proposeMs
-    stream.taken = page.number
-    stream.isComplete = page.isComplete
-    stream.currentUntilMs = page.isComplete
+    if (transfer.taken === 0) transfer.roundTripMs = now.ms - transfer.openedMs
+    this.#isFar = transfer.request.purpose === 'join' && transfer.roundTripMs >= options.proposeMs
+    transfer.taken = page.number
+    transfer.isComplete = page.isComplete
+    transfer.currentUntilMs = page.isComplete
       ? now.ms + options.suspectTimeoutMs / 2
-      : Math.min(stream.currentUntilMs, now.ms + queueMs)
+      : Math.min(transfer.currentUntilMs, now.ms + queueMs)
     this.#noteProgress(page.remaining, now.ms)
     // The round trip to the sender is so long that this node would respond to every view proposal too late. Close the
-    // catch-up stream, so that this node does not count as caught up. The next stream measures the round trip again, in
+    // transfer, so that this node does not count as caught up. The next transfer measures the round trip again, in
     // case the sender was only busy.
-    if (this.#isFar && page.isComplete) this.streams.delete(from)
-    else this.#ask(from, stream)
+    if (this.#isFar && page.isComplete) this.transfers.delete(from)
+    else this.#ask(from, transfer)
     return 'taken'
   }
 

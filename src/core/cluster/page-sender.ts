@@ -1,9 +1,9 @@
 // Sends this node's records to the nodes that lack them: joining members, returning members, observers and workers.
 //
-// Each receiver gets one stream of pages, which reads the log from the receiver's position and then tails the log. So
-// the sender keeps no backlog, and a view change does not disturb the stream. Instead of evicted records, the stream
+// Each receiver gets one transfer of pages, which reads the log from the receiver's position and then tails the log. So
+// the sender keeps no backlog, and a view change does not disturb the transfer. Instead of evicted records, the transfer
 // carries floors, so that the receiver reports the same gaps as the sender. No page is ever sent twice: after a loss,
-// the receiver opens a new stream from its own position (`page-receiver.ts`), and that stream also carries the floors
+// the receiver opens a new transfer from its own position (`page-receiver.ts`), and that transfer also carries the floors
 // that the broken one had yet to deliver.
 
 import { type Channel, Pattern } from '../channels/channel.js'
@@ -17,12 +17,12 @@ import type { Fetch, Floor, Page, PagePart } from '../peer-messages.js'
 import type { LogContext } from '../replicated-log.js'
 
 /**
- * The minimum and maximum size of a catch-up stream's send window, in bytes. The maximum allows 100 MB per second at a
+ * The minimum and maximum size of a transfer's send window, in bytes. The maximum allows 100 MB per second at a
  * round-trip time of 160 ms.
  */
 export const windowLimits = { least: 2 ** 14, most: 2 ** 24 }
 /**
- * The initial send window of a catch-up stream during a view change, in bytes. All members wait for that stream, so it
+ * The initial send window of a transfer during a view change, in bytes. All members wait for that transfer, so it
  * must not spend round trips on growing its window.
  */
 const syncWindowBytes = 2 ** 20
@@ -37,8 +37,8 @@ export const queueMs = 100
  */
 const scanMax = 20_000
 /**
- * The maximum number of channels that a catch-up stream remembers as having evicted records that it had yet to send. If
- * more channels do so, the stream scans all channels for evictions again.
+ * The maximum number of channels that a transfer remembers as having evicted records that it had yet to send. If
+ * more channels do so, the transfer scans all channels for evictions again.
  */
 const raisedMax = 50_000
 /**
@@ -46,10 +46,10 @@ const raisedMax = 50_000
  * excluding the tenant and channel names.
  */
 const floorBytes = 32
-/** A catch-up stream ends if its receiver has been silent for this many times `suspectTimeoutMs`. */
+/** A transfer ends if its receiver has been silent for this many times `suspectTimeoutMs`. */
 const silences = 3
 /**
- * How many streams in a row take over the floors of a broken one. Each searches all channels again, so on a bad link
+ * How many transfers in a row take over the floors of a broken one. Each searches all channels again, so on a bad link
  * the catch-up would otherwise never end. Beyond this limit, the receiver treats all channels as evicted.
  */
 export const resumesMax = 5
@@ -63,12 +63,12 @@ export interface SenderContext extends Pick<LogContext, 'options' | 'now'> {
    */
   lostUpTo(origin: OriginLog): number
   /** An observer is added when it has been sent all committed records. From then on it is sent each new commit. */
-  readonly followers: { add(observer: NodeId, stream: number): void }
+  readonly followers: { add(observer: NodeId, transfer: number): void }
 }
 
-/** The catch-up streams that this node sends, one for each receiver. */
+/** The transfers that this node sends, one for each receiver. */
 export class PageSender {
-  readonly #streams = new Map<NodeId, OutgoingStream>()
+  readonly #transfers = new Map<NodeId, OutgoingTransfer>()
   #pages = 0
 
   constructor(private readonly log: SenderContext) {
@@ -78,32 +78,32 @@ export class PageSender {
   /** The time at which `flush` will next have a page to send. */
   get nextMs(): number {
     let nextMs = Number.POSITIVE_INFINITY
-    for (const stream of this.#streams.values()) nextMs = Math.min(nextMs, stream.nextMs)
+    for (const transfer of this.#transfers.values()) nextMs = Math.min(nextMs, transfer.nextMs)
     return nextMs
   }
 
   raised(channel: Channel, origin: OriginLog, seq: number): void {
-    if (this.#streams.size === 0) return
-    for (const stream of this.#streams.values()) stream.raised(channel, origin, seq)
+    if (this.#transfers.size === 0) return
+    for (const transfer of this.#transfers.values()) transfer.raised(channel, origin, seq)
   }
 
   receive(from: NodeId, fetch: Fetch): void {
     const { now } = this.log
-    const known = this.#streams.get(from)
-    if (known && fetch.stream < known.number) return
-    if (known?.number === fetch.stream) {
+    const known = this.#transfers.get(from)
+    if (known && fetch.transfer < known.number) return
+    if (known?.number === fetch.transfer) {
       // Respond to a repeated request with an empty page, from which the receiver learns whether earlier pages were
       // lost.
       if (!known.acknowledge(fetch.taken, now.ms) && !known.isOver) this.#send(from, known, 0)
     } else if (fetch.taken === 0) {
-      const stream = new OutgoingStream(this.log, fetch, known)
-      this.#streams.set(from, stream)
+      const transfer = new OutgoingTransfer(this.log, fetch, known)
+      this.#transfers.set(from, transfer)
       // The first page is empty, so that the receiver can measure the round-trip time without any queueing delay.
-      this.#send(from, stream, 0)
+      this.#send(from, transfer, 0)
     } else {
-      // This node no longer has the requested stream. Send a page that is out of sequence, which makes the receiver
-      // open a new stream.
-      const start = { stream: fetch.stream, number: fetch.taken + 1, previous: 0 }
+      // This node no longer has the requested transfer. Send a page that is out of sequence, which makes the receiver
+      // open a new transfer.
+      const start = { transfer: fetch.transfer, number: fetch.taken + 1, previous: 0 }
       this.log.send([from], { type: 'page', ...start, remaining: 0, isComplete: false, parts: [] })
     }
     this.flush()
@@ -115,22 +115,23 @@ export class PageSender {
    */
   flush(): void {
     const { now, options } = this.log
-    for (const [peer, stream] of this.#streams) {
-      if (now.ms - stream.heardMs > silences * options.suspectTimeoutMs) this.#streams.delete(peer)
-      else if (stream.nextMs <= now.ms) this.#send(peer, stream, Math.min(options.frameBytes, stream.window.bytes / 2))
+    for (const [peer, transfer] of this.#transfers) {
+      if (now.ms - transfer.heardMs > silences * options.suspectTimeoutMs) this.#transfers.delete(peer)
+      else if (transfer.nextMs <= now.ms)
+        this.#send(peer, transfer, Math.min(options.frameBytes, transfer.window.bytes / 2))
     }
   }
 
-  #send(peer: NodeId, stream: OutgoingStream, bytesMax: number): void {
-    const page = stream.createPage(++this.#pages, bytesMax)
+  #send(peer: NodeId, transfer: OutgoingTransfer, bytesMax: number): void {
+    const page = transfer.createPage(++this.#pages, bytesMax)
     this.log.send([peer], page)
-    stream.isOver = page.isComplete && stream.purpose === 'follow'
-    if (stream.isOver) this.log.followers.add(peer, stream.number)
+    transfer.isOver = page.isComplete && transfer.purpose === 'follow'
+    if (transfer.isOver) this.log.followers.add(peer, transfer.number)
   }
 
-  /** Ends the catch-up streams to the given nodes, or to all nodes by default. */
-  end(peers: Iterable<NodeId> = this.#streams.keys()): void {
-    for (const peer of peers) this.#streams.delete(peer)
+  /** Ends the transfers to the given nodes, or to all nodes by default. */
+  end(peers: Iterable<NodeId> = this.#transfers.keys()): void {
+    for (const peer of peers) this.#transfers.delete(peer)
   }
 }
 
@@ -148,67 +149,67 @@ interface OpenPart {
 }
 
 /**
- * The catch-up stream to one receiver. It tracks which records have been sent, and which channels' evictions have been
+ * The transfer to one receiver. It tracks which records have been sent, and which channels' evictions have been
  * reported.
  */
-class OutgoingStream {
+class OutgoingTransfer {
   readonly number: number
   readonly purpose: Fetch['purpose']
   readonly window: SendWindow
   heardMs: number
   /**
-   * True once the receiving observer has caught up. The stream's state is kept for a while, so that delayed requests do
-   * not reopen the stream.
+   * True once the receiving observer has caught up. The transfer's state is kept for a while, so that delayed requests do
+   * not reopen the transfer.
    */
   isOver = false
   readonly #log: SenderContext
   readonly #until: ReadonlyMap<NodeId, number>
   /**
-   * For each log, the last sequence number that this catch-up stream has sent. `#since` holds those numbers as they
+   * For each log, the last sequence number that this transfer has sent. `#since` holds those numbers as they
    * were when the receiver was last fully caught up.
    */
   readonly #sent: Map<NodeId, number>
   #since: ReadonlyMap<NodeId, number>
   /** For each log, the sequence number up to which the receiver has the floors of all pages that it has taken. */
   #confirmed: ReadonlyMap<NodeId, number>
-  /** How many streams in a row have broken before this one without delivering their floors. */
+  /** How many transfers in a row have broken before this one without delivering their floors. */
   #resumes = 0
   /** The number of the latest page after which records or floors still remained to be sent. */
   #lastIncomplete = 0
   /** For each log, the sequence number of the last record that could not be read because of a bug. */
   #failed = new Map<NodeId, number>()
   /**
-   * The channels that this catch-up stream has yet to check for evictions to report to the receiver. Each stream checks
+   * The channels that this transfer has yet to check for evictions to report to the receiver. Each transfer checks
    * all channels once, after it has sent the records.
    */
   #unsearched: Iterator<Channel> | undefined
-  /** The channels that have evicted a record before this stream could send it. */
+  /** The channels that have evicted a record before this transfer could send it. */
   readonly #raised = new Set<Channel>()
   #previous = 0
   #isComplete = false
   #sentMs = 0
   /**
-   * The Lamport time at which the latest publish batch ends, among the batches that this catch-up stream has started to
+   * The Lamport time at which the latest publish batch ends, among the batches that this transfer has started to
    * send.
    */
   #batchEndTime = 0
   /**
-   * The number of bytes that this catch-up stream has sent since one of its frames last ended exactly at the end of a
+   * The number of bytes that this transfer has sent since one of its frames last ended exactly at the end of a
    * publish batch.
    */
   #bytesInBatches = 0
 
-  constructor(log: SenderContext, { stream, purpose, have, until }: Fetch, replaced: OutgoingStream | undefined) {
+  constructor(log: SenderContext, { transfer, purpose, have, until }: Fetch, replaced: OutgoingTransfer | undefined) {
     const { orderedLog, channels } = log.store
     this.#log = log
-    this.number = stream
+    this.number = transfer
     this.purpose = purpose
     this.window = new SendWindow(purpose === 'sync' ? syncWindowBytes : windowLimits.least)
     this.heardMs = log.now.ms
     this.#until = new Map(until)
     this.#sent = new Map(have)
     this.#since = new Map(have)
-    // Only a request for all logs can continue a broken stream. One for selected logs would omit the others' floors.
+    // Only a request for all logs can continue a broken transfer. One for selected logs would omit the others' floors.
     if (replaced && until.length === 0 && replaced.#resumes < resumesMax) this.#resume(replaced)
     this.#confirmed = this.#since
     if (orderedLog.origins.some((origin) => this.#owesFloor(origin, origin.highestFloor)))
@@ -216,10 +217,10 @@ class OutgoingStream {
   }
 
   /**
-   * Takes over the floors that a broken stream has not delivered. Only this node can supply them: another node may
+   * Takes over the floors that a broken transfer has not delivered. Only this node can supply them: another node may
    * still retain a record that this node has evicted, and so has no floor for it.
    */
-  #resume(broken: OutgoingStream): void {
+  #resume(broken: OutgoingTransfer): void {
     const rewind = ([id, seq]: LogEnd): LogEnd => {
       // This node cannot vouch for records that the receiver got elsewhere, or that a view change may have dropped.
       const knownUpTo = Math.min(broken.#sent.get(id) ?? 0, this.#log.store.orderedLog.get(id)?.committed ?? 0)
@@ -231,7 +232,7 @@ class OutgoingStream {
   }
 
   /**
-   * When the next page is due. Once the stream has reached the end of the log, it waits briefly so that one page
+   * When the next page is due. Once the transfer has reached the end of the log, it waits briefly so that one page
    * carries several new commits.
    */
   get nextMs(): number {
@@ -300,7 +301,7 @@ class OutgoingStream {
     this.#isComplete = isComplete
     this.#sentMs = now.ms
     this.window.sent(number, bytes, now.ms)
-    return { type: 'page', stream: this.number, number, previous, remaining: this.#remaining, isComplete, parts }
+    return { type: 'page', transfer: this.number, number, previous, remaining: this.#remaining, isComplete, parts }
   }
 
   /**
@@ -385,7 +386,7 @@ class OutgoingStream {
 }
 
 /**
- * Limits the unacknowledged bytes of a catch-up stream, like the inflight window of `Progress` in etcd's Raft. The
+ * Limits the unacknowledged bytes of a transfer, like the inflight window of `Progress` in etcd's Raft. The
  * window size adapts to the measured delay, as in TCP Vegas (Brakmo and Peterson, 1995): it doubles with each round
  * trip until pages begin to queue. So a distant receiver gets a large window, and a slow link or a slow receiver gets a
  * small window.

@@ -51,7 +51,7 @@ interface Staged {
   owed: { readonly sender: NodeId; readonly since: number; readonly seq: number }[]
 }
 
-/** Returns the sequence number up to which all channels count as evicted, unless a stream reports more. */
+/** Returns the sequence number up to which all channels count as evicted, unless a transfer reports more. */
 const lostIn = ({ lost, owed }: Staged): number => Math.max(lost, ...owed.map(({ seq }) => seq))
 
 const endsBetweenBatches = ({ records, to }: PagePart): boolean =>
@@ -124,7 +124,7 @@ export class Staging {
       for (const block of blocksAfter(part.records, log.received)) this.#append(staged, log, block)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
       const owed = part.lost > part.since ? part.lost : 0
-      // This part supersedes each owed range of the same sender that it covers completely, even from another stream.
+      // This part supersedes each owed range of the same sender that it covers completely, even from another transfer.
       staged.owed = staged.owed.filter(
         (each) => each.sender !== sender || each.since < part.since || each.seq > part.to,
       )

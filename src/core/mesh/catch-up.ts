@@ -1,7 +1,7 @@
 // Decides what a member copies from which node, so that it can take part in a new view without delaying the other
 // members.
 //
-// Between view changes, a member streams records from the nodes outside its view. If those nodes form the cluster that
+// Between view changes, a member copies records from the nodes outside its view. If those nodes form the cluster that
 // this node has fallen behind, this node leaves its own view, stops serving clients, and commits the records as they
 // arrive, like a learner in etcd. Its heartbeats report when it has caught up, and only then is it proposed for a view.
 // During the view change, `ViewChange` calls `target` to copy the remaining records.
@@ -103,7 +103,7 @@ export class CatchUp {
     const { receiver, now } = this.mesh
     const isCurrent = (peer: PeerState): boolean =>
       (!peer.state.ready && this.#lackOf(peer).length === 0) ||
-      now.ms < (receiver.streams.get(peer.id)?.currentUntilMs ?? 0)
+      now.ms < (receiver.transfers.get(peer.id)?.currentUntilMs ?? 0)
     return this.#outsiders.filter(isCurrent).map(({ id }) => id)
   }
 
@@ -112,7 +112,7 @@ export class CatchUp {
     return state.have.filter(([id, seq]) => id !== this.mesh.self && this.mesh.staging.reach(id) < seq)
   }
 
-  /** Decides whether this node lags behind another view, and opens and closes catch-up streams accordingly. */
+  /** Decides whether this node lags behind another view, and opens and closes transfers accordingly. */
   check(): void {
     const { viewChange, receiver, staging, detector, isCaughtUp, self } = this.mesh
     for (const peer of isCaughtUp ? detector.all() : [])
@@ -125,13 +125,13 @@ export class CatchUp {
     if (leader && !wasCopying) {
       this.mesh.stepOut(leader)
       staging.drop()
-      receiver.streams.clear()
+      receiver.transfers.clear()
     }
     const sources = leader ? [leader] : this.#chooseSources(outsiders)
     const isWanted = (id: NodeId): boolean => sources.some((peer) => peer.id === id)
     const isGone = (id: NodeId): boolean => !isWanted(id) && !outsiders.includes(detector.get(id) as PeerState)
     for (const id of staging.ids) this.#dropIf(id, (senders) => senders.some(isGone))
-    for (const id of receiver.streams.keys()) if (!isWanted(id)) receiver.streams.delete(id)
+    for (const id of receiver.transfers.keys()) if (!isWanted(id)) receiver.transfers.delete(id)
     for (const peer of sources) this.#copyFrom(peer)
   }
 
@@ -226,15 +226,15 @@ export class CatchUp {
    * this node lacks.
    */
   #chooseSources(outsiders: readonly PeerState[]): PeerState[] {
-    const { streams } = this.mesh.receiver
-    const runningFirst = outsiders.toSorted((a, b) => Number(streams.has(b.id)) - Number(streams.has(a.id)))
+    const { transfers } = this.mesh.receiver
+    const runningFirst = outsiders.toSorted((a, b) => Number(transfers.has(b.id)) - Number(transfers.has(a.id)))
     const firstOf = ({ state: { view } }: PeerState): PeerState | undefined =>
       runningFirst.find(({ state }) => state.ready && sameView(state.view, view))
     return outsiders.filter((peer) => (firstOf(peer) ?? (this.#lackOf(peer).length > 0 && peer)) === peer)
   }
 
   /**
-   * Opens a catch-up stream from this peer, unless a suitable stream is already open. The log of a ready peer is tailed
+   * Opens a transfer from this peer, unless a suitable transfer is already open. The log of a ready peer is tailed
    * indefinitely. From any other peer, only the records that it has now are copied, because that peer may itself be
    * copying from this node.
    */
@@ -249,11 +249,11 @@ export class CatchUp {
   }
 
   /**
-   * True if this node is already receiving a catch-up stream from the peer that has the given purpose and will copy the
+   * True if this node is already receiving a transfer from the peer that has the given purpose and will copy the
    * logs at least up to the sequence numbers in `until`.
    */
   #isRunning(peer: NodeId, purpose: 'join' | 'sync', until: readonly LogEnd[]): boolean {
-    const request = this.mesh.receiver.streams.get(peer)?.request
+    const request = this.mesh.receiver.transfers.get(peer)?.request
     if (request?.purpose !== purpose || (request.until.length === 0) !== (until.length === 0)) return false
     const ends = new Map(request.until)
     return until.every(([id, seq]) => seq <= (ends.get(id) ?? 0))
@@ -261,10 +261,10 @@ export class CatchUp {
 
   /**
    * Drops the buffered copies of records that `Staging.dropIf` selects. If any are dropped, closes all catch-up
-   * streams, so that copying restarts after the records that remain.
+   * transfers, so that copying restarts after the records that remain.
    */
   #dropIf(id: NodeId, isUseless: (senders: readonly NodeId[], undecided: number) => boolean): void {
-    if (this.mesh.staging.dropIf(id, isUseless)) this.mesh.receiver.streams.clear()
+    if (this.mesh.staging.dropIf(id, isUseless)) this.mesh.receiver.transfers.clear()
   }
 
   /**
@@ -306,9 +306,9 @@ export class CatchUp {
     }
     for (const [peer, { have, until }] of wants)
       if (!this.#isRunning(peer, 'sync', until)) receiver.open(peer, 'sync', have, until)
-    // Having all records is not enough: also wait until each catch-up stream has reported what each channel has
+    // Having all records is not enough: also wait until each transfer has reported what each channel has
     // evicted, which it does after sending the records.
-    const isOwed = [...receiver.streams.values()].some(
+    const isOwed = [...receiver.transfers.values()].some(
       ({ request, isComplete }) => request.purpose === 'sync' && !isComplete,
     )
     if (wants.size > 0 || isOwed) return false
@@ -339,25 +339,25 @@ export class CatchUp {
   }
 
   /**
-   * Called at the start of a view change, with the members of the proposed view. Closes the catch-up streams of any
+   * Called at the start of a view change, with the members of the proposed view. Closes the transfers of any
    * earlier view change, and drops copied records that the new view cannot use.
    */
   begin(members: readonly NodeId[]): void {
-    const { streams } = this.mesh.receiver
-    for (const [id, { request }] of streams) if (request.purpose === 'sync') streams.delete(id)
+    const { transfers } = this.mesh.receiver
+    for (const [id, { request }] of transfers) if (request.purpose === 'sync') transfers.delete(id)
     // Drop copied records that none of the new members has committed. Skip this if the view contains only this node,
     // which then keeps the copied records and continues fetching.
     if (members.length > 1) this.dropOrphans(members)
   }
 
   /**
-   * Called when a view with these members is installed. Closes the catch-up streams from the members, because normal
+   * Called when a view with these members is installed. Closes the transfers from the members, because normal
    * replication takes over.
    */
   installed(members: readonly NodeId[]): void {
     const { receiver } = this.mesh
     this.leader = undefined
-    for (const id of members) receiver.streams.delete(id)
+    for (const id of members) receiver.transfers.delete(id)
     for (const peer of this.#apart) if (peer.state.members.some((id) => members.includes(id))) this.#apart.delete(peer)
     receiver.done()
   }
@@ -371,7 +371,7 @@ export class CatchUp {
       if (members.includes(origin.id) || origin.received === origin.committed) continue
       origin.cut()
       this.#dropIf(origin.id, () => true)
-      this.mesh.receiver.streams.clear()
+      this.mesh.receiver.transfers.clear()
     }
   }
 

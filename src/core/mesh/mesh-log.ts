@@ -491,7 +491,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   install(sync: Sync, decisions: readonly Decision[]): void {
     const { view } = this.viewChange
     // Make the observers resynchronize. Installing a view changes the log in ways that they cannot learn from the
-    // commits that are streamed to them.
+    // commits that are sent to them.
     this.followers.restart()
     // Reset the link to each excluded member that still has records in flight, which discards those records. Otherwise
     // a slow member would have to read all of them before it reached the heartbeat that says that it has been excluded.

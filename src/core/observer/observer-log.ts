@@ -268,7 +268,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
         this.#takePage(from, message)
         break
       case 'following':
-        if (message.stream === this.receiver.streams.get(from)?.request.stream) this.#begin(message)
+        if (message.transfer === this.receiver.transfers.get(from)?.request.transfer) this.#begin(message)
         break
       case 'committed':
         this.#collect(message)
@@ -287,7 +287,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   }
 
   /**
-   * Buffers the records in one frame of the catch-up stream. An observer that is not serving clients commits them
+   * Buffers the records in one frame of the transfer. An observer that is not serving clients commits them
    * immediately.
    */
   #takePage(from: NodeId, page: Page): void {
@@ -350,7 +350,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
       this.#follow()
       return
     }
-    this.receiver.streams.clear()
+    this.receiver.transfers.clear()
     this.receiver.done()
     const isNews = this.source.hear(following.memberHeartbeat, ms)
     this.source.isComplete = true
@@ -415,7 +415,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
 
   #leaveSource(): void {
     this.sendToSource({ type: 'unfollow' })
-    this.receiver.streams.clear()
+    this.receiver.transfers.clear()
     this.source.leave(this.now.ms)
     this.#choose()
   }

@@ -1,4 +1,4 @@
-// How a node catches up: what its stream of pages carries, and what the node says meanwhile.
+// How a node catches up: what its transfer of pages carries, and what the node says meanwhile.
 import { test } from 'tap'
 import { losingMs } from '../../../../src/core/cluster/page-receiver.js'
 import { windowLimits } from '../../../../src/core/cluster/page-sender.js'

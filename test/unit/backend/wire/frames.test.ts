@@ -110,9 +110,9 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
   },
   synced: { id },
   install: { id },
-  fetch: { stream: 2, taken: 0, purpose: 'sync', have, until: [[a, 6]] },
+  fetch: { transfer: 2, taken: 0, purpose: 'sync', have, until: [[a, 6]] },
   page: {
-    stream: 2,
+    transfer: 2,
     number: 9,
     previous: 7,
     remaining: 30,
@@ -140,7 +140,7 @@ const samples: { readonly [Type in LinkMessage['type']]: Omit<Extract<LinkMessag
   relay: { from: a, to: b, message: { type: 'install', id } },
   unfollow: {},
   following: {
-    stream: 1,
+    transfer: 1,
     memberHeartbeat,
     committed: have,
     lost: [2],
@@ -213,7 +213,7 @@ test('the frames of every supported protocol can be read', (t) => {
 test('the floors of many channels keep the layout of a channel, with a tag in place of its tenant', (t) => {
   const encodeFloor = (floor: Floor): Uint8Array => {
     const part = { origin: a, since: 0, after: 0, to: 4, time: 1, lost: 0, floors: [floor], records: [] }
-    return encode({ type: 'page', stream: 1, number: 1, previous: 0, remaining: 0, isComplete: true, parts: [part] })
+    return encode({ type: 'page', transfer: 1, number: 1, previous: 0, remaining: 0, isComplete: true, parts: [part] })
   }
   const row = (tenant: string, channel: string) => encodeFloor({ kind: 'channel', tenant, channel, seq: 4 })
   t.strictSame(encodeFloor({ kind: 'expired', fingerprint: '17', seq: 4 }), row('\u0004', '17'))

@@ -238,7 +238,7 @@ const direct: readonly Arbitrary<Direct>[] = [
   fc.record({ type: fc.constant('install'), id: viewId }),
   fc.record({
     type: fc.constant('fetch'),
-    stream: count,
+    transfer: count,
     taken: count,
     purpose: fc.constantFrom('join', 'sync', 'follow'),
     have: reaches,
@@ -246,7 +246,7 @@ const direct: readonly Arbitrary<Direct>[] = [
   }),
   fc.record({
     type: fc.constant('page'),
-    stream: count,
+    transfer: count,
     number: count,
     previous: count,
     remaining: count,

@@ -57,7 +57,7 @@ export const observerMessages = (parts: Parts): Arbitrary<ObserverMessage> => {
     ends.chain((committed) =>
       fc.record({
         type: fc.constant('following' as const),
-        stream: count,
+        transfer: count,
         memberHeartbeat,
         committed: fc.constant(committed),
         lost: fc.constant(committed.map(([, seq]) => seq)),

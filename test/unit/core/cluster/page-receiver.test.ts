@@ -51,10 +51,16 @@ const start = (purpose: 'join' | 'sync' = 'join') => {
     log.begin(node.now)
     receiver.tick()
   }
-  /** Delivers the next page of the open stream. */
+  /** Delivers the next page of the open transfer. */
   const take = (parts: PagePart[], more: Partial<Page> = {}, isCommitting = false) => {
-    const { taken = 0, request } = receiver.streams.get(peer) ?? {}
-    const next = { stream: request?.stream ?? 0, number: taken + 1, previous: taken, remaining: 0, isComplete: false }
+    const { taken = 0, request } = receiver.transfers.get(peer) ?? {}
+    const next = {
+      transfer: request?.transfer ?? 0,
+      number: taken + 1,
+      previous: taken,
+      remaining: 0,
+      isComplete: false,
+    }
     return receiver.take(peer, { type: 'page', ...next, parts, ...more }, isCommitting)
   }
   const texts = (): unknown[] => node.poll('earliest', ['a'], { waitMs: 0 }).texts
@@ -81,12 +87,12 @@ test('a request is repeated until a page answers it, and each page is acknowledg
   t.end()
 })
 
-test('a repeated page is ignored, and a missing page or record breaks the stream', (t) => {
+test('a repeated page is ignored, and a missing page or record breaks the transfer', (t) => {
   const { receiver, open, take } = start()
   t.equal(take([part(0, 1)]), 'taken')
   t.equal(take([], { number: 1, previous: 0 }), 'ignored')
   t.equal(take([], { number: 3, previous: 2 }), 'broken')
-  t.equal(receiver.streams.size, 0)
+  t.equal(receiver.transfers.size, 0)
   open()
   t.equal(take([part(2, 3)]), 'broken')
   t.end()
@@ -96,7 +102,7 @@ test('a node is current after a complete page, but only for a moment once pages 
   const { node, receiver, take } = start()
   const currentMs = (isComplete: boolean): number => {
     take([], { isComplete })
-    return Math.max(0, (receiver.streams.get(peer)?.currentUntilMs ?? 0) - node.ms)
+    return Math.max(0, (receiver.transfers.get(peer)?.currentUntilMs ?? 0) - node.ms)
   }
   t.strictSame([false, true, false].map(currentMs), [0, coreDefaults.suspectTimeoutMs / 2, queueMs])
   t.end()
@@ -108,7 +114,7 @@ test('a distant node copies everything before it measures again, and a view chan
     wait(proposeMs)
     take([])
     t.equal(take([], { isComplete: true }), 'taken')
-    t.equal(receiver.streams.has(peer), purpose === 'sync')
+    t.equal(receiver.transfers.has(peer), purpose === 'sync')
   }
   t.end()
 })
@@ -163,7 +169,7 @@ test('a part of a batch does not enter the log, even at a node that commits as i
   t.end()
 })
 
-test('a complete stream gives a gap only on the channels that have floors', (t) => {
+test('a complete transfer gives a gap only on the channels that have floors', (t) => {
   const { staging, take, completeFrom, lostUpTo } = start()
   take([part(0, 4, { lost: 2 })])
   staging.commit()
@@ -192,7 +198,7 @@ const endings: Record<string, (copy: ReturnType<typeof start>) => void> = {
 }
 
 for (const [ending, end] of Object.entries(endings))
-  test(`a stream that ${ending} gives a gap on all channels, even if later records are dropped`, (t) => {
+  test(`a transfer that ${ending} gives a gap on all channels, even if later records are dropped`, (t) => {
     for (const isDropped of [false, true]) {
       const copy = start()
       const { staging, take, completeFrom, lostUpTo } = copy
@@ -209,19 +215,19 @@ for (const [ending, end] of Object.entries(endings))
     t.end()
   })
 
-test('streams from two nodes that take turns give a gap only if one of them ends before its floors', (t) => {
+test('transfers from two nodes that take turns give a gap only if one of them ends before its floors', (t) => {
   for (const [finished, expected] of [
     [[1, 2], 0],
     [[1], 2],
     [[2], 2],
   ] as const) {
     const { staging, completeFrom } = start()
-    const add = (stream: number, more: Partial<PagePart>, isComplete: boolean): boolean => {
-      const page = { type: 'page', stream, number: 1, previous: 0, remaining: 0, isComplete } as const
-      return staging.add({ ...page, parts: [part(0, 4, more)] }, nodeId(stream), false)
+    const add = (transfer: number, more: Partial<PagePart>, isComplete: boolean): boolean => {
+      const page = { type: 'page', transfer, number: 1, previous: 0, remaining: 0, isComplete } as const
+      return staging.add({ ...page, parts: [part(0, 4, more)] }, nodeId(transfer), false)
     }
-    for (const stream of [1, 2, 1]) add(stream, { lost: 2 }, false)
-    for (const stream of finished) add(stream, floorAt(2), true)
+    for (const transfer of [1, 2, 1]) add(transfer, { lost: 2 }, false)
+    for (const transfer of finished) add(transfer, floorAt(2), true)
     staging.commit()
     staging.finish()
     t.strictSame(['b', 'c'].map(completeFrom), [2, expected])
@@ -229,7 +235,7 @@ test('streams from two nodes that take turns give a gap only if one of them ends
   t.end()
 })
 
-test('the floors of a broken stream may come in a later one, if that covers the whole range', (t) => {
+test('the floors of a broken transfer may come in a later one, if that covers the whole range', (t) => {
   for (const [later, expected] of [
     [part(4, 4), 0],
     [part(4, 4, { since: 1 }), 2],
@@ -246,7 +252,7 @@ test('the floors of a broken stream may come in a later one, if that covers the 
   t.end()
 })
 
-test('a loss that the receiver had passed before the stream began is no gap', (t) => {
+test('a loss that the receiver had passed before the transfer began is no gap', (t) => {
   const { staging, take, completeFrom } = start()
   take([part(0, 2)])
   take([part(2, 4, { since: 2, lost: 2 })])
@@ -323,7 +329,7 @@ test('a node that empties its log keeps nothing staged', (t) => {
   t.strictSame(texts(), [])
   t.strictSame(staging.ids, [])
   t.equal(node.gauge('staged_bytes'), 0)
-  t.equal(receiver.streams.size, 0)
+  t.equal(receiver.transfers.size, 0)
   t.end()
 })
 
@@ -384,7 +390,7 @@ test('moved records no longer count as staged, and their sender does not decide 
   staging.move([[origin, 1]])
   staging.move([[origin, 9]])
   t.equal(orderedLog.received(origin), 4)
-  const page = { type: 'page', stream: 9, number: 1, previous: 0, remaining: 0, isComplete: false } as const
+  const page = { type: 'page', transfer: 9, number: 1, previous: 0, remaining: 0, isComplete: false } as const
   staging.add({ ...page, parts: [part(4, 5)] }, nodeId(3), false)
   t.equal(
     staging.dropIf(origin, (senders) => senders.includes(peer)),
@@ -418,7 +424,7 @@ test('a copy that continues beyond the staged records replaces them', (t) => {
   t.end()
 })
 
-test('a stream that begins earlier than the one before it brings the floors of the earlier records', (t) => {
+test('a transfer that begins earlier than the one before it brings the floors of the earlier records', (t) => {
   const { staging, open, take, completeFrom } = start()
   take([part(0, 3)])
   staging.commit()

@@ -10,7 +10,7 @@ import { compare } from '../../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
-const request: Fetch = { type: 'fetch', stream: 5, taken: 0, purpose: 'join', have: [], until: [] }
+const request: Fetch = { type: 'fetch', transfer: 5, taken: 0, purpose: 'join', have: [], until: [] }
 
 const start = (options: Partial<CoreOptions> = {}) => {
   const node = new SingleNode(options)
@@ -24,7 +24,7 @@ const start = (options: Partial<CoreOptions> = {}) => {
     taken = pages.at(-1)?.number ?? taken
     return pages
   }
-  /** Opens the stream, or acknowledges all of its pages. */
+  /** Opens the transfer, or acknowledges all of its pages. */
   const fetch = (more: Partial<Fetch> = {}, ms?: number): Page[] => {
     node.received(nodeId(1), { ...request, taken, ...more })
     return collect(ms)
@@ -60,7 +60,7 @@ const floorsOf = (pages: readonly Page[]) =>
   )
 const countsOf = (pages: readonly Page[]) => pages.map((page) => seqsOf([page]).length)
 
-test('a stream begins with an empty page, and then follows the end of the log', (t) => {
+test('a transfer begins with an empty page, and then follows the end of the log', (t) => {
   const { node, fetch, collect, fill } = start()
   fill(3)
   node.pass(1)
@@ -74,17 +74,17 @@ test('a stream begins with an empty page, and then follows the end of the log', 
   t.end()
 })
 
-test('a repeated request gets an empty page, and that of an earlier stream gets nothing', (t) => {
+test('a repeated request gets an empty page, and that of an earlier transfer gets nothing', (t) => {
   const { fetch, fill } = start()
   fill(1)
   const last = fetch().at(-1)
   t.strictSame(fetch(), [])
   t.match(fetch(), { length: 1, 0: { previous: last?.number, parts: { length: 0 } } })
-  t.strictSame(fetch({ stream: 4, taken: 0 }), [])
+  t.strictSame(fetch({ transfer: 4, taken: 0 }), [])
   t.end()
 })
 
-test('a stream ends when its receiver is silent, and the receiver is told to begin again', (t) => {
+test('a transfer ends when its receiver is silent, and the receiver is told to begin again', (t) => {
   const { fetch, collect, fill } = start()
   fetch()
   collect(4 * coreDefaults.suspectTimeoutMs)
@@ -93,18 +93,18 @@ test('a stream ends when its receiver is silent, and the receiver is told to beg
   t.end()
 })
 
-test("an observer's stream ends with its first complete page, or when the node stops", (t) => {
+test("an observer's transfer ends with its first complete page, or when the node stops", (t) => {
   const { node, fetch, fill } = start()
   fetch({ purpose: 'follow' })
   fill(100)
   t.strictSame([...fetch(), ...fetch()], [])
-  fetch({ purpose: 'follow', stream: 6, taken: 0 }, 0)
+  fetch({ purpose: 'follow', transfer: 6, taken: 0 }, 0)
   node.step({ type: 'drain' })
-  t.strictSame(fetch({ purpose: 'follow', stream: 6 }), [])
+  t.strictSame(fetch({ purpose: 'follow', transfer: 6 }), [])
   t.end()
 })
 
-test('a stream carries only the requested range, as far as the sender has it', (t) => {
+test('a transfer carries only the requested range, as far as the sender has it', (t) => {
   const fetchRange = (have: number, until: number) => {
     const { id, fetch, fill } = start({ retentionCount: 3 })
     fill(5)
@@ -118,40 +118,41 @@ test('a stream carries only the requested range, as far as the sender has it', (
   t.end()
 })
 
-test('a stream carries the floors that the stream before it has not delivered', (t) => {
-  /** The first stream has an empty page that skips four evicted records, and then a page with their floor. */
+test('a transfer carries the floors that the transfer before it has not delivered', (t) => {
+  /** The first transfer has an empty page that skips four evicted records, and then a page with their floor. */
   const reopen = (pagesTaken: number, have: number, isBounded = false): string[] => {
     const { node, id, fetch, fill } = start({ retentionCount: 1 })
     fill(5)
     fetch({ taken: fetch({ until: [[id, 5]] })[pagesTaken - 1]?.number ?? 0 })
     node.publish(message('b', 1))
     const again: Partial<Fetch> = { taken: 0, have: [[id, have]], until: isBounded ? [[id, 5]] : [] }
-    fetch({ ...again, stream: 6 })
-    return floorsOf(fetch({ ...again, stream: 7 }))
+    fetch({ ...again, transfer: 6 })
+    return floorsOf(fetch({ ...again, transfer: 7 }))
   }
   t.strictSame(reopen(1, 4), ['a 4'], 'also if its successor breaks, too')
   t.strictSame(reopen(2, 5), [], 'not if they were acknowledged')
   t.strictSame(reopen(2, 0), ['a 4'], 'unless the receiver has dropped them')
   t.strictSame(reopen(1, 6), [], 'not if the receiver has continued at another node')
-  t.strictSame(reopen(1, 4, true), [], 'not in a stream for selected logs, which has no floors for the others')
+  t.strictSame(reopen(1, 4, true), [], 'not in a transfer for selected logs, which has no floors for the others')
   t.end()
 })
 
-test('only a few streams in a row take over floors, so that a catch-up ends on a bad link', (t) => {
+test('only a few transfers in a row take over floors, so that a catch-up ends on a bad link', (t) => {
   const { id, fetch, fill } = start({ retentionCount: 1 })
-  let stream = request.stream
-  const reopen = (have: number): number => floorsOf(fetch({ stream: ++stream, taken: 0, have: [[id, have]] })).length
+  let transfer = request.transfer
+  const reopen = (have: number): number =>
+    floorsOf(fetch({ transfer: ++transfer, taken: 0, have: [[id, have]] })).length
   reopen(0)
   reopen(0)
   // An acknowledgement starts the count again.
-  fetch({ stream })
+  fetch({ transfer })
   fill(5)
   const counts = [0, ...Array(resumesMax).fill(4)].map(reopen)
   t.strictSame(counts, [...Array(resumesMax).fill(1), 0])
   t.end()
 })
 
-test('a record that a broken stream could not read is reported as lost by the next one', (t) => {
+test('a record that a broken transfer could not read is reported as lost by the next one', (t) => {
   const { id, fetch, fill } = start()
   fill(1)
   const { restore } = t.capture(Entry.prototype, 'copy', () => {
@@ -159,24 +160,24 @@ test('a record that a broken stream could not read is reported as lost by the ne
   })
   fetch()
   restore()
-  t.match(partsOf(fetch({ stream: 6, taken: 0, have: [[id, 1]] })), [{ since: 0, lost: 1 }])
+  t.match(partsOf(fetch({ transfer: 6, taken: 0, have: [[id, 1]] })), [{ since: 0, lost: 1 }])
   t.end()
 })
 
-test('a stream does not vouch for uncommitted records that a broken one has sent', (t) => {
+test('a transfer does not vouch for uncommitted records that a broken one has sent', (t) => {
   const net = new SimulatedNetwork()
   const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
   const pages: Page[] = []
   net.lose = (_, __, frame) => frame.type !== 'page' || pages.push(frame) > 0
   a.publish(message('a', 1))
-  for (const more of [{ until: [[a.id, 1]] }, { stream: 6, have: [[a.id, 1]] }] as const)
+  for (const more of [{ until: [[a.id, 1]] }, { transfer: 6, have: [[a.id, 1]] }] as const)
     net.step(a, { type: 'received', from: b.id, message: { ...request, ...more } })
   t.strictSame(seqsOf(pages), [1])
-  t.strictSame(partsOf(pages.filter(({ stream }) => stream === 6)), [])
+  t.strictSame(partsOf(pages.filter(({ transfer }) => transfer === 6)), [])
   t.end()
 })
 
-test('a running stream sends a floor only for a record that it could not send', (t) => {
+test('a running transfer sends a floor only for a record that it could not send', (t) => {
   const { node, fetch, collect, fill } = start({ retentionCount: 1 })
   node.poll('now', [patternName('*')])
   fill(2, 'old')
@@ -249,7 +250,7 @@ test('the large window of a view change does not shrink because there was little
   t.end()
 })
 
-test('a stream of one log sends no floors of the others', (t) => {
+test('a transfer of one log sends no floors of the others', (t) => {
   const { fetch, collect, fill } = start({ retentionCount: 1, frameBytes: 1 })
   fill(2)
   const pages = fetch({ until: [[nodeId(7), 5]] })

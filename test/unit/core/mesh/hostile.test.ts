@@ -102,7 +102,15 @@ test('unrequested pages are ignored, and impossible ones close the link', (t) =>
   const { net, a, b, say } = pair()
   const copy = record(net, 1)
   const part = { origin: nodeId(5), since: 0, after: 0, to: 1, time: copy.time, lost: 0, floors: [], records: [copy] }
-  const page: Page = { type: 'page', stream: 9, number: 1, previous: 0, remaining: 0, isComplete: true, parts: [part] }
+  const page: Page = {
+    type: 'page',
+    transfer: 9,
+    number: 1,
+    previous: 0,
+    remaining: 0,
+    isComplete: true,
+    parts: [part],
+  }
   say(page)
   t.equal(a.gauge('staged_bytes'), 0)
   t.strictSame(a.hangups, [])
