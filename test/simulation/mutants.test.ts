@@ -13,11 +13,11 @@ const all = Object.entries<Mutant>(mutants)
 test('scenarios catch their mutants, and pass without them', async (t) => {
   const intact = await loadSubject(undefined)
   for (const caughtBy of new Set(all.map(([, { caughtBy }]) => caughtBy)))
-    if (typeof caughtBy === 'string') t.equal(intact.scenarios[caughtBy](), undefined, `${caughtBy} passes`)
+    if (typeof caughtBy === 'string') t.equal(intact.scenarios[caughtBy].run(), undefined, `${caughtBy} passes`)
   for (const [name, { caughtBy }] of all) {
     if (typeof caughtBy !== 'string') continue
     const { scenarios } = await loadSubject(name)
-    const failure = scenarios[caughtBy]()
+    const failure = scenarios[caughtBy].run()
     t.ok(failure, `${name}: ${failure ?? 'not caught'}`)
   }
 })

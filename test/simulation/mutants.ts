@@ -1,4 +1,4 @@
-import type { Scenario } from '../unit/core/mesh/scenarios.js'
+import type { Scenario } from '../scenarios/support/scenario.js'
 import type { scenarios } from './subject.js'
 
 type Scenarios = typeof scenarios
@@ -1006,7 +1006,7 @@ export const mutants = {
   /** A node renews the leases of its subscribers. */
   renewLeases: {
     edits: [['if (localSession.dueMs <= nowMs) {', "if (news === 'asked') {"]],
-    caughtBy: 'streamStaysOpen',
+    caughtBy: 'connectionStaysOpen',
   },
   /** An announcer that was paused removes nobody at first. */
   cautiousAnnouncer: {
@@ -1276,17 +1276,17 @@ export const mutants = {
       ['!refusal && read.hasPurged', 'false'],
       ['followed.filter((name) => !this.#purges.covering(this.tenant.name, name, offset))', 'followed'],
     ],
-    caughtBy: 'markerHidesStream',
+    caughtBy: 'markerHidesHistory',
   },
   /** It gives a gap for a purged message. */
   streamPurgeGap: {
     edits: [['if (wanted.length < followed.length && offset > this.#excused) this.#reportPurged()', '']],
-    caughtBy: 'markerHidesStream',
+    caughtBy: 'markerHidesHistory',
   },
   /** It gives a gap for messages that NATS may have deleted for a purge. */
   streamErasedGap: {
     edits: [['if (hasHoles(page.stream) &&', 'if (false &&']],
-    caughtBy: 'markerHidesStream',
+    caughtBy: 'markerHidesHistory',
   },
   /** A node that has loaded such a hole gives other channels no gap for it, even if their cursors are old. */
   streamOldHole: {
@@ -1316,7 +1316,7 @@ export const mutants = {
   /** Those holes give other channels no gap. */
   streamPurgeHoles: {
     edits: [['seqAfter(this.#purges.latest - 1)', '0']],
-    caughtBy: 'markerHidesStream',
+    caughtBy: 'markerHidesHistory',
   },
   /** A hole does not make a scan go back again. */
   streamScansHoles: {
@@ -1331,12 +1331,12 @@ export const mutants = {
   /** A node loads the markers that are older than its messages. */
   streamLoadsMarkers: {
     edits: [[' || this.stream?.hasMarkers === true', '']],
-    caughtBy: 'markerHidesStream',
+    caughtBy: 'markerHidesHistory',
   },
   /** A marker lasts for the age of its stream. */
   streamMarkerAge: {
     edits: [['replacedMs, hiddenMs)', 'replacedMs)']],
-    caughtBy: 'markerHidesStream',
+    caughtBy: 'markerHidesHistory',
   },
   /** NATS deletes purged messages only after the deduplication window. */
   eraseAfterRetries: {

@@ -4,12 +4,12 @@ import { joinNames } from '../../src/core/channels/names.js'
 import type { NewMessage } from '../../src/core/log/record.js'
 import type { From } from '../../src/core/step.js'
 import { purgeRewriteMs } from '../../src/node/state-journal.js'
+import { journalOf } from '../scenarios/state-file.js'
+import { LastValueCluster } from '../scenarios/support/last-value-cluster.js'
+import { now, pagesOf, purge, send, toNames } from '../scenarios/support/purge-cluster.js'
 import { MemoryDisk } from '../support/memory-disk.js'
 import type { SimulatedNode } from '../support/simulated-network.js'
 import { message, textsOf } from '../support/single-node.js'
-import { LastValueCluster } from '../unit/core/channels/last-value-cluster.js'
-import { now, pagesOf, purge, send, toNames } from '../unit/core/channels/purge-cluster.js'
-import { journalOf } from '../unit/core/mesh/state-file-scenarios.js'
 
 const channels = ['u:1', 'u:2', 'u:20', 'v:1', 'v:2', 'other']
 const targets = ['u:1', 'u:2', 'u:2*', 'u:*', 'v:1', 'v:*']

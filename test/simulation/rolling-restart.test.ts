@@ -1,10 +1,10 @@
 // Rolling restarts on a network with jitter, on which transfers often break before they have sent their floors.
 import { test } from 'tap'
 import { Prng } from '../../src/verify/prng.js'
+import { fileOf, journalOf } from '../scenarios/state-file.js'
 import { MemoryDisk } from '../support/memory-disk.js'
 import { SimulatedNetwork } from '../support/simulated-network.js'
 import { message } from '../support/single-node.js'
-import { fileOf, journalOf } from '../unit/core/mesh/state-file-scenarios.js'
 
 const options = { quorum: 2, trackUsers: true, channelRetention: ['user:*=1000:24h', 'metric:*=newest:30d'] }
 

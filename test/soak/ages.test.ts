@@ -1,7 +1,7 @@
 // A whole day in virtual time, with the default options.
 import { test } from 'tap'
 import { coreDefaults } from '../../src/core/options.js'
-import { awayForADay } from '../unit/core/channels/aged-cluster.js'
+import { awayForADay } from '../scenarios/support/aged-cluster.js'
 
 test('a subscriber that was away through 23 hourly rolling restarts gets its notifications', (t) => {
   const { retentionMs, maxObserverLagMs } = coreDefaults

@@ -1,7 +1,7 @@
 // 100,000 last values through rolling restarts. Smaller versions are in test/simulation and test/process.
 import { test } from 'tap'
+import { rollValues } from '../scenarios/support/last-value-cluster.js'
 import { rollProcesses } from '../support/last-value-processes.js'
-import { rollValues } from '../unit/core/channels/last-value-cluster.js'
 import { isLong } from './form.js'
 
 test('last values survive rolling restarts of real nodes', (t) => rollProcesses(t, 100_000, isLong ? 2 : 1))

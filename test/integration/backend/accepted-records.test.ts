@@ -17,13 +17,13 @@ import type { Subscribe } from '../../../src/core/step.js'
 import { httpDefaults } from '../../../src/http/limits.js'
 import { signToken } from '../../../src/index.js'
 import type { Prng } from '../../../src/verify/prng.js'
+import { awaitReady, fileOf, startFrom } from '../../scenarios/state-file.js'
+import { LastValueCluster } from '../../scenarios/support/last-value-cluster.js'
 import { copy } from '../../simulation/copy.js'
 import { fuzz, must } from '../../support/fuzz.js'
 import type { SimulatedNode } from '../../support/simulated-network.js'
 import { startNode } from '../../support/test-nodes.js'
 import { nameOf, traceparent } from '../../unit/backend/long-fields.js'
-import { LastValueCluster } from '../../unit/core/channels/last-value-cluster.js'
-import { awaitReady, fileOf, startFrom } from '../../unit/core/mesh/state-file-scenarios.js'
 
 const jwtSecret = 'k'.repeat(32)
 const channelRetention = ['v:*=newest:99999d', 'one:*=1']

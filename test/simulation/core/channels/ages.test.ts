@@ -2,16 +2,12 @@ import { test } from 'tap'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { parseRetentionRule, RetentionRules } from '../../../../src/core/channels/retention.js'
 import { coreDefaults } from '../../../../src/core/options.js'
-import { play } from '../../../support/play.js'
+import * as scenarios from '../../../scenarios/ages.js'
+import { playAll } from '../../../scenarios/support/play.js'
 import { message } from '../../../support/single-node.js'
-import * as scenarios from '../../../unit/core/channels/age-scenarios.js'
 import { blockOn, TestStore, times } from '../../../unit/core/channels/test-store.js'
 
-for (const [name, scenario] of Object.entries(scenarios))
-  test(name, (t) => {
-    play(t, scenario)
-    t.end()
-  })
+playAll(scenarios)
 
 test('a retention rule may have both a count and an age', (t) => {
   t.match(parseRetentionRule('user:*=100:24h'), { count: 100, isState: false, ageMs: 86_400_000, lastsMs: undefined })

@@ -5,12 +5,13 @@ import { formatId } from '../../../../src/core/log/cursor.js'
 import type { Owned } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Outcome } from '../../../../src/core/step.js'
+import { numbered, retried, retrySkippedNumber, wakeOldAttempt } from '../../../scenarios/dedup-keys.js'
+import { play } from '../../../scenarios/support/play.js'
+import { read, tipOf } from '../../../scenarios/views.js'
 import { compare } from '../../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
 import { blockOn, TestStore, times } from '../../../unit/core/channels/test-store.js'
-import { numbered, retried, retrySkippedNumber, wakeOldAttempt } from '../../../unit/core/mesh/key-scenarios.js'
-import { read, tipOf } from '../../../unit/core/mesh/scenarios.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 
@@ -68,11 +69,8 @@ test('the ids of a repeat are exact when the requests of two nodes have mixed', 
   t.end()
 })
 
-test('a number that was never stored is not a repeat, and a settled number remains a repeat', (t) => {
-  t.equal(retrySkippedNumber(), undefined)
-  t.equal(wakeOldAttempt(), undefined)
-  t.end()
-})
+play(retrySkippedNumber)
+play(wakeOldAttempt)
 
 test("a producer's number belongs to one user, and is refused with a different message", (t) => {
   const { publish } = start()

@@ -2,18 +2,14 @@ import { test } from 'tap'
 import { copyValues } from '../../../../src/core/channels/last-values.js'
 import { joinNames } from '../../../../src/core/channels/names.js'
 import { parseRetentionRule } from '../../../../src/core/channels/retention.js'
+import * as scenarios from '../../../scenarios/last-values.js'
+import { LastValueCluster, rollValues } from '../../../scenarios/support/last-value-cluster.js'
+import { playAll } from '../../../scenarios/support/play.js'
 import { compare } from '../../../support/compare.js'
-import { play } from '../../../support/play.js'
 import { message, SingleNode } from '../../../support/single-node.js'
-import { LastValueCluster, rollValues } from '../../../unit/core/channels/last-value-cluster.js'
-import * as scenarios from '../../../unit/core/channels/last-value-scenarios.js'
 import { blockOn, TestStore, times } from '../../../unit/core/channels/test-store.js'
 
-for (const [name, scenario] of Object.entries(scenarios))
-  test(name, (t) => {
-    play(t, scenario)
-    t.end()
-  })
+playAll(scenarios)
 
 test('an age is a whole number with a unit', (t) => {
   const ages = ['90s', '5m', '2h', '30d'].map((age) => parseRetentionRule(`a:*=newest:${age}`)?.lastsMs)

@@ -5,8 +5,8 @@ import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { subscriptionsPerPrincipal } from '../../../../src/core/channels/usage.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import type { Delivery, From, Subscribe, Subscriber } from '../../../../src/core/step.js'
+import { leaveOf, stateOf } from '../../../scenarios/presence.js'
 import { message, SingleNode, textsOf } from '../../../support/single-node.js'
-import { leaveOf, stateOf } from '../../../unit/core/presence/scenarios.js'
 
 const { stepWorkMax, lastChannelsMax } = coreDefaults
 

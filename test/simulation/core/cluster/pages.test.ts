@@ -5,10 +5,10 @@ import { windowLimits } from '../../../../src/core/cluster/page-sender.js'
 import { splitAll } from '../../../../src/core/log/block.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Page } from '../../../../src/core/peer-messages.js'
+import { read, tipOf } from '../../../scenarios/views.js'
 import { compare } from '../../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message } from '../../../support/single-node.js'
-import { read, tipOf } from '../../../unit/core/mesh/scenarios.js'
 
 type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
 

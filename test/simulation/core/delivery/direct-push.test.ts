@@ -5,9 +5,9 @@ import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { directMax } from '../../../../src/core/delivery/direct-push.js'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
 import type { Delivery, Subscriber } from '../../../../src/core/step.js'
+import { LastValueCluster } from '../../../scenarios/support/last-value-cluster.js'
 import { fc } from '../../../support/seed.js'
 import { message, SingleNode, textsOf } from '../../../support/single-node.js'
-import { LastValueCluster } from '../../../unit/core/channels/last-value-cluster.js'
 
 const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i)
 

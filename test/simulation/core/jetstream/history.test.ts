@@ -9,10 +9,10 @@ import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
+import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 import { compare } from '../../../support/compare.js'
 import { fc } from '../../../support/seed.js'
 import { type MessageFields, message, SingleNode, textsOf } from '../../../support/single-node.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../unit/core/jetstream/simulated-cluster.js'
 
 const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i)
 

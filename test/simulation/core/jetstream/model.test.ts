@@ -1,11 +1,11 @@
 import { test } from 'tap'
 import type { Owned } from '../../../../src/core/log/record.js'
 import type { Delivery } from '../../../../src/core/step.js'
+import type { FakeStream } from '../../../scenarios/support/fake-jetstream.js'
+import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 import { asRead } from '../../../support/pieces.js'
 import { fc } from '../../../support/seed.js'
 import { message, textsOf } from '../../../support/single-node.js'
-import type { FakeStream } from '../../../unit/core/jetstream/fake-log.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../unit/core/jetstream/simulated-cluster.js'
 
 interface Published {
   readonly stream: FakeStream

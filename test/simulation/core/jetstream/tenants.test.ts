@@ -9,8 +9,8 @@ import type { NodeId } from '../../../../src/core/log/node-id.js'
 import { coreDefaults } from '../../../../src/core/options.js'
 import { noInfo } from '../../../../src/core/status.js'
 import type { Delivery, Subscribe, Subscriber } from '../../../../src/core/step.js'
+import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 import { message, messageText, textsOf } from '../../../support/single-node.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../unit/core/jetstream/simulated-cluster.js'
 
 const room = 'presence:room'
 const forever = { waitMs: 1e9, isStream: true } as const

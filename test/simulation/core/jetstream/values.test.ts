@@ -11,9 +11,9 @@ import { makeStreamId } from '../../../../src/core/log/node-id.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
+import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 import { fc } from '../../../support/seed.js'
 import { message, textsOf } from '../../../support/single-node.js'
-import { SimulatedCluster, type SimulatedNode } from '../../../unit/core/jetstream/simulated-cluster.js'
 
 const [minuteMs, hourMs] = [60_000, 3_600_000]
 const channelRetention = ['v:*=newest:1d', 'long=100:2h', 'short=100:1m']

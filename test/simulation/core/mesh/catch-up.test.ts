@@ -1,8 +1,8 @@
 import { test } from 'tap'
 import { countAll } from '../../../../src/core/log/block.js'
+import { read, tipOf } from '../../../scenarios/views.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message } from '../../../support/single-node.js'
-import { read, tipOf } from '../../../unit/core/mesh/scenarios.js'
 
 test('a new node commits what it copies before it joins, so members wait for it only briefly', (t) => {
   const net = new SimulatedNetwork()

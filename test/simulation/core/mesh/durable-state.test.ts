@@ -4,14 +4,15 @@ import { test } from 'tap'
 import { toMessage } from '../../../../src/core/channels/revocations.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import { sliceValues } from '../../../../src/core/mesh/durable-state.js'
+import * as scenarios from '../../../scenarios/state-file.js'
+import { LastValueCluster } from '../../../scenarios/support/last-value-cluster.js'
+import { playAll } from '../../../scenarios/support/play.js'
 import { compare } from '../../../support/compare.js'
 import { MemoryDisk } from '../../../support/memory-disk.js'
 import { fromRoot } from '../../../support/paths.js'
 import { fc } from '../../../support/seed.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message } from '../../../support/single-node.js'
-import { LastValueCluster } from '../../../unit/core/channels/last-value-cluster.js'
-import * as scenarios from '../../../unit/core/mesh/state-file-scenarios.js'
 
 const { awaitReady, fileOf, journalOf, startFrom, stoppedCluster } = scenarios
 const hourMs = 3_600_000
@@ -29,18 +30,7 @@ const restoreLate = (cluster: LastValueCluster, value: NewMessage) => {
   return { a, cursor }
 }
 
-test('every scenario of the state file ends as expected', (t) => {
-  t.equal(scenarios.membersRestoreInTurn(), undefined)
-  t.equal(scenarios.restartAppendsNothing(), undefined)
-  t.equal(scenarios.lateFileGivesGap(), undefined)
-  t.equal(scenarios.readyAfterLastCopy(), undefined)
-  t.equal(scenarios.changeDuringRewrite(), undefined)
-  t.equal(scenarios.ttlRunsWhileStopped(), undefined)
-  t.equal(scenarios.firstClockIsAhead(), undefined)
-  t.equal(scenarios.expiredValueStaysAway(), undefined)
-  t.equal(scenarios.droppedCopiesAreRepeated(), undefined)
-  t.end()
-})
+playAll(scenarios)
 
 test('a deleted value and a lifted ban do not return, in whichever order the nodes start', (t) => {
   const cluster = new LastValueCluster('x')

@@ -1,9 +1,4 @@
-import { test } from 'tap'
-import { play } from '../../../support/play.js'
-import * as scenarios from '../../../unit/core/mesh/orphan-scenarios.js'
+import * as scenarios from '../../../scenarios/orphans.js'
+import { playAll } from '../../../scenarios/support/play.js'
 
-for (const [name, scenario] of Object.entries(scenarios))
-  test(name, (t) => {
-    play(t, scenario)
-    t.end()
-  })
+playAll(scenarios)

@@ -1,13 +1,9 @@
 import { test } from 'tap'
-import { play } from '../../../support/play.js'
+import * as scenarios from '../../../scenarios/quorum.js'
+import { playAll } from '../../../scenarios/support/play.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
-import * as scenarios from '../../../unit/core/mesh/quorum-scenarios.js'
 
-for (const [name, scenario] of Object.entries(scenarios))
-  test(name, (t) => {
-    play(t, scenario)
-    t.end()
-  })
+playAll(scenarios)
 
 test('a node without a quorum says how many members it has', (t) => {
   const net = new SimulatedNetwork()

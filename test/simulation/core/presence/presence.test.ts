@@ -1,17 +1,13 @@
 import { test } from 'tap'
 import { maintenanceLimits } from '../../../../src/core/channels/channel-registry.js'
 import { listBytesMax } from '../../../../src/core/presence/rooms.js'
-import { play } from '../../../support/play.js'
+import * as scenarios from '../../../scenarios/presence.js'
+import { playAll } from '../../../scenarios/support/play.js'
 import { SingleNode } from '../../../support/single-node.js'
-import * as all from '../../../unit/core/presence/scenarios.js'
 
-const { enter, leastDuring, leaveOf, listOf, membership, openTab, record, room, stateOf, withAnn, ...scenarios } = all
+const { enter, leastDuring, leaveOf, listOf, membership, room, stateOf } = scenarios
 
-for (const [name, scenario] of Object.entries(scenarios))
-  test(name, (t) => {
-    play(t, scenario)
-    t.end()
-  })
+playAll(scenarios)
 
 test('a list has its members in order, and says who joined and left', (t) => {
   const node = new SingleNode()

@@ -1,8 +1,8 @@
 // Publishes and polls for `World`, on nodes that have ports.
 import type { NodeRuntime } from '../../../../src/node/node.js'
+import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { ask, type Reply } from '../../../support/request.js'
 import { message, SingleNode } from '../../../support/single-node.js'
-import { SimulatedCluster } from '../../core/jetstream/simulated-cluster.js'
 import type { Page, Published, PublishRequest, Refused } from './world.js'
 
 /** A cursor of another mesh. */

@@ -8,12 +8,12 @@ import { slabCells } from '../../../../src/core/log/arena.js'
 import { slabBytes } from '../../../../src/core/log/record-store.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { SharedLimit } from '../../../../src/shared/quota.js'
+import { leaveOf } from '../../../scenarios/presence.js'
+import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'
+import { LastValueCluster } from '../../../scenarios/support/last-value-cluster.js'
 import { compare } from '../../../support/compare.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
-import { SimulatedCluster } from '../jetstream/simulated-cluster.js'
-import { leaveOf } from '../presence/scenarios.js'
-import { LastValueCluster } from './last-value-cluster.js'
 
 const range = (count: number): number[] => Array.from({ length: count }, (_, i) => i)
 

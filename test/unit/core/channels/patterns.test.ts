@@ -3,20 +3,16 @@ import type { Pattern } from '../../../../src/core/channels/channel.js'
 import { NameIndex } from '../../../../src/core/channels/name-index.js'
 import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { costs } from '../../../../src/core/channels/usage.js'
+import * as scenarios from '../../../scenarios/channels.js'
+import { playAll } from '../../../scenarios/support/play.js'
 import { compare } from '../../../support/compare.js'
-import { play } from '../../../support/play.js'
 import { fc } from '../../../support/seed.js'
 import { message, SingleNode } from '../../../support/single-node.js'
-import * as all from './scenarios.js'
 import { blockOn, TestStore, times } from './test-store.js'
 
-const { readAll, ...scenarios } = all
+const { readAll } = scenarios
 
-for (const [name, scenario] of Object.entries(scenarios))
-  test(name, (t) => {
-    play(t, scenario)
-    t.end()
-  })
+playAll(scenarios)
 
 test('the index of names finds what a filter finds', (t) => {
   const name = fc.string({ unit: fc.constantFrom('a', 'b', 'c'), maxLength: 8 })

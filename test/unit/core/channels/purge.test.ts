@@ -2,16 +2,13 @@ import { test } from 'tap'
 import { joinNames } from '../../../../src/core/channels/names.js'
 import { toPublishes } from '../../../../src/core/channels/purges.js'
 import { missing } from '../../../../src/shared/missing.js'
+import * as onJetStream from '../../../scenarios/jetstream-purges.js'
+import * as inMemory from '../../../scenarios/purges.js'
+import { playAll } from '../../../scenarios/support/play.js'
 import { message, SingleNode } from '../../../support/single-node.js'
-import * as onJetStream from '../jetstream/purge-scenarios.js'
-import * as inMemory from './purge-scenarios.js'
 
-const scenarios = { ...inMemory, ...onJetStream }
-
-test('every scenario of purges ends as expected', (t) => {
-  for (const [name, scenario] of Object.entries(scenarios)) t.equal(scenario(), undefined, name)
-  t.end()
-})
+playAll(inMemory)
+playAll(onJetStream)
 
 test('a message that is newer than all purges costs no search of their markers', (t) => {
   const node = new SingleNode()

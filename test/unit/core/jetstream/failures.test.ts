@@ -9,9 +9,9 @@ import type { MeshLog } from '../../../../src/core/mesh/mesh-log.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import { noInfo } from '../../../../src/core/status.js'
 import { missing } from '../../../../src/shared/missing.js'
+import { membership, room } from '../../../scenarios/presence.js'
+import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 import { message, SingleNode, textsOf } from '../../../support/single-node.js'
-import { membership, room } from '../presence/scenarios.js'
-import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
 const { publishTimeoutMs } = coreDefaults
 

@@ -3,8 +3,8 @@ import { Engine } from '../../../../src/core/engine.js'
 import { JetStreamLog } from '../../../../src/core/jetstream/jetstream-log.js'
 import { sizeOf } from '../../../../src/core/log/block.js'
 import { coreDefaults } from '../../../../src/core/options.js'
+import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { message, textsOf, wallMs } from '../../../support/single-node.js'
-import { SimulatedCluster } from './simulated-cluster.js'
 
 test('a message published on one node is read on every other, in one order', (t) => {
   const site = new SimulatedCluster()

@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import type { NewMessage } from '../../../../src/core/log/record.js'
+import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 import { message, textsOf } from '../../../support/single-node.js'
-import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
 const retentionMs = 15_000
 

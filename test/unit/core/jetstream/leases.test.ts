@@ -3,8 +3,8 @@ import { test } from 'tap'
 import { leaseTenantOf, occupancyTenant } from '../../../../src/core/channels/names.js'
 import type { LogRequest } from '../../../../src/core/jetstream-messages.js'
 import type { OccupancyTracker } from '../../../../src/core/occupancy/tracker.js'
-import { membership, room } from '../presence/scenarios.js'
-import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
+import { membership, room } from '../../../scenarios/presence.js'
+import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 
 const options = { trackUsers: true }
 

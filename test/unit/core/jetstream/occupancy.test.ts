@@ -3,7 +3,7 @@ import { test } from 'tap'
 import { occupancyTenant } from '../../../../src/core/channels/names.js'
 import { bucketCount } from '../../../../src/core/occupancy/table.js'
 import type { OccupancyTracker } from '../../../../src/core/occupancy/tracker.js'
-import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
+import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 
 const trackerOf = (node: SimulatedNode) => node.engine.occupancy as OccupancyTracker
 

@@ -4,8 +4,8 @@ import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
 import { outageMs, slowLoadMs } from '../../../../src/core/jetstream/stream-reader.js'
 import type { Announcement } from '../../../../src/core/jetstream-messages.js'
 import { noInfo } from '../../../../src/core/status.js'
+import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 import { message } from '../../../support/single-node.js'
-import { SimulatedCluster, type SimulatedNode } from './simulated-cluster.js'
 
 const forever = { waitMs: 1e9, isStream: true } as const
 

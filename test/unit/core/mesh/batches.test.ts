@@ -1,14 +1,11 @@
 import { test } from 'tap'
-import { play } from '../../../support/play.js'
+import { killInBatch, sendHalf, size } from '../../../scenarios/batches.js'
+import { play } from '../../../scenarios/support/play.js'
 import { message } from '../../../support/single-node.js'
-import { killInBatch, sendHalf, size } from './batch-scenarios.js'
 
 const all = Array.from({ length: size }, (_, i) => i)
 
-test('no node keeps a batch whose node dies while sending it', (t) => {
-  play(t, killInBatch)
-  t.end()
-})
+play(killInBatch)
 
 test('no part of a batch is shown before all members hold all of it', (t) => {
   const { net, nodes } = sendHalf()

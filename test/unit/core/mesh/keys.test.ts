@@ -2,10 +2,10 @@ import { test } from 'tap'
 import { decode, encode } from '../../../../src/backend/wire/codec.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { Outcome } from '../../../../src/core/step.js'
-import { play } from '../../../support/play.js'
+import { useKeyAgain } from '../../../scenarios/dedup-keys.js'
+import { play } from '../../../scenarios/support/play.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message, SingleNode } from '../../../support/single-node.js'
-import { useKeyAgain } from './key-scenarios.js'
 
 const retentionMs = 15_000
 
@@ -39,10 +39,7 @@ test('a key is free after the retention time, though nothing else is published',
   t.end()
 })
 
-test('a key that is used again is shown on a node with a longer retention time', (t) => {
-  play(t, useKeyAgain)
-  t.end()
-})
+play(useKeyAgain)
 
 test('nodes that differ in their retention time agree on every message', (t) => {
   const net = new SimulatedNetwork()

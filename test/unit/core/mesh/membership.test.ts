@@ -1,14 +1,10 @@
 import { test } from 'tap'
-import { play } from '../../../support/play.js'
+import * as scenarios from '../../../scenarios/membership.js'
+import { playAll } from '../../../scenarios/support/play.js'
+import { read, tipOf } from '../../../scenarios/views.js'
 import { SimulatedNetwork } from '../../../support/simulated-network.js'
-import * as scenarios from './membership-scenarios.js'
-import { read, tipOf } from './scenarios.js'
 
-for (const [name, scenario] of Object.entries(scenarios))
-  test(name, (t) => {
-    play(t, scenario)
-    t.end()
-  })
+playAll(scenarios)
 
 test('a new node without a peer port reports a gap immediately, because no cluster can find it', (t) => {
   const net = new SimulatedNetwork()

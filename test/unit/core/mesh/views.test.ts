@@ -1,7 +1,5 @@
 import { test } from 'tap'
-import { play } from '../../../support/play.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
-import { message, textsOf } from '../../../support/single-node.js'
+import { play } from '../../../scenarios/support/play.js'
 import {
   firstNodeIsRefused,
   nodeIsHeardLate,
@@ -10,37 +8,16 @@ import {
   outageMeetsViewChange,
   read,
   wrongClock,
-} from './scenarios.js'
+} from '../../../scenarios/views.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { message, textsOf } from '../../../support/single-node.js'
 
-test('a new node whose clock is behind does not partition the cluster', (t) => {
-  play(t, oldestNodeJoins)
-  t.end()
-})
-
-test('a node that started first stops serving when the others refuse it', (t) => {
-  play(t, firstNodeIsRefused)
-  t.end()
-})
-
-test('a brief outage during a view change excludes no member', (t) => {
-  play(t, outageMeetsViewChange)
-  t.end()
-})
-
-test('a node that joins with a clock hours ahead is not cut off, and moves no other clock', (t) => {
-  play(t, wrongClock)
-  t.end()
-})
-
-test('a node that another one refuses founds no cluster of its own', (t) => {
-  play(t, nodeIsRefused)
-  t.end()
-})
-
-test('a node that reaches the others late founds no cluster of its own', (t) => {
-  play(t, nodeIsHeardLate)
-  t.end()
-})
+play(oldestNodeJoins)
+play(firstNodeIsRefused)
+play(outageMeetsViewChange)
+play(wrongClock)
+play(nodeIsRefused)
+play(nodeIsHeardLate)
 
 test('a subscriber that starts with the last messages after a partition gets no older ones later', (t) => {
   const net = new SimulatedNetwork()

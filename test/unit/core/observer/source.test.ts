@@ -5,9 +5,9 @@ import { coreDefaults } from '../../../../src/core/options.js'
 import type { PeerMessage } from '../../../../src/core/peer-messages.js'
 import type { Input } from '../../../../src/core/step.js'
 import { missing } from '../../../../src/shared/missing.js'
+import { read, tipOf } from '../../../scenarios/views.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message, nodeId } from '../../../support/single-node.js'
-import { read, tipOf } from '../mesh/scenarios.js'
 
 const { suspectTimeoutMs, maxObserverLagMs } = coreDefaults
 

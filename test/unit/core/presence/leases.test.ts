@@ -6,9 +6,6 @@ import { Leases } from '../../../../src/core/presence/leases.js'
 import { OwnPublishes, writeBudget } from '../../../../src/core/presence/own-publishes.js'
 import type { OwnPublisher } from '../../../../src/core/results.js'
 import type { Subscribe, Subscriber } from '../../../../src/core/step.js'
-import { compare } from '../../../support/compare.js'
-import { message, SingleNode } from '../../../support/single-node.js'
-import { SimulatedCluster } from '../jetstream/simulated-cluster.js'
 import {
   enter,
   leastDuring,
@@ -20,7 +17,10 @@ import {
   room,
   stateOf,
   withAnn,
-} from './scenarios.js'
+} from '../../../scenarios/presence.js'
+import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'
+import { compare } from '../../../support/compare.js'
+import { message, SingleNode } from '../../../support/single-node.js'
 
 /** Counts what the node commits from now on, by kind. Each of these messages is sent to the whole cluster. */
 const countWrites = (node: SingleNode): Record<string, number> => {

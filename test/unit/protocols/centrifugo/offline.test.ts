@@ -3,9 +3,9 @@ import { test } from 'tap'
 import { historyLimits } from '../../../../src/core/jetstream/history.js'
 import type { Delivery, From, Subscribe } from '../../../../src/core/step.js'
 import { computeOffset, recover } from '../../../../src/protocols/centrifugo/recovery.js'
+import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message } from '../../../support/single-node.js'
-import { SimulatedCluster } from '../../core/jetstream/simulated-cluster.js'
 
 type Ask = (from: From, more: Partial<Subscribe>) => Delivery | undefined
 

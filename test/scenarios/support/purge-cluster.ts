@@ -1,9 +1,9 @@
 // Purges and reads on a cluster in virtual time, as the route and a client would do them.
-import { patternName } from '../../../../src/core/channels/names.js'
-import { toPublishes } from '../../../../src/core/channels/purges.js'
-import type { NewMessage } from '../../../../src/core/log/record.js'
-import type { Delivery, From, Outcome, Publish } from '../../../../src/core/step.js'
-import type { SimulatedNode } from '../../../support/simulated-network.js'
+import { patternName } from '../../../src/core/channels/names.js'
+import { toPublishes } from '../../../src/core/channels/purges.js'
+import type { NewMessage } from '../../../src/core/log/record.js'
+import type { Delivery, From, Outcome, Publish } from '../../../src/core/step.js'
+import type { SimulatedNode } from '../../support/simulated-network.js'
 
 /** A name that ends in a star stands for a pattern. */
 export const toNames = (names: readonly string[]): string[] =>

@@ -1,5 +1,5 @@
-import { Glob } from '../../../../src/core/channels/glob.js'
-import { isMarkerName, isPatternName, namesIn, plainName, targetOf } from '../../../../src/core/channels/names.js'
+import { Glob } from '../../../src/core/channels/glob.js'
+import { isMarkerName, isPatternName, namesIn, plainName, targetOf } from '../../../src/core/channels/names.js'
 import {
   type Announcement,
   type LogEvent,
@@ -8,8 +8,8 @@ import {
   type SavedValue,
   type StreamMessage,
   type StreamPage,
-} from '../../../../src/core/jetstream-messages.js'
-import { makeStreamId, type NodeId } from '../../../../src/core/log/node-id.js'
+} from '../../../src/core/jetstream-messages.js'
+import { makeStreamId, type NodeId } from '../../../src/core/log/node-id.js'
 
 interface Stored {
   readonly seq: number

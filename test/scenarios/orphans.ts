@@ -1,10 +1,12 @@
 // A cluster dies, and leaves an incomplete copy of its log at another node. The cursors of the dead cluster look valid
 // wherever that copy goes, so only a gap can tell their subscribers that acknowledged messages are missing.
-import type { CoreOptions } from '../../../../src/core/options.js'
-import type { PeerMessage } from '../../../../src/core/peer-messages.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
-import { message } from '../../../support/single-node.js'
-import { read, type Scenario, tipOf } from './scenarios.js'
+
+import type { CoreOptions } from '../../src/core/options.js'
+import type { PeerMessage } from '../../src/core/peer-messages.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { message } from '../support/single-node.js'
+import { scenario } from './support/scenario.js'
+import { read, tipOf } from './views.js'
 
 type Two = [SimulatedNode, SimulatedNode]
 type Options = Partial<CoreOptions>
@@ -77,49 +79,64 @@ const joinNewCluster = (options: Options): string | undefined =>
     return expectOneGap([holder, ...members], cursors)
   })
 
-export const orphansJoinNewMajority: Scenario = () => joinNewCluster(majority)
+export const orphansJoinNewMajority = scenario(
+  'with a quorum, an incomplete copy that enters a new cluster causes one gap',
+  () => joinNewCluster(majority),
+)
 
-export const orphansJoinNewCluster: Scenario = () => joinNewCluster({})
+export const orphansJoinNewCluster = scenario(
+  'without a quorum, an incomplete copy that enters a new cluster causes one gap',
+  () => joinNewCluster({}),
+)
 
-export const orphansFoundCluster: Scenario = () =>
-  withEachCopy({}, ({ net, holder, cursors }) => {
-    net.until(() => holder.engine.ready)
-    return read(holder, cursors[0] ?? '').gap === undefined && holder.texts().length > 0
-      ? 'the founder serves its copy before it reports the gap'
-      : expectOneGap([holder], cursors)
-  })
+export const orphansFoundCluster = scenario(
+  'a node that founds a cluster with an incomplete copy reports a gap, or drops the copy',
+  () =>
+    withEachCopy({}, ({ net, holder, cursors }) => {
+      net.until(() => holder.engine.ready)
+      return read(holder, cursors[0] ?? '').gap === undefined && holder.texts().length > 0
+        ? 'the founder serves its copy before it reports the gap'
+        : expectOneGap([holder], cursors)
+    }),
+)
 
 /** A node without `--join` is ready from its start, and so keeps whatever it has copied. */
-export const founderKeepsOrphans: Scenario = () => {
-  for (const options of [{}, majority]) {
-    const { net, holder, cursors } = leaveOrphans(options, 'propose', true)
-    const others = ['a', 'b'].map((name) => net.add(name, { ...options, founder: false }))
-    join(holder, others)
-    const fault = expectOneGap([holder, ...others], cursors)
-    if (fault) return fault
-  }
-  return undefined
-}
+export const founderKeepsOrphans = scenario(
+  'a node without --join keeps its incomplete copy, and subscribers get one gap',
+  () => {
+    for (const options of [{}, majority]) {
+      const { net, holder, cursors } = leaveOrphans(options, 'propose', true)
+      const others = ['a', 'b'].map((name) => net.add(name, { ...options, founder: false }))
+      join(holder, others)
+      const fault = expectOneGap([holder, ...others], cursors)
+      if (fault) return fault
+    }
+    return undefined
+  },
+)
 
 /** Nobody has counted on the copy, so its holder drops it, and the subscribers of the new cluster are not disturbed. */
-export const orphansAreDropped: Scenario = () => {
+export const orphansAreDropped = scenario('a copy that no member has counted on does not enter a new cluster', () => {
   const { net, holder } = leaveOrphans({}, 'propose')
   const members = net.start(['a', 'b']) as Two
   const cursor = tipOf(members[0])
   join(holder, members)
   return holder.texts().length > 0 || read(holder, cursor).gap ? 'the copy has entered the new cluster' : undefined
-}
+})
 
 /** The holder also drops such a copy if it founds the new cluster itself. */
-export const founderDropsOrphans: Scenario = () => {
-  const { net, holder } = leaveOrphans({}, 'propose')
-  net.until(() => holder.engine.ready)
-  net.pass(3000)
-  return holder.texts().length > 0 ? 'the copy has entered the new cluster' : undefined
-}
+export const founderDropsOrphans = scenario(
+  'a copy that no member has counted on does not enter a cluster that its holder founds',
+  () => {
+    const { net, holder } = leaveOrphans({}, 'propose')
+    net.until(() => holder.engine.ready)
+    net.pass(3000)
+    return holder.texts().length > 0 ? 'the copy has entered the new cluster' : undefined
+  },
+)
 
 /** A joining node is alone with its copy for a while, but its cluster lives. */
-export const copyIsInterrupted: Scenario = () => {
+export const copyIsInterrupted = scenario('an interrupted copy from a cluster that lives causes no gap', () => {
   const { net, members, cursors } = startOldCluster({})
   const holder = net.add('c', { founder: false, bootstrapMs: 20_000 })
   for (const member of members) net.link(member, holder)
@@ -128,13 +145,13 @@ export const copyIsInterrupted: Scenario = () => {
   net.pass(5000)
   join(holder, members)
   return cursors.some((cursor) => read(holder, cursor).gap) ? 'a gap where nothing is missing' : undefined
-}
+})
 
 const hasReportedLoss = ({ nodes }: SimulatedNetwork): boolean =>
   nodes.some(({ reports }) => reports.some(({ event }) => event === 'memory_lost'))
 
 /** The connections of a node without `--join` are reset while it copies, and return after a moment or a while. */
-export const founderCopyIsInterrupted: Scenario = () => {
+export const founderCopyIsInterrupted = scenario('an interrupted copy by a node without --join causes no gap', () => {
   for (const awayMs of [20, 10_000]) {
     const { net, members, cursors } = startOldCluster({})
     const holder = net.add('c', { founder: true })
@@ -154,91 +171,106 @@ export const founderCopyIsInterrupted: Scenario = () => {
     if (cursors.some((cursor) => read(members[0], cursor).gap)) return 'a gap where nothing is missing'
   }
   return undefined
-}
+})
 
 /** A member that was cut off meets a restarted node without `--join`, which has copied more of their cluster's log. */
-export const staleMemberMeetsFounder: Scenario = () => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as [...Two, SimulatedNode]
-  for (const other of [a, c]) net.cut(b, other)
-  net.pass(5000)
-  c.publish(message('a', 'news'))
-  net.pass(100)
-  net.kill(a)
-  const restarted = net.add('a', { ...majority, founder: true })
-  net.cut(restarted, b)
-  net.lose = (_from, _to, { type }) => type === 'propose'
-  net.link(restarted, c)
-  net.pass(1500)
-  net.reject(restarted, c)
-  net.lose = () => false
-  net.pass(3000)
-  net.heal(restarted, b)
-  net.pass(1000)
-  join(c, [restarted, b])
-  return hasReportedLoss(net) ? 'a loss is reported, although c has every message' : undefined
-}
+export const staleMemberMeetsFounder = scenario(
+  'no loss is reported if a restarted node has copied what a stale member lacks',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], majority) as [...Two, SimulatedNode]
+    for (const other of [a, c]) net.cut(b, other)
+    net.pass(5000)
+    c.publish(message('a', 'news'))
+    net.pass(100)
+    net.kill(a)
+    const restarted = net.add('a', { ...majority, founder: true })
+    net.cut(restarted, b)
+    net.lose = (_from, _to, { type }) => type === 'propose'
+    net.link(restarted, c)
+    net.pass(1500)
+    net.reject(restarted, c)
+    net.lose = () => false
+    net.pass(3000)
+    net.heal(restarted, b)
+    net.pass(1000)
+    join(c, [restarted, b])
+    return hasReportedLoss(net) ? 'a loss is reported, although c has every message' : undefined
+  },
+)
 
 /** The holder is stopped just before it would found a cluster. Other nodes rely on it to enter no further view. */
-export const leavingHolderProposesNothing: Scenario = () => {
-  const { net, holder } = leaveOrphans({}, 'install')
-  for (const member of net.nodes) if (member !== holder) net.step(holder, { type: 'unlinked', peer: member.id })
-  net.until(() => holder.status.counters['views'] === 1)
-  net.step(holder, { type: 'leave' })
-  net.pass(30_000)
-  return holder.status.counters['views'] === 1 ? undefined : 'a node installs a view after it has left'
-}
+export const leavingHolderProposesNothing = scenario(
+  'a node that is stopping founds no cluster with its incomplete copy',
+  () => {
+    const { net, holder } = leaveOrphans({}, 'install')
+    for (const member of net.nodes) if (member !== holder) net.step(holder, { type: 'unlinked', peer: member.id })
+    net.until(() => holder.status.counters['views'] === 1)
+    net.step(holder, { type: 'leave' })
+    net.pass(30_000)
+    return holder.status.counters['views'] === 1 ? undefined : 'a node installs a view after it has left'
+  },
+)
 
 /** The holder and the restarted nodes meet before any of them is ready. */
-export const orphansMeetRestartedNodes: Scenario = () => {
-  for (const options of [{}, majority]) {
-    const fault = withEachCopy(options, ({ net, holder, cursors }) => {
-      const others = ['a', 'b'].map((name) => net.add(name, { ...options, founder: false }))
-      join(holder, others)
-      return expectOneGap([holder, ...others], cursors)
-    })
-    if (fault) return fault
-  }
-  return undefined
-}
+export const orphansMeetRestartedNodes = scenario(
+  'an incomplete copy causes one gap if its holder meets restarted nodes before any is ready',
+  () => {
+    for (const options of [{}, majority]) {
+      const fault = withEachCopy(options, ({ net, holder, cursors }) => {
+        const others = ['a', 'b'].map((name) => net.add(name, { ...options, founder: false }))
+        join(holder, others)
+        return expectOneGap([holder, ...others], cursors)
+      })
+      if (fault) return fault
+    }
+    return undefined
+  },
+)
 
 /** A member of a new majority is cut off, and copies from the last member of the old one. That member may then die. */
-export const memberCopiesOrphans: Scenario = () => {
-  for (const isKilled of [false, true]) {
-    const { net, members, cursors, dieWithout } = startOldCluster(majority)
-    const holder = net.add('c', { ...majority, founder: false })
-    join(holder, members)
-    dieWithout(holder)
-    const [a, b] = net.start(['a', 'b'], majority) as Two
-    for (const other of [a, holder]) net.cut(b, other)
-    net.pass(5000)
-    net.link(a, holder)
-    net.pass(2000)
-    if (isKilled) net.kill(holder)
-    const others = isKilled ? [a] : [a, holder]
-    join(b, others)
-    const fault = expectOneGap([b, ...others], cursors)
-    if (fault) return fault
-  }
-  return undefined
-}
+export const memberCopiesOrphans = scenario(
+  'a member that copies the log of a dead majority gives subscribers one gap',
+  () => {
+    for (const isKilled of [false, true]) {
+      const { net, members, cursors, dieWithout } = startOldCluster(majority)
+      const holder = net.add('c', { ...majority, founder: false })
+      join(holder, members)
+      dieWithout(holder)
+      const [a, b] = net.start(['a', 'b'], majority) as Two
+      for (const other of [a, holder]) net.cut(b, other)
+      net.pass(5000)
+      net.link(a, holder)
+      net.pass(2000)
+      if (isKilled) net.kill(holder)
+      const others = isKilled ? [a] : [a, holder]
+      join(b, others)
+      const fault = expectOneGap([b, ...others], cursors)
+      if (fault) return fault
+    }
+    return undefined
+  },
+)
 
 /** One observer holds the copy, and passes it on to a second one. Both then follow a new cluster. */
-export const observersHoldOrphans: Scenario = () => {
-  for (const options of [{}, majority, { isWorker: true }]) {
-    const { net, members, cursors, dieWithout } = startOldCluster(options)
-    const holder = net.observe('o', members, { ...options, maxObserverLagMs: 60_000 })
-    net.until(() => holder.engine.ready)
-    dieWithout(holder)
-    const second = net.observe('p', [holder], { ...options, maxObserverLagMs: 60_000 })
-    net.until(() => second.engine.ready)
-    const [a] = net.start(['a', 'b'], options) as Two
-    net.offer(holder, a)
-    const fault = expectOneGap([a, holder, second], cursors)
-    if (fault) return fault
-  }
-  return undefined
-}
+export const observersHoldOrphans = scenario(
+  'observers that bring an incomplete copy to a new cluster give subscribers one gap',
+  () => {
+    for (const options of [{}, majority, { isWorker: true }]) {
+      const { net, members, cursors, dieWithout } = startOldCluster(options)
+      const holder = net.observe('o', members, { ...options, maxObserverLagMs: 60_000 })
+      net.until(() => holder.engine.ready)
+      dieWithout(holder)
+      const second = net.observe('p', [holder], { ...options, maxObserverLagMs: 60_000 })
+      net.until(() => second.engine.ready)
+      const [a] = net.start(['a', 'b'], options) as Two
+      net.offer(holder, a)
+      const fault = expectOneGap([a, holder, second], cursors)
+      if (fault) return fault
+    }
+    return undefined
+  },
+)
 
 type Three = [...Two, SimulatedNode]
 
@@ -280,23 +312,26 @@ const expectDataLost = (node: SimulatedNode, cursor: string): string | undefined
 }
 
 /** The members die while a former member catches up: their ports refuse it, or their links close, or they are silent. */
-export const laggingMemberSurvives: Scenario = () => {
-  for (const hearsEnds of [true, false])
-    for (const how of ['refused', 'closed', 'silent']) {
-      const { net, a, b, c, cursor } = fallBehind(hearsEnds)
-      for (const member of [a, b]) {
-        if (how !== 'refused') net.cut(member, c)
-        if (how === 'closed') net.step(c, { type: 'unlinked', peer: member.id })
-        net.kill(member)
+export const laggingMemberSurvives = scenario(
+  'a member that outlives the others while it catches up reports the loss',
+  () => {
+    for (const hearsEnds of [true, false])
+      for (const how of ['refused', 'closed', 'silent']) {
+        const { net, a, b, c, cursor } = fallBehind(hearsEnds)
+        for (const member of [a, b]) {
+          if (how !== 'refused') net.cut(member, c)
+          if (how === 'closed') net.step(c, { type: 'unlinked', peer: member.id })
+          net.kill(member)
+        }
+        const fault = expectDataLost(c, cursor)
+        if (fault) return `${how}: ${fault}`
       }
-      const fault = expectDataLost(c, cursor)
-      if (fault) return `${how}: ${fault}`
-    }
-  return undefined
-}
+    return undefined
+  },
+)
 
 /** The links of a member that catches up close for a moment, or only the node from which it copies dies. */
-export const laggingMemberGoesOn: Scenario = () => {
+export const laggingMemberGoesOn = scenario('a member whose catching up is only interrupted reports no loss', () => {
   for (const killed of ['', 'a', 'b']) {
     const { net, a, b, c, cursor } = fallBehind()
     const others = [a, b].filter(({ name }) => name !== killed)
@@ -313,39 +348,45 @@ export const laggingMemberGoesOn: Scenario = () => {
       return 'a loss is reported, or messages are missing'
   }
   return undefined
-}
+})
 
 /** The majority learns of a message of the other side, which falls silent again. It may return, until it dies. */
-export const otherSideDiesUncopied: Scenario = () => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as Three
-  const cursor = tipOf(a)
-  for (const other of [a, b]) net.cut(c, other)
-  net.pass(5000)
-  c.publish(message('a', 'only here'))
-  net.lose = (from, to, { type }) => [from, to].includes(c) && type !== 'heartbeat'
-  net.heal(c, a)
-  net.pass(300)
-  net.lose = (from, to) => [from, to].includes(c)
-  net.pass(20_000)
-  if (hasReportedLoss(net)) return 'a network partition is reported as a loss'
-  net.kill(c)
-  net.pass(1000)
-  return expectDataLost(b, cursor)
-}
+export const otherSideDiesUncopied = scenario(
+  'a known message from the other side of a partition counts as lost only when that side dies',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+    const cursor = tipOf(a)
+    for (const other of [a, b]) net.cut(c, other)
+    net.pass(5000)
+    c.publish(message('a', 'only here'))
+    net.lose = (from, to, { type }) => [from, to].includes(c) && type !== 'heartbeat'
+    net.heal(c, a)
+    net.pass(300)
+    net.lose = (from, to) => [from, to].includes(c)
+    net.pass(20_000)
+    if (hasReportedLoss(net)) return 'a network partition is reported as a loss'
+    net.kill(c)
+    net.pass(1000)
+    return expectDataLost(b, cursor)
+  },
+)
 
 /** A member dies with a record that it has announced in a heartbeat, but never sent. Nobody has acknowledged it. */
-export const unsentRecordIsNoLoss: Scenario = () => {
-  const net = new SimulatedNetwork()
-  const [a, b, c] = net.start(['a', 'b', 'c']) as Three
-  net.lose = (from, _to, { type }) => from === c && type === 'batch'
-  a.publish(message('a', 'stalled'))
-  net.pass(2000)
-  c.publish(message('a', 'unsent'))
-  net.until(() => a.view === 'ab')
-  net.lose = (_from, to) => to === c
-  net.pass(300)
-  for (const node of [c, b]) net.kill(node)
-  net.pass(5000)
-  return hasReportedLoss(net) ? 'a loss is reported, although nothing was acknowledged' : undefined
-}
+export const unsentRecordIsNoLoss = scenario(
+  'a record that was announced but never sent or acknowledged is no loss',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+    net.lose = (from, _to, { type }) => from === c && type === 'batch'
+    a.publish(message('a', 'stalled'))
+    net.pass(2000)
+    c.publish(message('a', 'unsent'))
+    net.until(() => a.view === 'ab')
+    net.lose = (_from, to) => to === c
+    net.pass(300)
+    for (const node of [c, b]) net.kill(node)
+    net.pass(5000)
+    return hasReportedLoss(net) ? 'a loss is reported, although nothing was acknowledged' : undefined
+  },
+)

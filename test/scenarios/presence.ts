@@ -1,9 +1,11 @@
-import { joinPresenceName, leaseTenantOf } from '../../../../src/core/channels/names.js'
-import type { Owned } from '../../../../src/core/log/record.js'
-import type { Membership, Subscriber } from '../../../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
-import { message, SingleNode } from '../../../support/single-node.js'
-import type { Scenario } from '../mesh/scenarios.js'
+// Scenarios of presence rooms: who stays, who leaves, and which state a member has.
+
+import { joinPresenceName, leaseTenantOf } from '../../src/core/channels/names.js'
+import type { Owned } from '../../src/core/log/record.js'
+import type { Membership, Subscriber } from '../../src/core/step.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { message, SingleNode } from '../support/single-node.js'
+import { scenario } from './support/scenario.js'
 
 export const room = 'presence:room'
 
@@ -61,68 +63,76 @@ export const withAnn = (options: ConstructorParameters<typeof SingleNode>[0] = {
 const stays = (node: SingleNode, ms: number): string | undefined =>
   leastDuring(node, ms) === 1 ? undefined : 'Ann leaves'
 
-export const streamStaysOpen: Scenario = () => stays(withAnn()[0], 120_000)
+export const connectionStaysOpen = scenario('a member stays in the room while its connection is open', () =>
+  stays(withAnn()[0], 120_000),
+)
 
-export const pageReloads: Scenario = () => {
+export const pageReloads = scenario('a member stays in the room during a reload', () => {
   const [node, subscriber] = withAnn()
   node.step({ type: 'cancel', subscriber })
   const left = stays(node, 8000)
   enter(node, 'ann')
   return left ?? stays(node, 20_000)
-}
+})
 
-export const pageCloses: Scenario = () => {
+export const pageCloses = scenario('a member leaves the room after its connection has closed', () => {
   const [node, subscriber] = withAnn()
   node.step({ type: 'cancel', subscriber })
   node.pass(12_000)
   return listOf(node)?.count === 0 ? undefined : 'Ann is a ghost'
-}
+})
 
-export const roomIsQuiet: Scenario = () => {
+export const roomIsQuiet = scenario('the member list of a quiet room does not expire', () => {
   const [node] = withAnn({ retentionMs: 60_000 })
   return (
     stays(node, 150_000) ??
     (listOf(node)?.joined?.length === 0 ? undefined : 'the list has expired, and Ann joins again')
   )
-}
+})
 
-export const otherMessagesPass: Scenario = () => {
+export const otherMessagesPass = scenario('the messages of other tenants evict no lease', () => {
   const [node] = withAnn({ retentionBytes: 5000 })
   // Each of these tenants holds less than the leases do, so that the leases would be the first to be evicted.
   for (let i = 0; i < 50; i++) node.publish(message('a', 0, { tenant: `d${i}` }))
   return stays(node, 3000)
-}
+})
 
 /** The client of a poll is back soon after the node. */
-export const announcerIsPaused: Scenario = () => {
-  const node = new SingleNode()
-  const ask = () => node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
-  ask()
-  node.pass(12_000)
-  node.ms += 70_000
-  const left = stays(node, 5000)
-  ask()
-  return left ?? stays(node, 20_000)
-}
+export const announcerIsPaused = scenario(
+  'a long pause of the announcer removes no member that returns soon after it',
+  () => {
+    const node = new SingleNode()
+    const ask = () => node.poll('now', [room], { waitMs: 0, memberships: [membership('ann')] })
+    ask()
+    node.pass(12_000)
+    node.ms += 70_000
+    const left = stays(node, 5000)
+    ask()
+    return left ?? stays(node, 20_000)
+  },
+)
 
 /** The node is paused for 1.7 s in every 9 s, at any phase. */
-export const pausesInARow: Scenario = () => {
-  for (let phaseMs = 0; phaseMs < 9000; phaseMs += 500) {
-    const [node, subscriber] = withAnn()
-    const closedMs = node.ms + 9000 + phaseMs
-    for (let ms = 0; node.ms < closedMs + 15_500; ms += 100) {
-      if (ms % 7300 === 0) node.ms += 1700
-      if (node.ms >= closedMs && subscriber.subscription) node.step({ type: 'cancel', subscriber })
-      node.pass(100)
+export const pausesInARow = scenario(
+  'repeated short pauses of the node do not keep a departed member in the room',
+  () => {
+    for (let phaseMs = 0; phaseMs < 9000; phaseMs += 500) {
+      const [node, subscriber] = withAnn()
+      const closedMs = node.ms + 9000 + phaseMs
+      for (let ms = 0; node.ms < closedMs + 15_500; ms += 100) {
+        if (ms % 7300 === 0) node.ms += 1700
+        if (node.ms >= closedMs && subscriber.subscription) node.step({ type: 'cancel', subscriber })
+        node.pass(100)
+      }
+      node.pass(1700)
+      if (listOf(node)?.count !== 0) return `Ann is a ghost at the phase ${phaseMs}`
     }
-    node.pass(1700)
-    if (listOf(node)?.count !== 0) return `Ann is a ghost at the phase ${phaseMs}`
-  }
-  return undefined
-}
+    return undefined
+  },
+)
 
 /** A poll has waited in its socket, and its client has given up long ago. */
-export const oldPollWakesUp: Scenario = () => {
+export const oldPollWakesUp = scenario("a poll that has waited through a node's pause adds no member", () => {
   const node = new SingleNode()
   node.pass(12_000)
   node.ms += 30_000
@@ -131,36 +141,42 @@ export const oldPollWakesUp: Scenario = () => {
   if (node.publish(stateOf('ann', {}))?.ok) return 'an old update is taken'
   node.pass(5000)
   return listOf(node) && 'Ann is a ghost'
-}
+})
 
 /** A proxy keeps the connection open, so the node would go on renewing the lease. */
-export const leaveBehindProxy: Scenario = () => {
-  const node = new SingleNode()
-  openTab(node, 'first')
-  node.pass(12_000)
-  node.publish(leaveOf('ann', 'first'))
-  for (const ms of [2000, 60_000, 60_000, 5000, 60_000]) {
-    node.pass(ms)
-    if (listOf(node)?.count !== 0) return 'Ann is a ghost'
-  }
-  return undefined
-}
+export const leaveBehindProxy = scenario(
+  'a member that has left stays away, although a proxy keeps its connection open',
+  () => {
+    const node = new SingleNode()
+    openTab(node, 'first')
+    node.pass(12_000)
+    node.publish(leaveOf('ann', 'first'))
+    for (const ms of [2000, 60_000, 60_000, 5000, 60_000]) {
+      node.pass(ms)
+      if (listOf(node)?.count !== 0) return 'Ann is a ghost'
+    }
+    return undefined
+  },
+)
 
-export const leaveIsDelayed: Scenario = () => {
-  const node = new SingleNode()
-  const [first, second] = [openTab(node, 'first'), openTab(node, 'second')]
-  node.pass(12_000)
-  for (const subscriber of [first, second]) node.step({ type: 'cancel', subscriber })
-  node.publish(leaveOf('ann', 'first'))
-  const leftInGrace = stays(node, 8000)
-  openTab(node, 'third')
-  node.pass(1000)
-  node.publish([leaveOf('ann', 'first'), leaveOf('ann', 'second')])
-  return leftInGrace ?? stays(node, 20_000)
-}
+export const leaveIsDelayed = scenario(
+  'a late leave of a closed tab does not remove a member that has another tab',
+  () => {
+    const node = new SingleNode()
+    const [first, second] = [openTab(node, 'first'), openTab(node, 'second')]
+    node.pass(12_000)
+    for (const subscriber of [first, second]) node.step({ type: 'cancel', subscriber })
+    node.publish(leaveOf('ann', 'first'))
+    const leftInGrace = stays(node, 8000)
+    openTab(node, 'third')
+    node.pass(1000)
+    node.publish([leaveOf('ann', 'first'), leaveOf('ann', 'second')])
+    return leftInGrace ?? stays(node, 20_000)
+  },
+)
 
 /** The second tab has connected at another node, whose lease comes a moment after the leave of the first. */
-export const leaveOvertakesJoin: Scenario = () => {
+export const leaveOvertakesJoin = scenario('a leave that overtakes the lease of a second tab removes no member', () => {
   for (let phaseMs = 0; phaseMs < 250; phaseMs += 50) {
     const node = new SingleNode()
     openTab(node, 'first')
@@ -171,7 +187,7 @@ export const leaveOvertakesJoin: Scenario = () => {
     if (stays(node, 3000)) return 'Ann leaves'
   }
   return undefined
-}
+})
 
 const shows = (node: SingleNode, state: object | undefined): string | undefined => {
   const shown = JSON.stringify(listOf(node)?.members, ['id', 'state', 'n'])
@@ -179,7 +195,7 @@ const shows = (node: SingleNode, state: object | undefined): string | undefined 
 }
 
 /** The update comes before the first lease, and its tab leaves before the other one. */
-export const stateLasts: Scenario = () => {
+export const stateLasts = scenario('a member keeps its state as long as one of its tabs is open', () => {
   const node = new SingleNode({ retentionMs: 60_000 })
   node.pass(12_000)
   node.publish(stateOf('ann', { n: 1 }))
@@ -193,9 +209,9 @@ export const stateLasts: Scenario = () => {
   node.publish(stateOf('ann', { n: 2 }))
   node.pass(2000)
   return lost ?? shows(node, { n: 2 })
-}
+})
 
-export const stateEndsWithMember: Scenario = () => {
+export const stateEndsWithMember = scenario('a member that returns after leaving has no state', () => {
   const node = new SingleNode()
   openTab(node, 'first')
   node.pass(12_000)
@@ -206,19 +222,19 @@ export const stateEndsWithMember: Scenario = () => {
   openTab(node, 'second')
   node.pass(2000)
   return shows(node, undefined)
-}
+})
 
 /** The announcer has copied the first state while the second update was on its way. */
-export const copyCrossesUpdate: Scenario = () => {
+export const copyCrossesUpdate = scenario("the announcer's copy of a state does not replace a newer update", () => {
   const [node] = withAnn()
   node.publish(stateOf('ann', { n: 2 }))
   node.publish(record(joinPresenceName(room, 'ann', '', 'copy'), '1 {"n":1}'))
   node.pass(2000)
   return shows(node, { n: 2 })
-}
+})
 
 /** The update has expired, so only the announcer's copy holds the state when a tab repeats an older one. */
-export const repeatIsOutdated: Scenario = () => {
+export const repeatIsOutdated = scenario('a repeated older state does not replace the current one', () => {
   const [node] = withAnn()
   node.publish(stateOf('ann', { n: 2 }))
   node.pass(200_000)
@@ -233,7 +249,7 @@ export const repeatIsOutdated: Scenario = () => {
   node.publish(stateOf('ann', { n: 3 }))
   repeat(1)
   return replaced ?? shows(node, { n: 3 })
-}
+})
 
 /** Returns a cluster in which Ann has been present at node c for a while, and a check that node a has always listed her. */
 const clusterWithAnn = () => {
@@ -252,45 +268,48 @@ const clusterWithAnn = () => {
   return { net, a, b, c, subscriber, enterAt, watch }
 }
 
-export const nodeStops: Scenario = () => {
+export const nodeStops = scenario('a member stays in the room while its node drains and it reconnects', () => {
   const { net, a, c, subscriber, enterAt, watch } = clusterWithAnn()
   net.step(c, { type: 'drain' })
   net.step(c, { type: 'cancel', subscriber })
   watch(39_000)
   enterAt(a)
   return watch(30_000)
-}
+})
 
 /** The new lease waits for a member that has gone silent. */
-export const reloadDuringFailure: Scenario = () => {
+export const reloadDuringFailure = scenario('a member stays in the room if it reloads while a node fails', () => {
   const { net, b, c, subscriber, enterAt, watch } = clusterWithAnn()
   net.step(c, { type: 'cancel', subscriber })
   watch(7900)
   net.suspend(b)
   enterAt(c)
   return watch(20_000)
-}
+})
 
 /** The list is published again, because subscribers may have had another one, from the other side of a partition. */
-export const viewChanges: Scenario = () => {
+export const viewChanges = scenario('the member list is published again after a view change', () => {
   const { net, a, b } = clusterWithAnn()
   const newest = () => a.deliveries.get(a.poll('now', [room]))?.messages[0]?.tail
   net.suspend(b)
   net.pass(8000)
   return newest()?.endsWith('"joined":[],"left":[]}') ? undefined : `the list is not repeated: ${newest()}`
-}
+})
 
 /** The first node, which has no `--join`, restarts and gets a member before its former cluster has found it. */
-export const founderRestarts: Scenario = () => {
-  const net = new SimulatedNetwork()
-  const [old, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-  b.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
-  net.pass(12_000)
-  net.kill(old)
-  net.until(() => b.view === 'b')
-  const a = net.add('a')
-  a.poll('now', [room], { isStream: true, memberships: [membership('bob')] })
-  net.pass(1900)
-  const lists = a.deliveries.get(a.poll({ last: 1 }, [room]))?.messages ?? []
-  return lists.some(({ tail }) => !tail.includes('ann')) ? 'a list without Ann is published' : undefined
-}
+export const founderRestarts = scenario(
+  'a restarted first node publishes no member list before its cluster has found it',
+  () => {
+    const net = new SimulatedNetwork()
+    const [old, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+    b.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
+    net.pass(12_000)
+    net.kill(old)
+    net.until(() => b.view === 'b')
+    const a = net.add('a')
+    a.poll('now', [room], { isStream: true, memberships: [membership('bob')] })
+    net.pass(1900)
+    const lists = a.deliveries.get(a.poll({ last: 1 }, [room]))?.messages ?? []
+    return lists.some(({ tail }) => !tail.includes('ann')) ? 'a list without Ann is published' : undefined
+  },
+)

@@ -1,7 +1,9 @@
-import type { Owned } from '../../../../src/core/log/record.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
-import { message } from '../../../support/single-node.js'
-import type { Scenario } from './scenarios.js'
+// Scenarios of idempotency keys and of the sequence numbers of producers.
+
+import type { Owned } from '../../src/core/log/record.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { message } from '../support/single-node.js'
+import { scenario } from './support/scenario.js'
 
 const keyed = message('a', 1, { key: 'k', digest: '1' })
 
@@ -14,7 +16,7 @@ const publish = (net: SimulatedNetwork, node: SimulatedNode): boolean | undefine
 }
 
 /** A key is used again after the retention time of its node. The other node keeps messages for longer. */
-export const useKeyAgain: Scenario = () => {
+export const useKeyAgain = scenario('a key that is used again is shown on a node with a longer retention time', () => {
   const net = new SimulatedNetwork()
   const a = net.add('a', { retentionMs: 5000 })
   const b = net.add('b', { retentionMs: 60_000, founder: false })
@@ -24,7 +26,7 @@ export const useKeyAgain: Scenario = () => {
   net.pass(5000)
   if (publish(net, a) !== false) return 'the key is not free after the retention time'
   return b.texts().length === 2 ? undefined : 'a message was acknowledged, and one node does not show it'
-}
+})
 
 /** One request of a producer. Each message has its number as text. */
 export const numbered = (from: number, count: number, ackedBelow: number | undefined = from, key = 'p', user = '') => {
@@ -47,9 +49,12 @@ const expectStored = (requests: readonly (readonly Owned[])[], wanted: readonly 
 }
 
 /** A message was lost on its way, later ones were stored, and then the program retries it. */
-export const retrySkippedNumber: Scenario = () =>
-  expectStored([numbered(0, 2), numbered(3, 2), retried(2), retried(2), retried(4)], [0, 1, 3, 4, 2])
+export const retrySkippedNumber = scenario("a producer's number that was never stored is not a duplicate", () =>
+  expectStored([numbered(0, 2), numbered(3, 2), retried(2), retried(2), retried(4)], [0, 1, 3, 4, 2]),
+)
 
 /** An old attempt wakes up in a paused node, long after its producer has settled it. */
-export const wakeOldAttempt: Scenario = () =>
-  expectStored([numbered(0, 2), numbered(2, 2), numbered(4, 1), numbered(0, 2)], [0, 1, 2, 3, 4])
+export const wakeOldAttempt = scenario(
+  "a producer's number remains a duplicate after the producer has settled it",
+  () => expectStored([numbered(0, 2), numbered(2, 2), numbered(4, 1), numbered(0, 2)], [0, 1, 2, 3, 4]),
+)

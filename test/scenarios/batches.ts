@@ -1,6 +1,8 @@
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
-import { message } from '../../../support/single-node.js'
-import type { Scenario } from './scenarios.js'
+// A node dies in the middle of a batch.
+
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { message } from '../support/single-node.js'
+import { scenario } from './support/scenario.js'
 
 export const size = 20
 
@@ -21,11 +23,11 @@ export const sendHalf = (): { net: SimulatedNetwork; nodes: [SimulatedNode, Simu
 }
 
 /** The process of the publisher's node ends in the middle of a batch. */
-export const killInBatch: Scenario = () => {
+export const killInBatch = scenario('no node keeps a batch whose node dies while sending it', () => {
   const { net, nodes } = sendHalf()
   const [a, b, c] = nodes
   net.kill(c)
   net.until(() => a.view === 'ab' && b.view === 'ab')
   const kept = [a, b].map((node) => node.texts().length)
   return kept.every((count) => count === 0) ? undefined : `${kept} of ${size} messages of a batch are kept`
-}
+})

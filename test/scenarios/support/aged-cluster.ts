@@ -1,7 +1,7 @@
 // A cluster in virtual time with long-lived channels, and a day of rolling restarts in it.
-import { patternName } from '../../../../src/core/channels/names.js'
-import type { CoreOptions } from '../../../../src/core/options.js'
-import { message, textsOf } from '../../../support/single-node.js'
+import { patternName } from '../../../src/core/channels/names.js'
+import type { CoreOptions } from '../../../src/core/options.js'
+import { message, textsOf } from '../../support/single-node.js'
 import { LastValueCluster } from './last-value-cluster.js'
 
 export const expect = (got: string, wanted: string): string | undefined =>

@@ -1,11 +1,11 @@
 // A cluster in virtual time whose channels `v:*` have last values, and whose dead origins are soon forgotten.
-import { patternName } from '../../../../src/core/channels/names.js'
-import { parseCursor } from '../../../../src/core/log/cursor.js'
-import type { NewMessage } from '../../../../src/core/log/record.js'
-import type { CoreOptions } from '../../../../src/core/options.js'
-import type { Delivery, From } from '../../../../src/core/step.js'
-import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
-import { message, textsOf } from '../../../support/single-node.js'
+import { patternName } from '../../../src/core/channels/names.js'
+import { parseCursor } from '../../../src/core/log/cursor.js'
+import type { NewMessage } from '../../../src/core/log/record.js'
+import type { CoreOptions } from '../../../src/core/options.js'
+import type { Delivery, From } from '../../../src/core/step.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../support/simulated-network.js'
+import { message, textsOf } from '../../support/single-node.js'
 
 export class LastValueCluster {
   readonly net = new SimulatedNetwork()

@@ -1,0 +1,150 @@
+// Who belongs to the cluster when nodes start, restart or cannot read each other's frames. Each scenario returns what
+// went wrong, or undefined.
+
+import { coreDefaults } from '../../src/core/options.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { message } from '../support/single-node.js'
+import { scenario } from './support/scenario.js'
+import { read, tipOf } from './views.js'
+
+type Two = [SimulatedNode, SimulatedNode]
+type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+
+const majority = { quorum: 2 }
+const joining = { ...majority, founder: false }
+
+const stopCleanly = (node: SimulatedNode): void => {
+  for (const type of ['drain', 'leave'] as const) node.net.step(node, { type })
+  node.net.pass(500)
+  node.net.kill(node)
+}
+
+/** New nodes reach each other 1.7 s before they reach the cluster. With three, they outnumber its members. */
+export const startTogether = scenario('new nodes that meet each other first join the cluster, and cause no gap', () => {
+  for (const names of ['de', 'def']) {
+    const net = new SimulatedNetwork()
+    const [a] = net.start(['a', 'b'], majority) as Two
+    a.publish(message('a', 'kept'))
+    net.pass(100)
+    const cursor = tipOf(a)
+    const added = [...names].map((name) => net.add(name, joining))
+    for (const node of added) for (const other of added) net.link(node, other)
+    net.pass(1700)
+    for (const node of added) net.link(node, a)
+    net.until(() => net.nodes.every((node) => node.engine.ready && node.view === `ab${names}`))
+    if (net.nodes.some((node) => read(node, cursor).gap)) return `${names} start together, and subscribers get a gap`
+  }
+  return undefined
+})
+
+/** All members die while the oldest new node is frozen in their proposal. The new nodes must found a cluster. */
+export const frozenNodeFounds = scenario('new nodes found a cluster if all members die while admitting them', () => {
+  const net = new SimulatedNetwork()
+  const members = net.start(['a', 'b'], majority) as Two
+  const c = net.add('c', joining)
+  net.lose = (_, __, { type }) => type === 'sync'
+  net.link(c, members[0])
+  net.until(() => members[0].state === 'frozen')
+  net.pass(10)
+  for (const member of members) net.kill(member)
+  net.lose = () => false
+  net.link(c, net.add('d', joining))
+  net.pass(10_000)
+  return c.engine.ready ? undefined : `the new nodes never serve: ${c.status.unready}`
+})
+
+/** c crashes. The others then restart in turns, so often that none of them runs for `--dead-node-timeout`. */
+export const forgetAcrossRestarts = scenario(
+  'a crashed node is forgotten after --dead-node-timeout, although the others restart in between',
+  () => {
+    const deadNodeTimeoutMs = 35_000
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], { ...majority, deadNodeTimeoutMs }) as Three
+    let [older, younger] = [a, b]
+    net.kill(c)
+    const endMs = net.ms + deadNodeTimeoutMs
+    const isListed = (): boolean => younger.status.members.some(({ name }) => name === 'c')
+    while (net.ms < endMs - 12_000) {
+      net.pass(10_000)
+      stopCleanly(older)
+      const next = net.add(older.name, { ...joining, deadNodeTimeoutMs })
+      net.link(next, younger)
+      net.until(() => next.engine.ready)
+      older = younger
+      younger = next
+    }
+    net.pass(endMs - net.ms - 1000)
+    if (!isListed()) return 'the crashed node is forgotten too early'
+    net.pass(3000)
+    return isListed() ? 'the crashed node is still listed after --dead-node-timeout' : undefined
+  },
+)
+
+/** Stops a, which has no `--join`, and starts it again after b has taken a further message. */
+const restartFirstNode = () => {
+  const net = new SimulatedNetwork()
+  const [old, b] = net.start(['a', 'b']) as Two
+  old.publish(message('a', 'read'))
+  net.pass(100)
+  const cursor = tipOf(old)
+  stopCleanly(old)
+  b.publish(message('a', 'unread'))
+  net.pass(10_000)
+  return { net, a: net.add('a'), b, cursor }
+}
+
+/** b finds the restarted first node after a second, but the two need longer than `bootstrapMs` for their view. */
+export const firstNodeRestarts = scenario(
+  'a restarted first node reports no gap while its cluster may still find it',
+  () => {
+    const { net, a, b, cursor } = restartFirstNode()
+    const viewMs = net.ms + 2 * coreDefaults.bootstrapMs
+    const early = read(a, cursor)
+    if (early.gap) return 'a gap is reported before the cluster can have found the node'
+    net.pass(1000)
+    net.lose = (_, __, { type }) => type === 'propose' && net.ms < viewMs
+    net.link(a, b)
+    net.pass(coreDefaults.bootstrapMs)
+    if (read(a, early.cursor).gap) return 'a gap is reported while the cluster admits the node'
+    net.pass(10_000)
+    const { texts, gap } = read(a, early.cursor)
+    return texts.length === 1 && !gap ? undefined : 'the message of the other node does not arrive without a gap'
+  },
+)
+
+/** The former cluster is gone. The restarted node stays alone, or is joined by a new node. */
+export const onlyNodeRestarts = scenario(
+  'a restarted node reports a gap once its former cluster can no longer find it',
+  () => {
+    for (const isJoined of [false, true]) {
+      const { net, a, cursor } = restartFirstNode()
+      const early = read(a, cursor)
+      if (isJoined) net.link(a, net.add('c', { founder: false }))
+      net.pass(2 * coreDefaults.bootstrapMs)
+      if (read(a, early.cursor).gap !== 'unknown_cursor') return 'the gap is never reported'
+    }
+    return undefined
+  },
+)
+
+/** Two members lose their link to a protocol error, and later get a working one. */
+export const incompatibleNodeYields = scenario(
+  "of two members that cannot read each other's frames, only the older one serves",
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b] = net.start(['a', 'b']) as Two
+    net.cut(a, b)
+    for (const [node, { id }] of [[a, b] as const, [b, a] as const]) {
+      const refusals = [{ address: 'peer:1', reason: 'a protocol error', incompatible: id }]
+      net.step(node, { type: 'dialled', refusals, isUndecided: false })
+      net.step(node, { type: 'unlinked', peer: id })
+    }
+    const [older, younger] = a.id < b.id ? [a, b] : [b, a]
+    net.pass(10_000)
+    if (younger.engine.ready) return 'the younger node serves alone'
+    if (!older.engine.ready) return 'the younger node stops the older one'
+    net.heal(a, b)
+    net.pass(5000)
+    return younger.engine.ready ? undefined : 'the younger node does not serve although it is a member again'
+  },
+)

@@ -1,0 +1,329 @@
+// One scenario for each rule of purges in src/core/channels/README.md.
+
+import { joinNames, markerName } from '../../src/core/channels/names.js'
+import { purgeLimits, toPublishes } from '../../src/core/channels/purges.js'
+import type { CoreOptions } from '../../src/core/options.js'
+import { purgeRewriteMs } from '../../src/node/state-journal.js'
+import { MemoryDisk } from '../support/memory-disk.js'
+import type { SimulatedNode } from '../support/simulated-network.js'
+import { message } from '../support/single-node.js'
+import { awaitReady, fileOf, journalOf, startFrom } from './state-file.js'
+import { LastValueCluster } from './support/last-value-cluster.js'
+import { describe, expectAll, now, pagesOf, purge, read, send, toNames } from './support/purge-cluster.js'
+import { scenario } from './support/scenario.js'
+
+const begin = (names: string, options: Partial<CoreOptions> = {}) => {
+  const cluster = new LastValueCluster(names, { retentionMs: 300_000, ...options })
+  const [a, b] = cluster.net.nodes as [SimulatedNode, SimulatedNode]
+  return { cluster, net: cluster.net, a, b }
+}
+
+const publish = (node: SimulatedNode, ...channels: string[]) =>
+  send(
+    node,
+    channels.map((channel) => message(channel, channel)),
+  )
+
+export const purgeTakesOnlyEarlier = scenario(
+  'a purge removes only the earlier messages of its channels, and gives their readers a gap',
+  () => {
+    const { a, b, net } = begin('ab')
+    const start = now(a)
+    publish(a, 'u:1', 'u:10', 'r:1:x', 'r:10', 'v:1')
+    send(a, [message('v:2', 'brief', { ttlMs: 60_000 })])
+    const current = now(a)
+    const waiting = a.poll(current, toNames(['*']), { isStream: true })
+    purge(b, ['u:1', 'r:1:*', 'v:*'])
+    net.pass(10)
+    const pushed = describe([a.pushes.get(waiting)])
+    send(a, [message('u:1', 'later')])
+    return expectAll(
+      [pushed, ''],
+      [read(a, ['*'], start), 'purged u:10 r:10 later'],
+      [read(a, ['u:10', 'r:10'], start), 'u:10 r:10'],
+      [read(a, ['v:1'], start), 'purged'],
+      [read(a, ['v:2'], start), 'purged'],
+      [read(a, ['*'], current), 'later'],
+      [read(a, ['u:1'], { last: 5 }), 'later'],
+    )
+  },
+)
+
+/** The purge comes before the next sweep, so it finds the expired value. */
+export const expiredValueIsNoLoss = scenario('the purge of a value that has expired causes no gap', () => {
+  const { net, a } = begin('a')
+  const start = now(a)
+  send(a, [message('v:1', 'brief', { ttlMs: 5 })])
+  net.pass(10)
+  purge(a, ['v:1'])
+  return expectAll([read(a, ['v:1'], start), ''])
+})
+
+export const evictionAfterPurge = scenario('an eviction after a purge is reported as an eviction', () => {
+  const { a } = begin('a', { retentionCount: 1 })
+  purge(a, ['u'])
+  const start = now(a)
+  publish(a, 'u', 'u')
+  return expectAll([read(a, ['u'], start), 'evicted u'])
+})
+
+export const purgeSparesOtherChannels = scenario(
+  'a purge spares presence rooms, and the other channels of a shared message',
+  () => {
+    const { cluster, net, a } = begin('a', { retentionMs: 1000, channelRetention: ['long=9:1h'] })
+    send(a, [message(joinNames(['brief', 'long']), 'shared'), message('presence:room', 'list')])
+    purge(a, ['brief', 'p*'])
+    const list = read(a, ['presence:room'])
+    const [shared] = pagesOf(a, ['brief', 'long']).flatMap(({ messages }) => messages)
+    net.pass(3000)
+    const late = startFrom(cluster, 'b', undefined)
+    awaitReady(cluster)
+    return expectAll(
+      [list, 'list'],
+      [`${shared?.channel} ${shared?.channels}`, 'long undefined'],
+      [read(late, ['brief'], { last: 1 }), ''],
+      [read(late, ['long'], { last: 1 }), 'shared'],
+    )
+  },
+)
+
+/** The message is confirmed at a, and takes a while to reach b, whose Lamport time is behind. */
+export const purgeCoversLocalAck = scenario(
+  'a purge covers messages that another node has acknowledged locally',
+  () => {
+    const { net, a, b } = begin('ab')
+    net.delay = () => 50
+    const burst = Array.from({ length: 10 }, () => message('u', 'secret'))
+    a.publish(burst, { ack: 'local' })
+    purge(b, ['u'])
+    net.pass(200)
+    return expectAll([read(a, ['u']), 'purged'])
+  },
+)
+
+export const retriesUndoNoPurge = scenario(
+  'a retried publish does not undo a purge, and a retried purge removes nothing newer',
+  () => {
+    const { a, b } = begin('ab')
+    const first = message('u', 'secret', { key: 'k' })
+    send(a, [first])
+    purge(a, ['u'], 'call')
+    send(b, [first])
+    send(b, [message('u', 'later')])
+    purge(b, ['u'], 'call')
+    return expectAll([read(b, ['u']), 'purged later'])
+  },
+)
+
+export const purgeOutlastsMerge = scenario(
+  'a purge removes the earlier messages of the other side of a partition',
+  () => {
+    const { net, a, b } = begin('ab')
+    net.cut(a, b)
+    net.until(() => a.view === 'a' && b.view === 'b')
+    publish(b, 'u', 'v:1', 'other')
+    net.pass(50)
+    purge(a, ['u', 'v:1'])
+    const start = now(a)
+    net.pass(50)
+    send(b, [message('u', 'later')])
+    net.heal(a, b)
+    net.until(() => a.view === 'ab' && b.view === 'ab')
+    return expectAll(
+      [read(a, ['u', 'v:1'], start), 'purged later'],
+      [read(a, ['other'], start), 'other'],
+      [read(b, ['*'], { last: 9 }).replace('purged ', ''), 'other later'],
+    )
+  },
+)
+
+/** Node b has purged its message itself, so only a floor tells a of it. */
+export const lateFloorIsPurged = scenario(
+  'a message that the other side of a partition has purged is reported as purged',
+  () => {
+    const { net, a, b } = begin('ab')
+    net.cut(a, b)
+    net.until(() => a.view === 'a' && b.view === 'b')
+    publish(b, 'u')
+    purge(b, ['u'])
+    net.pass(50)
+    purge(a, ['u'])
+    publish(a, 'other')
+    const start = now(a)
+    net.heal(a, b)
+    net.until(() => a.view === 'ab' && b.view === 'ab')
+    return expectAll([read(a, ['u'], start), 'purged'])
+  },
+)
+
+export const observerRemembersPurge = scenario(
+  'an observer applies a purge to what it copies from a member that missed the purge',
+  () => {
+    const { net, a, b } = begin('ab')
+    publish(a, 'u', 'other')
+    const observer = net.observe('o', [a])
+    net.until(() => observer.engine.ready)
+    net.cut(a, b)
+    net.until(() => a.view === 'a' && b.view === 'b')
+    purge(a, ['u'])
+    publish(b, 'new')
+    net.pass(500)
+    net.kill(a)
+    net.offer(observer, b)
+    net.until(() => read(observer, ['new'], { last: 1 }) === 'new')
+    net.pass(1000)
+    const isKnown = observer.engine.purgesOf('main')?.timeOf('main', 'u') !== 0
+    return expectAll([read(observer, ['u', 'other'], { last: 9 }), 'other'], [isKnown, true])
+  },
+)
+
+export const observerForgetsFuturePurge = scenario(
+  'a purge by a former cluster whose clock was ahead hides no new message at an observer',
+  () => {
+    const { cluster, net } = begin('x')
+    net.kill(cluster.node('x'))
+    const ahead = startFrom(cluster, 'a', undefined, { founder: true }, 1_800_000)
+    const observer = net.observe('o', [ahead])
+    net.until(() => observer.engine.ready)
+    purge(ahead, ['u'])
+    net.pass(500)
+    net.kill(ahead)
+    const next = startFrom(cluster, 'b', undefined, { founder: true })
+    net.offer(observer, next)
+    net.pass(10_000)
+    publish(next, 'u')
+    net.pass(500)
+    return expectAll([read(observer, ['u'], { last: 1 }), 'u'])
+  },
+)
+
+export const purgeOutlastsStaleFile = scenario(
+  'a stale state file brings no purged value back, whichever node starts first',
+  () => {
+    const { cluster, net, a } = begin('a', { retentionMs: 1000 })
+    publish(a, 'v:1', 'v:2')
+    const stale = fileOf(a)
+    purge(a, ['v:1'])
+    net.pass(3000)
+    const fresh = fileOf(a)
+    const results = [
+      [fresh, stale],
+      [stale, fresh],
+    ].flatMap(([first, second]) => {
+      for (const node of net.nodes.splice(0)) net.kill(node)
+      const node = startFrom(cluster, 'b', first)
+      awaitReady(cluster)
+      const start = now(node)
+      const late = startFrom(cluster, 'c', second)
+      net.pass(1000)
+      return [[read(late, ['v:*'], { last: 1 }), 'v:2'] as const, [read(node, ['other'], start), ''] as const]
+    })
+    return expectAll(...results)
+  },
+)
+
+export const purgeLeavesStateFile = scenario('a purged value leaves the state file with the next rewrite', () => {
+  const { net, a } = begin('a', { stepWorkMax: 20 })
+  const disk = new MemoryDisk()
+  const journal = journalOf(a, disk)
+  const save = (): boolean => Array.from(journal.save()) && disk.content?.includes('secret') === true
+  const values = Array.from({ length: 50 }, (_, n) => message(`v:${n}`, 'secret'))
+  send(a, values)
+  const before = save()
+  net.pass(purgeRewriteMs + 1000)
+  // The file is saved while most values are still waiting to be removed.
+  purge(a, ['v:*'])
+  const after = save()
+  send(a, values)
+  purge(a, ['v:*'])
+  send(a, values)
+  save()
+  purge(a, ['v:*'])
+  const soon = save()
+  net.pass(purgeRewriteMs + 1000)
+  return expectAll([before, true], [after, false], [soon, true], [save(), false])
+})
+
+export const largePurgeIsSpread = scenario('a large purge takes many steps, but hides its messages immediately', () => {
+  const { net, a } = begin('a', { stepWorkMax: 100 })
+  const start = now(a)
+  publish(a, 'other', 'small', ...Array.from({ length: 900 }, (_, n) => `u:${n}`))
+  purge(a, ['u:*'])
+  purge(a, ['small'])
+  net.pass(2)
+  const [isUnfinished, jobs] = [a.gauge('retained_messages') > 500, a.engine.purgesOf('main')?.pending.size]
+  const other = describe([a.deliveries.get(a.poll(start, ['other']))])
+  const [last, all] = [read(a, ['u:99'], start), read(a, ['u:*'], start)]
+  publish(a, ...Array.from({ length: 900 }, (_, n) => `w:${n}`))
+  purge(a, ['w:*'])
+  net.pass(200)
+  return expectAll(
+    [isUnfinished, true],
+    [jobs, 1],
+    [other, 'other'],
+    [last, 'purged'],
+    [all, 'purged'],
+    [a.gauge('retained_messages'), 1],
+  )
+})
+
+export const markersHaveQuota = scenario(
+  'a caller that exceeds its quota of markers is refused alone, and markers expire',
+  () => {
+    const { net, a } = begin('a', { maxMemory: 100 / purgeLimits.perByte, retentionMs: 1000 })
+    const tryPurge = (caller: string, name: string) => {
+      const outcome = send(a, toPublishes({ tenant: 'main', channels: [name] }, caller)[0] ?? [])
+      return outcome.ok || outcome.limit
+    }
+    const results = Array.from({ length: 101 }, (_, n) => tryPurge('eve', `u:${n}`))
+    const [again, other, values] = [tryPurge('eve', 'u:0'), tryPurge('ann', 'x'), a.gauge('last_values_usage')]
+    const refused = a.engine.channels[0]?.find('main', markerName('u:100'))
+    net.pass(2000)
+    return expectAll(
+      [results.at(-1), 'purges'],
+      [refused?.name, undefined],
+      [again, true],
+      [other, true],
+      [values, 0],
+      [a.gauge('purges_usage'), 0],
+      [a.engine.purgesOf('main')?.timeOf('main', 'x'), 0],
+    )
+  },
+)
+
+export const repeatedPurgeDelaysNoExpiry = scenario('repeated purges do not keep other messages from expiring', () => {
+  const { net, a } = begin('a', { stepWorkMax: 100, retentionMs: 1000 })
+  publish(a, 'old', ...Array.from({ length: 900 }, (_, n) => `u:${n}`))
+  for (let ms = 0; ms < 2500; ms += 2) {
+    purge(a, ['u:*'])
+    net.pass(2)
+  }
+  return expectAll([read(a, ['old'], { last: 1 }), ''])
+})
+
+export const newChannelStartsWhole = scenario(
+  'a channel that is created after the purge of its pattern has no gap',
+  () => {
+    const { cluster, a } = begin('a')
+    publish(a, 'r:1:old')
+    purge(a, ['r:1:*'])
+    publish(a, 'r:1:new')
+    const late = startFrom(cluster, 'b', fileOf(a))
+    awaitReady(cluster)
+    return expectAll(...[a, late].map((node) => [read(node, ['r:1:new']), 'r:1:new'] as const))
+  },
+)
+
+export const markersAreSearchedOnce = scenario(
+  'a read visits each marker at most once, however many patterns it has',
+  () => {
+    const { a } = begin('a')
+    purge(a, ['user:1', 'user:2', 'r*', 'longer*'])
+    const countVisits = (...names: string[]): number => {
+      let visits = 0
+      a.engine.purgesOf('main')?.concerns({ tenant: 'main', channels: toNames(names) }, () => ++visits < 0)
+      return visits
+    }
+    return expectAll([countVisits('u*a*', 'u*b*', 'us*'), 2], [countVisits('r'), 1])
+  },
+)

@@ -1,0 +1,230 @@
+// Two simultaneous faults under `--quorum` (rule R11). Each scenario returns what went wrong, or undefined.
+
+import { quorumSetting } from '../../src/core/cluster/quorum.js'
+import { coreDefaults } from '../../src/core/options.js'
+import { noInfo } from '../../src/core/status.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { message } from '../support/single-node.js'
+import { scenario } from './support/scenario.js'
+import { read, tipOf } from './views.js'
+
+type Three = [SimulatedNode, SimulatedNode, SimulatedNode]
+
+const majority = { quorum: 2 }
+const noticeMs = coreDefaults.suspectTimeoutMs + 1500
+
+/** Starts a new incarnation that reaches all running nodes except `cutOff`. */
+const restart = (old: SimulatedNode, quorum = 2, cutOff?: SimulatedNode): SimulatedNode => {
+  const { net } = old
+  const node = net.add(old.name, { quorum, founder: false })
+  if (cutOff) net.cut(node, cutOff)
+  for (const other of net.nodes) net.link(node, other)
+  return node
+}
+
+const stopCleanly = (node: SimulatedNode): void => {
+  for (const type of ['drain', 'leave'] as const) node.net.step(node, { type })
+  node.net.pass(100)
+  node.net.kill(node)
+}
+
+/** c is cut off while a and b acknowledge a message. Then b crashes, and its next incarnation reaches only c. */
+const hideMessageFromC = () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+  const cursor = tipOf(c)
+  for (const other of [a, b]) net.cut(c, other)
+  net.pass(noticeMs)
+  b.publish(message('a', 'acknowledged'))
+  net.pass(100)
+  net.kill(b)
+  const empty = restart(b, 2, a)
+  net.pass(20_000)
+  return { net, a, empty, c, cursor }
+}
+
+export const restartedNodeWaits = scenario(
+  'a restarted node forms no quorum without the last holder of an acknowledged message',
+  () => {
+    const { net, a, empty, c, cursor } = hideMessageFromC()
+    for (const { status } of [empty, c])
+      if (!status.unready?.endsWith('carillon remove a')) return `${status.name} does not wait for a: ${status.unready}`
+    if (!empty.status.members.some(({ name }) => name === 'a')) return 'the restarted node cannot be asked to remove a'
+    for (const other of [empty, c]) net.heal(a, other)
+    net.until(() => c.engine.ready)
+    const { gap, texts } = read(c, cursor)
+    return !gap && texts.length === 1 ? undefined : 'the message is lost, or has a gap'
+  },
+)
+
+/** The last holder of the message dies, too. The cluster goes on when it returns or is removed. */
+export const holderDiesToo = scenario(
+  'subscribers get one gap if the last holder of an acknowledged message dies',
+  () => {
+    for (const isRemoved of [false, true]) {
+      const { net, a, empty, c, cursor } = hideMessageFromC()
+      net.kill(a)
+      if (isRemoved) net.step(empty, { type: 'info', info: { ...noInfo, removed: [a.id] } })
+      else restart(a)
+      net.until(() => c.engine.ready)
+      const first = read(c, cursor)
+      if (!first.gap) return 'an acknowledged message is lost without a gap'
+      if (first.gap !== 'data_lost') return `the gap has the reason ${first.gap}`
+      if (read(c, first.cursor).gap) return 'the gap is reported twice'
+      const newcomer = net.add('d', { ...majority, founder: false })
+      for (const other of net.nodes) net.link(newcomer, other)
+      net.until(() => newcomer.engine.ready)
+      const { gap } = read(newcomer, cursor)
+      if (gap !== 'data_lost') return `a node that joins later gives the reason ${gap}`
+    }
+    return undefined
+  },
+)
+
+/** b and c both restart while a is cut off, and found a new cluster. Then a returns with a message of the old one. */
+export const separateFoundersMeet = scenario(
+  'subscribers get a gap if a member of the old cluster meets a newly founded one',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+    a.publish(message('a', 'old'))
+    net.pass(100)
+    for (const node of [b, c]) net.kill(node)
+    const [newB, newC] = [restart(b, 2, a), restart(c, 2, a)]
+    net.until(() => newB.engine.ready && newC.engine.ready)
+    const waiting = newB.poll({ cursor: tipOf(newB) }, ['quiet'], { waitMs: 60_000 })
+    for (const other of [newB, newC]) net.heal(a, other)
+    net.until(() => newB.view === 'abc')
+    return newB.deliveries.get(waiting)?.gap
+      ? undefined
+      : 'late messages may follow, but a waiting subscriber gets no gap'
+  },
+)
+
+/** Two clusters of the same size meet, so that neither steps out to copy the other. */
+export const equalFoundersMeet = scenario('subscribers get a gap if two clusters of the same size meet', () => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a', 'b'], majority) as Three
+  const [c] = net.start(['c', 'd'], majority) as Three
+  const cursor = tipOf(a)
+  net.link(a, c)
+  net.until(() => a.view === 'abcd')
+  return read(a, cursor).gap ? undefined : 'late messages may follow, but a subscriber gets no gap'
+})
+
+export const plannedRestartWhileOneIsDown = scenario(
+  'a planned restart while another node is down causes no outage and no gap',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+    const cursor = tipOf(a)
+    net.kill(c)
+    net.pass(noticeMs)
+    a.publish(message('a', 'kept'))
+    let nodes = [a, b]
+    for (const old of [b, a]) {
+      net.pass(1000)
+      stopCleanly(old)
+      net.pass(1000)
+      const node = restart(old)
+      nodes = [...nodes.filter((other) => other !== old), node]
+      net.pass(5000)
+      if (!nodes.every(({ engine }) => engine.ready)) return `after the restart of ${old.name}: ${node.status.unready}`
+      const { gap, texts } = read(node, cursor)
+      if (gap || texts.length !== 1) return `the restart of ${old.name} causes a gap or a loss`
+    }
+    return undefined
+  },
+)
+
+/** In 2 of 2 and 3 of 4, every view overlaps the survivors, so the cluster goes on without a gap. */
+export const evenClustersRecover = scenario('clusters of two and four recover from a restart without a gap', () => {
+  for (const names of ['ab', 'abcd']) {
+    const net = new SimulatedNetwork()
+    const quorum = names.length / 2 + 1
+    const nodes = net.start([...names], { quorum })
+    const [survivor, crashed] = [nodes.at(-1), nodes[0]] as [SimulatedNode, SimulatedNode]
+    const cursor = tipOf(survivor)
+    for (const node of nodes.slice(0, quorum - 1)) net.kill(node)
+    net.pass(1000)
+    const node = restart(crashed, quorum)
+    net.pass(10_000)
+    if (!node.engine.ready) return `${quorum} of ${names.length}: ${node.status.unready}`
+    if (read(node, cursor).gap) return `${quorum} of ${names.length} reports a needless gap`
+  }
+  return undefined
+})
+
+export const removalKeepsQuorum = scenario('removing a dead node lets no node serve below the quorum', () => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+  const cursor = tipOf(a)
+  net.kill(c)
+  net.step(b, { type: 'info', info: { ...noInfo, removed: [c.id] } })
+  net.pass(noticeMs)
+  net.kill(b)
+  net.pass(noticeMs)
+  if (a.engine.ready) return 'one node serves alone'
+  const node = restart(b)
+  net.until(() => node.engine.ready)
+  return read(node, cursor).gap ? 'the remaining two nodes do not recover like a cluster of two' : undefined
+})
+
+/**
+ * b accepts a record while it is cut off. a and c go on, and only c commits the next message. Then b installs a view
+ * with c alone, in which it drops its record. When all meet again, a must not count that record in the message's id.
+ */
+export const droppedRecordMeetsOldView = scenario(
+  'a message has one id at all nodes, although one of them has dropped a record',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], majority) as Three
+    for (const other of [a, c]) net.cut(b, other)
+    b.publish(message('a', 'dropped'))
+    net.until(() => a.view === 'ac' && c.view === 'ac')
+    net.pass(100)
+    net.lose = (from, to) => from === c && to === a
+    a.publish(message('a', 'kept'))
+    net.pass(100)
+    net.cut(a, c)
+    // As long as c takes a for alive, b would copy from their greater view, and would not propose one itself.
+    net.pass(10_000)
+    net.lose = (from, _, { type }) => (from === b ? type === 'install' || type === 'batch' : type === 'propose')
+    net.heal(b, c)
+    net.until(() => b.view === 'bc')
+    // Until all three form a view, c must not learn that b has installed one, nor a that c holds its message.
+    net.lose = (_, to, each) =>
+      each.type === 'propose' ? each.members.length < 3 : to.view !== 'abc' && /batch|relay/.test(each.type)
+    net.delay = (from) => (from === b ? 20 : 0)
+    for (const other of [c, b]) net.heal(a, other)
+    net.until(() => net.nodes.every((node) => node.view === 'abc'))
+    net.pass(1000)
+    const ids = net.nodes.map((node) =>
+      node.deliveries
+        .get(node.poll('earliest', ['a']))
+        ?.messages.map(({ id }) => id)
+        .join(),
+    )
+    return new Set(ids).size === 1 ? undefined : `the message has different ids: ${ids.join(' ')}`
+  },
+)
+
+/** The cluster grows from three nodes to five. A partition separates the two nodes that still have the old quorum. */
+export const partitionWhileGrowing = scenario(
+  'only the majority serves in a partition while the cluster grows from three nodes to five',
+  () => {
+    const net = new SimulatedNetwork()
+    const old = net.start(['a', 'b'], majority)
+    const grown = [...'cde'].map((name) => net.add(name, { quorum: 3, founder: false }))
+    for (const node of net.nodes) {
+      const settings = Array(quorumSetting + 1).fill(old.includes(node) ? 2 : 3)
+      net.step(node, { type: 'info', info: { ...noInfo, settings } })
+      for (const other of net.nodes) net.link(node, other)
+    }
+    net.until(() => net.nodes.every((node) => node.engine.ready && node.view === 'abcde'))
+    for (const node of old) for (const other of grown) net.cut(node, other)
+    net.pass(20_000)
+    const serving = net.nodes.flatMap(({ name, engine }) => (engine.ready ? name : [])).join('')
+    return serving === 'cde' ? undefined : `the nodes that serve are ${serving}`
+  },
+)

@@ -1,0 +1,663 @@
+// Scenarios of views: nodes that join, fall behind, die or are forgotten, and the cursors that outlive them.
+
+import { parseCursor } from '../../src/core/log/cursor.js'
+import { ticksPerMs } from '../../src/core/log/lamport-order.js'
+import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
+import { message, textsOf } from '../support/single-node.js'
+import { scenario } from './support/scenario.js'
+
+const publishEveryMs = 300
+
+/** Lets time pass while every node publishes. */
+export const busy = (net: SimulatedNetwork, ms: number): void => {
+  for (const end = net.ms + ms; net.ms < end; net.pass(publishEveryMs))
+    for (const node of net.nodes) if (node.up) node.publish(message('a', net.ms))
+}
+
+const viewsOf = (node: SimulatedNode): number => node.engine.status(node.net.now).counters['views'] ?? 0
+
+const viewsOfAll = (net: SimulatedNetwork): number => net.nodes.reduce((sum, node) => sum + viewsOf(node), 0)
+
+type Cut = 'silent' | 'one way' | 'refused'
+
+/** One of three links is cut, then healed, while all publish. */
+const cutOneCable = (cable: readonly [number, number], how: Cut): string | undefined => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start(['a', 'b', 'c'])
+  busy(net, 2000)
+  const [from, to] = cable.map((i) => nodes[i]) as [SimulatedNode, SimulatedNode]
+  const before = viewsOfAll(net)
+  const cutMs = net.ms
+  if (how === 'one way') net.lose = (sender, receiver) => sender === from && receiver === to
+  else if (how === 'refused') net.reject(from, to)
+  else net.cut(from, to)
+  busy(net, 10_000)
+  net.lose = () => false
+  net.heal(from, to)
+  busy(net, 5000)
+  const changes = viewsOfAll(net) - before
+  if (changes > 0) return `${changes} changes of view after a cut at ${cutMs} ms, though all are in reach`
+  return nodes.every((node) => node.texts().length === nodes[0]?.texts().length) ? undefined : 'messages are missing'
+}
+
+const cables = [
+  [0, 1],
+  [0, 2],
+  [1, 2],
+] as const
+
+export const cutCable = scenario('one cut link of three changes no view, whichever it is and however it is cut', () => {
+  for (const cable of cables)
+    for (const how of ['silent', 'one way', 'refused'] as const) {
+      const wrong = cutOneCable(cable, how)
+      if (wrong) return `link ${cable}, ${how}: ${wrong}`
+    }
+  return undefined
+})
+
+/** A member that could not keep up for a while can again. */
+export const memberReturns = scenario('a member that catches up stays in the view', () => {
+  const net = new SimulatedNetwork()
+  const [c, a] = net.start(['c', 'a', 'b']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  net.lose = (from, to, { type }) => from === a && to === c && type === 'batch'
+  busy(net, 40_000)
+  net.lose = () => false
+  net.until(() => net.nodes.every((node) => node.view === 'abc'))
+  const before = viewsOfAll(net)
+  busy(net, 40_000)
+  const changes = viewsOfAll(net) - before
+  return changes > 0 ? `${changes} changes of view after the last fault` : undefined
+})
+
+/** Reads on from a cursor, and says what came. */
+export const read = (node: SimulatedNode, cursor: string, channels = ['a']) => {
+  const delivery = node.deliveries.get(node.poll({ cursor }, channels))
+  return { texts: delivery ? textsOf(delivery) : [], cursor: delivery?.cursor ?? '', gap: delivery?.gap?.reason }
+}
+
+export const tipOf = (node: SimulatedNode): string => node.deliveries.get(node.poll('now', ['a']))?.cursor ?? ''
+
+const retentionMs = 1000
+
+/** Here a silent node counts as gone almost immediately, so that the others forget it. */
+const forgetful = { retentionMs, deadNodeTimeoutMs: 1000 }
+
+/** Long enough for a dead origin to be forgotten: a view changes for that once in ten seconds. */
+const forgottenMs = 40_000
+
+/** A node publishes, is silent until the others have forgotten that, is cut off for a while and comes back. */
+export const silentNodeReturns = scenario(
+  'a forgotten node returns without a gap, and its messages are read once',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    c.publish(message('a', 'old'))
+    net.pass(30_000)
+    for (const node of [a, b]) net.cut(node, c)
+    const talk = (): void => {
+      for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('a', 'news'))
+    }
+    talk()
+    if (tipOf(a).includes(c.id)) return 'the silent node is never forgotten'
+    const cursors = [a, b].map(tipOf)
+    const waiting = [a, b].map((node) => node.poll('now', ['quiet'], { waitMs: 20_000 }))
+    for (const node of [a, b]) net.heal(node, c)
+    net.until(() => net.nodes.every((node) => node.view === 'abc'))
+    for (const [i, node] of [a, b].entries()) {
+      if (node.deliveries.has(waiting[i] ?? {})) return 'a waiting subscriber is answered, and nothing came'
+      for (const cursor of cursors) {
+        const { gap } = read(node, cursor)
+        if (gap) return `a gap (${gap}) where nothing is missing`
+      }
+    }
+    c.publish(message('a', 'back'))
+    net.pass(20)
+    const { texts, gap } = read(a, cursors[1] ?? '')
+    return gap || texts.join() !== 'back' ? `reads ${texts}, gap ${gap}` : undefined
+  },
+)
+
+/** A subscriber has read everything. It changes sides after a partition that was longer than messages are kept. */
+export const splitOutlastsMessages = scenario(
+  'a partition that outlasts all messages causes no gap for a subscriber that has read them',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c'], { retentionMs }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    for (const node of [a, b, c]) node.publish(message('a', 'before'))
+    net.pass(50)
+    for (const node of [b, c]) net.cut(a, node)
+    net.until(() => a.view === 'a' && b.view === 'bc')
+    for (const end = net.ms + forgottenMs; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
+    const { gap } = read(b, tipOf(a))
+    return gap ? `a gap (${gap}) where nothing is missing` : undefined
+  },
+)
+
+/**
+ * A node publishes for the first time on the other side of a long partition, and dies there. `talks`: the rest of that
+ * side publishes. `isGone`: each side then takes the other for gone.
+ */
+const otherSide = (talks: boolean, isGone: boolean): string | undefined => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], isGone ? forgetful : { retentionMs }) as [
+    SimulatedNode,
+    SimulatedNode,
+    SimulatedNode,
+  ]
+  for (const node of [b, c]) net.cut(a, node)
+  net.until(() => a.view === 'a' && b.view === 'bc')
+  c.publish(message('a', 'lost'))
+  net.pass(50)
+  net.kill(c)
+  const end = net.ms + 2 * forgottenMs
+  for (; net.ms < end; net.pass(500)) for (const node of talks ? [a, b] : [a]) node.publish(message('b', 'elsewhere'))
+  if (talks && isGone && tipOf(b).includes(c.id)) return 'the dead node is never forgotten'
+  const cursor = tipOf(a)
+  if (read(b, cursor).gap === undefined) return 'a subscriber that changes sides receives no gap'
+  net.heal(a, b)
+  net.until(() => a.view === 'ab' && b.view === 'ab')
+  for (const node of [a, b]) if (read(node, cursor).gap === undefined) return `no gap at ${node.name} after healing`
+  return undefined
+}
+
+export const otherSideForgets = scenario(
+  'messages of a node that died on the other side of a long partition are reported as a gap',
+  () => otherSide(false, false) ?? otherSide(false, true) ?? otherSide(true, true),
+)
+
+/** A subscriber changes between the sides of a partition, of which one has a new node. */
+export const subscriberHops = scenario(
+  'a subscriber that changes between the sides of a partition receives no false gap',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    for (const node of [a, b, c]) node.publish(message('a', 'before'))
+    net.pass(50)
+    let cursor = tipOf(a)
+    for (const node of [b, c]) net.cut(a, node)
+    net.until(() => a.view === 'a' && b.view === 'bc')
+    net.pass(10_000)
+    net.kill(c)
+    const again = net.add('c', { founder: false })
+    net.link(b, again)
+    net.until(() => again.engine.ready)
+    let gaps = 0
+    for (let i = 0; i < 20; i++) {
+      const side = i % 2 ? a : again
+      side.publish(message('a', i))
+      net.pass(2000)
+      const { cursor: next, gap } = read(side, cursor)
+      cursor = next
+      if (gap) gaps++
+    }
+    return gaps > 0 ? `${gaps} gaps, and nothing is missing` : undefined
+  },
+)
+
+/** A machine is suspended until the others have forgotten a node that died `beforeMs` earlier. */
+const sleepsAfter = (beforeMs: number): string | undefined => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c'], forgetful) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  c.publish(message('a', 'old'))
+  net.pass(50)
+  net.kill(c)
+  net.until(() => a.view === 'ab')
+  net.pass(beforeMs)
+  net.suspend(a)
+  for (const end = net.ms + 2 * forgottenMs; net.ms < end; net.pass(500)) b.publish(message('b', 'elsewhere'))
+  const cursor = tipOf(b)
+  if (cursor.includes(c.id)) return 'the dead node is never forgotten'
+  const waiting = b.poll('now', ['a'], { waitMs: 60_000 })
+  net.wake(a)
+  for (const when of ['immediately', 'later']) {
+    for (const node of [a, b]) {
+      const { texts, gap } = read(node, cursor)
+      if (texts.length > 0 || gap) return `${when} ${node.name} gives ${texts}, gap ${gap}`
+    }
+    net.until(() => a.view === 'ab' && b.view === 'ab')
+    net.pass(1000)
+  }
+  return b.deliveries.has(waiting) ? 'a waiting subscriber is given old messages again' : undefined
+}
+
+/** The second time the old messages are evicted before the machine sleeps. */
+export const machineSleeps = scenario(
+  'old messages are not delivered twice after a suspended machine resumes',
+  () => sleepsAfter(0) ?? sleepsAfter(6000),
+)
+
+/** A subscriber waits at a node that founded a cluster of its own. It then joins nodes that forget a dead one. */
+export const subscriberWaitsAhead = scenario(
+  'a subscriber that waits at a new node receives no gap when the node joins others',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b] = net.start(['a', 'b'], { retentionMs, maxObserverLagMs: 1000 }) as [SimulatedNode, SimulatedNode]
+    b.publish(message('a', 'old'))
+    net.pass(50)
+    net.kill(b)
+    net.until(() => a.view === 'a')
+    for (const end = net.ms + 6000; net.ms < end; net.pass(500)) a.publish(message('b', 'elsewhere'))
+    const c = net.add('c', { retentionMs, bootstrapMs: 0 })
+    const told = read(c, tipOf(a))
+    if (!told.gap) return 'a subscriber from another cluster receives no gap'
+    const waiting = c.poll({ cursor: told.cursor }, ['a'], { waitMs: 60_000 })
+    net.link(a, c)
+    net.until(() => a.view === 'ac' && c.view === 'ac')
+    if (tipOf(a).includes(b.id)) return 'the dead node is never forgotten'
+    a.publish(message('a', 'new'))
+    net.until(() => c.deliveries.has(waiting))
+    const delivery = c.deliveries.get(waiting)
+    return delivery?.gap ? `a gap (${delivery.gap.reason}) where nothing is missing` : undefined
+  },
+)
+
+/** A node dies that never published. All later messages are kept. */
+export const silentNodeDies = scenario('a node that dies without a message leaves no gap', () => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b'], { retentionMs }) as [SimulatedNode, SimulatedNode]
+  a.publish(message('a', 'before'))
+  net.pass(50)
+  net.kill(b)
+  net.until(() => a.view === 'a')
+  net.pass(6000)
+  const cursor = tipOf(a)
+  a.publish(message('a', 'after'))
+  net.link(a, net.add('c', { founder: false, retentionMs }))
+  net.until(() => a.view === 'ac')
+  const { gap, texts } = read(a, cursor)
+  return gap || texts.join() !== 'after' ? `reads ${texts}, gap ${gap}` : undefined
+})
+
+/** How many lives of a node publish something. */
+const incarnationCount = 130
+/** Cursors have capacity for far fewer. */
+const cursorOriginsMax = 90
+
+const say = (net: SimulatedNetwork, node: SimulatedNode): boolean => {
+  const publisher = node.publish(message('a', net.ms))
+  net.until(() => node.outcomes.has(publisher))
+  return node.outcomes.get(publisher)?.ok === true
+}
+
+/** A node dies. Its next life joins through a neighbour, and publishes. */
+const liveOn = (
+  net: SimulatedNetwork,
+  before: SimulatedNode,
+  neighbour: SimulatedNode,
+  apart: readonly SimulatedNode[] = [],
+): SimulatedNode => {
+  net.kill(before)
+  const node = net.add(before.name, { founder: false, cursorOriginsMax })
+  for (const other of apart) net.cut(node, other)
+  net.link(neighbour, node)
+  net.until(() => node.engine.ready && neighbour.view.includes(node.name))
+  net.until(() => say(net, node))
+  return node
+}
+
+/** One node dies again and again, then the other is restarted, too. A subscriber follows. */
+export const diesOften = scenario('every node accepts publishes, however often one of them restarted', () => {
+  const net = new SimulatedNetwork()
+  let [a, b] = net.start(['a', 'b'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode]
+  let cursor = tipOf(a)
+  for (let incarnation = 1; incarnation <= incarnationCount; incarnation++) {
+    b = liveOn(net, b, a)
+    const { texts, gap, cursor: next } = read(a, cursor)
+    if (texts.length !== 1 || gap)
+      return `life ${incarnation}: the subscriber is given ${texts.length} messages, gap ${gap}`
+    cursor = next
+  }
+  a = liveOn(net, a, b)
+  for (const node of [a, b]) {
+    if (!say(net, node)) return `${node.name} takes no publishes`
+    if (read(node, tipOf(node)).cursor === '') return `${node.name} refuses a cursor of its own`
+  }
+  return undefined
+})
+
+/**
+ * A subscriber stops before or after the last message of a node that is then forgotten early. It resumes at an old
+ * member, and at one that was restarted without `--join` in between.
+ */
+export const readerStopsAtForgottenEnd = scenario(
+  'a subscriber that has read all of a node that is forgotten early gets no gap',
+  () => {
+    const net = new SimulatedNetwork()
+    let [a, b, c] = net.start(['a', 'b', 'c'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const lives: { id: string; before: string; after: string }[] = []
+    for (let life = 0; lives.every(({ id }) => tipOf(a).includes(id)); life++) {
+      const before = tipOf(a)
+      b = liveOn(net, b, a)
+      net.pass(10)
+      lives.push({ id: b.id, before, after: tipOf(a) })
+      say(net, a)
+      if (life !== Math.floor(cursorOriginsMax / 3) - 1) continue
+      net.kill(c)
+      c = net.add('c', { founder: true, cursorOriginsMax })
+      net.link(a, c)
+      net.until(() => c.view === 'abc' && c.engine.ready)
+      say(net, a)
+    }
+    const last = lives.findLast(({ id }) => !tipOf(a).includes(id))
+    for (const node of [a, c]) {
+      if (!read(node, last?.before ?? '').gap) return `${node.name} hides a loss`
+      if (read(node, last?.after ?? '').gap) return `${node.name} reports a gap where nothing is missing`
+    }
+    return undefined
+  },
+)
+
+/** Two nodes of three die by turns. Each life gets a cursor from the time before it. */
+export const lateLifeMeetsCursor = scenario(
+  'a node that joins late reports no false gap when it forgets nodes that died earlier',
+  () => {
+    const net = new SimulatedNetwork()
+    let [a, b, c] = net.start(['a', 'b', 'c'], { cursorOriginsMax }) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) {
+      const cursor = tipOf(a)
+      if (!say(net, a)) return 'a takes no publishes'
+      c = liveOn(net, c, a)
+      say(net, a)
+      net.pass(200)
+      b = liveOn(net, b, a)
+      const { gap, texts } = read(c, cursor)
+      if (gap || texts.length < 2)
+        return `life ${incarnation}: the subscriber is given ${texts.length} messages, gap ${gap}`
+    }
+    return undefined
+  },
+)
+
+/**
+ * The same on each side of a partition. Afterwards subscribers of both sides go on, and are given all or told of a gap.
+ */
+export const dieOftenApart = scenario(
+  'nodes accept their own cursors, however often nodes died on both sides of a partition',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c, d] = net.start(['a', 'b', 'c', 'd'], { cursorOriginsMax }) as [
+      SimulatedNode,
+      SimulatedNode,
+      SimulatedNode,
+      SimulatedNode,
+    ]
+    for (const one of [a, b]) for (const other of [c, d]) net.cut(one, other)
+    net.until(() => a.view === 'ab' && c.view === 'cd')
+    const before = tipOf(a)
+    let [left, right] = [b, d]
+    for (let incarnation = 1; incarnation <= incarnationCount / 2; incarnation++) {
+      left = liveOn(net, left, a, [c, right])
+      right = liveOn(net, right, c, [a, left])
+    }
+    const cursors = [before, tipOf(a), tipOf(c)]
+    for (const one of [a, left]) for (const other of [c, right]) net.heal(one, other)
+    const nodes = [a, left, c, right]
+    net.until(() => nodes.every((node) => node.view === 'abcd'))
+    for (const settled of [false, true]) {
+      for (const node of nodes) {
+        if (!say(net, node)) return `${node.name} takes no publishes`
+        for (const cursor of [...cursors, tipOf(node)]) {
+          const { cursor: next, gap, texts } = read(node, cursor)
+          if (next === '' || read(node, next).cursor === '') return `${node.name} refuses a cursor of its own`
+          if (cursors.includes(cursor) && !gap && texts.length < incarnationCount / 2)
+            return `${node.name} gives ${texts.length} messages and tells no gap${settled ? ', later' : ''}`
+        }
+      }
+      busy(net, 20_000)
+    }
+    return undefined
+  },
+)
+
+/** The clock of a node that joins is two hours ahead. */
+export const wrongClock = scenario(
+  'a node that joins with a clock hours ahead is not cut off, and moves no other clock',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+    const c = net.add('c', { founder: false }, 7_200_000)
+    for (const node of [a, b]) net.link(c, node)
+    net.until(() => c.engine.ready && a.view === 'abc')
+    busy(net, 5000)
+    const hangups = net.nodes.flatMap((node) => node.hangups)
+    if (hangups.length > 0) return 'a node is cut off for its clock'
+    const { time = 0 } = parseCursor(tipOf(a), cursorOriginsMax) ?? {}
+    return time / ticksPerMs > net.now.wall + 60_000 ? 'one node moves the clock of the cluster' : undefined
+  },
+)
+
+/** A node starts, and hears the other node late: its link takes long, or one of the machines is busy. */
+export const nodeIsHeardLate = scenario('a node that reaches the others late founds no cluster of its own', () => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a']) as [SimulatedNode]
+  const b = net.add('b', { founder: false })
+  net.pass(1900)
+  net.lose = (from) => from === a
+  net.link(a, b)
+  net.pass(1000)
+  if (b.engine.ready) return 'a node founds a second cluster before it has heard the node that it is linked to'
+  net.lose = () => false
+  net.until(() => a.view === 'ab' && b.engine.ready)
+  return undefined
+})
+
+/** A node starts, and the only other node refuses it: by another secret, say. */
+export const nodeIsRefused = scenario('a node that another one refuses founds no cluster of its own', () => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a']) as [SimulatedNode]
+  const c = net.add('c', { founder: false })
+  const refusals = [{ address: 'a:1', reason: 'bad_secret' }]
+  net.step(c, { type: 'dialled', refusals: [], isUndecided: true })
+  net.pass(10_000)
+  if (c.engine.ready) return 'a node founds a cluster before it has dialled every address'
+  net.step(c, { type: 'dialled', refusals, isUndecided: false })
+  net.pass(10_000)
+  if (c.engine.ready) return 'a node founds a second cluster'
+  net.step(c, { type: 'dialled', refusals: [], isUndecided: false })
+  net.link(a, c)
+  net.until(() => a.view === 'ac' && c.engine.ready)
+  return undefined
+})
+
+/** A new node looks the oldest, because its clock is behind. It reaches one member later than the other. */
+export const oldestNodeJoins = scenario('a new node whose clock is behind does not partition the cluster', () => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  a.publish(message('a', 'first'))
+  net.pass(1000)
+  const c = net.add('c', { founder: false }, -60_000)
+  net.cut(b, c)
+  // So the new node has only an old state of b, and seems to differ from it.
+  net.lose = (from, _, { type }) => from === b && type === 'heartbeat'
+  a.publish(message('a', 'before'))
+  net.pass(50)
+  net.link(a, c)
+  for (let ms = 0; ms < 1000; ms++) {
+    net.pass(1)
+    if (!a.view.includes('b')) return `the new node partitions the cluster into ${a.view} and b`
+  }
+  net.lose = () => false
+  net.heal(b, c)
+  net.until(() => c.engine.ready && c.view === 'abc')
+  return undefined
+})
+
+/** A node with wrong options starts before the others. */
+export const firstNodeIsRefused = scenario('a node that started first stops serving when the others refuse it', () => {
+  const net = new SimulatedNetwork()
+  const c = net.add('c', { founder: false })
+  const refuse = (): void => {
+    net.step(c, { type: 'dialled', refusals: [{ address: 'a:1', reason: 'bad_secret' }], isUndecided: false })
+    net.pass(1000)
+  }
+  net.until(() => c.engine.ready)
+  c.publish(message('a', 'early'))
+  const subscriber = c.poll('now', ['a'], { waitMs: 60_000 })
+  refuse()
+  if (c.engine.ready || !c.deliveries.has(subscriber)) return 'a refused node serves alone'
+  const a = net.add('a', { founder: false })
+  net.link(a, c)
+  net.until(() => a.engine.ready && c.engine.ready)
+  if (a.texts().join() !== 'early') return 'its messages are lost'
+  net.kill(a)
+  refuse()
+  return c.engine.ready ? undefined : 'a new node with wrong options stops the last member'
+})
+
+/** The only member counts a new node as a copy, and dies before that node learns of their view. */
+export const memberDiesAtInstall = scenario('a new node keeps the messages that it has confirmed', () => {
+  for (const aheadMs of [0, -60_000]) {
+    const net = new SimulatedNetwork()
+    const [a] = net.start(['a']) as [SimulatedNode]
+    a.publish(message('a', 'kept'))
+    net.pass(50)
+    const b = net.add('b', { founder: false })
+    net.lose = (from) => from === a && a.view === 'ab'
+    net.link(a, b)
+    net.until(() => a.view === 'ab')
+    net.kill(a)
+    const c = net.add('c', { founder: false }, aheadMs)
+    net.link(b, c)
+    net.until(() => [b, c].every((node) => node.state === 'ready' && node.view === 'bc'))
+    for (const node of [b, c]) if (node.texts().join() !== 'kept') return `${node.name} has lost the message`
+  }
+  return undefined
+})
+
+/** A member is without a network for 1.6 seconds, from the moment in which a view change begins. */
+export const outageMeetsViewChange = scenario('a brief outage during a view change excludes no member', () => {
+  for (const name of ['a', 'b', 'c']) {
+    const net = new SimulatedNetwork()
+    const [dying, ...members] = net.start(['a', 'b', 'c', 'd']).toReversed() as [SimulatedNode, ...SimulatedNode[]]
+    let hasBegun = false
+    net.lose = (from, to, { type }) => {
+      hasBegun ||= type === 'propose'
+      return hasBegun && (from.name === name || to.name === name)
+    }
+    net.kill(dying)
+    net.until(() => hasBegun)
+    for (let ms = 0; ms < 5000; ms += 10) {
+      if (ms === 1600) net.lose = () => false
+      net.pass(10)
+      const apart = members.find(({ view }) => !view.startsWith('abc'))
+      if (apart) return `the outage of ${name} leaves ${apart.name} in the view ${apart.view}`
+    }
+  }
+  return undefined
+})
+
+/** An observer drops the origins of dead members. A cursor is older than one of them, and does not name it. */
+export const observerOutlivesMembers = scenario(
+  'an observer that has dropped the origins of dead members reports a gap',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a] = net.start(['a'], forgetful) as [SimulatedNode]
+    const observer = net.observe('o', [a], forgetful)
+    net.until(() => observer.engine.ready)
+    const cursor = tipOf(observer)
+    a.publish(message('a', 'missed'))
+    net.pass(100)
+    net.kill(a)
+    const [again] = net.start(['a'], forgetful) as [SimulatedNode]
+    net.link(observer, again)
+    net.pass(10 * retentionMs)
+    return read(observer, cursor).gap ? undefined : 'a message is missing without a gap'
+  },
+)
+
+/** A node copies the log of a dead origin, which the members forget before that node enters their view. */
+export const joinWhileForgetting = scenario(
+  'a node that joins while a dead origin is forgotten gives messages the same ids as the members',
+  () => {
+    const net = new SimulatedNetwork()
+    const options = { retentionMs: 300, maxObserverLagMs: 100 }
+    const [a, b, dead] = net.start(['a', 'b', 'x'], options) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    dead.publish(message('a', 0))
+    net.pass(20)
+    net.kill(dead)
+    net.until(() => a.view === 'ab')
+    const joining = net.add('j', { ...options, founder: false })
+    // The new node is held back until the dead origin is due, and then misses the start of the view that forgets it.
+    const dueMs = net.ms + 10 * options.retentionMs
+    let admittedIn: number | undefined
+    net.lose = (from, to, { type }) => {
+      if (a.view === 'abj') admittedIn ??= viewsOf(a)
+      return (from === joining && type === 'state' && net.ms < dueMs) || (to === joining && viewsOf(a) === admittedIn)
+    }
+    net.link(joining, a)
+    net.until(() => {
+      for (const member of [a, b]) member.publish(message('a', net.ms))
+      return joining.engine.ready
+    })
+    const listIds = (node: SimulatedNode): readonly string[] =>
+      node.deliveries.get(node.poll('earliest', ['a']))?.messages.map(({ id }) => id) ?? []
+    net.pass(20)
+    const known = new Set(listIds(a))
+    const other = listIds(joining)
+      .slice(-200)
+      .find((id) => !known.has(id))
+    return other && `only the new node has the id ${other}`
+  },
+)
+
+/** One of two members goes on confirming records, but ever later. */
+export const memberFallsBehind = scenario('a member that acknowledges ever later is excluded', () => {
+  const net = new SimulatedNetwork()
+  const [a] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
+  const startMs = net.ms
+  net.delay = (from) => (from === a ? net.ms - startMs : 0)
+  for (let ms = 0; ms < 10_000 && a.view !== 'a'; ms += 100) {
+    a.publish(message('a', ms))
+    net.pass(100)
+  }
+  return a.reports.some(({ event }) => event === 'member_stalled') ? undefined : 'the slow member is not excluded'
+})
+
+/** The retention time, for which a record holds its key, is no whole number of milliseconds. */
+export const oddRetention = scenario(
+  'a retention time with a fraction of a millisecond still fits into a frame',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a] = net.start(['a', 'b'], { retentionMs: 1000.5 }) as [SimulatedNode, SimulatedNode]
+    let holdMs: number | undefined
+    net.lose = (_, __, sent) => {
+      if (sent.type === 'batch') holdMs ??= sent.records[0]?.dedupKey?.holdMs
+      return false
+    }
+    a.publish(message('a', 1, { key: 'k' }))
+    net.pass(100)
+    return Number.isInteger(holdMs) ? undefined : `no frame can carry the time ${holdMs}`
+  },
+)
+
+/** A new cluster takes a clock that is hours ahead of one member's, and its first message overtakes that news. */
+export const messageBeforeClock = scenario(
+  "a first message that overtakes the news of the cluster's clock is accepted",
+  () => {
+    const net = new SimulatedNetwork()
+    const nodes = [0, 0.001, 5, 5].map((hours, i) => net.add(`n${i}`, { founder: false }, hours * 3_600_000))
+    const [first, behind] = nodes as [SimulatedNode, SimulatedNode]
+    for (const node of nodes) net.link(first, node)
+    net.lose = (from, _, sent) => from.engine.ready && sent.type === 'heartbeat'
+    net.until(() => first.engine.ready)
+    const publisher = first.publish(message('a', 1))
+    net.pass(100)
+    if (behind.hangups.length > 0) return 'a member takes the first message for a forged one'
+    return first.outcomes.get(publisher)?.ok ? undefined : 'the first message is not acknowledged'
+  },
+)
+
+/** The oldest member confirms ever later. Only one member takes publishes, and so only that one waits for it. */
+export const oldestFallsBehind = scenario('the oldest member is excluded if it acknowledges ever later', () => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start(['a', 'b', 'c']).sort((a, b) => (a.id < b.id ? -1 : 1))
+  const [slow, publisher, other] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  const startMs = net.ms
+  net.delay = (_, to) => (to === slow ? net.ms - startMs : 0)
+  for (let ms = 0; ms < 15_000 && publisher.view === 'abc'; ms += 100) {
+    publisher.publish(message('a', ms))
+    net.pass(100)
+  }
+  const healthy = [publisher.name, other.name].sort().join('')
+  return publisher.view === healthy ? undefined : `the publishing member has the view ${publisher.view}, not ${healthy}`
+})
