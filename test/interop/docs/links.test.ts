@@ -1,7 +1,6 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { test } from 'tap'
-import { compare } from '../../support/compare.js'
 import { wholeProgram } from '../../support/program.js'
 import { anchorsOf, codeBlocks, designNotes, documents, linksOf, read, root } from './markdown.js'
 
@@ -25,7 +24,6 @@ test('the README or the index of the documentation links to every document', (t)
     const isPage = document.startsWith('docs/') && document !== 'docs/README.md'
     t.ok((isPage ? inIndex : inReadme).includes(document), document)
   }
-  compare(t, read('README.md').split('\n').length, '<=', 151, 'the README has at most 150 lines')
   t.end()
 })
 

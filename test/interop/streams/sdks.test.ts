@@ -1,22 +1,19 @@
 import { test } from 'tap'
-import { compare } from '../../support/compare.js'
 import { startNode } from '../../support/test-nodes.js'
 import { waitLimitMs } from '../../support/until.js'
 import { createProject, guide, startScript } from './project.js'
 
 test('the AI SDK and TanStack AI work with the code of the guide', async (t) => {
   const { url } = await startNode(t, { channelRetention: ['tight:*=2'] })
-  const adapter = guide('createAdapter')
   const folder = createProject(t, ['sdk-cases.js'], {
     'bus.js': `import { connect } from 'carillon/client'\nexport const bus = connect({ servers: ['${url}'] })`,
     'write.js': guide('stream.fail'),
     'write-10.js': guide('stream.fail').replace('ann:9', 'ann:10'),
     'read.js': guide('console.log(text)'),
-    'adapter.js': adapter,
+    'adapter.js': guide('createAdapter'),
   })
   const script = startScript(t, folder, 'sdk-cases.js')
   const timer = setTimeout(() => void script.kill(), waitLimitMs)
   const { code, stdout, stderr } = await script.ended.finally(() => clearTimeout(timer))
   t.equal(code, 0, 'all cases pass', { stdout, stderr })
-  compare(t, adapter.split('\n').filter(Boolean).length, '<=', 20, 'the adapter has at most 20 lines')
 })

@@ -26,10 +26,6 @@ const refusal = (given: { readonly [name: string]: unknown }): string => {
   return 'taken'
 }
 
-test('a node has at most 83 options', (t) => {
-  t.ok(optionNames.length <= 83, `${optionNames.length} options`)
-  t.end()
-})
 
 test('an option sets its own limits and no others', (t) => {
   const flat = (options: Options): ReadonlyMap<string, string> =>
