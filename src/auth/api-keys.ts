@@ -33,8 +33,7 @@ const switches = ['patterns', 'occupancy', 'revoke', 'purge', 'admin']
  * Detects a missing space between two settings in the API key file, as in `name=shop,publish=news`. Such a line must be
  * refused: the second setting would be ignored, and the key could end up with unrestricted access.
  */
-const hiddenSetting =
-  /[,;#=](?:tenants|databases|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke|purge|occupancy)\b/
+const hiddenSetting = /[,;#=](?:tenants|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke|purge|occupancy)\b/
 
 const parseClaims = (settings: readonly string[]): RawClaims => {
   const claims: { [name: string]: unknown } = {}

@@ -98,12 +98,8 @@ export class Permissions implements Identity {
   readonly isSender: boolean
   readonly principal: string | undefined
 
-  /**
-   * Reads the permissions from a token's claims. Throws NodeError `unauthorized` if a claim has the wrong type, or if
-   * the token uses the obsolete claim `databases`.
-   */
+  /** Reads the permissions from a token's claims. Throws NodeError `unauthorized` if a claim has the wrong type. */
   constructor(claims: RawClaims) {
-    if (claims.databases !== undefined) throw invalidToken('the claim databases was renamed to tenants')
     this.publish = readPatternsClaim(claims, 'publish') ?? nothing
     this.subscribe = readPatternsClaim(claims, 'subscribe') ?? nothing
     this.tenants = readPatternsClaim(claims, 'tenants') ?? mainOnly

@@ -1,6 +1,5 @@
 // The `carillon` program: the list of commands, and the translation of their errors into messages and exit statuses.
 import { type Command, CommanderError, type OutputConfiguration } from 'commander'
-import { refuseRenamedVariables } from '../config/sources.js'
 import { version } from '../runtime/version.js'
 import { NodeError } from '../shared/errors.js'
 import { createCommand, helpLayout } from './flags.js'
@@ -64,7 +63,6 @@ export const program = async (wanted = commands, output: OutputConfiguration = {
     .helpOption('-h, --help', 'show help')
     .exitOverride()
     .configureOutput({ outputError: (error, write) => write(error.replace(/^error:/, 'carillon:')), ...output })
-    .hook('preAction', () => refuseRenamedVariables(process.env))
     .configureHelp(helpLayout)
     .commandsGroup('Other commands:')
   for (const [name, load] of Object.entries(wanted)) {

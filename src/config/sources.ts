@@ -79,22 +79,6 @@ const findLine = (key: string, text: string): string => {
   return index < 0 ? '' : ` line ${index + 1}:`
 }
 
-/**
- * The variables of 1.0.0-rc.1 that are unsafe to ignore, with their new names. Without one, a node would have no quorum,
- * forget an absent member sooner or honour revoked credentials for longer, and a command would use another tenant.
- */
-// biome-ignore format: a table
-const renamed = {
-  minMembers: 'quorum', goneTimeout: 'deadNodeTimeout', observerLag: 'maxObserverLag', authCache: 'authCacheTtl',
-  jwksCache: 'jwksCacheTtl', database: 'tenant',
-}
-
-/** Throws NodeError `bad_option` if one of those variables is set. */
-export const refuseRenamedVariables = (environment: Environment): void => {
-  for (const [old, name] of Object.entries(renamed))
-    if (toVariableName(old) in environment) refuse(toVariableName(old), `was renamed to ${toVariableName(name)}`)
-}
-
 const byKey = new Map(optionNames.map((name) => [kebab(name), name]))
 
 /**

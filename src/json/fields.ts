@@ -15,7 +15,7 @@ type FieldReader<Value, Source> = (reader: JsonReader, source: Source) => Value
 export class Fields<Values extends object, Source> {
   readonly names: readonly string[]
   readonly #readers: readonly FieldReader<unknown, Source>[]
-  readonly #refused: [name: string, message: string][]
+  readonly #refused: readonly [name: string, message: string][]
 
   /**
    * `refused` maps each forbidden JSON property to the error message that a request with that property gets. Other
@@ -30,8 +30,6 @@ export class Fields<Values extends object, Source> {
     this.names = Object.keys(readers)
     this.#readers = Object.values(readers)
     this.#refused = Object.entries(refused)
-    // Skipping this name of 1.0.0-rc.1 would lower the durability of a publish.
-    if ('min_replicas' in readers) this.#refused.push(['min_copies', 'min_copies was renamed to min_replicas'])
   }
 
   /**

@@ -27,7 +27,7 @@ const nativeReaders = { ...itemReaders, ...memberReaders }
 
 const misplaced = 'min_replicas applies to the whole request: put it beside messages'
 
-export const nativeItemFields = new Fields(nativeReaders, { min_replicas: misplaced, min_copies: misplaced })
+export const nativeItemFields = new Fields(nativeReaders, { min_replicas: misplaced })
 
 /** One message of a batch, or the reason why it could not be parsed. */
 type BatchItem = (PublishItem & MemberFields) | NodeError

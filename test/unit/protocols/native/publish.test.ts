@@ -188,3 +188,10 @@ test('notify builds a Tryton notification, and refuses invalid fields', (t) => {
   t.equal(refused(notify, '{"title":"t","client":"\\u0007"}'), 'bad_channel')
   t.end()
 })
+
+test('an unknown field is ignored, but min_replicas inside a batch is refused', (t) => {
+  t.equal(refused(publish, one('{}', ',"colour":"red"')), 'accepted')
+  t.equal(refused(publish, `{"messages":[${one('{}', ',"colour":"red"')}]}`), 'accepted')
+  t.throws(() => read(`{"messages":[${one('{}', ',"min_replicas":2')}]}`), /min_replicas applies to the whole request/)
+  t.end()
+})
