@@ -8,7 +8,7 @@
 // The runner of tap takes three times as long to start a file, so this one replaces it.
 import { spawn, spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
-import { watch, writeFileSync } from 'node:fs'
+import { readFileSync, watch, writeFileSync } from 'node:fs'
 import { dirname, posix, sep } from 'node:path'
 import { buildForTests, filesIn as listFiles } from '../build.mjs'
 
@@ -20,6 +20,8 @@ const allFiles = listFiles('test')
 const filesIn = (path) => allFiles.filter((file) => `${file}/`.startsWith(posix.join(path, '/')))
 
 const isUnit = (file) => file.startsWith('test/unit/')
+
+const usesRecordedFiles = (file) => readFileSync(file, 'utf8').includes('/support/recorded.js')
 
 const production = { CARILLON_TEST_PRODUCTION: '1' }
 const soakMinutes = Number(process.env.CARILLON_SOAK_MINUTES ?? 0)
@@ -49,6 +51,8 @@ const suites = {
     minutes: 4 * Number(process.env.CARILLON_FUZZ_LONG ?? 1),
     env: { CARILLON_FUZZ_LONG: '1' },
   },
+  // `npm run record`. These tests also run in their own suites, where they only compare.
+  record: { files: allFiles.filter(usesRecordedFiles), jobs: 2, minutes: 8, env: { CARILLON_RECORD: '1' } },
 }
 
 /**
@@ -116,7 +120,10 @@ const runProcess = ({ suite, files }) =>
       killSignal: 'SIGKILL',
     })
     let output = ''
-    for (const stream of [child.stdout, child.stderr]) stream.setEncoding('utf8').on('data', (text) => (output += text))
+    const collect = (text) => {
+      output += text
+    }
+    for (const stream of [child.stdout, child.stderr]) stream.setEncoding('utf8').on('data', collect)
     // A process that the test has left behind may hold the pipes open.
     child.once('exit', () => setTimeout(() => [child.stdout, child.stderr].map((each) => each.destroy()), 5000).unref())
     child.once('close', (code, signal) => resolve({ output, status: signal ?? code }))

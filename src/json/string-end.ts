@@ -3,11 +3,8 @@
 // memory, so most input can be searched without being copied.
 import { missing } from '../shared/missing.js'
 
-/**
- * The WebAssembly module compiled from `string-end.wat`, in base64. After a change to that file, run
- * test/unit/json/string-end.test.ts, which prints the new value.
- */
-export const compiled = [
+/** The WebAssembly module compiled from `string-end.wat`, in base64. `npm run record` rewrites it. */
+const compiled = [
   'AGFzbQEAAAABBwFgAn9/AX8DAgEABQQBAQMDBxECBm1lbW9yeQIABGZpbmQAAArXAgHUAgIHewJ/QR/9DyEGQSL9DyEHQdwA/Q8hCAJAA0Ag',
   'ASAAa0HAAEgNASAA/QAAACIFIAb9KiAFIAf9I/1QIAUgCP0j/VAhAyAFIAL9UCEEIAD9AAAQIgUgBv0qIAUgB/0j/VAgBSAI/SP9UCAD/VAh',
   'AyAFIAT9UCEEIAD9AAAgIgUgBv0qIAUgB/0j/VAgBSAI/SP9UCAD/VAhAyAFIAT9UCEEIAD9AAAwIgUgBv0qIAUgB/0j/VAgBSAI/SP9UCAD',

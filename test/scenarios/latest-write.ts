@@ -21,7 +21,8 @@ const pause = (node: SimulatedNode, ms: number): void => {
 const resultOf = (node: SimulatedNode, publisher: object): string => {
   node.net.until(() => node.outcomes.has(publisher))
   const outcome = node.outcomes.get(publisher)
-  return outcome?.ok ? 'stored' : outcome?.unknown ? 'unknown' : 'refused'
+  if (outcome?.ok) return 'stored'
+  return outcome?.unknown ? 'unknown' : 'refused'
 }
 
 /** A write arrives just after a pause: at the paused member, at an observer of that member, or at a paused observer. */

@@ -132,7 +132,8 @@ export class CentrifugoClient {
       subscription?.cut()
       this.#subscription = undefined
       const last = backlog?.messages.at(-1)
-      const offset = this.#position === position ? (last ? computeOffset(last.id) : 0) : (this.#position?.offset ?? 0)
+      let offset = this.#position?.offset ?? 0
+      if (this.#position === position) offset = last ? computeOffset(last.id) : 0
       const epoch = this.#position?.epoch === position.epoch ? (backlog?.epoch ?? 'now') : 'renewed'
       this.#isReplacing = true
       this.#read(host, resume(position, { epoch, offset }, this.#limits), [])

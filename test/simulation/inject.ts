@@ -66,7 +66,7 @@ export class Inject {
         this.#leave(this.#host(fault.host), fault)
         break
       default:
-        fault satisfies never
+        throw new Error(`unknown fault ${fault satisfies never}`)
     }
   }
 

@@ -24,8 +24,14 @@ export const leastPingTimeout = 0.7
 const countRecords = (message: PeerMessage): number => {
   if (message.type === 'relay') return countRecords(message.message)
   if (message.type === 'batch') return countAll(message.records)
-  const lists = message.type === 'page' ? message.parts : message.type === 'committed' ? message.runs : []
-  return lists.reduce((sum, { records }) => sum + countAll(records), 0)
+  return countAll(copiedRecords(message))
+}
+
+/** Returns the records that a frame carries to a node that catches up, or to an observer. */
+export const copiedRecords = (message: PeerMessage) => {
+  if (message.type === 'page') return message.parts.flatMap(({ records }) => records)
+  if (message.type === 'committed') return message.runs.flatMap(({ records }) => records)
+  return []
 }
 
 /** The wires between hosts: how long they take, which are cut, and the connections over them. */
@@ -92,7 +98,8 @@ export class Network {
   originStatus(): { replicas: number; delayMs: number } {
     const { drop, duplicate, reorder, jitterMs, baseMs } = this.#conditions
     if (this.isSound) return { replicas: 1, delayMs: 0 }
-    const replicas = this.#prng.chance(drop) ? 0 : this.#prng.chance(duplicate) ? 2 : 1
+    let replicas = 0
+    if (!this.#prng.chance(drop)) replicas = this.#prng.chance(duplicate) ? 2 : 1
     return { replicas, delayMs: this.#prng.chance(reorder) ? this.#prng.wait(4 * (jitterMs + baseMs)) : 0 }
   }
 

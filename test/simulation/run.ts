@@ -16,6 +16,7 @@ import { Inject } from './inject.js'
 import { LastValue } from './last-values.js'
 import { LongLived } from './long-lived.js'
 import { type Attempt, isChecked, Key, Truth, vectorOf } from './model.js'
+import { copiedRecords } from './network.js'
 import { Occupants } from './occupancy.js'
 import { Presence } from './presence.js'
 import { Publisher } from './publisher.js'
@@ -200,12 +201,7 @@ export class Run {
     for (const effect of effects) {
       if (effect.type !== 'send' || !observers.some(({ id }) => effect.to.includes(id))) continue
       const { message } = effect
-      const records =
-        message.type === 'page'
-          ? message.parts.flatMap(({ records }) => records)
-          : message.type === 'committed'
-            ? message.runs.flatMap(({ records }) => records)
-            : []
+      const records = copiedRecords(message)
       for (const record of splitAll(records)) if (isChecked(record)) this.truth.of(record).state(members)
     }
   }

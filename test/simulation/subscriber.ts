@@ -125,7 +125,8 @@ export class Subscriber {
     if (result === 'unreachable' && this.#prng.chance(0.3)) this.#home = this.#prng.pick(this.#run.world.hosts)
     if (typeof result !== 'string' && result.type === 'page') {
       this.#take(result.delivery)
-      pauseMs = this.#draining ? 1 : this.#prng.chance(0.5) ? 0 : this.#prng.scaled(1, 500)
+      if (this.#draining) pauseMs = 1
+      else pauseMs = this.#prng.chance(0.5) ? 0 : this.#prng.scaled(1, 500)
     } else if (typeof result !== 'string' && result.type === 'refuse') {
       if (!['not_ready', 'draining', 'overloaded'].includes(result.code))
         throw new Violation('C2', `${this.chain.name} is refused: ${result.code}, ${result.reason}`)

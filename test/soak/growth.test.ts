@@ -68,7 +68,11 @@ const countWork = async (members: number, { channels, retained, subscribers }: t
 }
 
 /** Returns the average size of a WebSocket frame header in bytes, assuming that half of the frames are masked. */
-const headerBytes = (bytes: number): number => (bytes < 126 ? 2 : bytes < 65_536 ? 4 : 10) + 2
+const headerBytes = (bytes: number): number => {
+  const maskBytes = 2
+  if (bytes < 126) return 2 + maskBytes
+  return (bytes < 65_536 ? 4 : 10) + maskBytes
+}
 
 const countTraffic = (members: number, observers: number) => {
   const { network, publish } = simulate(members, observers)

@@ -34,7 +34,9 @@ const library = (transport: TransportName, network: Open) => (url: string, index
   const client = createClient(`library, ${transport}`)
   const countingMoves: Open = (effect, tell) =>
     network(effect, (input) => {
-      const text = input.type === 'frames' ? input.texts.join() : input.type === 'response' ? input.reply.text : ''
+      let text = ''
+      if (input.type === 'frames') text = input.texts.join()
+      if (input.type === 'response') text = input.reply.text
       if (text.includes('"moved"')) client.moves++
       tell(input)
     })

@@ -104,9 +104,13 @@ export class RawSocket {
   #take(): boolean {
     const bytes = this.#bytes
     const short = (bytes[1] ?? 0) & 0x7f
-    const at = short === 126 ? 4 : short === 127 ? 10 : 2
+    let at = 2
+    if (short === 126) at = 4
+    if (short === 127) at = 10
     if (bytes.length < at) return false
-    const length = short === 126 ? bytes.readUInt16BE(2) : short === 127 ? Number(bytes.readBigUInt64BE(2)) : short
+    let length = short
+    if (short === 126) length = bytes.readUInt16BE(2)
+    if (short === 127) length = Number(bytes.readBigUInt64BE(2))
     if (bytes.length < at + length) return false
     this.frames.push({ opcode: (bytes[0] ?? 0) & 0x0f, data: bytes.subarray(at, at + length) })
     this.#bytes = bytes.subarray(at + length)

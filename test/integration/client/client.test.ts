@@ -178,7 +178,11 @@ test('whenever a client is closed, the saved cursor is that of the last handled 
   const node = await startNode(t)
   await publishAll(open(t, { servers: [node.url] }), 'a', numbers(100))
   let saved: string | undefined
-  const store = { load: () => saved, save: (cursor: string) => sleep(3).then(() => (saved = cursor)) }
+  const save = async (cursor: string): Promise<void> => {
+    await sleep(3)
+    saved = cursor
+  }
+  const store = { load: () => saved, save }
   const got: number[] = []
   for (let round = 0; got.length < 100; round++) {
     const bus = connect({ ...unhurried, servers: [node.url] })

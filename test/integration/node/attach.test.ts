@@ -129,7 +129,9 @@ test('pipelined requests are answered in order, and a large response arrives who
   const post = (path: string, body: string): string =>
     `POST /push/main/bus/${path} HTTP/1.1\r\nHost: ${host}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
   let received = ''
-  socket.on('data', (part) => (received += part))
+  socket.on('data', (part) => {
+    received += part
+  })
   socket.write(
     post('poll', '{"channels":["large"],"cursor":"earliest"}') + post('publish', message) + post('nothing', '{}'),
   )

@@ -1,17 +1,17 @@
-// Every release must read what earlier releases have stored in NATS. Each file in `stored/` holds the streams that one
-// format has written, and what a client got from them. Never change such a file: record a further one, by running this
-// test with CARILLON_RECORD_STREAMS set to its name.
-import { readdirSync, writeFileSync } from 'node:fs'
+// Every release must read what earlier releases have stored in NATS. Each file in `stored/` holds the JetStream streams
+// that one format has written, and what a client got from them. Never change such a file: add a name to `formats`, and
+// run `npm run record`.
 import type { StreamConfig } from '@nats-io/jetstream'
 import { type Test, test } from 'tap'
 import type { Client } from '../../../src/client/index.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
-import { fromRoot, readText } from '../../support/paths.js'
+import { readSample } from '../../support/recorded.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { manage, type NatsServer, startNats, urlsOf } from './nats.js'
 
-const folder = 'test/interop/jetstream/stored'
+/** Each format is named after the first release that wrote it. */
+const formats = ['1.0.0']
 /** Last values and the markers of purges expire at a fixed time, which these ages put far ahead. */
 const channelRetention = ['value:*=newest:30000d', 'chat:*=100:30000d']
 const claims = { sub: 'backend', publish: '*', subscribe: '*', patterns: true, revoke: true, purge: true }
@@ -44,7 +44,7 @@ const observe = async ({ node, bus }: Awaited<ReturnType<typeof start>>, cursor:
   revoked: [...(node.revocations?.byUser.keys() ?? [])].sort(),
 })
 
-const record = async (t: Test, name: string): Promise<void> => {
+const createSample = async (t: Test): Promise<string> => {
   const servers = await startNats(t)
   const { node, bus } = await start(t, servers)
   const { id: cursor } = await bus.publish('chat:a', { n: 'first' })
@@ -66,17 +66,13 @@ const record = async (t: Test, name: string): Promise<void> => {
     }
     streams.push({ config, messages })
   }
-  writeFileSync(fromRoot(folder, `${name}.json`), `${JSON.stringify({ streams, cursor, seen }, null, 2)}\n`, {
-    flag: 'wx',
-  })
+  return `${JSON.stringify({ streams, cursor, seen }, null, 2)}\n`
 }
 
-const recorded = process.env['CARILLON_RECORD_STREAMS']
-if (recorded) await test('a new sample is recorded', (t) => record(t, recorded))
-
-for (const file of readdirSync(fromRoot(folder)))
-  test(`a node reads the messages, last values, purges and bans of ${file}`, async (t) => {
-    const { streams, cursor, seen }: Sample = JSON.parse(readText(folder, file))
+for (const format of formats)
+  test(`a node reads the messages, last values, purges and bans of the format ${format}`, async (t) => {
+    const sample = await readSample(`test/interop/jetstream/stored/${format}.json`, () => createSample(t))
+    const { streams, cursor, seen }: Sample = JSON.parse(sample)
     const servers = await startNats(t)
     const manager = await manage(t, servers)
     for (const { config, messages } of streams) {

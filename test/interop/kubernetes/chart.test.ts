@@ -1,12 +1,12 @@
-// What the Helm chart renders. CARILLON_RECORD_DOCS=1 writes the generated files again.
+// What the Helm chart renders.
 import { execFileSync } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
-import { type Test, test } from 'tap'
+import { test } from 'tap'
 import { parse } from 'yaml'
 import { optionNames, specOf } from '../../../src/config/options.js'
 import { kebab, toVariableName } from '../../../src/config/sources.js'
 import { compare } from '../../support/compare.js'
-import { fromRoot, readText } from '../../support/paths.js'
+import { readText } from '../../support/paths.js'
+import { expectGenerated } from '../../support/recorded.js'
 import { requirePackage } from '../debian.js'
 import { manifest, optionsOf } from '../packaging/repository.js'
 import { chart, expandVariables, findValues, guideValues, type Manifest, render, runHelm } from './chart.js'
@@ -23,14 +23,9 @@ const renderPods = (values: Manifest): Manifest[] => {
   return ['StatefulSet/carillon', 'Deployment/carillon-observer'].map((name) => objects[name].spec.template.spec)
 }
 
-const checkGenerated = (t: Test, path: string, text: string): void => {
-  if (process.env['CARILLON_RECORD_DOCS']) writeFileSync(fromRoot(path), text)
-  t.equal(readText(path), text, 'CARILLON_RECORD_DOCS=1 records an intended change')
-}
-
 test('the chart knows every option, and accepts no secret as a value', (t) => {
   const names = optionNames.map((name) => `${kebab(name)}\n`).sort()
-  checkGenerated(t, 'docs/deploy/helm/files/options.txt', names.join(''))
+  expectGenerated(t, 'docs/deploy/helm/files/options.txt', names.join(''))
   for (const name of optionNames.filter((name) => specOf(name).secret))
     t.throws(() => render({ config: { [kebab(name)]: 'x' } }), /put it into existingSecret/, name)
   t.end()
@@ -50,7 +45,7 @@ test('kubernetes.yaml is the chart with its defaults', (t) => {
 `
   const text =
     head + runHelm(['template', 'carillon', chart]).replace(/^(.*(# Source:|managed-by:|helm\.sh\/chart:).*)?\n/gm, '')
-  checkGenerated(t, 'docs/deploy/kubernetes.yaml', text)
+  expectGenerated(t, 'docs/deploy/kubernetes.yaml', text)
   t.end()
 })
 

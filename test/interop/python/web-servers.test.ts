@@ -67,7 +67,9 @@ for (const [name, args] of Object.entries(commands))
     // The negative id names the process group, which includes the workers.
     t.teardown(() => void process.kill(-Number(server.pid), 'SIGKILL'))
     let log = ''
-    server.stderr.on('data', (text) => (log += text))
+    server.stderr.on('data', (text) => {
+      log += text
+    })
     const findUrl = (): string | undefined => /(?:at:|on) (http:\S+)/.exec(log)?.[1]
     await until('the web server listens', () => findUrl() !== undefined)
 

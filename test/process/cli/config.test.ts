@@ -10,7 +10,7 @@ import { givenOptions, listSources, readConfig } from '../../../src/config/sourc
 import { didYouMean, resolveOptions } from '../../../src/config/validate.js'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
-import { readText } from '../../support/paths.js'
+import { expectGeneratedPart } from '../../support/recorded.js'
 
 const fileWith = (t: Test, name: string, text: string): string => join(t.testdir({ [name]: text }), name)
 
@@ -119,9 +119,8 @@ test('the defaults as a file change nothing, and name every option', (t) => {
 })
 
 test('the documents have the table of options', (t) => {
-  const readme = readText('docs/reference/configuration.md')
-  const shown = /<!-- carillon config default --markdown -->\n(.*?)<!-- end -->/s.exec(readme)?.[1]
-  t.equal(shown?.trim(), optionTable().trim())
+  const markers = { start: '<!-- carillon config default --markdown -->\n', end: '\n<!-- end -->' }
+  expectGeneratedPart(t, 'docs/reference/configuration.md', markers, optionTable().trim())
   t.end()
 })
 

@@ -1,5 +1,4 @@
 // Compares the public surface with the listings in this folder, so that each change of it shows in a diff.
-// CARILLON_RECORD_SURFACE=1 writes the listings again.
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,15 +9,13 @@ import { families } from '../../../src/admin/metrics.js'
 import { optionNames, specOf } from '../../../src/config/options.js'
 import { toVariableName } from '../../../src/config/sources.js'
 import { errorTable } from '../../../src/shared/errors.js'
-import { fromRoot, readText, root } from '../../support/paths.js'
+import { readText, root } from '../../support/paths.js'
 import { wholeProgram } from '../../support/program.js'
+import { expectGenerated } from '../../support/recorded.js'
 import { startNode } from '../../support/test-nodes.js'
 
-const checkListing = (t: Test, name: string, text: string): void => {
-  const path = `test/process/surface/${name}`
-  if (process.env['CARILLON_RECORD_SURFACE']) writeFileSync(fromRoot(path), text)
-  t.equal(text, readText(path), `${name} is current; CARILLON_RECORD_SURFACE=1 records an intended change`)
-}
+const checkListing = (t: Test, name: string, text: string): void =>
+  expectGenerated(t, `test/process/surface/${name}`, text)
 
 /** Lists commands with their own flags. The options of a node have a section of their own. */
 const listCommands = (command: Command, parents = ''): readonly string[] => {

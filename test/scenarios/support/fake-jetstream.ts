@@ -158,7 +158,7 @@ export class FakeLog {
         this.onAnnouncement(request.announcement)
         break
       default:
-        request satisfies never
+        throw new Error(`unknown request ${request satisfies never}`)
     }
   }
 

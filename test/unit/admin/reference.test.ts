@@ -1,10 +1,10 @@
-// Keeps the references of metrics and log events equal to the code. CARILLON_RECORD_DOCS=1 writes their tables again.
-import { writeFileSync } from 'node:fs'
+// Keeps the references of metrics and log events equal to the code.
 import { type Test, test } from 'tap'
 import { parse } from 'yaml'
 import { families } from '../../../src/admin/metrics.js'
 import { reportLevels } from '../../../src/shared/report.js'
-import { fromRoot, readText } from '../../support/paths.js'
+import { readText } from '../../support/paths.js'
+import { expectGenerated } from '../../support/recorded.js'
 
 /** Compares the rows of the table with which a document ends. */
 const checkTable = (t: Test, path: string, rows: readonly (readonly unknown[])[]): void => {
@@ -15,8 +15,7 @@ const checkTable = (t: Test, path: string, rows: readonly (readonly unknown[])[]
       .map((cells) => `| ${cells.join(' | ')} |\n`)
       .sort()
       .join('')
-  if (process.env['CARILLON_RECORD_DOCS']) writeFileSync(fromRoot(path), text)
-  t.equal(readText(path), text, 'CARILLON_RECORD_DOCS=1 records an intended change')
+  expectGenerated(t, path, text)
 }
 
 const code = (text: unknown): string => `\`${text}\``

@@ -399,7 +399,9 @@ export class World {
     const refusal = (code: string) => [{ type: 'error', subscription, error: { code, message: code } }]
     if (channels.some((channel) => this.#claimsOf(connection).forbidden.includes(channel))) return refusal('forbidden')
     if (channels.includes('full')) return refusal('overloaded')
-    const at = from === 'now' ? this.log.length : from === 'earliest' ? this.floor : Number(from.slice(1))
+    let at = Number(from.slice(1))
+    if (from === 'now') at = this.log.length
+    if (from === 'earliest') at = this.floor
     if (Number.isNaN(at)) return refusal('bad_cursor')
     connection.positions.set(subscription, { channels, at })
     return connection.kind === 'poll' ? [] : [{ type: 'subscribed', subscription, cursor: `c${at}` }]

@@ -26,7 +26,6 @@ const refusal = (given: { readonly [name: string]: unknown }): string => {
   return 'taken'
 }
 
-
 test('an option sets its own limits and no others', (t) => {
   const flat = (options: Options): ReadonlyMap<string, string> =>
     new Map(

@@ -45,7 +45,8 @@ export class MemorySocket extends Duplex {
 
   /** `ended`: the server has finished writing, and still reads. */
   get state(): 'open' | 'ended' | 'closed' {
-    return this.destroyed ? 'closed' : this.writableEnded ? 'ended' : 'open'
+    if (this.destroyed) return 'closed'
+    return this.writableEnded ? 'ended' : 'open'
   }
 
   /** The client sends these parts one after the other. With null, it ends its side. */

@@ -1,8 +1,9 @@
 import { test } from 'tap'
 import loadWabt from 'wabt'
-import { compiled, decodeIndex, findStringEnd, registerReader, shared, walk } from '../../../src/json/string-end.js'
+import { decodeIndex, findStringEnd, registerReader, shared, walk } from '../../../src/json/string-end.js'
 import { compare } from '../../support/compare.js'
 import { readText } from '../../support/paths.js'
+import { expectGeneratedPart } from '../../support/recorded.js'
 import { fc } from '../../support/seed.js'
 
 /** Bytes that are nearly all allowed in a string, so the first other byte is far away. Sometimes 64 KiB and more. */
@@ -25,7 +26,9 @@ test('the compiled module comes from string-end.wat', async (t) => {
   const wabt = await loadWabt()
   const source = readText('src/json/string-end.wat')
   const { buffer } = wabt.parseWat('string-end.wat', source, { simd: true }).toBinary({})
-  t.equal(compiled, Buffer.from(buffer).toString('base64'), 'string-end.ts holds this text')
+  const base64 = Buffer.from(buffer).toString('base64')
+  const lines = base64.replace(/.{1,108}/g, "  '$&',\n")
+  expectGeneratedPart(t, 'src/json/string-end.ts', { start: 'const compiled = [\n', end: "].join('')" }, lines)
 })
 
 const isRight = (bytes: Buffer, from: number, to: number): boolean =>

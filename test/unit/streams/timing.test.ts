@@ -73,7 +73,9 @@ test('the first chunk leaves at once, later ones are merged, and no write waits 
   for (const text of 'def') await writer.write(text).then(() => pass(100))
   t.strictSame(texts(), ['a', 'bc'], `at most ${unconfirmedMax} messages are unconfirmed`)
   let isClosed = false
-  void writer.close().then(() => (isClosed = true))
+  void writer.close().then(() => {
+    isClosed = true
+  })
   await pass(0)
   t.strictSame([texts(), isClosed], [['a', 'bc', 'def(done)'], false], 'the end waits for nothing')
   await confirm()

@@ -78,9 +78,10 @@ export const corruptions: {
     const one = pick(lines, prng, (each) => nextOf(each) !== undefined)
     const other = one && nextOf(one)
     if (!one || !other) return undefined
-    return lines.map((line) =>
-      line === one ? { ...other, at: one.at } : line === other ? { ...one, at: other.at } : line,
-    )
+    return lines.map((line) => {
+      if (line === one) return { ...other, at: one.at }
+      return line === other ? { ...one, at: other.at } : line
+    })
   },
   deny: (lines, prng) => {
     const one = pick(lines, prng, () => true)

@@ -62,7 +62,7 @@ const encoders = {
     writer.uint32(8 * number + 2).fork()
     for (const [name, value] of params)
       if (typeof value === 'number' || typeof value === 'boolean')
-        writer.uint32(8 * Number(fields[name])).uint64(+value)
+        writer.uint32(8 * Number(fields[name])).uint64(Number(value))
       else writer.uint32(8 * Number(fields[name]) + 2).bytes(Buffer.from(value))
     return writer.ldelim().ldelim().finish()
   },

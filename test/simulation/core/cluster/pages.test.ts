@@ -103,7 +103,10 @@ for (const [kind, start] of Object.entries(kinds)) {
     const net = new SimulatedNetwork()
     const [a, b] = net.start(['a', 'b']) as Three
     fill(a, 2000)
-    net.delay = (from, to) => (to.name === 'new' ? (from === b ? 1000 : 200) : 0)
+    net.delay = (from, to) => {
+      if (to.name !== 'new') return 0
+      return from === b ? 1000 : 200
+    }
     const pages = watchPages(net)
     const node = start(a)
     net.until(() => countRecords(pages) > 0)

@@ -249,7 +249,7 @@ class Play {
         this.truth.isForgetful = true
         break
       default:
-        move satisfies never
+        throw new Error(`unknown move ${move satisfies never}`)
     }
   }
 

@@ -21,6 +21,7 @@ import { fc } from '../../../support/seed.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { type MessageFields, message, SingleNode, textsOf } from '../../../support/single-node.js'
 import { toPlain } from '../../../unit/backend/wire/messages.js'
+import { copiedRecords } from '../../network.js'
 
 const channels = Array.from({ length: denseChannelsMin + 1 }, (_, i) => `c${i}`)
 const range = (length: number): number[] => Array.from({ length }, (_, i) => i)
@@ -144,10 +145,9 @@ test('a batch is one block on its way from an observer to a member, the others, 
   const seen = new Set<string>()
   net.lose = (_from, to, frame) => {
     if (frame.type === 'page' && to.name !== 'c') return false
-    const lists = frame.type === 'page' ? frame.parts : frame.type === 'committed' ? frame.runs : []
-    const own = frame.type === 'forward' ? frame.messages : frame.type === 'batch' ? frame.records : []
-    for (const block of [...own, ...lists.flatMap(({ records }) => records)])
-      seen.add(`${frame.type} ${countOf(block)}`)
+    const own = frame.type === 'batch' ? frame.records : []
+    const forwarded = frame.type === 'forward' ? frame.messages : []
+    for (const block of [...own, ...forwarded, ...copiedRecords(frame)]) seen.add(`${frame.type} ${countOf(block)}`)
     return false
   }
   observer.publish(batch(30))

@@ -1,5 +1,4 @@
 import { deepStrictEqual, ok } from 'node:assert'
-import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'tap'
 import { toMessage } from '../../../../src/core/channels/revocations.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
@@ -9,7 +8,7 @@ import { LastValueCluster } from '../../../scenarios/support/last-value-cluster.
 import { playAll } from '../../../scenarios/support/play.js'
 import { compare } from '../../../support/compare.js'
 import { MemoryDisk } from '../../../support/memory-disk.js'
-import { fromRoot } from '../../../support/paths.js'
+import { readSample } from '../../../support/recorded.js'
 import { fc } from '../../../support/seed.js'
 import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
 import { message } from '../../../support/single-node.js'
@@ -337,23 +336,21 @@ test('large values are saved and restored one frame at a time', (t) => {
 // The file shares its encoding of values with the frames between nodes. If this test fails after a change to those,
 // keep a reader for this version of the file.
 for (const version of [1, 2, 3])
-  test(`a file of version ${version} is restored with every field`, (t) => {
+  test(`a file of version ${version} is restored with every field`, async (t) => {
     const cluster = new LastValueCluster('x')
-    const path = fromRoot(`test/simulation/core/mesh/state-file-${version}.base64`)
+    const path = `test/simulation/core/mesh/state-file-${version}.base64`
     const full = { head: '"a":1,', publisher: 'änn', attributes: ',"traceparent":"t"', ttlMs: 600_000 }
     cluster.publish('x', message('v:ü', 1, full))
     cluster.publish('x', toMessage(ban))
-    if (process.env['CARILLON_RECORD_STATE'] === `${version}`)
-      writeFileSync(path, `${fileOf(cluster.node('x')).toString('base64')}\n`)
+    const sample = await readSample(path, () => `${fileOf(cluster.node('x')).toString('base64')}\n`)
     const read = (name: string) => cluster.page(name, { last: 1 }).messages.map(({ id: _, ...rest }) => rest)
     const before = read('x')
     cluster.net.kill(cluster.node('x'))
-    const { engine } = startFrom(cluster, 'a', Buffer.from(readFileSync(path, 'latin1'), 'base64'))
+    const { engine } = startFrom(cluster, 'a', Buffer.from(sample, 'base64'))
     awaitReady(cluster)
     t.strictSame(read('a'), before)
     t.equal(engine.channels[0]?.find('main', 'v:ü')?.value?.publisher, 'änn')
     t.ok(engine.revocations.has(ban))
-    t.end()
   })
 
 test('a node that has nothing to restore, or no quorum, appends nothing and is not woken for it', (t) => {

@@ -1,11 +1,11 @@
 // Compares a sample of every frame with its recorded bytes, so that no frame changes without a new protocol number.
-import { writeFileSync } from 'node:fs'
 import { test } from 'tap'
 import { PeerHandshake } from '../../../../src/backend/mesh/handshake.js'
 import { decode, encode } from '../../../../src/backend/wire/codec.js'
 import { protocols } from '../../../../src/backend/wire/versions.js'
 import type { Floor, LinkMessage } from '../../../../src/core/peer-messages.js'
-import { fromRoot, readText } from '../../../support/paths.js'
+import { readText } from '../../../support/paths.js'
+import { readSample } from '../../../support/recorded.js'
 import { idOf } from '../mesh/support.js'
 import { toPlain } from './messages.js'
 
@@ -172,19 +172,16 @@ const messages = Object.entries(samples).map(([type, fields]) => ({ type, ...fie
 
 const fileOf = (protocol: number): string => `test/unit/backend/wire/frames/protocol-${protocol}.txt`
 
-/** Throws if this protocol is already recorded, because changed frames need a new number. */
-const recordFrames = (frames: ReadonlyMap<string, Uint8Array>): void => {
-  const lines = [...frames].map(([name, bytes]) => `${name} ${Buffer.from(bytes).toString('hex')}\n`)
-  writeFileSync(fromRoot(fileOf(protocols.max)), lines.join(''), { flag: 'wx' })
-}
+/** Each line of a sample has the name of a frame and its bytes in hex. */
+const formatSample = (frames: ReadonlyMap<string, Uint8Array>): string =>
+  [...frames].map(([name, bytes]) => `${name} ${Buffer.from(bytes).toString('hex')}\n`).join('')
 
-/** Each line of a file has the name of a frame and its bytes in hex. */
-const framesOf = (protocol: number): Record<string, string> => {
-  const lines = readText(fileOf(protocol)).trim().split('\n')
+const parseSample = (text: string): Record<string, string> => {
+  const lines = text.trim().split('\n')
   return Object.fromEntries(lines.map((line) => line.split(' ')))
 }
 
-test('frames have the bytes that their protocol has recorded', (t) => {
+test('frames have the bytes that their protocol has recorded', async (t) => {
   const self = { ...member, cluster: 'test', nonce: Buffer.alloc(32, 1), observes: false }
   const handshake = new PeerHandshake({ role: 'dial', self, secrets: [Buffer.alloc(32, 2)], protocol: protocols.max })
   const frames = new Map([
@@ -192,19 +189,17 @@ test('frames have the bytes that their protocol has recorded', (t) => {
     ['proof', handshake.proof()],
   ])
   for (const message of messages) frames.set(message.type, encode(message))
-  if (process.env['CARILLON_RECORD_FRAMES']) recordFrames(frames)
-  const recorded = framesOf(protocols.max)
+  const recorded = parseSample(await readSample(fileOf(protocols.max), () => formatSample(frames)))
   t.strictSame([...frames.keys()].sort(), Object.keys(recorded).sort(), 'no frame was added or removed')
   for (const [name, bytes] of frames)
     t.equal(Buffer.from(bytes).toString('hex'), recorded[name], `${name}: see "Recorded files" in CONTRIBUTING.md`)
   for (const message of messages)
     t.strictSame(toPlain(decode(Buffer.from(recorded[message.type] ?? '', 'hex'))), toPlain(message))
-  t.end()
 })
 
 test('the frames of every supported protocol can be read', (t) => {
   for (let protocol = protocols.min; protocol <= protocols.max; protocol++) {
-    const { hello: _hello, proof: _proof, ...frames } = framesOf(protocol)
+    const { hello: _hello, proof: _proof, ...frames } = parseSample(readText(fileOf(protocol)))
     for (const [type, hex] of Object.entries(frames)) t.match(decode(Buffer.from(hex, 'hex')), { type })
   }
   t.end()

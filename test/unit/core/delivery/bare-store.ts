@@ -28,7 +28,8 @@ export class BareStore {
     const unknownOrigins = new UnknownOrigins({
       originStatus: (id, seq) => {
         const end = this.forgotten.get(id) ?? -1
-        return seq > end ? 'beyond' : seq < end ? 'missed' : 'known'
+        if (seq > end) return 'beyond'
+        return seq < end ? 'missed' : 'known'
       },
       viewSince: () => Number.POSITIVE_INFINITY,
       latestMs: () => 0,
