@@ -49,7 +49,7 @@ const readBuffer = Buffer.allocUnsafe(2 ** 16)
 
 const opcodes = { text: 1, close: 8, ping: 9, pong: 10 }
 
-/** An HTTP/1.1 connection that carries one request at a time, an SSE stream, or a WebSocket. */
+/** An HTTP/1.1 connection that carries one request at a time, an SSE response, or a WebSocket. */
 class LeanConnection {
   readonly #socket: Socket
   /** Received bytes that are not processed yet, one character for each byte. */

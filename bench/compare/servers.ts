@@ -60,7 +60,7 @@ const get = (path: string, headers = ''): string => `GET ${path} HTTP/1.1\r\nHos
 const post = (path: string, body: string, headers = ''): string =>
   `POST ${path} HTTP/1.1\r\nHost: ${host}\r\n${headers}Content-Type: application/json\r\nContent-Length: ${body.length}\r\n\r\n${body}`
 
-const streamHeaders = {
+const pushHeaders = {
   sse: 'Accept: text/event-stream\r\n',
   ws: `Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${'A'.repeat(22)}==\r\n`,
 }
@@ -109,9 +109,9 @@ const carillon = (name: string, nodes: number, workers = 0, auth = 'none'): Comp
     const id = /"message_id":"([^"]+)"/.exec(last)?.[1]
     const user = bearer(token, auth)
     const query = `?channel=${channel}&from=${id ?? 'last'}`
-    if (transport === 'sse') return get(`/main/bus/events${query}`, user + streamHeaders.sse)
+    if (transport === 'sse') return get(`/main/bus/events${query}`, user + pushHeaders.sse)
     if (transport === 'ws')
-      return get(`/main/bus/socket${query}`, `${user}${streamHeaders.ws}Sec-WebSocket-Protocol: carillon.v1\r\n`)
+      return get(`/main/bus/socket${query}`, `${user}${pushHeaders.ws}Sec-WebSocket-Protocol: carillon.v1\r\n`)
     return post('/main/bus', `{"channels":["${channel}"],"last_message":${JSON.stringify(id ?? null)}}`, user)
   },
 })
@@ -151,7 +151,7 @@ const nchan: ComparedServer = {
   subscribe(channel, transport, last) {
     const [, time, tag] = /Last-Modified: (.*?)\r\n.*Etag: (.*?)\r\n/is.exec(last) ?? []
     const position = tag ? `If-Modified-Since: ${time}\r\nIf-None-Match: ${tag}\r\n` : ''
-    return get(`/subscribe?channel=${channel}`, transport === 'poll' ? position : streamHeaders[transport])
+    return get(`/subscribe?channel=${channel}`, transport === 'poll' ? position : pushHeaders[transport])
   },
 }
 

@@ -21,19 +21,19 @@ export interface Traffic {
   /** The longest time that a recent request has waited in the work queue, in milliseconds. */
   readonly queueDelayMs: number
   readonly connections: number
-  /** The number of subscribers: streaming connections and waiting long polls. */
+  /** The number of subscribers: push connections and waiting long polls. */
   readonly subscribers: number
   /** The number of waiting long polls. They are included in `subscribers`. */
   readonly polls: number
-  /** An estimate of how many more subscribers the limits on streaming connections, connections and memory allow. */
+  /** An estimate of how many more subscribers the limits on push connections, connections and memory allow. */
   readonly capacity: number
   /** The names of the resource limits that the node has reached, and that keep it from accepting more subscribers. */
   readonly reached: readonly string[]
   /** The values of the per-process limits on clients, by name. */
   readonly maxima: Numbers
-  /** The number of open streaming connections, by transport. */
+  /** The number of open push connections, by transport. */
   readonly streams: Numbers
-  /** The number of messages delivered on streaming connections, by transport. */
+  /** The number of messages delivered on push connections, by transport. */
   readonly delivered: Numbers
 }
 
@@ -207,7 +207,9 @@ export const families: readonly Family[] = [
 
 const processMaxAgeMs = 5000
 
-/** How often the lag of the event loop is sampled. The default of 10 ms would take a third of an idle node's CPU time. */
+/**
+ * How often the lag of the event loop is sampled. The default of 10 ms would take a third of an idle node's CPU time.
+ */
 export const lagSampleMs = 200
 
 /** Serves `/metrics`, by formatting the node's current counters on each request. */

@@ -73,7 +73,7 @@ const copyClaims = (result: unknown): RawClaims => {
 
 /**
  * Calls the program's `authenticate` function for each request, and again every `authCacheTtl` seconds for each open
- * stream.
+ * push connection.
  *
  * @internal
  */
@@ -123,7 +123,7 @@ export class SessionAuthenticator implements Authenticator {
    */
   async #ask(request: SessionRequest): Promise<SessionPermissions | undefined> {
     let timer: NodeJS.Timeout | undefined
-    // Put a timeout on the application's `authenticate` function. If that function never returned, a streaming
+    // Put a timeout on the application's `authenticate` function. If that function never returned, a push
     // connection could stay open after its login session has ended.
     const late = new Promise<never>((_, reject) => {
       timer = setTimeout(() => reject(new Error('authenticate did not return in time')), this.#timeoutMs).unref()

@@ -47,7 +47,7 @@ const issuedInFuture =
 
 /** Accepts requests with a token signed by a known key, and enforces the permissions in the token. */
 export class TokenAuthenticator implements Authenticator {
-  /** A token carries its own expiry time, so an open stream does not have to be authenticated again at intervals. */
+  /** A token carries its own expiry time, so a push connection does not have to be authenticated again at intervals. */
   readonly validMs = Number.POSITIVE_INFINITY
   readonly #tickets: Tickets
   readonly #verifier: Verifier

@@ -61,7 +61,7 @@ class ResponseRelay extends Duplex {
 
   /**
    * Forwards the node's output to the `ServerResponse`. Returns false if the send buffer is full. The first chunk holds
-   * the whole response, unless the response is a stream.
+   * the whole response, unless the response is SSE.
    */
   #relay(response: ServerResponse, chunk: string | Buffer): boolean {
     if (response.headersSent) return response.write(chunk, 'latin1')
@@ -225,8 +225,8 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
     const { socket } = incoming
     if (!outputs.has(socket)) socket.once('close', () => outputs.delete(socket))
     outputs.set(socket, output)
-    // Turn off the idle timeout that the embedding program has set, because it would end long polls and quiet streams.
-    // The node enforces its own timeouts.
+    // Turn off the idle timeout that the embedding program has set, because it would end long polls and quiet push
+    // connections. The node enforces its own timeouts.
     if (socket.timeout) socket.setTimeout(0)
     if (event === 'checkContinue') (output as ServerResponse).writeContinue()
     if (wasClosed && !server.listening) socket.destroy()

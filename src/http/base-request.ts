@@ -159,12 +159,12 @@ export abstract class BaseRequest implements ResultHandler {
   /**
    * Authenticates an open connection again, with a new token or else with its original credentials. Rejects with a
    * NodeError and changes nothing if the user has changed, if a room member's `info` has changed, or if the client may
-   * no longer read its current subscriptions (`wanted`).
+   * no longer read the channels of its primary subscription.
    */
   async readmit(
     permission: Permission,
     token: string | undefined,
-    wanted: Authorized & { hasMember: boolean },
+    pushConnection: { readonly primary: Authorized | undefined; readonly hasMember: boolean },
   ): Promise<void> {
     const { authenticator } = this.context
     if (!authenticator) return
@@ -177,9 +177,9 @@ export abstract class BaseRequest implements ResultHandler {
         throw new NodeError('forbidden', 'this token is for another user: open a new connection with it')
       // Refuse a renewed token that changes the client's `info`, the profile that other members of a presence room see.
       // Member lists keep the `info` from the time of subscribing, so the client must reconnect to change it.
-      if (wanted.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
+      if (pushConnection.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
         throw new NodeError('forbidden', 'this token has a different info claim: open a new connection with it')
-      checkAccess(identity, wanted)
+      checkAccess(identity, pushConnection.primary ?? { channels: [] })
       this.identity = identity
       if (!identity.isSelfContained) this.headers = headers
       this.reportAccess(permission)

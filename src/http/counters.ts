@@ -61,8 +61,8 @@ export class Counters {
   /** Counts an error response, and logs it if the client has caused it or a limit was reached. */
   refuse(refusal: Omit<ErrorResponse, 'headers' | 'body'>, client: Concerned): void {
     const { code, status, limit, user = client.user } = refusal
-    // Do not count `moved`. It is sent as an error when a stream is closed for load balancing, but nothing has gone
-    // wrong.
+    // Do not count `moved`. It is sent as an error when a push connection is closed for load balancing, but nothing has
+    // gone wrong.
     if (code === 'moved') return
     this.refused++
     count(this.refusals, code)

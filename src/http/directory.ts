@@ -1,5 +1,5 @@
 // The list of nodes that client libraries use for failover and load balancing. `/cluster` returns it on request, and a
-// streaming connection receives it whenever it changes, so that an idle subscriber never has to poll for it.
+// push connection receives it whenever it changes, so that an idle subscriber never has to poll for it.
 import type { Status } from '../core/status.js'
 import { toByteString } from '../json/latin1.js'
 import { isForwarded } from './access/client-address.js'
@@ -18,7 +18,7 @@ interface Listing {
   readonly urls: readonly string[]
   readonly withLoads: string
   /**
-   * The list of nodes as streaming connections receive it. It omits the loads, which change every second and would soon
+   * The list of nodes as push connections receive it. It omits the loads, which change every second and would soon
    * mislead a client.
    */
   readonly withoutLoads: string
@@ -27,7 +27,7 @@ interface Listing {
   earlyListsLeft: number
 }
 
-/** Builds and caches the list of nodes, at most once every `streamCheckMs`, however many clients request it. */
+/** Builds and caches the list of nodes, at most once every `pushCheckMs`, however many clients request it. */
 export class Directory {
   #listing: Listing | undefined
 
@@ -41,7 +41,7 @@ export class Directory {
    * while the node is starting.
    */
   at(nowMs = performance.now()): Listing {
-    if (this.#listing && nowMs - this.#listing.builtMs < this.options.streamCheckMs) return this.#listing
+    if (this.#listing && nowMs - this.#listing.builtMs < this.options.pushCheckMs) return this.#listing
     const status = this.status()
     const { ready, members, observers = [] } = status
     const list = { ready, cluster: this.options.clusterIds[0], members, observers, ...identify(status) }
@@ -50,8 +50,8 @@ export class Directory {
       builtMs: nowMs,
       urls: [...members, ...observers].flatMap(({ url }) => sameUrl(url) || []),
       withLoads: toByteString(JSON.stringify(list, [...publicFields, 'in_view', 'subscribers', 'view_ids', 'alone'])),
-      // If the list of nodes is unchanged, keep the previous string object. Every stream compares the list with the one
-      // it last sent, and that is fast for identical objects.
+      // If the list of nodes is unchanged, keep the previous string object. Every connection compares the list with the
+      // one it last sent, and that is fast for identical objects.
       withoutLoads: withoutLoads === this.#listing?.withoutLoads ? this.#listing.withoutLoads : withoutLoads,
       hidden: JSON.stringify({ ready, observers: [], members: [], ...identify(status) }),
       earlyListsLeft: earlyListsMax,
@@ -70,7 +70,7 @@ export class Directory {
   }
 
   /**
-   * Starts to send pings and updates of the list of nodes to a streaming client that has asked for them with
+   * Starts to send pings and updates of the list of nodes to a client on a push connection that has asked for them with
    * `ping=MILLISECONDS` in its URL. Returns undefined, and sends nothing, if the client has no other server to fail
    * over to, for example behind a single proxy.
    */
@@ -80,9 +80,9 @@ export class Directory {
     if (!(intervalMs > 0)) return undefined
     const isShown = this.isShownTo(request, query)
     if (!isShown && !(Number(query.get('known')) > 1)) return undefined
-    // Subtract one check period (`streamCheckMs`) from the ping interval. Pings are sent only during the periodic check
-    // of all streams, so they could otherwise be up to one period late.
-    return new DirectoryWatch(isShown ? this : undefined, intervalMs - this.options.streamCheckMs, send)
+    // Subtract one check period (`pushCheckMs`) from the ping interval. Pings are sent only during the periodic check
+    // of all push connections, so they could otherwise be up to one period late.
+    return new DirectoryWatch(isShown ? this : undefined, intervalMs - this.options.pushCheckMs, send)
   }
 }
 

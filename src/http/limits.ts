@@ -130,8 +130,8 @@ export const httpDefaults = {
   /** The maximum number of open connections. Further connections get status 503. */
   maxConnections: 48_000,
   /**
-   * The maximum number of open connections from one address. Further connections get status 503. Behind a trusted proxy,
-   * it limits the connections of a forwarded address that have not shown a valid token.
+   * The maximum number of open connections from one address. Further connections get status 503. Behind a trusted
+   * proxy, it limits the connections of a forwarded address that have not shown a valid token.
    */
   maxConnectionsPerAddress: 12_000,
   /**
@@ -191,21 +191,21 @@ export const httpDefaults = {
   maxTenantShare: 90,
   /** The maximum number of open SSE and WebSocket connections. Further ones get status 503. */
   maxStreamingConnections: 12_000,
-  /** The longest time without data on a stream. After it, the node sends a heartbeat. */
+  /** The longest time without data on a push connection. After it, the node sends a heartbeat. */
   heartbeatIntervalMs: 25_000,
   /**
-   * How long a streaming subscriber may leave data unread before it is disconnected as too slow. The limit is extended
-   * by the time that reading this data would take at `writeBytesPerSecond`.
+   * How long a push connection's client may leave data unread before it is disconnected as too slow. The limit is
+   * extended by the time that reading this data would take at `writeBytesPerSecond`.
    */
   slowMs: 10_000,
   /**
-   * Messages are skipped while a stream's send buffer is full. Once more than this many bytes have been skipped, the
-   * stream is closed.
+   * Messages are skipped while a push connection's send buffer is full. Once more than this many bytes have been
+   * skipped, the connection is closed.
    */
   slowBytes: 2 ** 20,
   /**
-   * How many bytes of stored messages are fetched at a time for a stream that is catching up. A larger message is still
-   * sent, on its own.
+   * How many bytes of stored messages are fetched at a time for a subscription that is catching up. A larger message is
+   * still sent, on its own.
    */
   pageBytes: 64 * 1024,
   /**
@@ -240,8 +240,8 @@ export const httpDefaults = {
    * time.
    */
   retryMs: 1000,
-  /** How often all streams are checked for heartbeats, slow clients and expired tokens. */
-  streamCheckMs: 1000,
+  /** How often all push connections are checked for heartbeats, slow clients and expired tokens. */
+  pushCheckMs: 1000,
   /**
    * How far back in time, in milliseconds, a poll starts if it comes from a client of Tryton (an ERP system) and names
    * no known message id to resume from.

@@ -70,7 +70,7 @@ export abstract class LongPoll<Wanted extends Asked> {
   begin(): void {
     const { request } = this
     const { connections, workQueue } = request.context
-    request.stream = this
+    request.waiter = this
     if (request.reader) request.reader.hasPolled = true
     if (workQueue.isBusy && connections.isBacklogged(request.principal)) request.refuse(backlogged)
     else this.#send(this.terms.waitMs)

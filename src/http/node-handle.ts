@@ -59,8 +59,8 @@ export interface NodeHandle {
 /** Receives the results of a request from the core. Every subscriber and publisher of the client port implements it. */
 export interface ResultHandler extends Subscriber {
   /**
-   * Passes a result from the core to the poll, stream or publish that is waiting for it. The result's type is `page`,
-   * `push`, `subscribed`, `deferred`, `refuse` or `published`.
+   * Passes a result from the core to the poll, subscription or publish that is waiting for it. The result's type is
+   * `page`, `push`, `subscribed`, `deferred`, `refuse` or `published`.
    */
   settle(effect: Effect): void
 }

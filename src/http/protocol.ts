@@ -191,7 +191,9 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     return true
   }
 
-  /** Finds the forwarded address in an unparsed head. The head may be incomplete, so nobody is charged on this basis. */
+  /**
+   * Finds the forwarded address in an unparsed head. The head may be incomplete, so nobody is charged on this basis.
+   */
   #guessAccount(text: string): string {
     const forwarded = text.split('\r\n\r\n', 1)[0]?.match(/(?<=\nx-forwarded-for:).*/gi) ?? undefined
     const origin = { address: this.connection.address, headers: { 'x-forwarded-for': forwarded } }
@@ -214,8 +216,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
-   * Makes a request wait for its turn and returns true, if its head shows that it comes from a throttled client. A proxy
-   * shares its connections among clients, so `Connection` could not know that earlier.
+   * Makes a request wait for its turn and returns true, if its head shows that it comes from a throttled client. A
+   * proxy shares its connections among clients, so `Connection` could not know that earlier.
    */
   #throttle(request: HttpRequest, begin?: () => void): boolean {
     const { connection } = this
@@ -346,14 +348,14 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
-   * Handles a client that has closed its sending side. Nearly all such clients have gone, so a waiting poll or stream
-   * is ended.
+   * Handles a client that has closed its sending side. Nearly all such clients have gone, so a waiting poll or SSE
+   * response is ended.
    */
   inputEnded(): void {
     const { request, connection } = this
     if (request ? request.missingBytes > 0 : this.#parser) this.#breakOff(incomplete)
     else if (request?.poll && connection.hasInput) request.poll.stopWaiting()
-    else if (!request || (request.stream && !request.answered)) connection.close()
+    else if (!request || (request.waiter && !request.answered)) connection.close()
   }
 
   expire(): void {

@@ -71,9 +71,10 @@ const noBody = Buffer.alloc(0)
 const noHeaders = Object.freeze({})
 
 /**
- * A stream or a long poll that waits for messages on behalf of a request. Only a long poll has the optional properties.
+ * A push connection or a long poll that waits for messages on behalf of a request. Only a long poll has the optional
+ * properties.
  */
-interface WaitingRequest {
+interface Waiter {
   close(): void
   stopWaiting?(): void
   readonly hasNoPosition?: boolean
@@ -105,8 +106,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   answered = false
   /** The complete response, including its status line, while it waits to be written. */
   reply: Output | undefined
-  /** The streaming subscription or long poll that this request has opened, and that is waiting for messages. */
-  stream: WaitingRequest | undefined
+  /** The push connection or long poll that this request has opened, and that is waiting for messages. */
+  waiter: Waiter | undefined
   /**
    * The object that reads HTTP requests from this request's connection. Undefined once the connection has switched to
    * SSE or WebSocket.
@@ -159,8 +160,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   }
 
   /** This request's long poll while it is waiting, and otherwise undefined. */
-  get poll(): Required<WaitingRequest> | undefined {
-    return this.stream?.stopWaiting && !this.answered ? (this.stream as Required<WaitingRequest>) : undefined
+  get poll(): Required<Waiter> | undefined {
+    return this.waiter?.stopWaiting && !this.answered ? (this.waiter as Required<Waiter>) : undefined
   }
 
   /**
@@ -261,7 +262,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   }
 
   /**
-   * Authenticates the client of a streaming connection again. Throws or rejects with a NodeError if the client has lost
+   * Authenticates the client of a push connection again. Throws or rejects with a NodeError if the client has lost
    * the permission that the route needs.
    */
   authenticateAgain(): Promise<void> | undefined {
@@ -270,9 +271,10 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   }
 
   /**
-   * Frees the URL, the headers and the reference to the HTTP request reader once the connection has begun to stream,
-   * because it may stay open for days. The headers are kept if they are needed to authenticate the client again.
-   * Otherwise only `X-Forwarded-For` is kept, as a copy, because a V8 substring would keep all headers in memory.
+   * Frees the URL, the headers and the reference to the HTTP request reader once the connection has become a push
+   * connection, because it may stay open for days. The headers are kept if they are needed to authenticate the client
+   * again. Otherwise only `X-Forwarded-For` is kept, as a copy, because a V8 substring would keep all headers in
+   * memory.
    */
   dropHead(): void {
     const forwarded = this.headers['x-forwarded-for']
@@ -431,11 +433,11 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     if (!this.#isPublishing) this.refuse(refusal)
   }
 
-  /** Gives up on the request without a response: drops its body, and ends its waiting poll or stream. */
+  /** Gives up on the request without a response: drops its body, and ends its waiting poll or push connection. */
   abandon(): void {
     this.answered = true
     this.#dropBody()
-    this.stream?.close()
+    this.waiter?.close()
   }
 
   /**

@@ -82,8 +82,8 @@ export class Responses {
     )
   }
 
-  /** Returns the head of a streaming response, which lasts as long as its connection. */
-  streamHead(headers: readonly string[]): string {
+  /** Returns the head of an open-ended response, such as SSE, which lasts as long as its connection. */
+  openEndedHead(headers: readonly string[]): string {
     return `HTTP/1.1 200 OK\r\n${headText(headers)}${this.#dateLine()}\r\n`
   }
 

@@ -28,10 +28,12 @@ import type { HttpOptions } from './limits.js'
 import type { NodeHandle } from './node-handle.js'
 import { createParserServer } from './parser.js'
 import { HttpProtocol, type ProtocolContext } from './protocol.js'
+import type { PushConnection } from './push/connection.js'
+import { PushRegistry } from './push/registry.js'
+import type { PushSubscription } from './push/subscription.js'
 import type { HttpRequest, RequestContext } from './request.js'
 import { Responses } from './response.js'
 import { Router } from './router.js'
-import { type Stream, Streams } from './stream.js'
 
 export interface HttpServerOptions {
   readonly node: NodeHandle
@@ -63,7 +65,7 @@ export const floodBacklog = { ms: 1000, min: 128 }
 export class HttpServer {
   readonly context: RequestContext
   readonly connections: Connections
-  readonly streams: Streams
+  readonly pushRegistry: PushRegistry
   /** True if this port's connections use undocumented functions of Node.js, which `--standard-sockets` turns off. */
   usesInternals = false
   /** The number of connections that `move` has ended for load balancing. */
@@ -107,7 +109,7 @@ export class HttpServer {
       counters,
     }
     this.context = context
-    this.streams = new Streams(context)
+    this.pushRegistry = new PushRegistry(context)
     this.#protocolContext = {
       requests: context,
       fastPath: new FastPath(context),
@@ -237,7 +239,10 @@ export class HttpServer {
    */
   #confirmClients(isAffected = (_request: HttpRequest) => true): void {
     const { workQueue, counters, authenticator } = this.context
-    const confirm = async (client: HttpRequest | Stream, end: (refusal: ErrorResponse) => void): Promise<void> => {
+    const confirm = async (
+      client: HttpRequest | PushConnection | PushSubscription,
+      end: (refusal: ErrorResponse) => void,
+    ): Promise<void> => {
       const request = 'request' in client ? client.request : client
       try {
         await authenticator?.confirm?.(client.identity, request.tenant)
@@ -247,9 +252,18 @@ export class HttpServer {
         end(toErrorResponse(error))
       }
     }
-    for (const stream of this.streams)
-      if (stream.hasCredentials && isAffected(stream.request))
-        workQueue.defer(() => void confirm(stream, (refusal) => stream.isClosed || stream.end(refusal)))
+    const confirmSoon = (client: PushConnection | PushSubscription): void => {
+      const end = (refusal: ErrorResponse): void => {
+        if (!client.isClosed) client.end(refusal)
+      }
+      if (isAffected(client.request)) workQueue.defer(() => void confirm(client, end))
+    }
+
+    for (const connection of this.pushRegistry.connections) confirmSoon(connection)
+    // A subscription without a token of its own ends with its connection.
+    for (const subscription of this.pushRegistry.addedSubscriptions) {
+      if (subscription.grant) confirmSoon(subscription)
+    }
     for (const { protocol } of this.connections) {
       const request = protocol instanceof HttpProtocol ? protocol.request : undefined
       if (request && request.identity !== anonymous && isAffected(request))
@@ -258,7 +272,7 @@ export class HttpServer {
   }
 
   /**
-   * The number of subscribers that this port reports for load balancing: its streaming connections, plus the highest
+   * The number of subscribers that this port reports for load balancing: its push connections, plus the highest
    * recent number of long polls. The current number of polls would be misleading, because one message ends many polls
    * together, and their clients take a moment to poll again.
    */
@@ -269,7 +283,7 @@ export class HttpServer {
         ...this.#pollCounts.filter((each) => ms - each.ms < peakMs),
         { ms, count: this.#polling().length },
       ]
-    return this.streams.connections + Math.max(0, ...this.#pollCounts.map(({ count }) => count))
+    return this.pushRegistry.openCount + Math.max(0, ...this.#pollCounts.map(({ count }) => count))
   }
 
   #polling(): readonly HttpProtocol[] {
@@ -280,12 +294,12 @@ export class HttpServer {
   }
 
   /**
-   * Rebalances by ending the oldest streaming connections and polls. It picks only clients that will reconnect and
+   * Rebalances by ending the oldest push connections and polls. It picks only clients that will reconnect and
    * resume from their cursor, most likely at another node or worker process.
    */
   move({ streams = 0, polls = 0 }: Partial<Moves>): void {
     if (streams + polls === 0) return
-    const leaving = [...pickOldest(this.streams.all, streams), ...pickOldest(this.#polling(), polls)]
+    const leaving = [...pickOldest([...this.pushRegistry.connections], streams), ...pickOldest(this.#polling(), polls)]
     if (leaving.length === 0) return
     // Also close the idle keep-alive connections of browsers. A disconnected browser would otherwise reuse one, such as
     // that of its last publish, and a TCP load balancer could not send it to another node.
@@ -315,7 +329,7 @@ export class HttpServer {
     const timer = setTimeout(() => connections.destroy(), graceMs)
     this.stopListening()
     this.#handshakes?.close()
-    this.streams.drain()
+    this.pushRegistry.drain()
     await connections.close()
     connections.destroy()
     clearTimeout(timer)
@@ -323,7 +337,7 @@ export class HttpServer {
   }
 }
 
-const pickOldest = (subscribers: readonly (Stream | HttpProtocol)[], count: number) => {
+const pickOldest = (subscribers: readonly (PushConnection | HttpProtocol)[], count: number) => {
   const movable = subscribers.filter(({ canMove }) => canMove)
   return movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)
 }

@@ -8,9 +8,9 @@ import { RetentionRules } from '../core/channels/retention.js'
 import { capacityMargin } from '../core/channels/usage.js'
 import { type CoreOptions, coreDefaults } from '../core/options.js'
 import type { HttpOptions } from '../http/limits.js'
+import type { TransportCounts } from '../http/push/subscription.js'
 import type { Route } from '../http/request.js'
 import { HttpServer, type HttpServerOptions } from '../http/server.js'
-import type { TransportCounts } from '../http/stream.js'
 import { centrifugoRoute } from '../protocols/centrifugo/route.js'
 import { occupancyRoutes } from '../protocols/native/occupancy.js'
 import { nativeRoutes } from '../protocols/native/routes.js'
@@ -63,12 +63,12 @@ export class ClientPort {
   }: ClientPortOptions) {
     this.#siblings = parts.siblings
     this.server = new HttpServer({ node, options, authenticator, tls })
-    const { context, streams } = this.server
+    const { context, pushRegistry } = this.server
     this.admin = new Admin(context, () => this.state(), parts, inspected && createInspection(this.server, inspected))
     context.router.add([
-      ...nativeRoutes(streams, this.admin.directory),
+      ...nativeRoutes(pushRegistry, this.admin.directory),
       ...occupancyRoutes(authenticator !== undefined),
-      centrifugoRoute(streams, new RetentionRules(core)),
+      centrifugoRoute(pushRegistry, new RetentionRules(core)),
       ...trytonRoutes,
       ...(inspected ? [revokeRoute, purgeRoute].map((route) => route(this.server, inspected.surveys)) : []),
       ...this.admin.clientPortRoutes,
@@ -112,9 +112,14 @@ export class ClientPort {
   }
 
   counters(): Numbers {
-    const { context, connections, streams } = this.server
+    const { context, connections, pushRegistry } = this.server
     const open = { http_connections: connections.size, moved: this.server.moved }
-    return { ...context.counters.counters(), ...open, ...streams.counters(), ...context.authenticator?.counters?.() }
+    return {
+      ...context.counters.counters(),
+      ...open,
+      ...pushRegistry.counters(),
+      ...context.authenticator?.counters?.(),
+    }
   }
 
   /** Returns the state of the node with all its processes. Throws NodeError while the node is starting. */
@@ -124,20 +129,20 @@ export class ClientPort {
 
   /** Returns the state of this process. Throws NodeError while the node is starting. */
   snapshot(): Snapshot {
-    const { context, connections, streams, subscribers } = this.server
+    const { context, connections, pushRegistry, subscribers } = this.server
     const { requests, refusals, cuts, limits } = context.counters
     const status = context.node.status()
     const connectionCapacity = Math.ceil(context.options.maxConnections * (1 - capacityMargin)) - connections.size
     const { capacity_memory = 0, capacity_subscribers = 0, max_memory = 0 } = status.gauges
     const capacities = {
-      streaming_connections: streams.capacity,
+      streaming_connections: pushRegistry.capacity,
       connections: connectionCapacity,
       memory: capacity_memory,
       subscribers: capacity_subscribers,
     }
     const capacity = Math.max(0, Math.min(...Object.values(capacities)))
     const byTransport = (name: keyof TransportCounts): Numbers =>
-      Object.fromEntries([...streams.counts].map(([transport, counts]) => [transport, counts[name]]))
+      Object.fromEntries([...pushRegistry.counts].map(([transport, counts]) => [transport, counts[name]]))
     return {
       version,
       status: { ...status, counters: { ...status.counters, ...this.counters() } },
@@ -149,7 +154,7 @@ export class ClientPort {
         queueDelayMs: context.workQueue.delayMs,
         connections: connections.size,
         subscribers,
-        polls: subscribers - streams.connections,
+        polls: subscribers - pushRegistry.openCount,
         capacity,
         reached: Object.entries(capacities).flatMap(([limit, left]) => (left > 0 ? [] : limit)),
         maxima: {

@@ -9,7 +9,7 @@ const checkMs = 20
 
 /** A stopping node disconnects its subscribers gradually, on average one subscriber every this many milliseconds. */
 const subscriberMs = 5
-/** A stopping node ends its polls and streams in groups that are this many milliseconds apart. */
+/** A stopping node ends its polls and push connections in groups that are this many milliseconds apart. */
 const groupMs = 50
 
 /**
@@ -55,8 +55,8 @@ export const reportDiscarded = (node: NodeHandle, { channels, revocations, durab
 }
 
 /**
- * Ends the polls and streams of a stopping node a few at a time, within `limitMs`. Ending them all together would flood
- * the other nodes with reconnecting clients.
+ * Ends the polls and push connections of a stopping node a few at a time, within `limitMs`. Ending them all together
+ * would flood the other nodes with reconnecting clients.
  */
 export const endSubscribers = async (count: number, step: (input: Input) => void, limitMs: number): Promise<void> => {
   for (let left = Math.min(count * subscriberMs, limitMs) / groupMs; left > 1; left--) {

@@ -218,7 +218,7 @@ export class Monitor {
     const hasOneAccess = new Set(loads.flatMap(({ access }) => access || [])).size <= 1
     this.mayMove = this.node.balances && hasOneAccess && !loads.some(({ declines }) => declines)
     if (own && this.mayMove) this.move(this.#balancer.check(own, loads, nowMs))
-    // If any node has long polls, double the imbalance that is tolerated. The balancer evens out streaming connections
+    // If any node has long polls, double the imbalance that is tolerated. The balancer evens out push connections
     // and polls separately, and each kind may be off by the full tolerance.
     this.skew = measureSkew(loads, balancerLimits.slack * (loads.some(({ polls }) => polls > 0) ? 2 : 1))
     if (this.skew <= this.limits.skewMax) this.#evenMs = nowMs

@@ -155,8 +155,8 @@ export class StepLoop {
   }
 
   /**
-   * Passes messages to streaming subscribers. This duplicates the general method `#settle` on purpose: a separate call
-   * site that sees only `Stream` objects stays monomorphic, so V8 can inline the call.
+   * Passes messages to the subscriptions of push connections. This duplicates the general method `#settle` on purpose:
+   * a separate call site that sees only `PushSubscription` objects stays monomorphic, so V8 can inline the call.
    */
   #push(effect: Extract<Effect, { type: 'push' | 'deferred' }>): void {
     for (const subscriber of effect.subscribers)

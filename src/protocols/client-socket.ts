@@ -4,31 +4,27 @@ import type { WebSocketServer } from 'ws'
 import type { Identity } from '../http/access/authenticator.js'
 import { BaseRequest } from '../http/base-request.js'
 import type { ErrorResponse } from '../http/errors.js'
+import type { ConnectionTransport } from '../http/push/connection.js'
+import { PushConnection } from '../http/push/connection.js'
+import type { PushRegistry } from '../http/push/registry.js'
+import type { EndReason, TransportCounts } from '../http/push/subscription.js'
 import type { HttpRequest } from '../http/request.js'
-import {
-  type Format,
-  Stream,
-  type StreamEnd,
-  type Streams,
-  type StreamTransport,
-  type TransportCounts,
-} from '../http/stream.js'
 import { type FrameListener, FrameReader } from '../http/websocket/frames.js'
 import { createFrameParser } from '../http/websocket/upgrade.js'
 import { NodeError } from '../shared/errors.js'
 
 /** What all WebSockets of one route share. */
 export interface SocketContext {
-  readonly streams: Streams
+  readonly pushRegistry: PushRegistry
   readonly counts: TransportCounts
   readonly parser: WebSocketServer
 }
 
 /** `transport` names the route's connections in the metrics and in `carillon clients`. */
-export const createSocketContext = (streams: Streams, transport: string): SocketContext => ({
-  streams,
-  counts: streams.countsOf(transport),
-  parser: createFrameParser(streams.options),
+export const createSocketContext = (pushRegistry: PushRegistry, transport: string): SocketContext => ({
+  pushRegistry,
+  counts: pushRegistry.countsOf(transport),
+  parser: createFrameParser(pushRegistry.options),
 })
 
 /** Receives the body of the response to a successful publish, or the refusal. */
@@ -54,13 +50,13 @@ class SocketPublish extends BaseRequest {
   }
 }
 
-/** One client's WebSocket. Its `stream` represents the whole connection. */
+/** One client's WebSocket. */
 export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<void> }>
-  implements StreamTransport, FrameListener
+  implements ConnectionTransport, FrameListener
 {
-  readonly streams: Streams
+  readonly pushRegistry: PushRegistry
   readonly counts: TransportCounts
-  readonly stream: Stream
+  readonly pushConnection: PushConnection
   readonly reader: FrameReader
   protected subscriptions: Subscriptions | undefined
   /** The number of publishes on this socket to which the node has not responded yet. */
@@ -83,21 +79,18 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
    */
   constructor(
     readonly request: HttpRequest,
-    { streams, counts, parser }: SocketContext,
-    readonly format: Format,
+    { pushRegistry, counts, parser }: SocketContext,
     private readonly reconnects: boolean,
   ) {
-    this.streams = streams
+    this.pushRegistry = pushRegistry
     this.counts = counts
-    this.stream = new Stream(streams, request, this)
+    this.pushConnection = new PushConnection(pushRegistry, request, this)
     this.reader = new FrameReader(request, parser, this)
     request.connection.protocol = this.reader
   }
 
   abstract received(data: Buffer, isBinary: boolean, isLate: boolean): Promise<void> | undefined
-  abstract started(cursor: string, channels: readonly string[]): void
-  abstract caughtUp(cursor: string): void
-  abstract end(why: StreamEnd): void
+  abstract end(why: EndReason): void
   protected abstract ping(): void
 
   /**
@@ -120,7 +113,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
   }
 
   drained(): void {
-    this.stream.drained()
+    this.pushConnection.drained()
   }
 
   overrun(error: unknown): void {
@@ -145,7 +138,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     const { sessionText } = request.identity
     this.#checkedBytes = request.connection.socket.bytesRead
     try {
-      await request.readmit('connect', undefined, this.stream)
+      await request.readmit('connect', undefined, this.pushConnection)
     } catch (error) {
       // The code `forbidden` usually means that the session's user or profile (`info`) has changed, so the client must
       // reconnect. But some sessions differ on every check, for example by a random guest id, and their clients would
@@ -185,7 +178,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
     context.counters.requests++
     const request = new SocketPublish(this.request, identity, (result) => {
       this.#publishing--
-      this.stream.wasRefused ||= typeof result !== 'string' && result.code === 'not_ready'
+      this.pushConnection.wasRefused ||= typeof result !== 'string' && result.code === 'not_ready'
       done(result)
       this.#whenPublished?.()
     })
@@ -210,7 +203,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
 
   /** Closes the WebSocket. The reason is shortened to fit into a close frame (RFC 6455, section 5.5). */
   protected close(code: number, reason = ''): void {
-    this.stream.close()
+    this.pushConnection.close()
     this.reader.close(code, reason.replace(/[^ -~]/g, '?').slice(0, 100))
   }
 }

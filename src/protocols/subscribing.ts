@@ -38,7 +38,7 @@ export interface Interest {
   readonly presence_session?: string | undefined
   /** The member's profile that other members of the room see, such as a display name, as the text of a JSON object. */
   readonly info?: string | undefined
-  /** See `Stream.grant`. */
+  /** See `PushSubscription.grant`. */
   readonly grant?: Identity | undefined
 }
 

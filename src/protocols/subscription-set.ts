@@ -4,8 +4,9 @@
 import { type Authorized, checkAccess } from '../http/base-request.js'
 import type { HttpOptions } from '../http/limits.js'
 import { checkChannel } from '../http/names.js'
+import type { PushConnection } from '../http/push/connection.js'
+import type { PushSubscription, SubscriptionTransport } from '../http/push/subscription.js'
 import type { HttpRequest } from '../http/request.js'
-import { Stream, type Streams, type StreamTransport } from '../http/stream.js'
 import { refuse } from '../json/fields.js'
 import { NodeError } from '../shared/errors.js'
 import { authorize, type Interest } from './subscribing.js'
@@ -25,46 +26,45 @@ export interface Requested extends Interest {
 }
 
 /**
- * The subscriptions of one streaming connection, by the key under which the client knows them. Each subscription is a
- * `Stream` object, and all of them write to the socket of `parent`.
+ * The subscriptions of one push connection, by the key under which the client knows them. Each subscription is a
+ * `PushSubscription`, and all of them write to the connection's socket.
  */
 export class SubscriptionSet<Key> {
-  readonly #all = new Map<Key, Stream>()
+  readonly #all = new Map<Key, PushSubscription>()
   readonly #allowance: Allowance
 
-  constructor(
-    private readonly streams: Streams,
-    protected readonly parent: Stream,
-  ) {
-    this.#allowance = new Allowance(parent.request)
+  constructor(protected readonly pushConnection: PushConnection) {
+    this.#allowance = new Allowance(pushConnection.request)
   }
 
-  get(key: Key): Stream | undefined {
+  get(key: Key): PushSubscription | undefined {
     return this.#all.get(key)
   }
 
   /**
-   * Replaces the subscription with this key by a new one, which the caller starts with `Stream.follow`. Throws
-   * NodeError if the client lacks a permission or exceeds a limit.
+   * Replaces the subscription with this key by a new one, which the caller starts with `PushSubscription.follow`.
+   * Throws NodeError if the client lacks a permission or exceeds a limit.
    */
-  open(key: Key, wanted: Requested, transport: StreamTransport): { stream: Stream; authorized: Authorized } {
-    const { streams, parent } = this
+  open(
+    key: Key,
+    wanted: Requested,
+    transport: SubscriptionTransport,
+  ): { subscription: PushSubscription; authorized: Authorized } {
     this.remove(key)
     const authorized = this.#allowance.take(wanted)
-    const stream = new Stream(streams, parent.request, transport, parent)
-    stream.channels = authorized.channels
-    stream.grant = wanted.grant
-    this.#all.set(key, stream)
-    streams.add(stream)
-    return { stream, authorized }
+    const subscription = this.pushConnection.addSubscription(transport)
+    subscription.channels = authorized.channels
+    subscription.grant = wanted.grant
+    this.#all.set(key, subscription)
+    return { subscription, authorized }
   }
 
   remove(key: Key): void {
-    const stream = this.#all.get(key)
-    if (!stream) return
+    const subscription = this.#all.get(key)
+    if (!subscription) return
     this.#all.delete(key)
-    this.#allowance.giveBack(stream.channels)
-    stream.close()
+    this.#allowance.giveBack(subscription.channels)
+    subscription.close()
   }
 
   /**
@@ -72,15 +72,15 @@ export class SubscriptionSet<Key> {
    * there may be 10,000 channels to check.
    */
   async authorize(): Promise<void> {
-    const { request } = this.parent
-    for (const stream of this.#all.values()) {
+    const { request } = this.pushConnection
+    for (const subscription of this.#all.values()) {
       await new Promise<void>((resolve) => request.context.workQueue.defer(resolve, request.principal))
-      if (stream.isClosed) continue
+      if (subscription.isClosed) continue
       try {
-        checkAccess(stream.identity, stream)
+        checkAccess(subscription.identity, subscription)
       } catch (error) {
-        request.reportAccess('connected', stream.channels, error)
-        stream.end(request.toRefusal(error))
+        request.reportAccess('connected', subscription.channels, error)
+        subscription.end(request.toRefusal(error))
       }
     }
   }

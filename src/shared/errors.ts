@@ -210,7 +210,7 @@ export const overQuota = (limit: Refusal['limit']): Refusal =>
 export const overUserQuota = (reason: string): Refusal => ({ code: 'too_many_requests', reason, limit: 'user_quota' })
 
 /**
- * The error with which a node ends a subscription, streaming connection or upload in order to free capacity for another
+ * The error with which a node ends a subscription, push connection or upload in order to free capacity for another
  * user. It goes to the user who consumes the most of that capacity.
  */
 export const displaced = overUserQuota(

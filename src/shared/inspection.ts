@@ -16,7 +16,7 @@ export interface Coverage {
   readonly missing: readonly string[]
 }
 
-/** An open stream, or a long poll that is waiting. */
+/** An open push connection, or a long poll that is waiting. */
 export interface ConnectedClient {
   readonly node: string
   readonly user?: string | undefined

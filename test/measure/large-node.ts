@@ -29,7 +29,8 @@ for (let user = 0; user < users; user++) {
   node.http.server.adopt(socket as Socket, `127.0.0.${1 + (user % 200)}`)
   socket.push(`GET /main/bus/events?channel=user:${user} HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer ${token}\r\n\r\n`)
   // The node would shed a flood of new connections.
-  if ((user + 1) % 100 === 0) await until('the users are connected', () => node.http.server.streams.connections > user)
+  if ((user + 1) % 100 === 0)
+    await until('the users are connected', () => node.http.server.pushRegistry.openCount > user)
 }
 
 const measure = async (name: string, ask: () => Promise<unknown>): Promise<void> => {

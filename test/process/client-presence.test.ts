@@ -18,7 +18,8 @@ import { until } from '../support/until.js'
 
 // Presence through the library, on every transport and kind of node.
 
-// A busy client may read the first frame of a stream just before its routine end, which must not count as a failure.
+// A busy client may read the first frame of a push connection just before its routine end, which must not count as a
+// failure.
 feedLimits.steadyMs = 0
 
 /** Sets a state without the library, and returns its version. */
@@ -73,7 +74,7 @@ test('members with tokens join, update their state and leave', async (t) => {
       await watcher.sees('ann=here')
       await second.update({ status: 'busy' })
       await watcher.sees('ann=busy')
-      // An event stream and a poll are replaced for each of these. However long that takes, the second tab is there.
+      // An SSE connection and a poll are replaced for each of these. However long that takes, the second tab is there.
       for (const _ of [1, 2, 3]) await bus.history('news')
       await bus.subscribe('news').ready
       await second.close()
@@ -317,8 +318,8 @@ test('a member stays when its node is killed', async (t) => {
   t.strictSame(watcher.events.slice(3), ['+last', '-last'])
 })
 
-test('a member does not notice that its event stream is ended now and then', async (t) => {
-  // Only the streams are short. The lease keeps its usual length.
+test('a member does not notice that its SSE connection is ended now and then', async (t) => {
+  // Only the push connections are short. The lease keeps its usual length.
   const node = await startNode(t, {
     presenceGrace: 60,
     heartbeatInterval: 2,
@@ -330,7 +331,7 @@ test('a member does not notice that its event stream is ended now and then', asy
   const opened = async () =>
     (JSON.parse((await ask(node.url, 'GET', '/cluster')).text).counters['streams_opened'] ?? 0) >= 3
   await member.sees('+ann')
-  await until('a third stream', opened)
+  await until('a third push connection', opened)
   t.strictSame(member.events, ['+ann'])
   t.strictSame(statuses, ['connected'])
 })

@@ -4,15 +4,15 @@ import { type Test, test } from 'tap'
 import { noticeMs } from '../../src/node/drain.js'
 import { freePort, host } from '../support/free-port.js'
 import { startProcess } from '../support/node-processes.js'
+import { EventReader } from '../support/push-clients.js'
 import { askAnew, type Reply } from '../support/request.js'
-import { EventReader } from '../support/stream-clients.js'
 import { TcpProxy } from '../support/tcp-proxy.js'
 import { startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 /**
- * Stops a new node, and sends requests to it once its `/readyz` fails. Returns undefined if the requests took longer than
- * the node promises to serve.
+ * Stops a new node, and sends requests to it once its `/readyz` fails. Returns undefined if the requests took longer
+ * than the node promises to serve.
  */
 const askWhileStopping = async (t: Test, workers: number): Promise<readonly Reply[] | undefined> => {
   const node = await startProcess(t, ['--workers', `${workers}`, '--max-streaming-connections', '10'])
@@ -83,7 +83,10 @@ test('a member that hangs fails both probes, and a stopped worker does not outli
   )
 })
 
-/** Returns the statuses of publishes while one of two workers stops, or undefined if it exited before it was seen to stop. */
+/**
+ * Returns the statuses of publishes while one of two workers stops, or undefined if it exited before it was seen to
+ * stop.
+ */
 const publishWhileWorkerStops = async (t: Test): Promise<readonly number[] | undefined> => {
   const node = await startProcess(t, ['--workers', '2'])
   const [worker = 0] = await node.workers(2)

@@ -2,8 +2,8 @@ import { test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { suspectFlags } from '../support/limits.js'
 import { TestCluster, TestProcesses } from '../support/node-processes.js'
+import { Inbox } from '../support/push-clients.js'
 import { ask } from '../support/request.js'
-import { Inbox } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
 
 test('a node with too few members says so, also through its workers, and serves again with a majority', async (t) => {

@@ -6,7 +6,7 @@ import { planReload } from '../../src/config/sources.js'
 import { bearer, mint, secret } from '../support/auth-server.js'
 import { Cli } from '../support/cli.js'
 import { freePort } from '../support/free-port.js'
-import { EventReader } from '../support/stream-clients.js'
+import { EventReader } from '../support/push-clients.js'
 import { until } from '../support/until.js'
 
 test('reloads what can change at run time, and reports the rest', (t) => {
@@ -47,9 +47,9 @@ test('SIGHUP: other tokens and origins apply, and clients of old tokens are disc
   const [, url = ''] = await cli.shows(/"url":"([^"]+)"/, 'stderr')
   await until('ready', async () => (await fetch(`${url}/readyz`)).ok)
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
-  const stream = new EventReader(Number(new URL(url).port), '/main/bus/events?channel=a', [bearer(token)])
-  t.teardown(() => stream.close())
-  await stream.events.first(1)
+  const reader = new EventReader(Number(new URL(url).port), '/main/bus/events?channel=a', [bearer(token)])
+  t.teardown(() => reader.close())
+  await reader.events.first(1)
   const publish = (by: string, message: string): Promise<Response> =>
     fetch(`${url}/main/bus/publish`, {
       method: 'POST',
@@ -71,7 +71,7 @@ test('SIGHUP: other tokens and origins apply, and clients of old tokens are disc
   t.equal((await publish('the-first-operator-token', '{}')).status, 401)
   t.equal((await publish(token, '{}')).status, 401, 'signed with a removed secret')
   t.equal((await publish(await mint({ publish: ['a'] }, { key: Buffer.from('n'.repeat(40)) }), '{"n":3}')).status, 200)
-  t.match((await stream.events.find(({ type }) => type === 'end')).data, '"code":"unauthorized"')
+  t.match((await reader.events.find(({ type }) => type === 'end')).data, '"code":"unauthorized"')
 
   configure({ 'retention-cuont': 7 })
   cli.process.kill('SIGHUP')
@@ -116,10 +116,10 @@ test('SIGHUP: secrets of peers are changed one by one, and no client is dropped'
   const unlinked = (): number => nodes.flatMap(({ stderr }) => stderr.match(/"unlinked"/g) ?? []).length
   // Two that dial each other at once drop one of their links.
   const before = unlinked()
-  const streams = urls.map((url) => new EventReader(Number(new URL(url).port), '/main/bus/events?channel=a'))
-  for (const stream of streams) {
-    t.teardown(() => stream.close())
-    await stream.events.first(1)
+  const readers = urls.map((url) => new EventReader(Number(new URL(url).port), '/main/bus/events?channel=a'))
+  for (const reader of readers) {
+    t.teardown(() => reader.close())
+    await reader.events.first(1)
   }
   const publish = (count: number): Promise<Response> =>
     fetch(`${urls[0]}/main/bus/publish`, {
@@ -139,8 +139,8 @@ test('SIGHUP: secrets of peers are changed one by one, and no client is dropped'
   const guest = start('guest', '127.0.0.1:0', { CARILLON_SECRET: young })
   const url = await urlOf(guest)
   await until('it is let in', () => joined(url, 3))
-  for (const stream of streams) {
-    await stream.events.first(1 + 3 + 6)
-    t.notOk(stream.ended || stream.socket.destroyed, 'subscribers stay connected')
+  for (const reader of readers) {
+    await reader.events.first(1 + 3 + 6)
+    t.notOk(reader.ended || reader.socket.destroyed, 'subscribers stay connected')
   }
 })

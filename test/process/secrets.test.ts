@@ -9,7 +9,7 @@ import { Cli } from '../support/cli.js'
 import { compare } from '../support/compare.js'
 import { freePort, host } from '../support/free-port.js'
 import { limitsEnv } from '../support/limits.js'
-import { SocketReader } from '../support/stream-clients.js'
+import { SocketReader } from '../support/push-clients.js'
 import { until } from '../support/until.js'
 
 test('a value logged under the name of a secret is removed', (t) => {
@@ -94,7 +94,7 @@ const assail = async (port: number, { good = '', bad = '', ticket = '' }: Secret
     `${good} ${bad}\r\n\r\n`,
     get('/cluster', [`Authorization: Bearer ${good}`, `X-Long: ${bad.repeat(100)}`]),
   ]
-  // Streams stay open, so only their first bytes are read.
+  // Push connections stay open, so only their first bytes are read.
   const isStream = (request: string): boolean => /^GET \S*\/(events|socket)/.test(request)
   for (const request of requests.filter((each) => !isStream(each))) await talk(port, request)
   const streams = requests.filter(isStream).map((request) => talkBriefly(port, request))

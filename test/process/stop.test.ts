@@ -1,8 +1,8 @@
 import { type Test, test } from 'tap'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { carillon } from '../support/paths.js'
+import { EventReader, SocketReader } from '../support/push-clients.js'
 import { ask, hangUp } from '../support/request.js'
-import { EventReader, SocketReader } from '../support/stream-clients.js'
 import { until } from '../support/until.js'
 
 const program = carillon

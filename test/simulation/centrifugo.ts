@@ -1,13 +1,13 @@
 import type { Delivery } from '../../src/core/step.js'
 import {
   type Backlog,
+  type ClientPosition,
   computeOffset,
   needsConfirmation,
   type Reads,
   type RecoveryLimits,
   recover,
   resume,
-  type StreamPosition,
 } from '../../src/protocols/centrifugo/recovery.js'
 import type { Prng } from '../../src/verify/prng.js'
 import { Chain, type Given } from './chain.js'
@@ -19,8 +19,8 @@ import { Subscription } from './subscription.js'
 import { Violation } from './violation.js'
 
 /**
- * One SDK of Centrifugo, with the part that the shell has in its subscription. It keeps only an epoch and an offset, and
- * resumes by them at any node. Its chain knows the cursor that they stand for, and checks all it is given from one
+ * One SDK of Centrifugo, with the part that the shell has in its subscription. It keeps only an epoch and an offset,
+ * and resumes by them at any node. Its chain knows the cursor that they stand for, and checks all it is given from one
  * `recovered: false` to the next. So a recovery that skips or repeats a message breaks the chain.
  */
 export class CentrifugoClient {
@@ -32,7 +32,7 @@ export class CentrifugoClient {
   readonly #limits: RecoveryLimits
   readonly #pageLimit: number
   readonly #given = new WeakMap<Delivery, Given>()
-  #position: StreamPosition | undefined
+  #position: ClientPosition | undefined
   #draining = false
   /** True if the current subscribe command replaces a subscription on the same connection. */
   #isReplacing = false
@@ -120,7 +120,7 @@ export class CentrifugoClient {
    * breaks first, the client subscribes again on it, from the position that it had before those pushes.
    */
   #discard(host: Host, backlog: Backlog | undefined): void {
-    const position = this.#position as StreamPosition
+    const position = this.#position as ClientPosition
     const { incarnation } = host
     const isSilent = needsConfirmation(backlog)
     if (isSilent) this.#subscription = undefined

@@ -118,7 +118,7 @@ const slowloris = ({ port }: Target, counts: Counts): readonly Assault[] =>
 
 /**
  * Requests much data and never reads it. Each transport has its own address, because the unread polls of one address
- * would pause its streams before their sockets are full.
+ * would pause its push connections before their sockets are full.
  */
 const slowSubscribers = ({ port }: Target): readonly Assault[] => {
   const wanted = post('/main/bus/poll', '{"channels":["large"],"cursor":"earliest","limit":100}')
@@ -153,7 +153,7 @@ const greedySubscribers = ({ port }: Target, counts: Counts): Assault =>
     for (let i = 0; i < 5; i++) poll()
   })
 
-/** Sends requests behind the one for an SSE stream, so they can get no response. */
+/** Sends requests behind the one for an SSE connection, so they can get no response. */
 const requestsBehindStreams = ({ port }: Target, counts: Counts): Assault =>
   new Crowd(port, '127.0.0.11', 4, (socket) => {
     socket.resume().once('data', () => count(counts, 'streams with requests behind them'))

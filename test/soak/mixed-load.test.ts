@@ -30,7 +30,7 @@ const checkLongPolls = async (t: Test): Promise<void> => {
     t.comment(members.map(({ subscribers, polls }) => `${polls} polls of ${subscribers}`).join(', '))
     return members.filter(({ subscribers = 0, polls = 0 }) => polls <= 42 && subscribers - polls >= 50).length === 3
   }
-  await until('streams and polls are both even', isEven)
+  await until('push connections and polls are both even', isEven)
   await t.resolves(until('every client has every message once', () => crowd.wronged.length === 0))
 }
 

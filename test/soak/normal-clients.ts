@@ -75,7 +75,9 @@ export class NormalClients {
     return this.#subscribers.every(({ check }) => check.isComplete(this.#published))
   }
 
-  /** Messages that have not arrived by now count as lost. `errors` lists failed requests and broken streams. */
+  /**
+   * Messages that have not arrived by now count as lost. `errors` lists failed requests and broken push connections.
+   */
   get faults(): DeliveryFaults & { readonly errors: readonly string[] } {
     for (const { check } of this.#subscribers) check.countMissing(this.#published)
     return { ...this.#faults, errors: this.#errors }

@@ -33,7 +33,7 @@ for (const [name, { count, item }] of Object.entries(contents))
     t.equal(JSON.stringify(rest), JSON.stringify({ ...item.message, message_id: undefined }), 'it is unchanged')
   })
 
-test('names in the requests of streams that are behind do not fill the heap', async (t) => {
+test('names in the requests of push connections that are behind do not fill the heap', async (t) => {
   const names = Array.from({ length: 950 }, (_, i) => `${' '.repeat(2050)}"channel number ${i}"`)
   const backlog = Array.from({ length: 50 }, (_, i) => `"large messages ${i}"`)
   const request = `{"type":"subscribe","subscription":1,"from":"earliest","channels":[${[...backlog, ...names]}]}`

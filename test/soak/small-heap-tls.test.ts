@@ -90,7 +90,7 @@ test('one user leaves polls to others in its tenant', async (t) => {
   await leave(connections)
 })
 
-test('one user leaves streams to others in its tenant, and gets its share back', async (t) => {
+test('one user leaves push connections to others in its tenant, and gets its share back', async (t) => {
   for (let round = 0; round < 2; round++) {
     const connections = await open(20)
     const replies = await Promise.all(
@@ -103,13 +103,13 @@ test('one user leaves streams to others in its tenant, and gets its share back',
   t.equal(await count('limit_streaming_connections'), 6)
 })
 
-test('what comes behind a stream or behind the last response is not retained', async (t) => {
+test('what comes behind a push connection or behind the last response is not retained', async (t) => {
   const more = Buffer.alloc(8 * 2 ** 20, 'GET /livez HTTP/1.1\r\nHost: h\r\n\r\n')
   const [streams, refused] = [await open(4), await open(4)]
   for (const connection of streams) connection.send('GET', '/main/bus/events?channel=a', undefined, greedy).write(more)
   for (const connection of refused) connection.send('POST', '/nowhere', 'x'.repeat(70_000)).write(more)
   await Promise.all(refused.map(({ closed }) => closed))
-  await until('the streams are open', async () => (await count('streams')) === streams.length)
+  await until('the push connections are open', async () => (await count('streams')) === streams.length)
   await serves(t)
   await leave(streams)
 })

@@ -46,7 +46,7 @@ const open = async (t: Test, count: number): Promise<RawConnection[]> => {
 const pollOf = (channels: readonly string[], timeout = 60): string => JSON.stringify({ channels, timeout })
 const names = (count: number, of = ''): readonly string[] => Array.from({ length: count }, (_, i) => `${of} ${i}`)
 
-test('what comes behind an SSE stream is not retained', async (t) => {
+test('what comes behind an SSE connection is not retained', async (t) => {
   const connection = await RawConnection.open(port)
   connection.send('GET', '/main/bus/events?channel=behind')
   await until('it begins', async () => connection.rest.includes('position'))
@@ -56,7 +56,7 @@ test('what comes behind an SSE stream is not retained', async (t) => {
   compare(t, await gauge('resident_bytes'), '<', before + 8 * requests.length)
   await serves(t)
   t.equal((await send('/main/bus/publish', { channel: 'behind', message: { comes: 'afterwards' } })).status, 200)
-  await until('the stream goes on', async () => connection.rest.includes('afterwards'))
+  await until('the push connection goes on', async () => connection.rest.includes('afterwards'))
   connection.close()
   await until('it is gone', async () => (await gauge('streams')) === 0)
 })

@@ -9,7 +9,7 @@ import {
 } from 'centrifuge'
 import { Centrifuge as ProtobufCentrifuge } from 'centrifuge/build/protobuf'
 import { type ClientOptions, WebSocket } from 'ws'
-import { Inbox } from './stream-clients.js'
+import { Inbox } from './push-clients.js'
 import { until } from './until.js'
 
 interface Teardown {

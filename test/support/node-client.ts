@@ -1,13 +1,13 @@
-// Requests and streams to one node, without the client library.
+// Requests and push connections to one node, without the client library.
 import type { Status } from '../../src/core/status.js'
 import type { NodeRuntime } from '../../src/node/node.js'
+import { EventReader, SocketReader } from './push-clients.js'
 import { expectStatus } from './request.js'
-import { EventReader, SocketReader } from './stream-clients.js'
 import type { Teardown } from './test-nodes.js'
 
 export const portOf = ({ url }: NodeRuntime): number => Number(new URL(url).port)
 
-/** Its streams close when the test ends. `port` may be that of a proxy. */
+/** Its push connections close when the test ends. `port` may be that of a proxy. */
 export class NodeClient {
   constructor(
     readonly t: Teardown,

@@ -1,11 +1,11 @@
-// Implements `/clients`, which shows who is connected. Each process lists its streaming connections and waiting long
+// Implements `/clients`, which shows who is connected. Each process lists its push connections and waiting long
 // polls, and the process that received the request merges the lists.
 import { Glob } from '../../core/channels/glob.js'
 import { isPatternName, plainName } from '../../core/channels/names.js'
 import { HttpProtocol } from '../../http/protocol.js'
+import type { PushConnection } from '../../http/push/connection.js'
 import type { HttpRequest } from '../../http/request.js'
 import type { HttpServer } from '../../http/server.js'
-import type { Stream } from '../../http/stream.js'
 import type { ClientList, ConnectedClient } from '../../shared/inspection.js'
 import type { Surveys } from './surveys.js'
 
@@ -24,13 +24,13 @@ interface OpenClient {
   readonly request: HttpRequest
   readonly openedMs: number
   readonly subscriptions: readonly { readonly channels: readonly string[] }[]
-  readonly stream?: Stream
+  readonly pushConnection?: PushConnection
 }
 
-function* listAll({ streams, connections }: HttpServer): Generator<OpenClient | undefined> {
-  for (const stream of streams) {
-    const { parent, request, openedMs } = stream
-    yield parent ? undefined : { request, openedMs, subscriptions: stream.family, stream }
+function* listAll({ pushRegistry, connections }: HttpServer): Generator<OpenClient | undefined> {
+  for (const pushConnection of pushRegistry.connections) {
+    const { request, openedMs, subscriptions } = pushConnection
+    yield { request, openedMs, subscriptions, pushConnection }
   }
   for (const { protocol } of connections) {
     const { request, openedMs = 0 } = protocol instanceof HttpProtocol ? protocol : {}
@@ -61,23 +61,27 @@ const latestMs = 8.64e15
 const toTime = (monotonicMs: number): string =>
   new Date(Math.min(latestMs, Date.now() - performance.now() + monotonicMs)).toISOString()
 
-const describe = ({ streams }: HttpServer, node: string, client: OpenClient): ConnectedClient => {
-  const { request, stream, subscriptions, openedMs } = client
+const describe = ({ pushRegistry }: HttpServer, node: string, client: OpenClient): ConnectedClient => {
+  const { request, pushConnection, subscriptions, openedMs } = client
   const { publisher: user, untilMs = Number.POSITIVE_INFINITY } = request.identity
-  const family = stream?.family ?? []
-  const [transport = 'embedded'] = [...streams.counts].find(([, counts]) => counts === stream?.transport.counts) ?? []
+  const pushed = pushConnection?.subscriptions ?? []
+  const [transport = 'embedded'] =
+    [...pushRegistry.counts].find(([, counts]) => counts === pushConnection?.counts) ?? []
   const first = subscriptions.flatMap(({ channels }) => channels.slice(0, clientLimits.channels))
   return {
     node,
     user,
     address: request.clientAddress,
     tenant: request.tenant,
-    transport: stream ? transport : 'poll',
+    transport: pushConnection ? transport : 'poll',
     channels: first.slice(0, clientLimits.channels).map(plainName),
     channel_count: subscriptions.reduce((sum, { channels }) => sum + channels.length, 0),
     since: toTime(openedMs),
-    behind_bytes: family.reduce((sum, { skippedBytes }) => sum + skippedBytes, stream?.socket.writableLength ?? 0),
-    behind: family.some(({ channels, isCurrent }) => channels.length > 0 && !isCurrent),
+    behind_bytes: pushed.reduce(
+      (sum, { skippedBytes }) => sum + skippedBytes,
+      pushConnection?.socket.writableLength ?? 0,
+    ),
+    behind: pushed.some(({ channels, isCurrent }) => channels.length > 0 && !isCurrent),
     expires: Number.isFinite(untilMs) ? toTime(untilMs) : undefined,
   }
 }

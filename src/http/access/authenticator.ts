@@ -81,7 +81,7 @@ export interface Identity {
    */
   readonly ticketKey?: string | undefined
   /**
-   * True if this identity can be authenticated again without the request's headers, so that a streaming connection can
+   * True if this identity can be authenticated again without the request's headers, so that a push connection can
    * free them.
    */
   readonly isSelfContained?: boolean

@@ -55,7 +55,8 @@ const heldMax = 4096
 const bulkBytes = 2 ** 14
 
 /**
- * How long a connection stays open after the last event of a stream, so that a proxy has time to forward that event.
+ * How long a connection stays open after the last event of an SSE response, so that a proxy has time to forward that
+ * event.
  */
 const passOnMs = 500
 
@@ -194,7 +195,9 @@ export class Connection implements Sheddable {
     this.destroy()
   }
 
-  /** The limit that this connection exceeds. Behind a trusted proxy, the limit per address applies until a valid token. */
+  /**
+   * The limit that this connection exceeds. Behind a trusted proxy, the limit per address applies until a valid token.
+   */
   get limit(): Limit | undefined {
     const { isOfProxy, account } = this.charges
     const isOver = isOfProxy && this.all.forwarded.usedBy(account) > this.all.options.maxConnectionsPerAddress

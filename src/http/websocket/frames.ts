@@ -12,8 +12,8 @@ import type { WebSocket, WebSocketServer } from 'ws'
 import { NodeError } from '../../shared/errors.js'
 import { missing } from '../../shared/missing.js'
 import type { ConnectionHandler } from '../connections/connection.js'
+import type { PushConnection } from '../push/connection.js'
 import { chargedHeadBytes, type HttpRequest } from '../request.js'
-import type { Stream } from '../stream.js'
 import { MessagePreview, maskBytes } from './preview.js'
 
 /** The first header byte of a text, a binary and a pong frame, with the FIN bit set and no extension bits. */
@@ -64,7 +64,7 @@ export interface FrameListener {
   drained(): void
   /** Called when the client has exceeded a limit. The connection is closed after this call. */
   overrun(error: unknown): void
-  readonly stream: Stream
+  readonly pushConnection: PushConnection
   /** The time of `performance.now()` by which the client must authenticate. Undefined once it has. */
   readonly deadlineMs?: number | undefined
   /** The current size limit of a message in bytes, if it is below the port's `frameBytes`. */
@@ -164,7 +164,10 @@ export class FrameReader implements ConnectionHandler {
     return !this.request.connection.ended && (!ws || ws.readyState === ws.OPEN)
   }
 
-  /** True until the client has authenticated. Only then does it have a stream, which a stopping node ends. */
+  /**
+   * True until the client has authenticated. Only then is its push connection registered, so that a stopping node ends
+   * it.
+   */
   get isIdle(): boolean {
     return this.listener.deadlineMs !== undefined
   }
@@ -188,7 +191,7 @@ export class FrameReader implements ConnectionHandler {
       link.ws = ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary))
       // Stop sending messages to the subscriber if the `ws` library reports an error. The library has then already sent
       // a close frame, which must be the last frame on the socket.
-      ws.on('error', () => this.listener.stream.close()).on('pong', () => this.listener.ponged())
+      ws.on('error', () => this.listener.pushConnection.close()).on('pong', () => this.listener.ponged())
     })
     return link
   }
@@ -371,7 +374,7 @@ export class FrameReader implements ConnectionHandler {
   closed(): void {
     this.closeAccount()
     this.#link?.destroy()
-    this.listener.stream.close()
+    this.listener.pushConnection.close()
   }
 }
 

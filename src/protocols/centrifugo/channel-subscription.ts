@@ -40,10 +40,10 @@ export class ChannelSubscription extends Subscription {
   }
 
   async start(authorized: Authorized, params: Params, earlier: unknown): Promise<void> {
-    const { stream } = this
-    if (!params.recover) return stream.follow(authorized, 'now')
+    const { pushSubscription } = this
+    if (!params.recover) return pushSubscription.follow(authorized, 'now')
     // Count the client before the recovery, in the same turn in which its earlier subscription has ended.
-    stream.occupied = this.owner.request.occupy(authorized.channels, false)
+    pushSubscription.occupied = this.owner.request.occupy(authorized.channels, false)
     const { context, concerned } = this.owner.request
     const { epoch = '', offset = 0, flag = 0 } = params
     const missed = await runReads(
@@ -61,7 +61,7 @@ export class ChannelSubscription extends Subscription {
       (this.retention.isState ? await runReads(this.owner, this.channel, readBacklog('last', context.options)) : missed)
     await this.owner.inTurn(() => {
       // The subscription's token may have expired or been revoked during the reads.
-      if (stream.isClosed) return
+      if (pushSubscription.isClosed) return
       if (backlog?.messages.length) this.owner.checkBacklog()
       const publications = backlog?.messages.map(toPublication) ?? []
       this.counts.delivered += publications.length
@@ -69,7 +69,7 @@ export class ChannelSubscription extends Subscription {
       this.#offset = publications.at(-1)?.offset ?? 0
       this.#recovery = { was_recovering: true, recovered: missed !== undefined, publications }
       this.#needsConfirmation = needsConfirmation(missed)
-      stream.follow(authorized, backlog ? { cursor: backlog.cursor } : 'now')
+      pushSubscription.follow(authorized, backlog ? { cursor: backlog.cursor } : 'now')
     })
   }
 
@@ -79,7 +79,7 @@ export class ChannelSubscription extends Subscription {
 
   started(cursor: string): void {
     this.#epoch ||= cursor
-    this.#renewMs = this.owner.streams.nowMs + this.positionAgeMs
+    this.#renewMs = this.owner.pushRegistry.nowMs + this.positionAgeMs
     this.reply({ result: { recoverable: true, positioned: true, epoch: this.#epoch, ...this.#recovery } })
     this.#recovery = undefined
     if (this.#needsConfirmation) this.#resubscribe(cursor, 'position confirmation')
@@ -89,25 +89,29 @@ export class ChannelSubscription extends Subscription {
 
   answer(delivery: Delivery): Output {
     if (this.#resumesAt !== undefined) {
-      // The stream counts these messages as delivered, and so will the subscription that replaces this one.
+      // `PushSubscription` counts these messages as delivered, and so will the subscription that replaces this one.
       this.counts.delivered -= delivery.messages.length
       return ''
     }
     if (delivery.gap) return this.#resubscribe(lost, 'insufficient state')
-    const { encoder, streams } = this.owner
+    const { encoder, pushRegistry } = this.owner
     const { frames, offset } = encoder.publications.of(delivery)
     this.#offset = offset
-    this.#renewMs = streams.nowMs + this.positionAgeMs
+    this.#renewMs = pushRegistry.nowMs + this.positionAgeMs
     return frames
   }
 
   /** The protocol has no heartbeat with a position. Only a new subscribe reply can bring the client a fresh cursor. */
   heartbeat(cursor: string): Output {
     const isCurrent = this.#resumesAt !== undefined || (this.#offset === 0 && this.#epoch === cursor)
-    return isCurrent || this.owner.streams.nowMs < this.#renewMs ? '' : this.#resubscribe(cursor, 'position renewal')
+    return isCurrent || this.owner.pushRegistry.nowMs < this.#renewMs
+      ? ''
+      : this.#resubscribe(cursor, 'position renewal')
   }
 
-  /** The stream stays open but silent until it is replaced, so the client still counts in the channel's occupancy. */
+  /**
+   * The subscription stays open but silent until it is replaced, so the client still counts in the channel's occupancy.
+   */
   #resubscribe(cursor: string, reason: string): Output {
     this.#resumesAt = cursor
     this.owner.pushUnsubscribe(this.channel, unsubscribeCodes.insufficient, reason)

@@ -65,7 +65,7 @@ const paramFields = new Fields({
   tf: optional(readRaw),
   /** A set of bits that turn on features of a subscription. */
   flag: integer('flag'),
-  /** The kind of a subscription or publish. Only 0, a stream of messages, is supported. */
+  /** The kind of a subscription or publish. Only 0, which means plain messages, is supported. */
   type: integer('type'),
 })
 

@@ -5,12 +5,12 @@ import { hash } from 'node:crypto'
 import { identifyMessage, originMarks, parseCursor } from '../../core/log/cursor.js'
 import type { DeliveredMessage, Delivery, From } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
-import { parseFrom } from '../../http/stream.js'
+import { parseFrom } from '../../http/start-position.js'
 
 /**
  * What an SDK remembers of a channel. It takes `epoch` from the subscribe reply, and `offset` from each publication.
  */
-export interface StreamPosition {
+export interface ClientPosition {
   /** The cursor at which the subscription began, or a keyword such as `last`. Empty means `earliest`. */
   readonly epoch: string
   /** The hash of the id of the last message that the client has received since, or 0 if there was none. */
@@ -64,7 +64,7 @@ function* findId(offset: number, count: number, needsBarrier: boolean): Reads<st
 }
 
 /** Returns the cursor that a position stands for, or undefined if the node does not have the client's last message. */
-function* resolve({ epoch, offset }: StreamPosition, { recoveryMessages }: RecoveryLimits): Reads<string | undefined> {
+function* resolve({ epoch, offset }: ClientPosition, { recoveryMessages }: RecoveryLimits): Reads<string | undefined> {
   if (offset === 0) return epoch || 'earliest'
   for (const count of shortSearches) {
     const id = yield* findId(offset, count, false)
@@ -95,13 +95,13 @@ export function* readBacklog(start: string, limits: RecoveryLimits): Reads<Backl
 }
 
 /** Returns all messages that a client at this position has missed, or undefined if it cannot be recovered. */
-export function* recover(position: StreamPosition, limits: RecoveryLimits): Reads<Backlog | undefined> {
+export function* recover(position: ClientPosition, limits: RecoveryLimits): Reads<Backlog | undefined> {
   const start = yield* resolve(position, limits)
   return start === undefined ? undefined : yield* readBacklog(start, limits)
 }
 
 /** The position that a subscription has sent to its client: the epoch of its reply, and its latest offset. */
-export interface SentPosition extends StreamPosition {
+export interface SentPosition extends ClientPosition {
   /** The cursor that this position stands for, once the client has been told to subscribe again. */
   readonly cursor?: string | undefined
 }
@@ -111,7 +111,7 @@ export interface SentPosition extends StreamPosition {
  * position than `sent` has discarded a reply, or has yet to process messages that a recovery would repeat.
  */
 export function* resume(
-  position: StreamPosition,
+  position: ClientPosition,
   sent: SentPosition,
   limits: RecoveryLimits,
 ): Reads<Backlog | undefined> {
@@ -124,7 +124,8 @@ export function* resume(
 }
 
 /**
- * True if no push may follow the reply to this recovery until the client has subscribed again from the reply's position.
- * An SDK may discard a late reply, and still take the offset of a push. That offset would hide what the reply has said.
+ * True if no push may follow the reply to this recovery until the client has subscribed again from the reply's
+ * position. An SDK may discard a late reply, and still take the offset of a push. That offset would hide what the reply
+ * has said.
  */
 export const needsConfirmation = (missed: Backlog | undefined): boolean => !missed || missed.messages.length > 0

@@ -20,14 +20,14 @@ export class RoomSubscription extends Subscription {
 
   start(authorized: Authorized, params: Params): Promise<void> {
     this.#wantsChanges = params.join_leave === true
-    this.stream.follow(authorized, { last: 1 })
+    this.pushSubscription.follow(authorized, { last: 1 })
     return Promise.resolve()
   }
 
   /** The room's members. A client that has just joined is among them, although the room's next list is still due. */
   get list(): MemberList {
     const { count, members } = this.#list
-    const [own] = this.stream.memberships ?? []
+    const [own] = this.pushSubscription.memberships ?? []
     if (!own || !members || members.has(own.id)) return this.#list
     const entry = toMemberEntry(JSON.parse(Buffer.from(own.entry, 'latin1').toString()))
     return { count: count + 1, members: new Map([...members, entry]) }

@@ -1,7 +1,7 @@
 // The route at which Centrifugo's SDKs connect. README.md has the design of this front end.
 import type { RetentionRules } from '../../core/channels/retention.js'
+import type { PushRegistry } from '../../http/push/registry.js'
 import type { HttpRequest, Route } from '../../http/request.js'
-import type { Streams } from '../../http/stream.js'
 import { checkUpgrade, chooseSubprotocol, createFrameParser, upgrade } from '../../http/websocket/upgrade.js'
 import { createSocketContext } from '../client-socket.js'
 import { jsonCodec } from './codec.js'
@@ -13,7 +13,7 @@ const protobuf = 'centrifuge-protobuf'
 /** A client that offers no subprotocol speaks JSON. */
 const subprotocols = [protobuf, 'centrifuge-json']
 
-export const centrifugoRoute = (streams: Streams, retention: RetentionRules): Route => {
+export const centrifugoRoute = (pushRegistry: PushRegistry, retention: RetentionRules): Route => {
   const json = new Encoder(jsonCodec)
   let binary: Promise<Encoder> | undefined
   const loadEncoder = async (request: HttpRequest): Promise<Encoder> => {
@@ -21,12 +21,17 @@ export const centrifugoRoute = (streams: Streams, retention: RetentionRules): Ro
     binary ??= import('./protobuf.js').then(({ protobufCodec }) => new Encoder(protobufCodec))
     return await binary
   }
-  const { frameBytes, reconnectBytes } = streams.options
-  const parser = createFrameParser({ ...streams.options, frameBytes: Math.max(frameBytes, reconnectBytes) })
-  const context: CentrifugoContext = { ...createSocketContext(streams, 'centrifugo'), parser, retention, loadEncoder }
+  const { frameBytes, reconnectBytes } = pushRegistry.options
+  const parser = createFrameParser({ ...pushRegistry.options, frameBytes: Math.max(frameBytes, reconnectBytes) })
+  const context: CentrifugoContext = {
+    ...createSocketContext(pushRegistry, 'centrifugo'),
+    parser,
+    retention,
+    loadEncoder,
+  }
   const handle = (request: HttpRequest): void => {
     checkUpgrade(request)
-    streams.checkCapacity(request)
+    pushRegistry.checkCapacity(request)
     upgrade(request, subprotocols, () => new CentrifugoSocket(request, context))
   }
   const path = '/{tenant}/connection/websocket'

@@ -9,8 +9,9 @@ import { isForwarded } from '../../http/access/client-address.js'
 import type { BaseRequest } from '../../http/base-request.js'
 import { checkReady, createErrorResponse, type ErrorResponse, shedding } from '../../http/errors.js'
 import { checkChannel } from '../../http/names.js'
+import { promisesToResume } from '../../http/push/connection.js'
+import type { EndReason } from '../../http/push/subscription.js'
 import type { HttpRequest } from '../../http/request.js'
-import { type Format, promisesToResume, type StreamEnd } from '../../http/stream.js'
 import { refuse } from '../../json/fields.js'
 import { JsonReader } from '../../json/reader.js'
 import { version } from '../../runtime/version.js'
@@ -51,16 +52,13 @@ const onlyOwnChannel = "with a Tryton session, only the user's own channel"
 
 const notResubscribed = createErrorResponse('moved', 'reconnect to renew a subscription')
 
-/** The stream of the connection itself follows no channel. */
-const noFormat: Format = { answer: () => '', heartbeat: () => '' }
-
 /**
  * A command's handler replies itself, or throws NodeError for an error reply. The next command waits for its promise.
  */
 type Handled = Promise<void> | void
 
 export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> implements SubscriptionOwner {
-  protected override readonly subscriptions = new SubscriptionSet<string>(this.streams, this.stream)
+  protected override readonly subscriptions = new SubscriptionSet<string>(this.pushConnection)
   /** Set before the first command is parsed. */
   declare encoder: Encoder
   /** The deadline for a successful connect command. Undefined after it. */
@@ -85,7 +83,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     private readonly context: CentrifugoContext,
   ) {
     // An SDK always reconnects to the same address, so only a load balancer can take it to another node.
-    super(request, context, noFormat, isForwarded(request.headers) || promisesToResume(request))
+    super(request, context, isForwarded(request.headers) || promisesToResume(request))
     this.deadlineMs = Math.ceil(performance.now()) + request.context.options.headerTimeoutMs
   }
 
@@ -155,7 +153,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   }
 
   checkBacklog(): void {
-    if (this.streams.isBacklogged(this.stream))
+    if (this.pushRegistry.isBacklogged(this.pushConnection))
       throw new NodeError('overloaded', 'the client has too many unread responses', { limit: 'outbound_total_bytes' })
   }
 
@@ -202,7 +200,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     if (method === 'history') return this.#history(id, channel, params)
     if (method === 'unsubscribe') return this.#unsubscribe(id, channel)
     const room = this.subscriptions.get(channel)?.transport
-    if (!(room instanceof RoomSubscription) || room.stream.isClosed)
+    if (!(room instanceof RoomSubscription) || room.pushSubscription.isClosed)
       return refuseUnavailable('presence needs a subscription to a channel that begins with presence:')
     this.checkBacklog()
     const { count, members } = room.list
@@ -213,21 +211,21 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
 
   /** Authenticates the client by the command's token, or else by the headers of its upgrade request. */
   async #connect(id: number, { token }: Params): Promise<void> {
-    const { request, stream, streams } = this
+    const { request, pushConnection, pushRegistry } = this
     this.#state = 'connecting'
     try {
       if (token) request.headers = { ...request.headers, authorization: `Bearer ${token}` }
       await request.authenticate('connect')
       if (!this.reader.isOpen) return
       checkReady(request.context.node)
-      streams.add(stream)
+      pushRegistry.add(pushConnection)
     } catch (error) {
       request.dropHead()
       const refusal = request.toRefusal(error)
       this.#state = 'refused'
       if (refusal.code !== 'unauthorized') this.end(refusal)
       // centrifuge-python has no backoff after a socket that has opened, so only a late reply slows it down.
-      else if (token) setTimeout(() => this.#refuse(id, refusal), streams.options.refusedTokenMs).unref()
+      else if (token) setTimeout(() => this.#refuse(id, refusal), pushRegistry.options.refusedTokenMs).unref()
       else this.end(refusal, closeCodes.invalidToken)
       return
     }
@@ -237,14 +235,14 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     request.dropHead()
     this.reader.closeAccount()
     // Some SDKs give up on a connection without pings, even if it carries messages.
-    stream.probedMs = streams.nowMs
-    const ping = Math.ceil(streams.options.heartbeatIntervalMs / 1000)
+    pushConnection.probedMs = pushRegistry.nowMs
+    const ping = Math.ceil(pushRegistry.options.heartbeatIntervalMs / 1000)
     this.#write({ id, connect: { ...this.#describeSession(), ping, pong: true } })
   }
 
   async #refresh(id: number, { token }: Params): Promise<void> {
     try {
-      await this.request.readmit('connect', token || undefined, this.stream)
+      await this.request.readmit('connect', token || undefined, this.pushConnection)
     } catch (error) {
       const refusal = this.request.toRefusal(error)
       // An SDK disconnects for good after a permanent error reply. A reconnect lets it start over with its new token.
@@ -265,20 +263,20 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
    * retry too late. A refused token makes the client subscribe again instead.
    */
   async #refreshSubscription(id: number, channel: string, { token = '' }: Params): Promise<void> {
-    const stream = this.subscriptions.get(channel)
+    const subscription = this.subscriptions.get(channel)
     let refusal: ErrorResponse | undefined
     try {
-      if (stream?.grant) {
+      if (subscription?.grant) {
         const grant = await this.#admitSubscription(token)
-        this.request.authorizeChannels(stream.channels, stream.memberships, grant)
-        stream.grant = grant
+        this.request.authorizeChannels(subscription.channels, subscription.memberships, grant)
+        subscription.grant = grant
       }
     } catch (error) {
       refusal = this.request.toRefusal(error)
       this.countRefusal(refusal)
     }
-    this.#write({ id, sub_refresh: describeExpiry(stream?.grant) })
-    if (refusal && !toReplyError(refusal).temporary && !stream?.isClosed) stream?.end(refusal)
+    this.#write({ id, sub_refresh: describeExpiry(subscription?.grant) })
+    if (refusal && !toReplyError(refusal).temporary && !subscription?.isClosed) subscription?.end(refusal)
   }
 
   #admitSubscription(token: string): Promise<Identity | undefined> {
@@ -302,7 +300,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     } finally {
       this.#renewing.delete(channel)
     }
-    if (this.stream.isClosed) return
+    if (this.pushConnection.isClosed) return
     const earlier = subscriptions.get(channel)?.transport
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))
     const retention = this.context.retention.of(request.tenant, channel)
@@ -315,8 +313,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       channels: [channel],
       grant,
     }
-    const { stream, authorized } = subscriptions.open(channel, wanted, subscription)
-    subscription.stream = stream
+    const { subscription: pushSubscription, authorized } = subscriptions.open(channel, wanted, subscription)
+    subscription.pushSubscription = pushSubscription
     if (String(authorized.channels) !== channel) {
       subscriptions.remove(channel)
       refuseUnavailable(onlyOwnChannel)
@@ -328,15 +326,15 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
         subscriptions.remove(channel)
         this.#refuse(id, outcome)
       }
-      subscription.start(authorized, params, earlier).catch((error) => stream.end(request.toRefusal(error)))
+      subscription.start(authorized, params, earlier).catch((error) => pushSubscription.end(request.toRefusal(error)))
     })
   }
 
   /** The token of a current subscription to the channel also grants its history. */
   async #history(id: number, channel: string, params: Params): Promise<void> {
     const { request } = this
-    const stream = this.subscriptions.get(channel)
-    const grant = stream?.isClosed ? undefined : stream?.grant
+    const subscription = this.subscriptions.get(channel)
+    const grant = subscription?.isClosed ? undefined : subscription?.grant
     const channels = request.authorizeChannels([checkChannel(channel, request.context.options)], undefined, grant)
     if (String(channels) !== channel) refuseUnavailable(onlyOwnChannel)
     this.#write({ id, history: await readHistory(this, channel, params) })
@@ -378,8 +376,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     this.#pings = Math.max(0, this.#pings - 1)
     clearTimeout(this.#timer)
     const check = () =>
-      this.#pings > 0 || this.#renewing.size === 0 || this.stream.isClosed || this.stream.end(notResubscribed)
-    if (this.#renewing.size > 0) this.#timer = setTimeout(check, this.streams.options.resubscribeMs).unref()
+      this.#pings > 0 ||
+      this.#renewing.size === 0 ||
+      this.pushConnection.isClosed ||
+      this.pushConnection.end(notResubscribed)
+    if (this.#renewing.size > 0) this.#timer = setTimeout(check, this.pushRegistry.options.resubscribeMs).unref()
   }
 
   #remove(channel: string): void {
@@ -418,11 +419,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     this.#write({})
   }
 
-  started(): void {}
-
-  caughtUp(): void {}
-
-  end(why: StreamEnd, code?: number): void {
+  end(why: EndReason, code?: number): void {
     if (why === 'slow') {
       this.close(closeCodes.slow, 'slow')
       return
@@ -438,7 +435,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   }
 
   #write(reply: object): void {
-    this.stream.write(this.encoder.encode([reply]))
+    this.pushConnection.write(this.encoder.encode([reply]))
   }
 }
 

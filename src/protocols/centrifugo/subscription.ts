@@ -1,10 +1,13 @@
 // What the two kinds of subscription share: one to the messages of a channel, and one to the members of a presence
-// room. Each is the transport of a `Stream`, so backpressure and slow clients are handled as on the native transports.
+// room. Each is the transport of a `PushSubscription`, so backpressure and slow clients are handled as on the native
+// transports.
 import type { Delivery } from '../../core/step.js'
 import type { Authorized } from '../../http/base-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
+import type { PushConnection } from '../../http/push/connection.js'
+import type { PushRegistry } from '../../http/push/registry.js'
+import type { Format, PushSubscription, SubscriptionTransport, TransportCounts } from '../../http/push/subscription.js'
 import type { HttpRequest } from '../../http/request.js'
-import type { Format, Stream, StreamEnd, Streams, StreamTransport, TransportCounts } from '../../http/stream.js'
 import type { FrameReader } from '../../http/websocket/frames.js'
 import type { Output } from '../../runtime/rope.js'
 import type { Params } from './codec.js'
@@ -15,10 +18,10 @@ import type { Encoder } from './encoder.js'
 export interface SubscriptionOwner {
   readonly request: HttpRequest
   readonly reader: FrameReader
-  readonly streams: Streams
+  readonly pushRegistry: PushRegistry
   readonly counts: TransportCounts
   readonly encoder: Encoder
-  readonly stream: Stream
+  readonly pushConnection: PushConnection
   /** Runs `work` when it is the client's turn and it has read its replies. Never settles if the socket closes first. */
   inTurn<Result>(work: () => Result | Promise<Result>): Promise<Result>
   /** Throws NodeError if the client's user has left too much unread, on all of its connections together. */
@@ -30,12 +33,12 @@ export interface SubscriptionOwner {
 /** The outcome of a subscribe command: a refusal, or the fields of the protocol's `SubscribeResult`. */
 type Outcome = ErrorResponse | { readonly result: object }
 
-export abstract class Subscription implements StreamTransport, Format {
+export abstract class Subscription implements SubscriptionTransport, Format {
   readonly format = this
   /** Writes the reply to the subscribe command, which must precede all pushes. Undefined after that. */
   confirm: ((outcome: Outcome) => void) | undefined
-  /** The stream whose transport this is. It is set before `start`. */
-  declare stream: Stream
+  /** Delivers the messages, with this object as its transport. It is set before `start`. */
+  declare pushSubscription: PushSubscription
 
   constructor(
     protected readonly owner: SubscriptionOwner,
@@ -46,22 +49,22 @@ export abstract class Subscription implements StreamTransport, Format {
     return this.owner.counts
   }
 
-  /** Starts the stream. `earlier` is the subscription that this one replaces, if any. Rejects with a NodeError. */
+  /** Starts the deliveries. `earlier` is the subscription that this one replaces, if any. Rejects with a NodeError. */
   abstract start(authorized: Authorized, params: Params, earlier: unknown): Promise<void>
   abstract answer(delivery: Delivery): Output
   abstract heartbeat(cursor: string): Output
   abstract started(cursor: string): void
   abstract caughtUp(): void
 
-  end(why: StreamEnd): void {
+  end(refusal: ErrorResponse): void {
     // An SDK would subscribe again on the same connection, where a node that is stopping or not ready cannot serve it.
-    if (why === 'slow' || why.code === 'draining' || why.code === 'not_ready') this.owner.stream.end(why)
-    else if (this.confirm) this.reply(why)
+    if (refusal.code === 'draining' || refusal.code === 'not_ready') this.owner.pushConnection.end(refusal)
+    else if (this.confirm) this.reply(refusal)
     else {
       // After `insufficient`, the SDK subscribes again. An expired token is refused then, so it fetches another.
-      const { temporary, message } = toReplyError(why)
-      const mayReturn = temporary || why.code === 'unauthorized'
-      this.stream.close()
+      const { temporary, message } = toReplyError(refusal)
+      const mayReturn = temporary || refusal.code === 'unauthorized'
+      this.pushSubscription.close()
       this.owner.pushUnsubscribe(this.channel, unsubscribeCodes[mayReturn ? 'insufficient' : 'server'], message)
     }
   }

@@ -32,7 +32,7 @@ export const compactHead = (
 
 /**
  * Does the same for the messages of one subscription in the response to a poll. That response stays JSON, so the name
- * of a compact frame's first property says what the start of the frame says on a stream.
+ * of a compact frame's first property says what the start of the frame says on a push connection.
  */
 export const compactPollHeads = (subscription: number, messages: readonly DeliveredMessage[]): (string | undefined)[] =>
   messages.map((message, i) => {

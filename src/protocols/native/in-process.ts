@@ -8,9 +8,10 @@ import { Writable } from 'node:stream'
 import type { Connect, FetchEffect, Io, Open, Tell } from '../../client/io.js'
 import { Connection, type ConnectionHandler } from '../../http/connections/connection.js'
 import type { ErrorResponse } from '../../http/errors.js'
+import type { ConnectionTransport } from '../../http/push/connection.js'
+import { PushConnection } from '../../http/push/connection.js'
 import { HttpRequest, type RequestContext } from '../../http/request.js'
 import type { HttpServer } from '../../http/server.js'
-import { Stream, type StreamTransport } from '../../http/stream.js'
 import { JsonReader } from '../../json/reader.js'
 import type { Output } from '../../runtime/rope.js'
 import { Frames, readWanted, Subscriptions } from './subscriptions.js'
@@ -108,15 +109,13 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
   )
   const request = new InProcessRequest(context, connection, effect, tell)
   request.tenant = context.router.find(new URL(url).pathname)?.tenant ?? ''
-  const transport: StreamTransport = {
-    format: frames.createFormat(undefined),
+  const transport: ConnectionTransport = {
     counts: { open: 0, delivered: 0 },
-    started() {},
-    caughtUp() {},
     end: () => queueMicrotask(() => tell({ type: 'failed', io, failure: { reason: 'the stream ended' } })),
   }
-  const stream = new Stream(server.streams, request, transport)
-  const subscriptions = new Subscriptions(server.streams, stream, frames)
+  // The connection is not added to the registry, because it counts in neither the quota nor the metrics.
+  const pushConnection = new PushConnection(server.pushRegistry, request, transport)
+  const subscriptions = new Subscriptions(pushConnection, frames)
   const take = (text: string): void => {
     const { type, subscription } = JSON.parse(text)
     const reader = new JsonReader(Buffer.from(text), context.options)
@@ -124,11 +123,11 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
       if (type === 'subscribe') subscriptions.add(readWanted(reader))
       else subscriptions.remove(subscription)
     } catch (error) {
-      stream.write(frames.one('error', subscription, request.toRefusal(error).body))
+      pushConnection.write(frames.one('error', subscription, request.toRefusal(error).body))
     }
   }
   setImmediate(tell, { type: 'opened', io })
-  return { send: (text) => void setImmediate(take, text), abort: () => stream.close() }
+  return { send: (text) => void setImmediate(take, text), abort: () => pushConnection.close() }
 }
 
 /**

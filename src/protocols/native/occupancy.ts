@@ -140,7 +140,7 @@ class Watch {
     private readonly untilMs: number,
   ) {
     this.#isCatchingUp = cursor.version === 0 || cursor.next > 0
-    request.stream = { close: () => clearTimeout(this.#timer) }
+    request.waiter = { close: () => clearTimeout(this.#timer) }
   }
 
   check(): void {

@@ -3,12 +3,12 @@ import type { From } from '../../core/step.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { checkChannel } from '../../http/names.js'
 import { decoded } from '../../http/router.js'
-import { parseFrom } from '../../http/stream.js'
+import { parseFrom } from '../../http/start-position.js'
 import { refuse } from '../../json/fields.js'
 import type { Interest } from '../subscribing.js'
 
 /** The channels, patterns, room membership and start position in the query string of an SSE or WebSocket request. */
-export interface StreamQuery extends Interest {
+export interface SubscriptionQuery extends Interest {
   readonly from: From | undefined
 }
 
@@ -27,7 +27,7 @@ const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?i
  * `channel=a&channel=b&pattern=c*&member=ann&presence_session=x&info={}&from=now|earliest|last|id`. A parameter with
  * the last event id takes priority over `from`. Other parameters are ignored.
  */
-export const readQuery = (query: string, options: HttpOptions): StreamQuery => {
+export const readQuery = (query: string, options: HttpOptions): SubscriptionQuery => {
   const channels = new Set<string>()
   const patterns: string[] = []
   const once: { from?: string; member?: string; presence_session?: string; info?: string } = {}

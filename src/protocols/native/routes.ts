@@ -1,9 +1,9 @@
 // The routes of the native API below `/{tenant}/bus`.
 
 import type { Directory } from '../../http/directory.js'
+import type { PushRegistry } from '../../http/push/registry.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { json } from '../../http/response.js'
-import type { Streams } from '../../http/stream.js'
 import { NodeError } from '../../shared/errors.js'
 import { poll } from './poll.js'
 import { publish } from './publish.js'
@@ -27,7 +27,7 @@ const issueTicket = async (request: HttpRequest): Promise<void> => {
 const methods = ['POST']
 
 /** Returns the routes of Carillon's native protocol: publish, long polling, SSE and WebSocket. */
-export const nativeRoutes = (streams: Streams, directory: Directory): readonly Route[] => [
+export const nativeRoutes = (pushRegistry: PushRegistry, directory: Directory): readonly Route[] => [
   { path: '/{tenant}/bus/publish', methods, permission: 'publish', bodyLimit: 'maxBatchBytes', handle: publish },
   { path: '/{tenant}/bus/poll', methods, permission: 'subscribe', bodyLimit: 'maxMessageBytes', handle: poll },
   {
@@ -35,6 +35,6 @@ export const nativeRoutes = (streams: Streams, directory: Directory): readonly R
     methods,
     handle: (request) => void issueTicket(request).catch((error) => request.fail(error)),
   },
-  eventsRoute(streams, directory),
-  socketRoute(streams, directory),
+  eventsRoute(pushRegistry, directory),
+  socketRoute(pushRegistry, directory),
 ]

@@ -3,10 +3,12 @@
 import type { Delivery } from '../../core/step.js'
 import type { Directory } from '../../http/directory.js'
 import type { HttpOptions } from '../../http/limits.js'
+import { promisesToResume } from '../../http/push/connection.js'
+import type { PushRegistry } from '../../http/push/registry.js'
+import { formatOpenEndedHead, PushResponse, type ResponseFormat } from '../../http/push/response.js'
 import type { HttpRequest, Route } from '../../http/request.js'
 import { headerList, LastResult } from '../../http/response.js'
-import { type ResponseFormat, ResponseStream, streamHead } from '../../http/response-stream.js'
-import { parseFrom, promisesToResume, type Streams } from '../../http/stream.js'
+import { parseFrom } from '../../http/start-position.js'
 import { Fields, refuse } from '../../json/fields.js'
 import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText } from '../subscribing.js'
@@ -138,7 +140,7 @@ const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   const isHidden = refusal.status === 429 || (refusal.status === 503 && !triesNextNode)
   if (!isHidden || !isEventSource(request)) return undefined
   const format = formatFor(request)
-  return framed(streamHead(request, format), format.end(refusal, request.context.options))
+  return framed(formatOpenEndedHead(request, format), format.end(refusal, request.context.options))
 }
 
 export const eventsFields = new Fields({ subscriptions: readSubscriptions })
@@ -147,27 +149,30 @@ export const eventsFields = new Fields({ subscriptions: readSubscriptions })
  * Returns the SSE route. A GET request names its channels in the query string, because `EventSource` cannot send a
  * body. A POST request lists subscriptions in its body.
  */
-export const eventsRoute = (streams: Streams, directory: Directory): Route => {
-  const counts = streams.countsOf('sse')
+export const eventsRoute = (pushRegistry: PushRegistry, directory: Directory): Route => {
+  const counts = pushRegistry.countsOf('sse')
   const handle: Route['handle'] = (request, body) => {
     const { method } = request.head
     const format = formatFor(request)
     if (method === 'HEAD') request.respond(200, eventHeaders, '')
     else if (method === 'GET') {
-      const wanted = readQuery(request.query, streams.options)
+      const wanted = readQuery(request.query, pushRegistry.options)
       const authorized = authorize(request, wanted)
       const lastId = request.headers['last-event-id']
       const from = typeof lastId === 'string' && lastId !== '' ? parseFrom(lastId) : wanted.from
-      const response = new ResponseStream(request, streams, format, counts)
+      const response = new PushResponse(request, pushRegistry, format, counts)
       response.resumes = isEventSource(request) || promisesToResume(request)
-      response.stream.follow(authorized, from)
+      response.pushConnection.startPrimary(response, authorized, from)
     } else {
-      const { subscriptions: all = refuse('subscriptions is needed') } = eventsFields.readBody(body, streams.options)
-      const response = new ResponseStream(request, streams, format, counts)
+      const { subscriptions: all = refuse('subscriptions is needed') } = eventsFields.readBody(
+        body,
+        pushRegistry.options,
+      )
+      const response = new PushResponse(request, pushRegistry, format, counts)
       response.resumes = promisesToResume(request)
       response.begin('')
-      response.stream.watchNodes(directory, format.frames)
-      const subscriptions = new Subscriptions(streams, response.stream, format.frames.negotiate(request))
+      response.pushConnection.watchNodes(directory, format.frames)
+      const subscriptions = new Subscriptions(response.pushConnection, format.frames.negotiate(request))
       request.dropHead()
       // Start the subscriptions one at a time, letting other clients' work run in between, because each subscription
       // may have many retained messages to read.

@@ -7,16 +7,11 @@ import type { Authorized } from '../../http/base-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
 import type { HttpOptions } from '../../http/limits.js'
 import { LongPoll } from '../../http/long-poll.js'
+import type { PushConnection } from '../../http/push/connection.js'
+import type { Format, SubscriptionTransport } from '../../http/push/subscription.js'
 import type { HttpRequest } from '../../http/request.js'
 import { json } from '../../http/response.js'
-import {
-  type Format,
-  formatFrom,
-  parseFrom,
-  type Stream,
-  type Streams,
-  type StreamTransport,
-} from '../../http/stream.js'
+import { formatFrom, parseFrom } from '../../http/start-position.js'
 import { Fields, isNull, readInteger, readList, readString, refuse } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
 import type { JsonReader } from '../../json/reader.js'
@@ -144,15 +139,14 @@ export class Frames {
 
 /**
  * The subscriptions of one WebSocket or SSE connection, indexed by the numbers that the client has given them. Each
- * subscription is a `Stream` object, and all of them write to the connection's one socket.
+ * subscription is a `PushSubscription`, and all of them write to the connection's one socket.
  */
 export class Subscriptions extends SubscriptionSet<number> {
   constructor(
-    streams: Streams,
-    parent: Stream,
+    pushConnection: PushConnection,
     private readonly frames: Frames,
   ) {
-    super(streams, parent)
+    super(pushConnection)
   }
 
   /**
@@ -161,32 +155,31 @@ export class Subscriptions extends SubscriptionSet<number> {
    */
   add(wanted: Wanted): void {
     const { subscription } = wanted
-    if (this.parent.isClosed) return
+    if (this.pushConnection.isClosed) return
     try {
-      const { stream, authorized } = this.open(subscription, wanted, this.#createTransport(subscription))
-      stream.follow(authorized, wanted.from)
+      const opened = this.open(subscription, wanted, this.#createTransport(subscription))
+      opened.subscription.follow(opened.authorized, wanted.from)
     } catch (error) {
-      this.#refuse(subscription, this.parent.request.toRefusal(error))
+      this.#refuse(subscription, this.pushConnection.request.toRefusal(error))
     }
   }
 
-  #createTransport(subscription: number): StreamTransport {
-    const { parent, frames } = this
+  #createTransport(subscription: number): SubscriptionTransport {
+    const { pushConnection, frames } = this
     return {
       format: frames.createFormat(subscription),
-      counts: parent.transport.counts,
-      started: (cursor) => parent.write(frames.one('subscribed', subscription, encodeJson({ cursor }))),
-      caughtUp: (cursor) => parent.write(frames.one('caught_up', subscription, encodeJson({ cursor }))),
-      end: (why) => (why === 'slow' ? parent.end(why) : this.#refuse(subscription, why)),
+      started: (cursor) => pushConnection.write(frames.one('subscribed', subscription, encodeJson({ cursor }))),
+      caughtUp: (cursor) => pushConnection.write(frames.one('caught_up', subscription, encodeJson({ cursor }))),
+      end: (refusal) => this.#refuse(subscription, refusal),
     }
   }
 
   #refuse(subscription: number, refusal: ErrorResponse): void {
-    const { request } = this.parent
+    const { request } = this.pushConnection
     this.remove(subscription)
     request.context.counters.refuse(refusal, request.concerned)
-    this.parent.wasRefused ||= refusal.code === 'not_ready'
-    this.parent.write(this.frames.one('error', subscription, refusal.body))
+    this.pushConnection.wasRefused ||= refusal.code === 'not_ready'
+    this.pushConnection.write(this.frames.one('error', subscription, refusal.body))
   }
 }
 

@@ -4,8 +4,10 @@
 import { isPatternName, plainName } from '../../core/channels/names.js'
 import type { Directory } from '../../http/directory.js'
 import { type ErrorResponse, shedding, toErrorResponse } from '../../http/errors.js'
+import { promisesToResume } from '../../http/push/connection.js'
+import type { PushRegistry } from '../../http/push/registry.js'
+import type { EndReason, SubscriptionTransport } from '../../http/push/subscription.js'
 import type { HttpRequest, Route } from '../../http/request.js'
-import { promisesToResume, type StreamEnd, type Streams } from '../../http/stream.js'
 import { encodeFrame, encodeFrameHead } from '../../http/websocket/frames.js'
 import { asksForWebSocket, checkUpgrade, formatUpgrade, upgrade } from '../../http/websocket/upgrade.js'
 import { Fields, readString, readStringOrInteger, refuse } from '../../json/fields.js'
@@ -15,7 +17,7 @@ import { type Code, errorRowOf, errorTable } from '../../shared/errors.js'
 import { ClientSocket, createSocketContext, type SocketContext } from '../client-socket.js'
 import { authorize } from '../subscribing.js'
 import { publish } from './publish.js'
-import { readQuery, type StreamQuery } from './query.js'
+import { readQuery, type SubscriptionQuery } from './query.js'
 import { Frames, readSubscriptionId, readWanted, Subscriptions } from './subscriptions.js'
 
 export const subprotocol = 'carillon.v1'
@@ -90,40 +92,42 @@ const pingFrame = '\x89\x00'
 const ownFormat = frames.createFormat(undefined)
 
 /** One WebSocket, with its subscriptions and its requests. Responses carry the id of their request. */
-class WebSocketProtocol extends ClientSocket<Subscriptions> {
+class WebSocketProtocol extends ClientSocket<Subscriptions> implements SubscriptionTransport {
+  /** The format of the primary subscription. */
+  readonly format = ownFormat
   readonly #frames: typeof frames
 
   /** Creates the protocol handler of a new WebSocket. `request` is the HTTP upgrade request that opened it. */
   constructor(request: HttpRequest, context: SocketContext) {
-    super(request, context, ownFormat, promisesToResume(request))
+    super(request, context, promisesToResume(request))
     this.#frames = frames.negotiate(request)
   }
 
   protected ping(): void {
-    this.stream.write(pingFrame)
+    this.pushConnection.write(pingFrame)
   }
 
   /** Starts to serve the socket, and subscribes to the channels in the URL's query if there are any. */
-  begin(query: StreamQuery, directory: Directory): void {
+  begin(query: SubscriptionQuery, directory: Directory): void {
     try {
-      this.streams.add(this.stream)
-      this.stream.watchNodes(directory, frames)
+      this.pushRegistry.add(this.pushConnection)
+      this.pushConnection.watchNodes(directory, frames)
       if (query.channels?.length || query.patterns || query.member !== undefined)
-        this.stream.follow(authorize(this.request, query), query.from)
+        this.pushConnection.startPrimary(this, authorize(this.request, query), query.from)
     } catch (error) {
       this.end(toErrorResponse(error))
     }
   }
 
   started(cursor: string, channels: readonly string[]): void {
-    this.stream.write(jsonFrame({ type: 'subscribed', ...membersFor(channels), cursor }))
+    this.pushConnection.write(jsonFrame({ type: 'subscribed', ...membersFor(channels), cursor }))
   }
 
   caughtUp(cursor: string): void {
-    this.stream.write(jsonFrame({ type: 'caught_up', cursor }))
+    this.pushConnection.write(jsonFrame({ type: 'caught_up', cursor }))
   }
 
-  end(why: StreamEnd): void {
+  end(why: EndReason): void {
     if (why === 'slow') this.close(errorTable.timeout.close, 'too slow: reconnect with the last cursor')
     else this.#endWith(why)
   }
@@ -189,13 +193,13 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> {
   }
 
   #addSubscription(data: Buffer): void {
-    this.subscriptions ??= new Subscriptions(this.streams, this.stream, this.#frames)
+    this.subscriptions ??= new Subscriptions(this.pushConnection, this.#frames)
     this.subscriptions.add(readWanted(this.#read(data)))
   }
 
   #removeSubscription(subscription: number): void {
     this.subscriptions?.remove(subscription)
-    this.stream.write(jsonFrame({ type: 'unsubscribed', subscription }))
+    this.pushConnection.write(jsonFrame({ type: 'unsubscribed', subscription }))
   }
 
   /**
@@ -207,8 +211,8 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> {
     request.connection.pause()
     try {
       const { token = refuse('token is needed') } = tokenFields.readBody(this.#read(data), undefined)
-      await request.readmit('connect', token, this.stream)
-      this.stream.write(jsonFrame({ type: 'authenticated', id }))
+      await request.readmit('connect', token, this.pushConnection)
+      this.pushConnection.write(jsonFrame({ type: 'authenticated', id }))
       await this.subscriptions?.authorize()
     } catch (error) {
       this.#refuse(request.toRefusal(error), id)
@@ -228,7 +232,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> {
       // same key, and count as a duplicate.
       (request) => publish(request, this.#read(data), {}),
       (result) => {
-        if (typeof result === 'string') this.stream.write(withHead(`"type":"published"${idText(id)}`, result))
+        if (typeof result === 'string') this.pushConnection.write(withHead(`"type":"published"${idText(id)}`, result))
         else this.#refuse(result, id)
       },
     )
@@ -236,7 +240,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> {
 
   #refuse(refusal: ErrorResponse, id: RequestId | undefined): void {
     this.countRefusal(refusal)
-    this.stream.write(withHead(`"type":"error"${idText(id)}`, refusal.body))
+    this.pushConnection.write(withHead(`"type":"error"${idText(id)}`, refusal.body))
   }
 
   /** Sends an error frame with the full text, and closes the socket. */
@@ -263,12 +267,12 @@ const formatRefusal: Route['formatRefusal'] = (request, { limit }) =>
   limit === 'queue_delay' && asksForWebSocket(request) ? formatUpgrade(request, [subprotocol]) + shedFrames : undefined
 
 /** Returns the WebSocket route. */
-export const socketRoute = (streams: Streams, directory: Directory): Route => {
-  const context = createSocketContext(streams, 'ws')
+export const socketRoute = (pushRegistry: PushRegistry, directory: Directory): Route => {
+  const context = createSocketContext(pushRegistry, 'ws')
   const handle = (request: HttpRequest): void => {
     checkUpgrade(request)
-    streams.checkCapacity(request)
-    const query = readQuery(request.query, streams.options)
+    pushRegistry.checkCapacity(request)
+    const query = readQuery(request.query, pushRegistry.options)
     upgrade(request, [subprotocol], () => {
       new WebSocketProtocol(request, context).begin(query, directory)
       request.dropHead()

@@ -135,7 +135,7 @@ export interface GapEvent extends SubscriberEvent {
   readonly oldest?: string
 }
 
-/** Records that a subscriber's request or streaming connection has failed. */
+/** Records that a subscriber's request or push connection has failed. */
 export interface Failed extends SubscriberEvent {
   readonly type: 'failed'
   readonly why: string

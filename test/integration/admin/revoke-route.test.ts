@@ -127,17 +127,17 @@ test('once revoke has returned, no connection of the user receives a message, ho
   const [first, second] = (await startNodes(t, 2, access)) as [NodeRuntime, NodeRuntime]
   const headers = { authorization: `Bearer ${await sign({ sub: 'eve', subscribe: '*' })}` }
   const open = (): Promise<Response> => expectStatus(fetch(`${second.url}/main/bus/events?channel=a`, { headers }))
-  const streams = await Promise.all(Array.from({ length: 100 }, open))
+  const readers = await Promise.all(Array.from({ length: 100 }, open))
   const read = async ({ body }: Response): Promise<string> => {
     let text = ''
     const write = (chunk: Uint8Array): void => {
       text += Buffer.from(chunk)
     }
-    // The node cuts the stream off after its last event, which `fetch` reports as an error.
+    // The node cuts the push connection off after its last event, which `fetch` reports as an error.
     await body?.pipeTo(new WritableStream({ write })).catch(() => {})
     return text
   }
-  const texts = Promise.all(streams.map(read))
+  const texts = Promise.all(readers.map(read))
   // Closing these few connections takes longer than a second, as with many thousands.
   const { authenticator = {} } = second.http.server.context
   const { confirm } = Object.getPrototypeOf(authenticator)

@@ -78,7 +78,7 @@ const bothWays = (name: string, run: (t: Test, start: typeof overTls) => Promise
   test(`${name}, over TLS`, (t) => run(t, overTls))
 }
 
-bothWays('a removed secret ends its streams, sockets and polls', async (t, start) => {
+bothWays('a removed secret ends its SSE connections, sockets and polls', async (t, start) => {
   const file = join(t.testdir({ key: `${secret}\n${newSecret}` }), 'key')
   const options = { auth: 'jwt', jwtSecretFile: file } as const
   const server = await start(t, options)
@@ -95,7 +95,7 @@ bothWays('a removed secret ends its streams, sockets and polls', async (t, start
   for (const text of await after.received()) t.match(text, /"n":7|published/, 'clients of the other secret stay')
 })
 
-bothWays('a removed API key ends its streams, sockets and polls', async (t, start) => {
+bothWays('a removed API key ends its SSE connections, sockets and polls', async (t, start) => {
   const file = join(t.testdir({ keys: 'the-first-key-of-a-server\nthe-second-key-of-a-server' }), 'keys')
   const options = { auth: 'jwt', jwtSecret: secret, apiKeyFile: file } as const
   const server = await start(t, options)

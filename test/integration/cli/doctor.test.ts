@@ -133,11 +133,11 @@ const cases: Record<string, readonly [Scenario, ...findings: string[]]> = {
     'error The nodes use different secrets (a x, b y)',
   ],
   'uneven load, which all nodes report': [{ a: { skew: 'Uneven' }, b: { skew: 'Very uneven' } }, 'warning Uneven'],
-  'streams that need a token': [respond(401), 'warning SSE was not checked (HTTP 401)'],
-  'streams that need a permission': [respond(403), 'warning SSE was not checked (HTTP 403)'],
+  'push connections that need a token': [respond(401), 'warning SSE was not checked (HTTP 401)'],
+  'push connections that need a permission': [respond(403), 'warning SSE was not checked (HTTP 403)'],
   'an admin port': [respond(404, '{"error":{"code":"not_found"}}')],
   'a proxy without the route': [respond(404), 'error URL refuses SSE connections with HTTP 404'],
-  'a proxy that drops streams': [
+  'a proxy that drops push connections': [
     { events: (response) => response.destroy() },
     'error Cannot open an SSE connection to URL: other side closed',
   ],

@@ -12,8 +12,8 @@ import {
   type SubscriptionStatus,
 } from '../../../src/client/index.js'
 import { type Options, signToken } from '../../../src/index.js'
+import { Inbox } from '../../support/push-clients.js'
 import { serve } from '../../support/serve.js'
-import { Inbox } from '../../support/stream-clients.js'
 import { embed, startNode } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'

@@ -6,15 +6,15 @@ import { httpDefaults } from '../../../src/http/limits.js'
 import { signToken } from '../../../src/index.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { freePort, host } from '../../support/free-port.js'
+import { Inbox } from '../../support/push-clients.js'
 import { ask, expectStatus } from '../../support/request.js'
-import { Inbox } from '../../support/stream-clients.js'
 import { agreed, poll, reload, secret, startNode, type TestOptions } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
 const jwtSecret = 'k'.repeat(32)
 const withTokens = { auth: 'jwt', jwtSecret }
-const quick = { secret, balance: 'off', limits: { http: { streamCheckMs: 20 } } } as const
+const quick = { secret, balance: 'off', limits: { http: { pushCheckMs: 20 } } } as const
 const mint = () => signToken({ sub: 'ann', subscribe: '*', publish: '*' }, jwtSecret)
 
 const open = (t: Test, { url }: NodeRuntime, options: Partial<ConnectOptions> = {}): Client => {
@@ -46,7 +46,7 @@ for (const transport of ['ws', 'sse'] as const) {
     const other = await join(t, full)
     const clients = [1, 2, 3].map(() => open(t, full, { transport: transport === 'ws' ? 'auto' : transport }))
     await Promise.all(clients.map((bus) => bus.subscribe('a', () => {}).ready))
-    t.not(other.http.server.streams.connections, 0)
+    t.not(other.http.server.pushRegistry.openCount, 0)
   })
 }
 
@@ -118,7 +118,7 @@ for (const [what, line] of [
       }
   })
 
-test('a stream reveals addresses only to those who know one, and gets the loads before it is moved', async (t) => {
+test('a push connection reveals addresses only to those who know one, and gets the loads before it is moved', async (t) => {
   const node = await startNode(t, { ...quick, ...withTokens })
   const readUntilMoved = async (query: string, more = {}): Promise<string> => {
     const headers = { authorization: `Bearer ${await mint()}`, 'content-type': 'application/json', ...more }
@@ -126,7 +126,7 @@ test('a stream reveals addresses only to those who know one, and gets the loads 
     const response = await expectStatus(
       fetch(`${node.url}/main/bus/events?${query}`, { method: 'POST', headers, body }),
     )
-    for (const stream of node.http.server.streams.all) stream.move()
+    for (const connection of [...node.http.server.pushRegistry.connections]) connection.move()
     let text = ''
     for await (const chunk of response.body ?? []) {
       text += Buffer.from(chunk)
@@ -142,14 +142,14 @@ test('a stream reveals addresses only to those who know one, and gets the loads 
   t.match(proxied, '{"type":"ping"}')
 })
 
-test('the list is built once for all streams, and a limited number get a change before their ping', async (t) => {
+test('the list is built once for all push connections, and a limited number get a change before their ping', async (t) => {
   const status = (await startNode(t)).status()
   let builds = 0
   let lists = 0
-  const options = { ...httpDefaults, streamCheckMs: 60_000 }
+  const options = { ...httpDefaults, pushCheckMs: 60_000 }
   const directory = new Directory(() => ({ ...status, ready: builds++ === 0 }), options)
   const watches = Array.from({ length: earlyListsMax + 1 }, () => new DirectoryWatch(directory, 1e9, () => lists++))
-  const laterMs = performance.now() + options.streamCheckMs
+  const laterMs = performance.now() + options.pushCheckMs
   for (const watch of watches) if (watch.check(laterMs)) watch.attend(laterMs)
   t.equal(lists - watches.length, earlyListsMax)
   t.equal(builds, 2)

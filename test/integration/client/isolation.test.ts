@@ -9,7 +9,7 @@ import {
   type SubscriptionStatus,
 } from '../../../src/client/index.js'
 import { signToken } from '../../../src/index.js'
-import { Inbox } from '../../support/stream-clients.js'
+import { Inbox } from '../../support/push-clients.js'
 import { startNode } from '../../support/test-nodes.js'
 
 const jwtSecret = 'k'.repeat(32)

@@ -5,7 +5,7 @@ import { type AddressInfo, createConnection, createServer, type Socket } from 'n
 import { setTimeout as sleep } from 'node:timers/promises'
 import tap, { type Test, test } from 'tap'
 import { type Client, type ConnectOptions, connect } from '../../../src/client/index.js'
-import { Inbox } from '../../support/stream-clients.js'
+import { Inbox } from '../../support/push-clients.js'
 import { startNodes } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
 

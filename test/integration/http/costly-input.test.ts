@@ -4,8 +4,8 @@ import { type Authenticator, anonymous, type Identity } from '../../../src/http/
 import { httpDefaults } from '../../../src/http/limits.js'
 import { NodeError } from '../../../src/shared/errors.js'
 import { compare } from '../../support/compare.js'
+import { SocketReader } from '../../support/push-clients.js'
 import { RawConnection } from '../../support/raw-connection.js'
-import { SocketReader } from '../../support/stream-clients.js'
 import { TestServer } from '../../support/test-server.js'
 import { until } from '../../support/until.js'
 

@@ -41,7 +41,7 @@ test('a busy node refuses the poll of a client that leaves too much unread, and 
   t.equal(server.node.polls.length, 1)
 })
 
-test('a stream waits while its client leaves too much unread elsewhere, and then gets every message', async (t) => {
+test('a push connection waits while its client leaves too much unread elsewhere, and then gets every message', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const { connections, context } = server.node.http.server
   const socket = server.socket('?channel=a')

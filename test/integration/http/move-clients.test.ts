@@ -25,7 +25,7 @@ test('a poll that is moved gets an early response, and its connection closes', a
   await older.closed
 })
 
-test('the oldest SSE stream ends with the code moved, and the others stay', async (t) => {
+test('the oldest SSE connection ends with the code moved, and the others stay', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const older = server.events('channel=a', [eventSource])
   await older.events.first(1)

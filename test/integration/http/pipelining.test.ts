@@ -98,7 +98,7 @@ test('a bad request behind a waiting poll is refused after that poll has its res
   }
 })
 
-test('a stream behind a poll begins when that poll has its response', async (t) => {
+test('a push connection behind a poll begins when that poll has its response', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const request = JSON.stringify({ type: 'publish', id: 7, channel: 'b', message: {} })
   const socket = upgrade(['Sec-WebSocket-Version: 13'], 'GET /main/bus/socket?channel=a HTTP/1.1')

@@ -8,10 +8,10 @@ const filler = 'x'.repeat(60_000)
 /** Longer than any test, so a closed connection was not closed by this limit. */
 const never = 600
 
-/** Publishes until the stream's buffer is full. */
+/** Publishes until the push connection's buffer is full. */
 const fill = async (server: NodeClient, channel: string, isFull: () => Promise<boolean>): Promise<string[]> => {
   const ids: string[] = []
-  await until('the streams are full', async () => {
+  await until('the push connections are full', async () => {
     for (let i = 0; i < 10; i++) ids.push(await server.publish(channel, { n: ids.length, filler }))
     return isFull()
   })
@@ -50,7 +50,7 @@ test('a client that reads too slowly is disconnected after a time limit', async 
   const server = new NodeClient(
     t,
     await startNode(t, {
-      limits: { http: { slowMs: 100, streamCheckMs: 50, writeBytesPerSecond: 2 ** 30, slowBytes: 2 ** 30 } },
+      limits: { http: { slowMs: 100, pushCheckMs: 50, writeBytesPerSecond: 2 ** 30, slowBytes: 2 ** 30 } },
     }),
   )
   const slow = server.events('channel=a')
@@ -90,7 +90,7 @@ test('a WebSocket client that does not read its responses is not read either', a
   const server = new NodeClient(
     t,
     await startNode(t, {
-      limits: { http: { slowMs: 100, streamCheckMs: 50, writeBytesPerSecond: 2 ** 30 } },
+      limits: { http: { slowMs: 100, pushCheckMs: 50, writeBytesPerSecond: 2 ** 30 } },
     }),
   )
   const socket = server.socket()

@@ -16,9 +16,9 @@ import { overNetwork } from '../../../src/client/io.js'
 import { describeNetworkError } from '../../../src/client/node-errors.js'
 import type { Authenticate, NodeOptions, TokenClaims } from '../../../src/index.js'
 import { advanceClocks } from '../../support/clock.js'
+import { Inbox } from '../../support/push-clients.js'
 import { scratchFolder } from '../../support/scratch-folder.js'
 import { serve } from '../../support/serve.js'
-import { Inbox } from '../../support/stream-clients.js'
 import { embed, graceful } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
@@ -304,7 +304,7 @@ test('the result of authenticate is read like the claims of a token, and an inva
   await t.rejects(open(t, { servers: [url] }).publish('a', {}), /no valid session/)
 })
 
-test('a stream ends with the claim exp of its session', async (t) => {
+test('a push connection ends with the claim exp of its session', async (t) => {
   const exp = Date.now() / 1000 + 10
   const { port } = await startProgram(t, { authenticate: () => ({ subscribe: 'a', exp }) })
   const response = await send({ port, path: '/push/main/bus/events?channel=a' })

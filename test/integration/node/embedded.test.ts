@@ -11,14 +11,15 @@ import { type Client, type ConnectOptions, connect } from '../../../src/client/i
 import { type Authenticate, createNode, type NodeOptions, type TokenClaims } from '../../../src/index.js'
 import { Authority } from '../../support/certificates.js'
 import { freePort } from '../../support/free-port.js'
+import { Inbox } from '../../support/push-clients.js'
 import { expectStatus } from '../../support/request.js'
 import { serve } from '../../support/serve.js'
-import { Inbox } from '../../support/stream-clients.js'
 import { embed, embedCluster, graceful } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
 import { until } from '../../support/until.js'
 
-// test/integration/client/client.test.ts runs the delivery tests of the client against an embedded and an attached node.
+// test/integration/client/client.test.ts runs the delivery tests of the client against an embedded and an attached
+// node.
 
 const open = (t: Test, options: ConnectOptions): Client => {
   const bus = connect({ ...unhurried, onError: () => {}, ...options })
@@ -217,7 +218,7 @@ test('authenticate decides by the sessions of the program', async (t) => {
   })
   await Promise.all(ended.map(({ ready }) => ready))
   sessions.set(cookie, { sub: 'ann', subscribe: 'other' })
-  t.equal((await once(socket, 'close'))[0], 4401, 'open streams are checked again')
+  t.equal((await once(socket, 'close'))[0], 4401, 'open push connections are checked again')
   for (const { done } of ended) await t.rejects(done, { code: 'forbidden' })
 })
 

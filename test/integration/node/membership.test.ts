@@ -3,7 +3,7 @@ import { type Test, test } from 'tap'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { advanceClocks } from '../../support/clock.js'
 import { freePort } from '../../support/free-port.js'
-import { EventReader } from '../../support/stream-clients.js'
+import { EventReader } from '../../support/push-clients.js'
 import { agreed, poll, publish, secret, startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 
@@ -39,7 +39,9 @@ test('a restart of the first node, which has no --join, gives no gap', async (t)
   t.equal((await events.events.find(({ type }) => type === 'gap' || type === 'message')).type, 'message')
 })
 
-/** Starts a member with a message, and a successor that the member sees, but that cannot copy while `isStalled` is true. */
+/**
+ * Starts a member with a message, and a successor that the member sees, but that cannot copy while `isStalled` is true.
+ */
 const startSuccessor = async (t: Test, drainTimeout: number) => {
   const old = await startNode(t, { name: 'old', secret, drainTimeout })
   await publish(old, 'a', { n: 1 })

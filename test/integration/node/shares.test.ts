@@ -97,7 +97,7 @@ test('equal users of a full node do not evict each other', async (t) => {
 })
 
 for (const sub of ['eve', undefined])
-  test(`the streams of a token with the sub ${sub} are evicted for another user`, async (t) => {
+  test(`the push connections of a token with the sub ${sub} are evicted for another user`, async (t) => {
     const { socket } = await start(t, { maxStreamingConnections: 5 })
     const eve = await tokenOf(sub)
     const oldest = socket(eve)

@@ -2,7 +2,7 @@
 import type { Test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import type { Node, NodeOptions } from '../../../src/index.js'
-import { Inbox } from '../../support/stream-clients.js'
+import { Inbox } from '../../support/push-clients.js'
 import { until } from '../../support/until.js'
 import { startServer, startServers, Visitor } from './servers.js'
 

@@ -15,7 +15,7 @@ for (const proxy of proxies)
     )
     const subscription = await new Sdk(t, url, 'protobuf').subscribe('a')
     const findHome = () =>
-      until('a node has the client', () => nodes.find(({ http }) => http.server.streams.connections))
+      until('a node has the client', () => nodes.find(({ http }) => http.server.pushRegistry.openCount))
     let n = 0
     for (const action of ['move', 'stop']) {
       const home = await findHome()

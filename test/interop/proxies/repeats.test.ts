@@ -56,7 +56,7 @@ for (const proxy of proxies) {
       t.strictSame(
         safe.map((count) => count > 1),
         [repeats, repeats, repeats, repeats],
-        'a publish with a key, a poll, a poll of Tryton, and a stream of the library',
+        'a publish with a key, a poll, a poll of Tryton, and a push connection of the library',
       )
     })
   }
@@ -124,12 +124,12 @@ for (const proxy of proxies) {
     source.addEventListener('position', () => positions++)
     source.addEventListener('error', () => errors++)
     const message = new Promise<string>((resolve) => source.addEventListener('message', ({ data }) => resolve(data)))
-    await until('the stream begins', () => positions === 1)
+    await until('the push connection begins', () => positions === 1)
     await node?.stop()
     await until('it was refused several times', () => errors >= 4)
     t.not(source.readyState, source.CLOSED)
     node?.start()
-    await until('the stream begins again', () => positions === 2)
+    await until('the push connection begins again', () => positions === 2)
     const body = JSON.stringify({ channel: 'a', message: { n: 1 } })
     await expectStatus(
       fetch(`${node?.url}/main/bus/publish`, {

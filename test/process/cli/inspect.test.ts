@@ -29,7 +29,7 @@ const publish = (node: { url: string }, channel: string, message: object) =>
 const untilListed = (node: { url: string }, user: string, holds: (list: ClientList) => boolean) =>
   until(`the list of ${user}`, async () => holds(await get(node, `/clients?user=${user}`)))
 
-/** Opens an event stream that reads nothing after the head of the response. */
+/** Opens an SSE connection that reads nothing after the head of the response. */
 const openStream = async (t: { teardown(end: () => unknown): void }, node: { url: string }, sub: string) => {
   const token = await signToken({ sub, subscribe: '*' }, jwtSecret)
   const socket = connect(portOf(node), host).on('error', () => {})

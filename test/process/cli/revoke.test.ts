@@ -146,7 +146,7 @@ test('a program revokes the sessions of its embedded node', async (t) => {
   const node = await embed(t, { listen: `${host}:0`, authenticate: () => ({ sub: 'eve', ...permissions }) })
   const { body } = await fetch(`${node.url}/main/bus/events?channel=a`)
   const chunks: Uint8Array[] = []
-  // The node breaks the stream off after its last event, which `fetch` reports as an error.
+  // The node breaks the push connection off after its last event, which `fetch` reports as an error.
   const ended = body?.pipeTo(new WritableStream({ write: (chunk) => void chunks.push(chunk) })).catch(() => {})
   await node.revoke('eve')
   await ended

@@ -5,7 +5,7 @@ import { askAnyNode, askNode } from '../../../src/client/ask-node.js'
 import type { NetworkInput } from '../../../src/client/core/network.js'
 import { overNetwork, type WebSocketLike } from '../../../src/client/io.js'
 import { describeNetworkError } from '../../../src/client/node-errors.js'
-import { Inbox } from '../../support/stream-clients.js'
+import { Inbox } from '../../support/push-clients.js'
 import { errorReply } from './world.js'
 
 const openSocket = (more: Partial<WebSocketLike> = {}) => {

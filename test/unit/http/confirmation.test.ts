@@ -4,7 +4,7 @@ import { tokenNeeded } from '../../../src/auth/bearer.js'
 import { anonymous } from '../../../src/http/access/authenticator.js'
 import { get, openPort, rest } from './in-memory.js'
 
-test('a stream that fails its check is ended, unless it has closed meanwhile', async (t) => {
+test('a push connection that fails its check is ended, unless it has closed meanwhile', async (t) => {
   const identity = { ...anonymous, user: 'ann', publisher: 'ann' }
   let fail = (): void => {}
   const check = new Promise<void>((_, reject) => {
@@ -20,11 +20,11 @@ test('a stream that fails its check is ended, unless it has closed meanwhile', a
     'Authorization: Bearer a',
   )
   for (let i = 0; i < 2; i++) await connect().send(head)
-  const streams = [...server.streams]
-  const ends = streams.map((stream) => t.capture(stream, 'end'))
+  const connections = [...server.pushRegistry.connections]
+  const ends = connections.map((connection) => t.capture(connection, 'end'))
   server.confirmUsers(new Set(['ann']))
   await server.whenConfirmed()
-  streams[0]?.close()
+  connections[0]?.close()
   fail()
   await rest()
   t.strictSame(

@@ -4,7 +4,8 @@ import { readCookies } from '../../../src/auth/bearer.js'
 import { anonymous } from '../../../src/http/access/authenticator.js'
 import { Inbound } from '../../../src/http/connections/body.js'
 import { httpDefaults } from '../../../src/http/limits.js'
-import { type Stream, Streams } from '../../../src/http/stream.js'
+import { PushConnection } from '../../../src/http/push/connection.js'
+import { PushRegistry } from '../../../src/http/push/registry.js'
 import { JsonReader } from '../../../src/json/reader.js'
 import { WorkQueue } from '../../../src/runtime/work-queue.js'
 import { compare } from '../../support/compare.js'
@@ -55,27 +56,19 @@ test('a tenant and a user leave inbound bytes to others, but the largest request
   t.end()
 })
 
-test('streams whose tokens expire together end in several turns', async (t) => {
+test('push connections whose tokens expire together end in several turns', async (t) => {
   const parts = { options: httpDefaults, connections: { unsentBytes: 0 }, workQueue: new WorkQueue(httpDefaults) }
-  const streams = new Streams({ ...parts, node: { ready: true, serves: true } } as never)
-  const counts = streams.countsOf('ws')
+  const pushRegistry = new PushRegistry({ ...parts, node: { ready: true, serves: true } } as never)
+  const counts = pushRegistry.countsOf('ws')
   for (let i = 0; i < 100; i++) {
-    const end = (): void => streams.remove(Object.assign(stream, { isClosed: true }))
     const identity = { ...anonymous, untilMs: 0 }
-    const request = { tenant: 'main', identity, reportAccess() {}, occupy() {} }
-    const fields = {
-      transport: { counts },
-      end,
-      identity,
-      hasCredentials: true,
-      request,
-      socket: { writableLength: 0, cork() {}, uncork() {} },
-    }
-    const stream = fields as unknown as Stream
-    Object.assign(stream, { family: [stream] })
-    streams.add(stream)
+    const socket = { writableLength: 0, cork() {}, uncork() {} }
+    const request = { tenant: 'main', identity, connection: { socket }, reportAccess() {}, occupy() {} }
+    const end = (): void => pushRegistry.remove(Object.assign(connection, { isClosed: true }))
+    const connection: PushConnection = new PushConnection(pushRegistry, request as never, { counts, end })
+    pushRegistry.add(connection)
   }
-  streams.check(performance.now())
+  pushRegistry.check(performance.now())
   t.equal(counts.open, 68)
   await until('all have ended', () => counts.open === 0)
 })

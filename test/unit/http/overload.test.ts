@@ -95,7 +95,7 @@ test('a WebSocket is opened, told the reason, and closed with 1013', async (t) =
   t.ok(text.endsWith('\x88\x02\x03\xf5'))
   t.notMatch((await ask(upgrade())).text, 'Sec-WebSocket-Protocol')
   t.strictSame((await ask(get('/main/bus/socket'))).statuses, [503], 'a request that is no upgrade')
-  t.equal(server.streams.connections, 0)
+  t.equal(server.pushRegistry.openCount, 0)
 })
 
 test('on an open WebSocket, a late publish gets an error and a late subscribe is served', async (t) => {
@@ -223,7 +223,7 @@ test('a full node answers probes, and refuses clients in the form that they retr
   served.destroy()
   await rest()
   t.strictSame((await connect().send(publish())).statuses, [200], 'open ones take none')
-  t.equal(server.streams.connections, 0)
+  t.equal(server.pushRegistry.openCount, 0)
 })
 
 test('when a client abandons its request, queued work takes priority over accepting for one turn', async (t) => {

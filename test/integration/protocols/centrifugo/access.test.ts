@@ -122,7 +122,7 @@ test('after a refused connect, no command is executed, and the socket is closed 
 })
 
 test('a connection ends when its token expires, or is refreshed for another user', async (t) => {
-  const server = await start(t, { limits: { http: { streamCheckMs: 20 } } })
+  const server = await start(t, { limits: { http: { pushCheckMs: 20 } } })
   const expiring = await PlainClient.connect(t, server.url, await tokenOf(ann, 10))
   const changing = await PlainClient.connect(t, server.url, await tokenOf(ann))
   await changing.send(JSON.stringify({ id: 2, refresh: { token: await tokenOf({ ...ann, sub: 'bo' }) } }))
@@ -263,15 +263,15 @@ const chat = { sub: 'ann', subscribe: ['chat'] }
 
 for (const encoding of encodings)
   test(`${encoding}: a subscription token grants a channel, and is refreshed`, async (t) => {
-    const server = await start(t, { limits: { http: { streamCheckMs: 20 } } })
+    const server = await start(t, { limits: { http: { pushCheckMs: 20 } } })
     const refresh = holdTimeouts(t, (ms) => ms > 900_000 && ms < 1_000_000)
     const lifetimes = [1000, 3600]
     const sdk = new Sdk(t, server.url, encoding, { token: await tokenOf(ann) })
     const subscription = await sdk.subscribe('chat', { getToken: () => tokenOf(chat, lifetimes.shift()) })
-    const stream = [...server.node.http.server.streams].find(({ grant }) => grant)
-    const first = stream?.grant
+    const granted = [...server.node.http.server.pushRegistry.addedSubscriptions].find(({ grant }) => grant)
+    const first = granted?.grant
     refresh()
-    await until('the token is replaced', () => stream?.grant !== first)
+    await until('the token is replaced', () => granted?.grant !== first)
     await administer(server, '/main/bus/publish', { channel: 'chat', message: { n: 1 } })
     t.strictSame(await subscription.numbers(1), [1])
     t.equal(subscription.events.items.length, 1)
@@ -300,7 +300,7 @@ test('a login session is no subscription token', async (t) => {
 })
 
 test("a subscription outlives a refresh of the connection's token, and ends when its own expires", async (t) => {
-  const server = await start(t, { limits: { http: { streamCheckMs: 20 } } })
+  const server = await start(t, { limits: { http: { pushCheckMs: 20 } } })
   const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
   const token = await tokenOf(chat, 100)
   t.match(await client.call({ subscribe: { channel: 'chat', token } }), { subscribe: { expires: true } })
@@ -323,10 +323,11 @@ test('a client whose subscription token is refused at a renewal keeps its connec
   await client.send('{}')
   t.match(await client.call({ subscribe: { channel: 'chat', token: 'nonsense' } }), { error: { code: 109 } })
   expireDeadlines()
+  const { pushRegistry } = server.node.http.server
   t.strictSame(
-    [...server.node.http.server.streams].map(({ channels }) => channels),
-    [[]],
-    'only the stream of the connection remains',
+    [[...pushRegistry.connections].map(({ subscriptions }) => subscriptions), [...pushRegistry.addedSubscriptions]],
+    [[[]], []],
+    'only the connection remains',
   )
   t.match(await client.call({ subscribe: { ...subscribe, epoch } }), { subscribe: { recovered: true } })
 })
@@ -344,14 +345,17 @@ test('presence is refused once the token of its subscription has ended', async (
 test('a subscription whose token expires during its recovery leaves no subscriber behind', async (t) => {
   const server = await start(t)
   const client = await PlainClient.connect(t, server.url, await tokenOf(ann))
-  const { streams, context } = server.node.http.server
+  const { pushRegistry, context } = server.node.http.server
   const step = context.node.step.bind(context.node)
   let followed = 0
   context.node.step = (input) => {
     step(input)
     if (input.type !== 'subscribe') return
     if (input.isStream) followed++
-    else [...streams].find(({ grant }) => grant)?.end(createErrorResponse('unauthorized', 'the token has expired'))
+    else
+      [...pushRegistry.addedSubscriptions]
+        .find(({ grant }) => grant)
+        ?.end(createErrorResponse('unauthorized', 'the token has expired'))
   }
   const subscribe = { channel: 'chat', token: await tokenOf(chat), recover: true }
   t.match(await client.call({ subscribe }), { error: { code: 109 } })
@@ -367,7 +371,7 @@ test('a revoked subscription token ends only its subscription', async (t) => {
   // A revocation covers all earlier tokens of a user, so exempt the connection's token from it.
   const { authenticator } = server.node.http.server.context
   const confirm = authenticator?.confirm?.bind(authenticator)
-  const connection = server.node.http.server.streams.all[0]?.identity
+  const connection = [...server.node.http.server.pushRegistry.connections][0]?.identity
   Object.assign(authenticator ?? {}, {
     confirm: (...given: Parameters<NonNullable<typeof confirm>>) =>
       given[0] === connection ? undefined : confirm?.(...given),

@@ -85,7 +85,7 @@ test('an SDK reconnects if its connect command has missed the deadline', async (
 })
 
 test('pings come even while the client is busy, and a client that sends no pong is dropped', async (t) => {
-  const server = new NodeClient(t, await startNode(t, { limits: { http: { streamCheckMs: 20 } } }))
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { pushCheckMs: 20 } } }))
   const [busy, silent] = [await PlainClient.connect(t, server.url), await PlainClient.connect(t, server.url)]
   for (let i = 0; i < 6; i++) {
     await passTime(server, 0.6 * httpDefaults.heartbeatIntervalMs)
@@ -124,11 +124,11 @@ test('a client that does not read its replies makes the node buffer only one of 
   await client.send(
     Array.from({ length: count }, (_, i) => JSON.stringify({ id: i + 2, ...commands[i % 2] })).join('\n'),
   )
-  const [stream] = server.node.http.server.streams.all
-  await until('the socket is full', () => stream?.socket.writableNeedDrain)
+  const [connection] = server.node.http.server.pushRegistry.connections
+  await until('the socket is full', () => connection?.socket.writableNeedDrain)
   // Other clients are served meanwhile, which gives the node time to continue if it would.
   await new Sdk(t, server.url).subscribe('a', { since: { epoch: '', offset: 0 } })
-  t.ok(Number(stream?.socket.writableLength) < 900_000, `${stream?.socket.writableLength} bytes are buffered`)
+  t.ok(Number(connection?.socket.writableLength) < 900_000, `${connection?.socket.writableLength} bytes are buffered`)
   client.socket.resume()
   t.match(await client.replies.find(({ id }) => id === count + 1), { subscribe: { recovered: true } })
 })
@@ -150,7 +150,7 @@ test('the messages that a recovery collects count towards the memory for request
 })
 
 test('a subscriber that reads too slowly is told to reconnect', async (t) => {
-  const server = new NodeClient(t, await startNode(t, { limits: { http: { slowBytes: 1000, streamCheckMs: 20 } } }))
+  const server = new NodeClient(t, await startNode(t, { limits: { http: { slowBytes: 1000, pushCheckMs: 20 } } }))
   const client = await PlainClient.connect(t, server.url)
   await client.call({ subscribe: { channel: 'a' } })
   client.socket.pause()
@@ -178,8 +178,8 @@ test('a user with too much unread output gets no further recovery or member list
   const client = await PlainClient.connect(t, server.url)
   await client.call({ subscribe: { channel: 'presence:a' } })
   await server.publish('a', {})
-  const { connections, streams } = server.node.http.server
-  connections.unsent.add(streams.all[0]?.request.principal ?? '', 2 ** 30)
+  const { connections, pushRegistry } = server.node.http.server
+  connections.unsent.add([...pushRegistry.connections][0]?.request.principal ?? '', 2 ** 30)
   const refused = { error: { code: 111, temporary: true } }
   t.match(await client.call({ subscribe: { channel: 'a', recover: true } }), refused)
   t.match(await client.call({ presence: { channel: 'presence:a' } }), refused)

@@ -31,7 +31,7 @@ for (const recovered of [true, false])
     t.strictSame([confirmed.recovered, confirmed.publications], [true, []])
     t.match(await client.replies.find(({ push }) => push?.pub), { push: { pub: { data: { n: 2 } } } })
     t.equal((await listPushes()).length, 1)
-    t.equal(server.node.http.server.streams.countsOf('centrifugo').delivered, recovered ? 2 : 1)
+    t.equal(server.node.http.server.pushRegistry.countsOf('centrifugo').delivered, recovered ? 2 : 1)
   })
 
 test('a client that has discarded recovered: false is told so again', async (t) => {
@@ -56,9 +56,9 @@ test('a confirmation fails if messages have been evicted meanwhile', async (t) =
 
 test('a channel has exactly one subscriber throughout a renewal', async (t) => {
   const { server, subscribe } = await setUp(t, { trackChannels: ['a'] })
-  const { streams, context } = server.node.http.server
+  const { pushRegistry, context } = server.node.http.server
   const { epoch } = await subscribe({ epoch: '_' })
-  const tracked = [...streams].find(({ parent }) => parent)?.occupied?.[0]
+  const tracked = [...pushRegistry.addedSubscriptions][0]?.occupied?.[0]
   const counts = new Set([tracked?.subscribers])
   const step = context.node.step.bind(context.node)
   context.node.step = (input) => {

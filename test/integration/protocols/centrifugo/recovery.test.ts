@@ -17,7 +17,7 @@ const publishAll = async (server: NodeClient, numbers: readonly number[], text =
 }
 
 /** Several of these heartbeats pass before a position with the default retention is due for renewal. */
-const heartbeats = { heartbeatIntervalMs: 10_000, streamCheckMs: 20 }
+const heartbeats = { heartbeatIntervalMs: 10_000, pushCheckMs: 20 }
 
 for (const encoding of encodings)
   test(`${encoding}: a client that returns gets what it has missed, once and in order`, async (t) => {

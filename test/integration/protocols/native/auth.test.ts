@@ -20,14 +20,14 @@ const start = async (t: Test): Promise<{ server: NodeClient; trytond: FakeTryton
       auth: `trytond=${trytond.url}`,
       authCacheTtl: 0.1,
       apiKey: token,
-      // A check that timed out would end a stream for another reason than the one under test.
+      // A check that timed out would end a push connection for another reason than the one under test.
       limits: { auth: { authTimeout: 3600 } },
     }),
   )
   return { server, trytond }
 }
 
-test('a stream needs a session, and shows the user’s own messages', async (t) => {
+test('a push connection needs a session, and shows the user’s own messages', async (t) => {
   const { server: testServer } = await start(t)
   t.equal((await fetch(`${testServer.node.url}/main/bus/events?channel=a`)).status, 401)
   t.equal(await testServer.socket('?channel=a').refused, 401)
@@ -51,7 +51,7 @@ test('a session may read but not publish', async (t) => {
   t.match(await client.frames.nth(1), { type: 'subscribed' })
 })
 
-test('a stream ends when its session ends', async (t) => {
+test('a push connection ends when its session ends', async (t) => {
   const { server: testServer, trytond } = await start(t)
   const reader = testServer.events('channel=a', [`Authorization: ${session}`])
   const client = testServer.socket('?channel=a', { headers: cookie })
@@ -73,7 +73,7 @@ test('a stream ends when its session ends', async (t) => {
   )
 })
 
-test('a stream ends when its session can’t be confirmed', async (t) => {
+test('a push connection ends when its session can’t be confirmed', async (t) => {
   const { server, trytond } = await start(t)
   const client = server.socket('?channel=a', { headers: cookie })
   await client.frames.first(1)

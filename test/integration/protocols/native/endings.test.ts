@@ -1,19 +1,19 @@
-// How the connection of a stream or poll is closed.
+// How a push connection, or the connection of a poll, is closed.
 import { test } from 'tap'
 import { portOf } from '../../../support/node-client.js'
+import { EventReader } from '../../../support/push-clients.js'
 import { RawConnection } from '../../../support/raw-connection.js'
-import { EventReader } from '../../../support/stream-clients.js'
 import { graceful, startNode } from '../../../support/test-nodes.js'
 import { until } from '../../../support/until.js'
 
 const events = '/main/bus/events?channel=a'
 
-test('a client that sends bytes behind its stream and leaves is noticed without a heartbeat', async (t) => {
+test('a client that sends bytes behind its push connection and leaves is noticed without a heartbeat', async (t) => {
   const node = await startNode(t, { heartbeatInterval: 3600 })
   const reader = new EventReader(portOf(node), events)
   await reader.events.first(1)
   reader.socket.end('x'.repeat(2 ** 20))
-  await until('the stream is gone', () => node.status().gauges['streams'] === 0)
+  await until('the push connection is gone', () => node.status().gauges['streams'] === 0)
   t.pass()
 })
 
@@ -30,7 +30,7 @@ test('the connection stays open for a moment after `end`, also after a refusal',
   const refused = open()
   await refused.events.find(({ type }) => type === 'end')
   const closedByNode = () => [...node.http.server.connections].filter(({ socket }) => socket.writableEnded)
-  node.http.server.streams.drain()
+  node.http.server.pushRegistry.drain()
   t.equal(closedByNode().length, 0)
   t.equal(node.http.server.connections.size, 2)
   await Promise.all([reader.closed, refused.closed])

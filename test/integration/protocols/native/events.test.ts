@@ -46,7 +46,7 @@ test('the id is the last field of an event, so that a client does not skip an ev
   for (const event of events) t.match(event, /\ndata: .*\nid: .*$|^data: .*\nid: .*$/)
 })
 
-test('a stream resumes from any cursor, and Last-Event-ID takes precedence over the query', async (t) => {
+test('a push connection resumes from any cursor, and Last-Event-ID takes precedence over the query', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const ids: string[] = []
   for (let n = 0; n < 5; n++) ids.push(await server.publish('a', { n }))
@@ -73,7 +73,7 @@ test('the last event id may be in the query, as common polyfills write it', asyn
   const ids: string[] = []
   for (let n = 0; n < 4; n++) ids.push(await server.publish('a', { n }))
   const [first = '', second = '', third = '', fourth = ''] = ids
-  /** The last two messages, for a stream that begins after the second. */
+  /** The last two messages, for a push connection that begins after the second. */
   const checkResumed = async (query: string, headers: readonly string[] = []): Promise<void> => {
     const events = await server.events(query, headers).events.first(3)
     t.strictSame(
@@ -96,7 +96,7 @@ test('the last event id may be in the query, as common polyfills write it', asyn
 test('a heartbeat does not appear as a message', async (t) => {
   const server = new NodeClient(
     t,
-    await startNode(t, { limits: { http: { heartbeatIntervalMs: 100, streamCheckMs: 20 } } }),
+    await startNode(t, { limits: { http: { heartbeatIntervalMs: 100, pushCheckMs: 20 } } }),
   )
   for (const version of ['1.1', '1.0']) {
     const reader = server.events('channel=a', [], version)
@@ -128,7 +128,7 @@ test('HEAD has the headers of GET', async (t) => {
   t.equal(response.headers.get('content-type'), 'text/event-stream; charset=utf-8')
 })
 
-test('errors before the start of a stream are ordinary HTTP errors', async (t) => {
+test('errors before the start of a push connection are ordinary HTTP errors', async (t) => {
   const server = new NodeClient(t, await startNode(t, { maxStreamingConnections: 1 }))
   const bad = await fetch(`${server.node.url}/main/bus/events?channel=a&from=nonsense`)
   t.equal(bad.status, 400)
@@ -139,7 +139,7 @@ test('errors before the start of a stream are ordinary HTTP errors', async (t) =
   t.equal(await codeOf(full), 'overloaded')
 })
 
-test('requests behind a stream are not read', async (t) => {
+test('requests behind a push connection are not read', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const reader = server.events('channel=a')
   await reader.events.first(1)
@@ -147,13 +147,13 @@ test('requests behind a stream are not read', async (t) => {
   const request = 'GET /livez HTTP/1.1\r\nHost: a\r\n\r\n'
   reader.socket.write(request.repeat(750))
   await server.publish('a', { n: 1 })
-  t.match((await reader.events.nth(1)).data, '"n":1', 'the stream continues')
+  t.match((await reader.events.nth(1)).data, '"n":1', 'the push connection continues')
   // One publish, and two requests for this number.
   compare(t, await server.count('http_requests'), '<=', requests + 3)
 })
 
-test('a stream that has ended is closed even if its client does not close it', async (t) => {
-  const limits = { http: { checkMs: 50, streamCheckMs: 50, lingerMs: 50 } }
+test('a push connection that has ended is closed even if its client does not close it', async (t) => {
+  const limits = { http: { checkMs: 50, pushCheckMs: 50, lingerMs: 50 } }
   const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0, limits }))
   const reader = server.events('channel=a', [bearer(await mint({ subscribe: ['a'] }, { expires: 10 }))], '1.1', true)
   await reader.events.first(1)
@@ -163,7 +163,7 @@ test('a stream that has ended is closed even if its client does not close it', a
   await until('only this request is connected', async () => (await server.count('http_connections', admin)) === 1)
 })
 
-test('a closed stream leaves nothing behind', async (t) => {
+test('a closed push connection leaves nothing behind', async (t) => {
   const server = new NodeClient(t, await startNode(t))
   const readers = Array.from({ length: 3 }, () => server.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
@@ -174,7 +174,7 @@ test('a closed stream leaves nothing behind', async (t) => {
   t.equal(await server.count('subscribers'), 0)
 })
 
-test('a stopping node ends the stream with a retry time', async (t) => {
+test('a stopping node ends the push connection with a retry time', async (t) => {
   const server = new NodeClient(t, await startNode(t, graceful))
   const reader = server.events('channel=a')
   await reader.events.first(1)
@@ -187,7 +187,7 @@ test('a stopping node ends the stream with a retry time', async (t) => {
   t.notOk(reader.ended, 'no last chunk: some clients do not reconnect after a complete response')
 })
 
-test('a stopping node ends its streams a few at a time, so the other nodes can accept their clients', async (t) => {
+test('a stopping node ends its push connections a few at a time, so the other nodes can accept their clients', async (t) => {
   const server = new NodeClient(t, await startNode(t, graceful))
   const readers = Array.from({ length: 60 }, () => server.events('channel=a'))
   for (const reader of readers) await reader.events.first(1)
@@ -200,7 +200,9 @@ test('a stopping node ends its streams a few at a time, so the other nodes can a
   }
   await Promise.all([node.close(), ...readers.map(({ closed }) => closed)])
   const [afterFirstGroup = 0] = remaining
-  t.ok(afterFirstGroup > 20 && afterFirstGroup < readers.length, 'most streams outlast the first group', { remaining })
+  t.ok(afterFirstGroup > 20 && afterFirstGroup < readers.length, 'most push connections outlast the first group', {
+    remaining,
+  })
   for (const { events } of readers) t.equal(events.items.at(-1)?.type, 'end')
 })
 
@@ -233,11 +235,11 @@ test('a client that closes its sending side and does not read is disconnected', 
   const socket = connect({ port: server.port, host: '127.0.0.1' }).on('error', () => {})
   t.teardown(() => socket.destroy())
   socket.write('GET /main/bus/events?channel=a HTTP/1.1\r\nHost: h\r\n\r\n')
-  const { streams } = server.node.http.server
-  const stream = await until('it has begun', () => [...streams.all][0])
-  while (stream.socket.writableLength === 0) await server.publish('a', { text: 'x'.repeat(1_000_000) })
+  const { pushRegistry } = server.node.http.server
+  const connection = await until('it has begun', () => [...pushRegistry.connections][0])
+  while (connection.socket.writableLength === 0) await server.publish('a', { text: 'x'.repeat(1_000_000) })
   socket.end()
-  await until('it is closed', () => stream.socket.destroyed)
+  await until('it is closed', () => connection.socket.destroyed)
 })
 
 test('with resumes=1, an EventSource gets a 503 as a status, but not a 429, which no proxy would repeat', async (t) => {

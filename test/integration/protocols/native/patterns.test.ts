@@ -97,7 +97,7 @@ test('a socket adds and removes patterns, and gets the list of a room that it ad
   await ann.events.find(({ data }) => data.includes('"left":["bo"]'))
 })
 
-test('the poll and the SSE stream of a room member end periodically, so that it must reconnect', async (t) => {
+test('the poll and the SSE connection of a room member end periodically, so that it must reconnect', async (t) => {
   const server = new NodeClient(t, await startNode(t, { presenceTimeout: 2, heartbeatInterval: 2 }))
   const poll = server.post('poll', '{"channels":["presence:b"],"member":"bo","cursor":"last","timeout":300}')
   const { cursor } = JSON.parse(await (await expectStatus(poll)).text())

@@ -1,10 +1,10 @@
 // Subscriptions and publishes over a WebSocket.
 import { once } from 'node:events'
 import { test } from 'tap'
-import { Streams } from '../../../../src/http/stream.js'
+import { PushRegistry } from '../../../../src/http/push/registry.js'
 import { NodeClient } from '../../../support/node-client.js'
+import { SocketReader } from '../../../support/push-clients.js'
 import { frame, RawSocket } from '../../../support/raw-socket.js'
-import { SocketReader } from '../../../support/stream-clients.js'
 import { graceful, startNode } from '../../../support/test-nodes.js'
 import { TestServer } from '../../../support/test-server.js'
 import { until } from '../../../support/until.js'
@@ -104,7 +104,7 @@ test('a refused client gets an HTTP error before the upgrade', async (t) => {
   t.equal(await server.socket('?channel=').refused, 400)
   const allowed = server.socket('', { headers: { origin: 'https://example.org' } })
   await allowed.opened
-  t.equal(await server.socket().refused, 503, 'too many streams')
+  t.equal(await server.socket().refused, 503, 'too many push connections')
   allowed.close()
 })
 
@@ -218,19 +218,19 @@ test('fragments of incomplete messages count by their memory, for all sockets to
 })
 
 test('a WebSocket without channels has a whole heartbeat for its pong', async (t) => {
-  const checks = t.capture(Streams.prototype, 'check', Streams.prototype.check)
-  const server = await TestServer.set(t, { heartbeatIntervalMs: 600_000, streamCheckMs: 10 })
+  const checks = t.capture(PushRegistry.prototype, 'check', PushRegistry.prototype.check)
+  const server = await TestServer.set(t, { heartbeatIntervalMs: 600_000, pushCheckMs: 10 })
   const client = new SocketReader(server.port, '/main/bus/socket')
   t.teardown(() => client.close())
   await client.opened
-  const isOwn = (each: unknown): each is Streams =>
-    each instanceof Streams && each.options.heartbeatIntervalMs === 600_000
-  const streams = await until('a check', () =>
+  const isOwn = (each: unknown): each is PushRegistry =>
+    each instanceof PushRegistry && each.options.heartbeatIntervalMs === 600_000
+  const pushRegistry = await until('a check', () =>
     checks()
       .map(({ receiver }) => receiver)
       .find(isOwn),
   )
-  for (const laterMs of [600_000, 601_000]) streams.check(performance.now() + laterMs)
+  for (const laterMs of [600_000, 601_000]) pushRegistry.check(performance.now() + laterMs)
   const pinged = Promise.race([once(client.ws, 'pong').then(() => true), client.closed.then(() => false)])
   client.ws.ping()
   t.ok(await pinged, 'it is still open')

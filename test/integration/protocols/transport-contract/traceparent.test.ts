@@ -1,8 +1,8 @@
 // How each transport accepts and delivers a W3C trace context.
 import { test } from 'tap'
 import type { NodeRuntime } from '../../../../src/node/node.js'
+import { EventReader, SocketReader } from '../../../support/push-clients.js'
 import { expectStatus } from '../../../support/request.js'
-import { EventReader, SocketReader } from '../../../support/stream-clients.js'
 import { agreed, poll, secret, startNode, startNodes } from '../../../support/test-nodes.js'
 import { wideWindow } from './contract.js'
 

@@ -1,7 +1,7 @@
 // A minimal subscriber for each transport, without the client library.
 import type { NodeRuntime } from '../../../../src/node/node.js'
 import { portOf } from '../../../support/node-client.js'
-import { EventReader, Inbox, SocketReader } from '../../../support/stream-clients.js'
+import { EventReader, Inbox, SocketReader } from '../../../support/push-clients.js'
 
 /** What a reader gets, in one form for all transports. */
 export type Item =

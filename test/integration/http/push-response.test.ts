@@ -1,8 +1,8 @@
-// The smallest front end with a stream. ARCHITECTURE.md names it as the example.
+// The smallest front end with a push connection. ARCHITECTURE.md names it as the example.
 import { test } from 'tap'
+import type { PushRegistry } from '../../../src/http/push/registry.js'
+import { PushResponse, type ResponseFormat } from '../../../src/http/push/response.js'
 import type { Route } from '../../../src/http/request.js'
-import { type ResponseFormat, ResponseStream } from '../../../src/http/response-stream.js'
-import type { Streams } from '../../../src/http/stream.js'
 import { authorize } from '../../../src/protocols/subscribing.js'
 import { bearer, mint, secret } from '../../support/auth-server.js'
 import { advanceClocks } from '../../support/clock.js'
@@ -20,20 +20,21 @@ const lines: ResponseFormat = {
   end: ({ code }) => `end ${code}\n`,
 }
 
-const linesRoute = (streams: Streams): Route => ({
+const linesRoute = (pushRegistry: PushRegistry): Route => ({
   path: '/{tenant}/lines',
   methods: ['GET'],
   permission: 'subscribe',
   handle(request) {
     const wanted = authorize(request, { channels: new URLSearchParams(request.query).getAll('channel') })
-    new ResponseStream(request, streams, lines, streams.countsOf('lines')).stream.follow(wanted)
+    const response = new PushResponse(request, pushRegistry, lines, pushRegistry.countsOf('lines'))
+    response.pushConnection.startPrimary(response, wanted)
   },
 })
 
 test('a route and a format make a front end, with access control', async (t) => {
   const server = new NodeClient(t, await startNode(t, { auth: 'jwt', jwtSecret: secret, jwtLeeway: 0 }))
-  const { context, streams } = server.node.http.server
-  context.router.add([linesRoute(streams)])
+  const { context, pushRegistry } = server.node.http.server
+  context.router.add([linesRoute(pushRegistry)])
   const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: 10 })
   const connection = await RawConnection.open(server.port)
   t.teardown(() => connection.close())

@@ -1,9 +1,13 @@
-// What a stream writes to its client for each result of the engine, above all while the socket is full. A real socket
-// cannot be made full at a chosen moment, so these tests use a stand-in.
+// What a subscription writes to its client for each result of the engine, above all while the socket is full. A real
+// socket cannot be made full at a chosen moment, so these tests use a stand-in.
 import { type Test, test } from 'tap'
 import type { Delivery, Effect, From } from '../../../src/core/step.js'
 import { httpDefaults } from '../../../src/http/limits.js'
-import { formatFrom, Stream, Streams } from '../../../src/http/stream.js'
+import { PushConnection } from '../../../src/http/push/connection.js'
+import { PushRegistry } from '../../../src/http/push/registry.js'
+import type { SubscriptionTransport } from '../../../src/http/push/subscription.js'
+import { formatFrom } from '../../../src/http/start-position.js'
+import { missing } from '../../../src/shared/missing.js'
 import { FakeNode } from '../../support/fake-node.js'
 
 const open = (t: Test, from: From) => {
@@ -18,7 +22,7 @@ const open = (t: Test, from: From) => {
   const connections = { unsent: { used: 0 }, isBacklogged: () => true }
   const workQueue = { defer: (work: () => void) => deferred.push(work) }
   const context = { node, options: httpDefaults, connections, workQueue, counters: { events: { add() {} } } }
-  const streams = new Streams(context as never)
+  const pushRegistry = new PushRegistry(context as never)
   const request = {
     context,
     tenant: 'main',
@@ -27,8 +31,11 @@ const open = (t: Test, from: From) => {
     reportGap() {},
     occupy() {},
   }
-  const stream = new Stream(streams, request as never, {
-    counts: streams.countsOf('test'),
+  const connection = new PushConnection(pushRegistry, request as never, {
+    counts: pushRegistry.countsOf('test'),
+    end() {},
+  })
+  const transport: SubscriptionTransport = {
     format: {
       answer: ({ gap, cursor }, at) => `${gap ? 'gap' : 'messages'} ${at}-${cursor}`,
       heartbeat: (cursor) => `heartbeat ${cursor}`,
@@ -36,52 +43,53 @@ const open = (t: Test, from: From) => {
     started: (cursor) => written.push(`started ${cursor}`),
     caughtUp: (cursor) => written.push(`caught up ${cursor}`),
     end() {},
-  })
-  streams.add(stream)
-  t.teardown(() => stream.close())
-  stream.follow({ channels: ['a'] } as never, from)
+  }
+  pushRegistry.add(connection)
+  t.teardown(() => connection.close())
+  connection.startPrimary(transport, { channels: ['a'] } as never, from)
+  const subscription = connection.primary ?? missing()
   /** Passes a result whose only message, if its type has messages, has the id `cursor`. */
   const give = (type: Effect['type'], cursor: string, more: Partial<Delivery> = {}): void => {
     const delivery = { messages: [{ id: cursor, head: '', tail: '' }], cursor, ...more }
-    stream.settle({ type, cursor, channels: ['a'], delivery } as never)
+    subscription.settle({ type, cursor, channels: ['a'], delivery } as never)
   }
-  /** Runs the deferred work, and returns the positions from which the stream has asked so far. */
+  /** Runs the deferred work, and returns the positions from which the subscription has asked so far. */
   const asked = (): string[] => {
     for (const work of deferred.splice(0)) work()
     return node.polls.map(({ from }) => formatFrom(from))
   }
   const drain = (): void => {
     socket.writableNeedDrain = false
-    stream.drained()
+    connection.drained()
   }
-  return { stream, streams, node, socket, connections, written, give, asked, drain }
+  return { connection, subscription, transport, pushRegistry, node, socket, connections, written, give, asked, drain }
 }
 
 test('a client is told once where it starts, and once that it has caught up', (t) => {
-  const { stream, written, give, asked } = open(t, 'earliest')
-  stream.heartbeat()
+  const { subscription, written, give, asked } = open(t, 'earliest')
+  subscription.heartbeat()
   give('page', '1', { more: true })
   t.strictSame(asked(), ['earliest', '1'])
   give('page', '2')
   give('subscribed', '3')
   give('push', '4')
   t.strictSame(written, ['started earliest', 'messages earliest-1', 'messages 1-2', 'caught up 2', 'messages 2-4'])
-  t.strictSame(asked(), ['earliest', '1'], 'a live stream asks no more')
+  t.strictSame(asked(), ['earliest', '1'], 'a live subscription asks no more')
   t.end()
 })
 
 test('messages that meet a full socket are read again, and nothing overtakes them', (t) => {
-  const { stream, socket, written, give, asked, drain } = open(t, 'now')
+  const { subscription, socket, written, give, asked, drain } = open(t, 'now')
   give('subscribed', '1')
   socket.writableNeedDrain = true
-  stream.heartbeat('2')
+  subscription.heartbeat('2')
   give('push', '3')
   give('deferred', '3')
   t.strictSame(asked(), ['now'])
   drain()
   drain()
   give('push', '4')
-  stream.heartbeat('4')
+  subscription.heartbeat('4')
   t.strictSame(written, ['started 1'])
   t.strictSame(asked(), ['now', '1'])
   t.end()
@@ -107,42 +115,40 @@ test('a gap without messages is written even to a full socket', (t) => {
 })
 
 test('a client with too much unread on other connections is served again once it has read that', (t) => {
-  const { streams, connections, written, give, asked } = open(t, 'now')
+  const { pushRegistry, connections, written, give, asked } = open(t, 'now')
   give('subscribed', '1')
   connections.unsent.used = 1
   give('push', '2')
   t.strictSame(asked(), ['now'])
   connections.unsent.used = 0
-  streams.check(streams.nowMs)
+  pushRegistry.check(pushRegistry.nowMs)
   t.strictSame(asked(), ['now', '1'])
   t.strictSame(written, ['started 1'])
   t.end()
 })
 
-test('a deferred stream goes on from the engine’s cursor, unless it has closed', (t) => {
-  const { stream, written, give, asked } = open(t, 'now')
+test('a deferred subscription goes on from the engine’s cursor, unless it has closed', (t) => {
+  const { connection, written, give, asked } = open(t, 'now')
   give('subscribed', '1')
   give('deferred', '2')
   t.strictSame(asked(), ['now', '2'])
   give('deferred', '3')
-  stream.close()
-  stream.write('late')
+  connection.close()
+  connection.write('late')
   t.strictSame(asked(), ['now', '2'])
   t.strictSame(written, ['started 1'])
   t.end()
 })
 
 test('the heartbeats of a connection with many subscriptions are sent in slices', (t) => {
-  const { stream, streams, node, asked } = open(t, 'now')
-  const children = Array.from({ length: 100 }, () => new Stream(streams, stream.request, stream.transport, stream))
-  for (const child of children) {
-    streams.add(child)
-    child.settle({ type: 'subscribed', cursor: '1', channels: ['a'] } as never)
+  const { connection, transport, pushRegistry, node, asked } = open(t, 'now')
+  for (let i = 0; i < 100; i++) {
+    connection.addSubscription(transport).settle({ type: 'subscribed', cursor: '1', channels: ['a'] } as never)
   }
   const sizes: number[] = []
   node.step = (input) => void (input.type === 'refreshCursors' && sizes.push(input.subscribers.length))
-  streams.check(streams.nowMs + httpDefaults.heartbeatIntervalMs)
-  t.strictSame(sizes, [31], 'the first slice also has the stream of the connection')
+  pushRegistry.check(pushRegistry.nowMs + httpDefaults.heartbeatIntervalMs)
+  t.strictSame(sizes, [31], 'the first slice also has the connection itself')
   asked()
   t.strictSame(sizes, [31, 32, 32, 5])
   t.end()

@@ -28,18 +28,18 @@ const publish = (server: NodeClient, token: string, message: object): Promise<Re
     }),
   )
 
-test('a stream accepts a header, a cookie or a ticket, for the permitted channels only', async (t) => {
+test('a push connection accepts a header, a cookie or a ticket, for the permitted channels only', async (t) => {
   const server = new NodeClient(t, await startNode(t, options))
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
   const ticket = await ticketFor(server, token)
-  const streams = [
+  const readers = [
     server.events('channel=a', [bearer(token)]),
     server.events('channel=a', [`Cookie: carillon=${token}`]),
     server.events(`channel=a&ticket=${ticket}`),
   ]
-  for (const stream of streams) t.equal((await stream.events.nth(0)).type, 'position')
+  for (const reader of readers) t.equal((await reader.events.nth(0)).type, 'position')
   await publish(server, token, { n: 1 })
-  for (const stream of streams) t.match((await stream.events.nth(1)).data, '"n":1')
+  for (const reader of readers) t.match((await reader.events.nth(1)).data, '"n":1')
   t.match(await server.events('channel=a').head, /^HTTP\/1.1 401 .*www-authenticate: bearer realm="carillon"/is)
   t.match(await server.events(`channel=b&ticket=${ticket}`).head, /^HTTP\/1.1 403 .*insufficient_scope/s)
   t.match(await server.events('channel=a&ticket=nonsense').head, /^HTTP\/1.1 401 .*invalid_token/s)
@@ -51,7 +51,7 @@ test('a stream accepts a header, a cookie or a ticket, for the permitted channel
   t.equal(header.status, 401, 'a ticket is not accepted as a token')
 })
 
-test('a bad token where no stream would be opened anyway is refused like any other', async (t) => {
+test('a bad token where no push connection would be opened anyway is refused like any other', async (t) => {
   const server = new NodeClient(t, await startNode(t, options))
   const good = await mint({ subscribe: ['a'] })
   const ask = async (method: string, path: string, token: string): Promise<number> => {
@@ -65,28 +65,28 @@ test('a bad token where no stream would be opened anyway is refused like any oth
   t.equal(await ask('HEAD', 'events?channel=a', good), 200)
 })
 
-test('a ticket expires soon, but its stream stays open', async (t) => {
+test('a ticket expires soon, but its push connection stays open', async (t) => {
   const server = new NodeClient(t, await startNode(t, { ...options, limits: { auth: { ticketTimeout: lifetime } } }))
   const token = await mint({ subscribe: ['a'], publish: ['a'] })
   const ticket = await ticketFor(server, token)
-  const stream = server.events(`channel=a&ticket=${ticket}`)
-  await stream.events.first(1)
+  const reader = server.events(`channel=a&ticket=${ticket}`)
+  await reader.events.first(1)
   expire()
   t.match(await server.events(`channel=a&ticket=${ticket}`).head, /^HTTP\/1.1 401/)
   await publish(server, token, { n: 1 })
-  t.match((await stream.events.nth(1)).data, '"n":1')
+  t.match((await reader.events.nth(1)).data, '"n":1')
 })
 
-test('streams end when their token expires', async (t) => {
+test('push connections end when their token expires', async (t) => {
   const server = new NodeClient(t, await startNode(t, options))
   const token = await mint({ subscribe: ['a'], publish: ['a'] }, { expires: lifetime })
-  const stream = server.events('channel=a', [bearer(token)])
+  const reader = server.events('channel=a', [bearer(token)])
   const socket = server.socket(`?channel=a&ticket=${await ticketFor(server, token)}`)
-  await Promise.all([stream.events.first(1), socket.frames.first(1)])
+  await Promise.all([reader.events.first(1), socket.frames.first(1)])
   expire()
-  t.match((await stream.events.find(({ type }) => type === 'end')).data, /the token has expired/)
+  t.match((await reader.events.find(({ type }) => type === 'end')).data, /the token has expired/)
   t.equal((await socket.closed).code, 4401)
-  await stream.closed
+  await reader.closed
 })
 
 test('a socket publishes and subscribes as its ticket allows, also after the ticket has expired', async (t) => {
