@@ -181,7 +181,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     if (permission !== 'subscribe' && permission !== 'connect' && !workQueue.ledger.isThrottled(account)) return false
     this.#isNew = false
     connection.pause()
-    connection.charges.waive()
+    connection.charges.report('subscriber_queued')
     const resume = (): void => connection.resumeNow()
     const serve = () =>
       workQueue.ledger.isThrottled(account) ? workQueue.deferThrottled(resume, account, this) : resume()
@@ -210,7 +210,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    */
   shed(): void {
     this.#priority = 'shed'
-    this.connection.charges.waive()
+    this.connection.charges.report('shed')
     if (this.isAbandoned) this.connection.shed()
     else this.connection.resumeNow()
   }

@@ -197,8 +197,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
         checkPayload(this.head, this.context.options[bodyLimit])
         if (this.headers.expect && !this.head.isHttp10) this.connection.socket.write('HTTP/1.1 100 Continue\r\n\r\n')
       }
-      // Many clients send the body separately, and an embedding program always passes it on later.
-      if (bodyLimit && !this.connection.charges.isAnonymous) this.connection.charges.waive()
+      if (bodyLimit) this.connection.charges.report('head_accepted')
     } catch (error) {
       this.fail(error)
     }
@@ -392,8 +391,12 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     if (this.answered) return
     const { counters, publishRate, node } = this.context
     if (refusal.message === hasExpired) this.expiry = refusal
-    if (refusal.limit === 'queue_delay' || !node.serves) this.connection.charges.waive()
-    counters.refuse(this.connection.charges.toCounted(refusal), this.concerned)
+
+    const { charges, address } = this.connection
+    if (refusal.limit === 'queue_delay') charges.report('shed')
+    else if (!node.serves) charges.report('not_serving')
+    counters.refuse(charges.toCounted(refusal), this.concerned)
+
     const own = this.#target?.route.formatRefusal?.(this, refusal)
     if (own) {
       this.connection.breakOff(own)
@@ -405,7 +408,6 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     this.#isLast ||= refusal.status === 503 && (hasAuthMismatch || isFull)
     const reply = this.#buildResponse(refusal.status, [...json, ...refusal.headers], refusal.body)
     // A user is known only after its request has been read, so a throttled user is slowed by delaying the refusal.
-    const { charges, address } = this.connection
     const isDelayed = charges.isThrottled && !charges.isAnonymous && refusal.status < 500
     const pauseMs = holdMs || (isDelayed ? this.context.options.shedding.holdMs : publishRate.pauseMs(refusal, address))
     this.abandon()

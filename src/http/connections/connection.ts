@@ -51,9 +51,6 @@ export interface ConnectionHandler {
  */
 const heldMax = 4096
 
-/** A user's read of this many bytes is part of a body or of a backlog, and is not waste. No read of TLS is larger. */
-const bulkBytes = 2 ** 14
-
 /**
  * How long a connection stays open after the last event of an SSE response, so that a proxy has time to forward that
  * event.
@@ -128,11 +125,7 @@ export class Connection implements Sheddable {
 
   /** Runs work on `size` bytes of input, and charges its time and the input that is left waiting. */
   #meter(size: number, work: () => void): void {
-    const { charges } = this
-    charges.meter(() => {
-      work()
-      if (size >= bulkBytes && !charges.isAnonymous) charges.waive()
-    })
+    this.charges.meter(work, size)
     if (!this.holdHeap(this.#heapBytes)) this.shed(requestMemoryFull)
   }
 

@@ -7,7 +7,7 @@ import { missing } from '../../shared/missing.js'
 import { addressKey } from '../access/client-address.js'
 import type { PortContext } from '../base-request.js'
 import { shedding, throttling } from '../errors.js'
-import { anonymousAccount, unmeasuredMs } from './charges.js'
+import { anonymousAccount, isFree, unmeasuredMs } from './charges.js'
 
 /**
  * An accepted connection that has not finished its TLS handshake. Either `secured` or `abandoned` is called later, but
@@ -25,8 +25,8 @@ type Waiting = Pick<TlsHandshake, 'socket' | 'address'> & { readonly queuedMs: n
 
 /**
  * The pace of TLS handshakes. An event-loop iteration starts one handshake for every `everyMs` milliseconds of other
- * work since the previous handshakes, but at most `turnMax`. On a slow CPU, it uses twice their measured time instead of
- * `everyMs`. This gives handshakes about half of a busy node's CPU time, including their second round trip.
+ * work since the previous handshakes, but at most `turnMax`. On a slow CPU, it uses twice their measured time instead
+ * of `everyMs`. This gives handshakes about half of a busy node's CPU time, including their second round trip.
  */
 export const handshakePace = { everyMs: 2, turnMax: 8 }
 
@@ -44,8 +44,8 @@ export class Handshakes {
   readonly #open = new Map<string, TlsHandshake>()
   /** The waiting handshakes, by client address. */
   readonly #waiting = new Rotation<Waiting>()
-  /** The connections that were closed because the node was overloaded. Their address is not charged for them. */
-  readonly #waived = new WeakSet<Socket>()
+  /** The connections that were shed, and for which their address is not charged. See `isFree`. */
+  readonly #free = new WeakSet<Socket>()
   #scheduledMs = 0
   /** How long the first round trip of the latest handshakes took. */
   #costMs = 0
@@ -83,7 +83,7 @@ export class Handshakes {
       if (this.#open.get(name) !== handshake) return
       this.#open.delete(name)
       handshake.abandoned()
-      if (!this.#waived.has(socket)) workQueue.charge(anonymousAccount(addressKey(address)), unmeasuredMs.tlsConnection)
+      if (!this.#free.has(socket)) workQueue.charge(anonymousAccount(addressKey(address)), unmeasuredMs.tlsConnection)
     })
     socket.once('readable', () => {
       // `readable` without data means that the client has closed the connection without sending anything.
@@ -156,7 +156,7 @@ export class Handshakes {
     const isInTime = performance.now() - queuedMs < this.context.options.shedding.delayMaxMs
     if (isInTime) return this.#server.emit('connection', socket)
     this.context.counters.refuse(isThrottled ? throttling : shedding, { address, tenant: '' })
-    if (!isThrottled) this.#waived.add(socket)
+    if (isFree('shed', { isAnonymous: true, isThrottled })) this.#free.add(socket)
     socket.destroy()
     return false
   }
