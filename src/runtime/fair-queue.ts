@@ -1,7 +1,13 @@
 // A queue that limits how many tasks run at the same time, in total and for each group, such as a client or database.
 
-import { NodeError } from '../shared/errors.js'
 import { SharedLimit } from '../shared/quota.js'
+
+/** The error of a task that was not queued, because the queue or its group's share of the queue is full. */
+export class QueueFullError extends Error {
+  constructor() {
+    super('the queue is full')
+  }
+}
 
 /**
  * A pool of slots for tasks. A group of tasks, such as those of one client, gets another slot only while it holds fewer
@@ -61,16 +67,11 @@ export class FairQueue {
   }
 
   /**
-   * Runs a task when a slot is free. Rejects with NodeError if the queue is full, and with the signal's reason if the
-   * signal aborts.
+   * Runs a task when a slot is free. Rejects with QueueFullError if the queue is full, and with the signal's reason if
+   * the signal aborts.
    */
   async run<T>(groups: readonly string[], signal: AbortSignal, task: () => Promise<T>): Promise<T> {
-    if (!this.#all.take(groups)) {
-      // Respond with 429, not 503: after a 503, a proxy would consider the node broken and stop using it for all
-      // clients.
-      const words = 'too many sessions of this client or database are waiting to be checked'
-      throw new NodeError('too_many_requests', words, { limit: 'auth_connections' })
-    }
+    if (!this.#all.take(groups)) throw new QueueFullError()
     try {
       if (!this.#running.take(groups)) await this.#wait(groups, signal)
       return await task().finally(() => this.#release(groups))

@@ -8,7 +8,7 @@ import type { Authenticator, AuthRequest, Identity } from '../../http/access/aut
 import { ErrorWithHeaders } from '../../http/errors.js'
 import { bareAddress } from '../../runtime/address.js'
 import { messageOf } from '../../runtime/error-message.js'
-import { FairQueue } from '../../runtime/fair-queue.js'
+import { FairQueue, QueueFullError } from '../../runtime/fair-queue.js'
 import { NodeError } from '../../shared/errors.js'
 import type { Report } from '../../shared/report.js'
 import { busPath } from './routes.js'
@@ -114,6 +114,12 @@ export class TrytondAuthenticator implements Authenticator {
 
   async #awaitVerdict(check: Promise<SessionVerdict>, session: Credentials, caller: AuthRequest): Promise<Identity> {
     const verdict = await check.catch((error) => {
+      if (error instanceof QueueFullError) {
+        // Respond with 429, not 503: after a 503, a proxy would consider the node broken and stop using it for all
+        // clients.
+        const message = 'too many sessions of this client or database are waiting to be checked'
+        throw new NodeError('too_many_requests', message, { limit: 'auth_connections' })
+      }
       if (error instanceof NodeError) throw error
       this.#outage.failed(caller.tenant, error)
       throw new NodeError('auth_unavailable', 'trytond is unavailable, so this session cannot be checked')

@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { FairQueue } from '../../../src/runtime/fair-queue.js'
+import { FairQueue, QueueFullError } from '../../../src/runtime/fair-queue.js'
 
 const never = (): AbortSignal => new AbortController().signal
 
@@ -59,8 +59,8 @@ test('a group may queue at most half of the tasks', async (t) => {
   const queue = new FairQueue(2, 8)
   const tasks = new Tasks()
   for (const name of ['a1', 'a2', 'a3', 'a4']) void queue.run(['a'], never(), tasks.task(name))
-  const refused = { code: 'too_many_requests', limit: 'auth_connections' }
-  await t.rejects(queue.run(['a'], never(), tasks.task('a5')), refused)
+
+  await t.rejects(queue.run(['a'], never(), tasks.task('a5')), new QueueFullError())
   void queue.run(['b'], never(), tasks.task('b1'))
   t.strictSame(tasks.started, ['a1', 'b1'])
 })
