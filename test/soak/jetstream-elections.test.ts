@@ -1,4 +1,4 @@
-// Nodes on JetStream while the NATS server that leads their push connection is killed or paused.
+// Nodes on JetStream while the NATS server that leads their JetStream stream is killed or paused.
 import { setTimeout as sleep } from 'node:timers/promises'
 import { test } from 'tap'
 import { connect } from '../../src/client/index.js'

@@ -60,7 +60,7 @@ test('a node on a slow link from NATS is not ready while it is behind', async (t
     await Promise.all([fast.bus.publish('a', { n, text }), sleep(1000 / messagesPerSecond)])
     storedMs.push(performance.now())
     const { ready = false, log } = (await slow.node.status()) ?? {}
-    // The first message of the push connection is the one that has created it.
+    // The first message of the JetStream stream is the one that has created it.
     const read = log?.kind === 'jetstream' ? (log.streams[0]?.committed ?? 1) - 1 : 0
     const askedMs = storedMs[n] ?? 0
     checks.push({ isReady: ready, behindMs: askedMs - (storedMs[read] ?? askedMs) })
