@@ -608,7 +608,7 @@ export const mutants = {
   /** Settled numbers stay covered, for an old attempt that wakes up in a paused node. */
   settledStayCovered: {
     edits: [
-      ['(this.#entryOrNone(cells[i + 1])?.since ?? ackedBelow) <= this.#entry(cell).number', 'true'],
+      ['nextSince <= dedupRecord.number', 'true'],
       ['isAdjacent ? previous.since : number', 'number'],
     ],
     caughtBy: 'wakeOldAttempt',
@@ -700,7 +700,7 @@ export const mutants = {
   },
   /** Each later eviction raises the floors of a pattern. */
   patternFollowsFloors: {
-    edits: [['if (hasLost) for (const pattern of channel.patterns) pattern.cover(channel)', '']],
+    edits: [['for (const pattern of channel.patterns) pattern.cover(channel)', '']],
     caughtBy: ['features', 2, 'pattern'],
   },
   /** A pattern learns of new channels. */
@@ -1115,17 +1115,17 @@ export const mutants = {
   },
   /** A purge removes only earlier messages. */
   purgeEarlier: {
-    edits: [[' || orderPositionOf(entry).time >= marker.time) return true', ') return true']],
+    edits: [['if (orderPositionOf(entry).time >= marker.time) return true', '']],
     caughtBy: 'purgeOutlastsMerge',
   },
   /** The purge of a channel spares channels with longer names. */
   purgeExact: {
-    edits: [['channel.name !== marker.prefix', '!channel.name.startsWith(marker.prefix)']],
+    edits: [['channel.name === marker.prefix', 'channel.name.startsWith(marker.prefix)']],
     caughtBy: 'purgeTakesOnlyEarlier',
   },
   /** A purge spares the member lists of rooms. */
   purgeSparesLists: {
-    edits: [[' || channel.retention.pinnedMs || ', ' || ']],
+    edits: [[' || channel.retention.pinnedMs) return true', ') return true']],
     caughtBy: 'purgeSparesOtherChannels',
   },
   /** A message on several channels stays in the others. */
@@ -1140,12 +1140,7 @@ export const mutants = {
   },
   /** A message that arrives after its purge is removed. */
   purgeLateCopies: {
-    edits: [
-      [
-        'for (const channel of entry.kept ? channelsOf(entry) : []) {',
-        'for (const channel of channelsOf(entry).slice(0, 0)) {',
-      ],
-    ],
+    edits: [['if (!entry.kept) continue\n      for (const channel', 'continue\n      for (const channel']],
     caughtBy: 'purgeOutlastsMerge',
   },
   /** The gap for a purged message has the reason `purged`. */
@@ -1215,12 +1210,12 @@ export const mutants = {
   },
   /** An observer that starts over keeps its markers. */
   markersOutliveRecords: {
-    edits: [['if (clockMs < marker.untilMs && ', 'if (false && ']],
+    edits: [['const hasExpired = clockMs >= marker.untilMs', 'const hasExpired = true']],
     caughtBy: 'observerRemembersPurge',
   },
   /** It drops those of a former cluster whose clock was ahead. */
   markersFromFuture: {
-    edits: [[' && marker.time <= clockMs * ticksPerMs', '']],
+    edits: [['marker.time > clockMs * ticksPerMs', 'false']],
     caughtBy: 'observerForgetsFuturePurge',
   },
   /** An expired marker is forgotten. */
@@ -1230,7 +1225,7 @@ export const mutants = {
   },
   /** Markers have a quota. */
   markerQuota: {
-    edits: [['added.length > this.quota.capacityFor(ownerOf(added[0]))', 'false']],
+    edits: [['added.length > this.quota.capacityFor(ownerOf(first))', 'false']],
     caughtBy: 'markersHaveQuota',
   },
   /** A step removes a bounded number of messages. */

@@ -148,6 +148,7 @@ export class Accounts {
       if (entry.isPinned) continue
       const heap = count * heapOf(entry)
       this.#addTotal(count * entry.size, heap)
+      // A new message starts among the recent messages, which are not charged to a publisher yet.
       if (count > 0 || entry.isRecent) this.#countRecent(entry, count, heap)
       else charged.push(entry)
     }
@@ -200,7 +201,8 @@ export class Accounts {
    * a single update.
    */
   #charge(entries: readonly Entry[], count: 1 | -1): void {
-    for (let i = 0; i < entries.length; ) {
+    let i = 0
+    while (i < entries.length) {
       const { tenant, publisher } = entries[i] as Entry
       const retention = retentionOf(entries[i] as Entry)
       const isAlike = (entry: Entry): boolean =>
@@ -208,14 +210,18 @@ export class Accounts {
       const account = this.#open({ tenant, retention }, publisher)
       const { messages, shares } = account
       const wasEmpty = messages.isEmpty
+
       let bytes = 0
       let heap = 0
-      for (let entry = entries[i]; entry && isAlike(entry); entry = entries[++i]) {
+      for (; i < entries.length; i++) {
+        const entry = entries[i] as Entry
+        if (!isAlike(entry)) break
         if (count > 0) messages.push(entry)
         else messages.remove(entry)
         bytes += entry.size
         heap += heapOf(entry)
       }
+
       if (wasEmpty || messages.isEmpty) this.#addTotal(0, count * costs.account)
       shares.bytes.add(count * bytes)
       shares.heap.add(count * heap)
@@ -232,12 +238,15 @@ export class Accounts {
     const previous = channel.publisher === undefined ? undefined : this.#open(channel, channel.publisher)
     const next = publisher === undefined ? undefined : this.#open(channel, publisher)
     channel.publisher = next?.publisher
+
+    // A channel without messages is also listed in `dead`, from which channels are removed first.
     if (previous?.dead?.channels.delete(channel)) previous.dead.share.add(-costs.channel)
     if (next && channel.ring.length === 0) {
       next.dead ??= { channels: new Set(), share: new Share<Evictable>(this.usage.eviction.dead, next) }
       next.dead.channels.add(channel)
       next.dead.share.add(costs.channel)
     }
+
     if (next) this.#countChannel(next, channel, 1)
     if (previous) this.#countChannel(previous, channel, -1)
   }
@@ -248,7 +257,8 @@ export class Accounts {
     channels.add(count * (costs.channel + name.length + floorBytes))
     // An account exists as long as it has channels, even without messages. So the account's own overhead is charged
     // with its first channel, and released with its last channel.
-    if (isFirst || channels.amount === costs.account) {
+    const wasLast = channels.amount === costs.account
+    if (isFirst || wasLast) {
       channels.add(count * costs.account)
       this.usage.memory.add(tenant, count * costs.account)
     }
@@ -260,6 +270,7 @@ export class Accounts {
     let rule = tenant?.rules.get(retention)
     const known = rule?.publishers.get(publisher)
     if (known) return known
+
     tenant ??= { name, rules: new Map(), ...createShares(this.usage.eviction) }
     rule ??= { retention, publishers: new Map(), ...createShares(tenant) }
     const account = new Account(this, tenant, rule, publisher)
@@ -282,12 +293,16 @@ export class Accounts {
     if (this.#isListed) uncharged.splice(uncharged.indexOf(this), 1)
     this.#isListed = false
     this.#addTotal(-this.bytes, -this.#heap)
-    for (const { bytes, heap } of this.#tenants.values())
-      for (const share of [bytes, heap]) if (share.amount > 0) share.add(-share.amount)
+    for (const { bytes, heap } of this.#tenants.values()) {
+      if (bytes.amount > 0) bytes.add(-bytes.amount)
+      if (heap.amount > 0) heap.add(-heap.amount)
+    }
   }
 }
 
+/** Returns an estimate of the heap memory that a retained message uses, in bytes. */
 const heapOf = ({ attributes, channelRef }: Entry): number => {
-  const names = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
-  return costs.message + names + (attributes === undefined ? 0 : costs.attributes + attributes.length)
+  const nameBytes = channelRef instanceof SharedChannels ? costs.nameCharacter * channelRef.name.length : 0
+  const attributeBytes = attributes === undefined ? 0 : costs.attributes + attributes.length
+  return costs.message + nameBytes + attributeBytes
 }

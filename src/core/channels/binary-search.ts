@@ -1,4 +1,4 @@
-// The binary search that rings, dedup records and the name index share.
+// A binary search over any indexed collection. Ring buffers, dedup records and the name index use it.
 
 /**
  * Returns the first index for which `isBelow` is false, or `length` if there is none. `isBelow` must also be false for

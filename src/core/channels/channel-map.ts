@@ -87,9 +87,12 @@ export abstract class ChannelMap {
       if (!channel.name.startsWith(glob.prefix)) break
       pattern.searchFrom = channel.name
       if (work > 0 && work >= workMax) return work
+      // Matching a name costs one unit of work, plus one for every 32 characters.
       work += 1 + (channel.name.length >> 5)
       if (!glob.matches(channel.name) || pattern.channels.has(channel)) continue
-      channel.patterns = [...channel.patterns.filter(({ gone }) => !gone), pattern]
+
+      const livePatterns = channel.patterns.filter(({ gone }) => !gone)
+      channel.patterns = [...livePatterns, pattern]
       work += linkWork + channel.patterns.length
       this.#link(pattern, channel)
     }
@@ -110,9 +113,10 @@ export abstract class ChannelMap {
   }
 
   protected add(tenant: string, name: string): Channel {
-    const { name: own, channels, patterns } = this.#of(tenant) ?? this.#begin(detachString(tenant))
+    const tenantChannels = this.#of(tenant) ?? this.#begin(detachString(tenant))
+    const { name: tenantName, channels, patterns } = tenantChannels
     const Kind = isPatternName(name) ? Pattern : Channel
-    const channel = new Kind(own, detachString(name), this.#records, this.rules.of(own, name))
+    const channel = new Kind(tenantName, detachString(name), this.#records, this.rules.of(tenantName, name))
     channels.set(channel.name, channel)
     if (channel instanceof Pattern) patterns.add(channel)
     return channel
@@ -120,7 +124,8 @@ export abstract class ChannelMap {
 
   /**
    * Links a channel to the pattern subscriptions that match it. Called when the channel gets its first message or
-   * floor, so that its name is matched once and not for every message. No pattern matches the marker of a purge.
+   * floor, so that its name is matched once and not for every message. The internal channel that stores a purge
+   * marker is skipped, so that subscribers of `*` do not receive the marker.
    */
   protected index(channel: Channel): void {
     if (isMarkerName(channel.name)) return
@@ -134,7 +139,10 @@ export abstract class ChannelMap {
   protected unindex(channel: Channel): void {
     if (isMarkerName(channel.name)) return
     this.#of(channel.tenant)?.names?.delete(channel)
-    for (const pattern of channel.patterns) if (pattern.channels.delete(channel)) this.addHeap(pattern, -costs.match)
+    for (const pattern of channel.patterns) {
+      const wasLinked = pattern.channels.delete(channel)
+      if (wasLinked) this.addHeap(pattern, -costs.match)
+    }
     channel.patterns = []
   }
 

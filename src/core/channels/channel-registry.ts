@@ -79,25 +79,39 @@ export abstract class ChannelRegistry extends ChannelMap {
     nowMs: number,
   ): Refusal | undefined {
     this.nowMs = nowMs
-    const names = new Set<string>()
-    for (const item of items)
-      for (const channel of item.columns?.channels ?? [item.channel])
-        if (!this.#isAdmitted(tenant, channel))
-          for (const name of namesIn(channel)) if (!this.#isAdmitted(tenant, name)) names.add(name)
+    const names = this.#findUnadmitted(tenant, items)
     if (names.size === 0) return undefined
+
     const { usage, options } = this
+    const bytes = names.size * costs.channel
     const needsMaintenance = kindOf(tenant) === 'leases' || [...names].some(isPatternName)
-    const refusal =
-      (needsMaintenance && principal !== undefined ? this.#checkMaintenance(principal, [...names]) : undefined) ??
-      usage.check('memory', tenant, names.size * costs.channel, principal) ??
-      usage.check('channels', tenant, names.size, principal)
-    if (refusal && !usage.eviction.makesSpace(tenant, items[0]?.publisher, names.size * costs.channel)) return refusal
+    let refusal: Refusal | undefined
+    if (needsMaintenance && principal !== undefined) refusal = this.#checkMaintenance(principal, [...names])
+    refusal ??= usage.check('memory', tenant, bytes, principal)
+    refusal ??= usage.check('channels', tenant, names.size, principal)
+    if (refusal && !usage.eviction.makesSpace(tenant, items[0]?.publisher, bytes)) return refusal
+
     for (const name of names) {
       const channel = this.open(tenant, name)
-      channel.reservedUntilMs = Math.ceil(nowMs + (isPatternName(name) ? patternIdleMs : options.publishTimeoutMs))
+      const reservedMs = isPatternName(name) ? patternIdleMs : options.publishTimeoutMs
+      channel.reservedUntilMs = Math.ceil(nowMs + reservedMs)
       if (channel.principal === undefined) this.#chargeTo(principal, channel, needsMaintenance)
     }
     return undefined
+  }
+
+  /** Returns the names of those channels of a request that are neither counted nor reserved yet. */
+  #findUnadmitted(tenant: string, items: readonly ChannelUser[]): Set<string> {
+    const names = new Set<string>()
+    for (const item of items) {
+      for (const channel of item.columns?.channels ?? [item.channel]) {
+        if (this.#isAdmitted(tenant, channel)) continue
+        for (const name of namesIn(channel)) {
+          if (!this.#isAdmitted(tenant, name)) names.add(name)
+        }
+      }
+    }
+    return names
   }
 
   /** Charges a channel to `principal` instead of its previous principal. */
@@ -108,6 +122,7 @@ export abstract class ChannelRegistry extends ChannelMap {
     holdings.release(previous, channel)
     memory.add(tenant, 0, previous, -heapBytes)
     channels.add(tenant, 0, previous, -1)
+
     channel.principal = principal
     memory.add(tenant, 0, principal, heapBytes)
     channels.add(tenant, 0, principal, 1)
@@ -115,12 +130,14 @@ export abstract class ChannelRegistry extends ChannelMap {
     if (channel instanceof Pattern) holdings.hold(principal, channel)
   }
 
+  /** True if the channel is already counted or reserved. For a pattern, the call also extends the reservation. */
   #isAdmitted(tenant: string, name: string): boolean {
     const channel = this.find(tenant, name)
     if (channel instanceof Pattern) channel.reservedUntilMs = Math.ceil(this.nowMs + patternIdleMs)
     return channel !== undefined && (channel.isCounted || this.nowMs < channel.reservedUntilMs)
   }
 
+  /** Returns a refusal if these new leases, states or patterns would take a user beyond `maintenanceLimits`. */
   #checkMaintenance(principal: string, names: readonly string[]): Refusal | undefined {
     const { overlappingPatterns } = maintenanceLimits
     const isJoin = names.some((name) => isPatternName(name) || splitPresenceName(name)[3] === 'lease')
@@ -128,10 +145,12 @@ export abstract class ChannelRegistry extends ChannelMap {
     const own = this.usage.maintenance.get(principal) ?? new Set()
     if (own.size + names.length > count)
       return overUserQuota(`a user has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
+
     const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
     if (added.length === 0) return undefined
-    const all = [...added, ...[...own].flatMap((each) => (each instanceof Pattern ? each.glob : []))]
-    if (countOverlap(all.map(({ prefix }) => prefix)) <= overlappingPatterns) return undefined
+    const existing = [...own].flatMap((channel) => (channel instanceof Pattern ? channel.glob : []))
+    const prefixes = [...added, ...existing].map(({ prefix }) => prefix)
+    if (countOverlap(prefixes) <= overlappingPatterns) return undefined
     return overUserQuota(
       `at most ${overlappingPatterns} patterns of a user may overlap: use a longer prefix before the *`,
     )
@@ -148,11 +167,14 @@ export abstract class ChannelRegistry extends ChannelMap {
    */
   protected chargeFloors(channel: Channel): void {
     const { floors, floorBytes, publisher, lastEvicted } = channel
-    // An id that came with another node's floor is not shared with other channels, and grows with the origins, too.
+    // A floor from another node comes with the id of the last evicted message, as a string. Only this channel holds
+    // that string, and it gets longer with each origin, so it is charged as well.
     const idBytes = lastEvicted && 'id' in lastEvicted ? lastEvicted.id.length : 0
     const bytes = Math.max(0, floors.size - includedFloors) * costs.floor + idBytes
     if (bytes === floorBytes || channel.gone) return
-    // The publisher's account must release the amount that it was charged, so the channel leaves it for the change.
+
+    // The publisher's account must release exactly the amount that it was charged. So remove the channel from the
+    // account with its old size, and add it again with its new size.
     this.accounts.assign(channel, undefined)
     channel.floorBytes = bytes
     this.accounts.assign(channel, publisher)
@@ -198,7 +220,8 @@ export abstract class ChannelRegistry extends ChannelMap {
   release(channel: Channel): void {
     if (channel instanceof Pattern) {
       channel.reservedUntilMs = Math.ceil(this.nowMs + patternIdleMs)
-      // Reclaiming may have passed over the pattern while this subscriber used it, so make it reclaimable again.
+      // A pattern cannot be reclaimed while it has subscribers, and a failed attempt removes it from the user's
+      // holdings. List the pattern again, so that its memory can be reclaimed now.
       this.usage.holdings.hold(channel.principal, channel)
     }
     if (channel.subscribers.length > 0 || !channel.isEmpty || channel.isReleased) return
@@ -207,15 +230,16 @@ export abstract class ChannelRegistry extends ChannelMap {
   }
 
   /**
-   * Immediately removes a channel or pattern, unless it is in use, to reclaim its memory for another user. A pattern
-   * that only other users still follow is charged to one of them, so that it can be reclaimed from that user in turn.
+   * Immediately removes a channel or pattern, unless it is in use, to reclaim its memory for another user. If a
+   * pattern's remaining subscribers all belong to other users, the first of those users is charged for the pattern
+   * from now on. The pattern's memory can then be reclaimed from that user.
    */
   takeBack(channel: Channel): void {
     if (channel instanceof Pattern) {
       const { subscribers } = channel
+      const isUsedByOwner = subscribers.some(({ principal }) => principal === channel.principal)
       if (subscribers.length === 0) channel.reservedUntilMs = 0
-      else if (!subscribers.some(({ principal }) => principal === channel.principal))
-        this.#chargeTo(subscribers[0]?.principal, channel, true)
+      else if (!isUsedByOwner) this.#chargeTo(subscribers[0]?.principal, channel, true)
     }
     this.dropIfUnused(channel)
   }
@@ -239,7 +263,9 @@ export abstract class ChannelRegistry extends ChannelMap {
    */
   protected dropIfUnused(channel: Channel): void {
     const hasContent = !(channel.isEmpty || channel instanceof Pattern)
-    if (hasContent || this.nowMs < channel.reservedUntilMs || channel.gone) return
+    const isReserved = this.nowMs < channel.reservedUntilMs
+    if (hasContent || isReserved || channel.gone) return
+
     if (channel.isCounted) {
       channel.isCounted = false
       this.usage.eviction.work += removalWork.channel + channel.patterns.length
@@ -248,6 +274,7 @@ export abstract class ChannelRegistry extends ChannelMap {
       this.size--
       this.usage.channels.add(channel.tenant, -1)
     }
+
     if (channel.subscribers.length > 0) return
     channel.gone = true
     this.delete(channel)
@@ -267,6 +294,7 @@ export abstract class ChannelRegistry extends ChannelMap {
     this.dropIfUnused(channel)
   }
 
+  /** Releases all memory and quota that a channel is charged for. */
   protected giveBack(channel: Channel): void {
     this.#chargeTo(undefined, channel)
     this.addHeap(channel, -channel.heapBytes)
@@ -278,11 +306,13 @@ export abstract class ChannelRegistry extends ChannelMap {
  * result for `a`, `ab` and `c` is 2.
  */
 const countOverlap = (prefixes: readonly string[]): number => {
+  // In sorted order, each prefix follows its own prefixes. `chain` holds the current prefix and all of its prefixes.
   const chain: string[] = []
   let most = 0
   for (const prefix of prefixes.toSorted()) {
     while (!prefix.startsWith(chain.at(-1) ?? '')) chain.pop()
-    most = Math.max(most, chain.push(prefix))
+    chain.push(prefix)
+    most = Math.max(most, chain.length)
   }
   return most
 }

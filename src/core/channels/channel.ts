@@ -68,11 +68,12 @@ export class Ring {
    */
   remove(entry: Entry): void {
     // Eviction nearly always removes the oldest record, which needs no search.
-    if (this.#cells.at(0) === entry.cell) this.#cells.shift()
-    else {
-      const index = this.find(entry)
-      if (this.#cells.at(index) === entry.cell) this.#cells.remove(index)
+    if (this.#cells.at(0) === entry.cell) {
+      this.#cells.shift()
+      return
     }
+    const index = this.find(entry)
+    if (this.#cells.at(index) === entry.cell) this.#cells.remove(index)
   }
 
   /** Returns the index of the first record that is not ordered before `entry`. */
@@ -84,8 +85,10 @@ export class Ring {
   since(time: number): number {
     // Most subscribers are nearly up to date, so look at the newest records first.
     const { length } = this
-    for (let index = length; index > 0 && index > length - nearby; index--)
-      if ((this.at(index - 1)?.time ?? missing()) < time) return index
+    for (let index = length; index > 0 && index > length - nearby; index--) {
+      const previous = this.at(index - 1) ?? missing()
+      if (previous.time < time) return index
+    }
     return this.search((candidate) => candidate.time < time)
   }
 
@@ -186,7 +189,8 @@ export class Channel implements ChannelRef {
    * because other nodes may have different retention rules.
    */
   get losses(): ReadonlyMap<OriginLog, LocalFloor> {
-    return this.hasValue || (this.retention.isState && this.ring.length > 0) ? noFloors : this.floors
+    const hasCurrentState = this.hasValue || (this.retention.isState && this.ring.length > 0)
+    return hasCurrentState ? noFloors : this.floors
   }
 
   get value(): Entry | undefined {
@@ -209,7 +213,8 @@ export class Channel implements ChannelRef {
     const isLater = ([origin, { seq }]: [OriginLog, LocalFloor]): boolean => {
       if (origin.timeAt(seq) < entry.time) return false
       const { position } = entry
-      return (position?.seqs[position.origins.indexOf(origin.id)] ?? 0) < seq
+      const seqAtEntry = position?.seqs[position.origins.indexOf(origin.id)] ?? 0
+      return seqAtEntry < seq
     }
     return this.losses.size > 0 && [...this.losses].some(isLater)
   }
@@ -232,7 +237,8 @@ export class Channel implements ChannelRef {
       return 0
     }
     this.#indexes.push(index)
-    return this.subscribers.push(subscriber) - 1
+    this.subscribers.push(subscriber)
+    return this.subscribers.length - 1
   }
 
   /** Removes the subscriber at this index in constant time, by moving the last subscriber into the vacated slot. */
@@ -245,6 +251,7 @@ export class Channel implements ChannelRef {
     last.moved(index, slot)
   }
 
+  /** Records that this channel has evicted the messages of `origin` from `first` up to `seq`. */
   raise(origin: OriginLog, seq: number, atMs: number, first = seq): void {
     if (this.floors.size === 0) this.floors = new Map()
     const floor = this.floors.get(origin)
@@ -252,11 +259,15 @@ export class Channel implements ChannelRef {
       floor.seq = Math.max(floor.seq, seq)
       floor.first = Math.min(floor.first, first)
       floor.atMs = Math.max(floor.atMs, atMs)
-    } else this.floors.set(origin, { first, seq, atMs })
+    } else {
+      this.floors.set(origin, { first, seq, atMs })
+    }
   }
 
   get evictedId(): string | undefined {
-    return this.lastEvicted && ('id' in this.lastEvicted ? this.lastEvicted.id : formatId(this.lastEvicted))
+    const { lastEvicted } = this
+    if (!lastEvicted) return undefined
+    return 'id' in lastEvicted ? lastEvicted.id : formatId(lastEvicted)
   }
 
   /** Sets `lastEvicted`. It reuses the object, because a full channel evicts a message for each new one. */
@@ -275,7 +286,9 @@ export class Channel implements ChannelRef {
    */
   mergeFloors(atMs: number, into: MergedFloor): void {
     for (const [origin, floor] of this.floors) {
-      if (floor.atMs > atMs && origin.slot >= 0) continue
+      const isRecent = floor.atMs > atMs
+      const isLogDiscarded = origin.slot < 0
+      if (isRecent && !isLogDiscarded) continue
       origin[into] = Math.max(origin[into], floor.seq)
       this.forget(origin)
     }
@@ -375,9 +388,9 @@ export class TimeoutNode {
 }
 
 /**
- * A subscriber that waits for messages: either a long poll that has no response yet, or a stream. The subscriber has
- * read everything that this node has committed, so its position need not be stored. The exception is a subscriber whose
- * cursor is ahead of this node: that cursor is stored in `ahead`.
+ * A subscriber that waits for messages: either a long poll that has no response yet, or a subscription on a push
+ * connection. The subscriber has read everything that this node has committed, so its position need not be stored. The
+ * exception is a subscriber whose cursor is ahead of this node: that cursor is stored in `ahead`.
  */
 export class WaitingSubscription extends TimeoutNode {
   /**
@@ -391,8 +404,8 @@ export class WaitingSubscription extends TimeoutNode {
    */
   isBehind = false
   /**
-   * The user who is charged for this subscription. The value is copied from the subscriber, because a stream's token
-   * may be replaced while the subscription exists.
+   * The user who is charged for this subscription. The value is copied from the subscriber, because the token of a
+   * push connection may be replaced while the subscription exists.
    */
   readonly principal: string | undefined
   /** A temporary mark that `groupAudiences` uses while it groups the subscribers of changed channels. */
@@ -418,7 +431,7 @@ export class WaitingSubscription extends TimeoutNode {
     this.principal = subscriber.principal
   }
 
-  /** True for a stream that has received all messages that this node has committed. */
+  /** True for a push subscription that has received all messages that this node has committed. */
   get isCurrent(): boolean {
     return this.isStream && !this.isBehind
   }
@@ -517,19 +530,26 @@ class AudienceGroup implements Audience {
 export const groupAudiences = (changed: readonly Channel[]): readonly Audience[] => {
   const [only] = changed
   if (only && changed.length === 1) return [{ channels: changed, subscriptions: only.subscribers.slice() }]
+
+  // Move each subscriber to a more specific group for each changed channel that it follows.
   const start = new AudienceGroup(new Set(changed), [])
   const found: WaitingSubscription[] = []
-  for (const channel of changed)
+  for (const channel of changed) {
     for (const subscription of channel.subscribers) {
       if (!subscription.group) found.push(subscription)
-      subscription.group = (subscription.group ?? start).with(channel)
+      const group = subscription.group ?? start
+      subscription.group = group.with(channel)
     }
+  }
+
+  // Collect the subscribers of each final group, and clear their temporary marks.
   const groups = new Set<AudienceGroup>()
   for (const subscription of found) {
     const { group } = subscription
     subscription.group = undefined
-    group?.subscriptions.push(subscription)
-    if (group) groups.add(group)
+    if (!group) continue
+    group.subscriptions.push(subscription)
+    groups.add(group)
   }
   return [...groups]
 }

@@ -19,7 +19,8 @@ import { Usage } from './usage.js'
 
 /**
  * A channel remembers its own floors for this many retention periods. After that, they are merged into a coarser floor
- * of the `OriginLog`. A long-lived channel adds the longest age to that time.
+ * of the `OriginLog`. A channel whose messages may outlive `--retention-seconds` remembers its floors for longer: the
+ * longest age of any retention rule is added.
  */
 const floorRetentions = 3
 /** The number of channels that one sweep checks. The next sweep continues where the last one stopped. */
@@ -61,11 +62,9 @@ export class Channels extends ChannelRegistry {
   #sweep: IterableIterator<Channel> | undefined
   /** A placeholder channel for records whose message has been evicted, but whose idempotency key is still kept. */
   #nowhere: ChannelRef = { tenant: '', name: '\0' }
-  /**
-   * The number of channels that the current sweep has yet to check. `#interrupted`, below, is the channel at which the
-   * pass ran out of work budget.
-   */
+  /** The number of channels that the current sweep has yet to check. */
   #sweepLeft = 0
+  /** The channel at which the sweep ran out of work budget, and with which it continues. */
   #interrupted: Channel | undefined
   /**
    * A listener that is called whenever a channel's floor rises. It forwards the new floor to the nodes that replicate
@@ -96,7 +95,7 @@ export class Channels extends ChannelRegistry {
 
   /**
    * Releases this store's share of the node's quotas. It is called on JetStream, when a tenant is closed or its
-   * stream was deleted.
+   * JetStream stream was deleted.
    */
   close(): void {
     for (const origin of this.orderedLog.origins) this.dedupKeys.forget(origin, Number.POSITIVE_INFINITY)
@@ -143,13 +142,16 @@ export class Channels extends ChannelRegistry {
   #changed(channel: Channel, hasLost: boolean): void {
     const { last } = channel.ring
     if (!last) channel.hasValue = false
+    // A pinned message is never evicted to free memory, so its channel is in no publisher's account.
     const isPinned = last && (channel.retention.pinnedMs !== undefined || last.lastValue)
-    this.accounts.assign(channel, isPinned ? undefined : (last?.publisher ?? channel.publisher ?? ''))
+    const publisher = last?.publisher ?? channel.publisher ?? ''
+    this.accounts.assign(channel, isPinned ? undefined : publisher)
     // Notify presence tracking that this presence channel has changed. Skip the notification while the channel briefly
     // holds two messages: the older one is about to be evicted, and that eviction calls this method again.
     if (channel.retention.pinnedMs !== undefined && channel.ring.length < 2)
       this.onPresence?.(channel, channel.ring.length > 0)
-    if (hasLost) for (const pattern of channel.patterns) pattern.cover(channel)
+    if (!hasLost) return
+    for (const pattern of channel.patterns) pattern.cover(channel)
   }
 
   /**
@@ -183,8 +185,9 @@ export class Channels extends ChannelRegistry {
     if (entry.kept) return
     for (const name of namesIn(entry.channel)) {
       const channel = this.find(entry.tenant, name)
-      channel?.ring.remove(entry)
-      if (channel) this.accounts.assign(channel, undefined)
+      if (!channel) continue
+      channel.ring.remove(entry)
+      this.accounts.assign(channel, undefined)
     }
     this.dedupKeys.release(entry)
     entry.origin.drop(entry.seq)
@@ -193,6 +196,7 @@ export class Channels extends ChannelRegistry {
   #insert(run: Run): void {
     const { origin, seq, acceptedAtMs, lastValue } = run[0]
     const channels = this.#fillRings(run)
+
     // Replace the publisher's name in the records with the equal string that the channel already holds. Each request
     // brings its own copy of the name, so the node would otherwise keep one extra string for each request whose
     // messages it retains.
@@ -205,6 +209,8 @@ export class Channels extends ChannelRegistry {
     origin.keep(seq)
     this.#charge(run, 1)
     this.dedupKeys.holdRun(run)
+
+    // Evict the messages that the new ones replace, or push out of a full channel.
     try {
       for (const channel of channels) {
         if (channel.hasValue || lastValue) this.#keepLatest(channel)
@@ -213,12 +219,20 @@ export class Channels extends ChannelRegistry {
     } finally {
       this.#finishEviction()
     }
-    if ((lastValue?.original ?? run[0]).time <= this.purges.latest) this.#purgeNew(run)
+
+    const { time } = lastValue?.original ?? run[0]
+    if (time <= this.purges.latest) this.#purgeNew(run)
+
     // Immediately evict messages that are already older than the retention time. They come from a node that was cut
     // off for long, and other nodes may have evicted them already.
     const ageMs = this.nowMs - acceptedAtMs
-    if (ageMs > (this.rules.ages.at(-1) as number) && !lastValue)
-      for (const entry of run) if (entry.kept && ageMs > retentionOf(entry).ageMs) this.evict(entry)
+    const shortestAgeMs = this.rules.ages.at(-1) as number
+    if (ageMs > shortestAgeMs && !lastValue) {
+      for (const entry of run) {
+        if (entry.kept && ageMs > retentionOf(entry).ageMs) this.evict(entry)
+      }
+    }
+
     this.usage.eviction.fitMessages()
   }
 
@@ -234,7 +248,9 @@ export class Channels extends ChannelRegistry {
       if (channelRef instanceof Channel && channelRef.metIn === pass) channelRef.ring.push(entry)
       else this.#enter(entry, pass, channels)
     }
-    for (const tap of this.taps) for (const entry of run) tap(entry)
+    for (const tap of this.taps) {
+      for (const entry of run) tap(entry)
+    }
     return channels
   }
 
@@ -270,31 +286,43 @@ export class Channels extends ChannelRegistry {
     channel.hasValue = latest.lastValue !== undefined
     // An ordinary message evicts the channel's last value (a message retained as the channel's current state), if there
     // is one. Earlier ordinary messages stay.
-    if (!channel.hasValue) entries.splice(entries.findLastIndex(({ lastValue }) => lastValue) + 1)
+    if (!channel.hasValue) {
+      const valueIndex = entries.findLastIndex(({ lastValue }) => lastValue)
+      entries.splice(valueIndex + 1)
+    }
+
     for (const entry of entries) {
       // A last value is republished as a copy when the node that accepted it has died. If the copy replaces the
       // original here, a subscriber that has not received the original may skip the copy too. So mark the original's
       // sequence number as evicted, which gives that subscriber a gap event.
       const { origin, seq } = entry
-      if (compareOrderPositions(entry, orderPositionOf(latest)) === 0)
-        origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
+      const isReplacedByCopy = compareOrderPositions(entry, orderPositionOf(latest)) === 0
+      if (isReplacedByCopy) origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
       this.#evictFrom(channel, entry)
     }
   }
 
-  /** Removes the messages that have arrived after their purge. If `run` is a marker, starts to apply it. */
+  /**
+   * Removes those messages of `run` that an existing purge covers, because they were published before the purge but
+   * reached this node after it. If `run` is itself a purge marker, this starts to remove the purged messages.
+   */
   #purgeNew(run: Run): void {
-    for (const entry of run)
-      for (const channel of entry.kept ? channelsOf(entry) : []) {
+    for (const entry of run) {
+      if (!entry.kept) continue
+      for (const channel of channelsOf(entry)) {
         const marker = this.purges.covering(channel.tenant, channel.name, orderPositionOf(entry).time)
         if (!marker) continue
         this.#noteLateLoss(marker)
         this.#purge(channel, entry)
       }
+    }
     this.applyPurges()
   }
 
-  /** Notes that even a subscriber that has passed the marker may lack one of its messages. */
+  /**
+   * Records that a purge has removed a message later than the purge was committed. Subscribers whose cursors are
+   * already past the marker may have missed that message too, so their gaps must also get the reason `purged`.
+   */
   #noteLateLoss(marker: Marker | undefined): void {
     if (marker) marker.missedBefore = Math.max(marker.missedBefore, this.orderedLog.lastTime + 1)
   }
@@ -305,32 +333,41 @@ export class Channels extends ChannelRegistry {
     for (const [marker, from] of pending) {
       pending.delete(marker)
       for (const channel of this.sortedFrom(marker.tenant, from)) {
-        if (marker.isPattern ? !channel.name.startsWith(marker.prefix) : channel.name !== marker.prefix) break
-        if (this.#purgeChannel(channel, marker)) continue
-        // The purge moves to the end of the queue, so that a large one does not hold up the others.
+        const isCovered = marker.isPattern ? channel.name.startsWith(marker.prefix) : channel.name === marker.prefix
+        if (!isCovered) break
+        const isDone = this.#purgeChannel(channel, marker)
+        if (isDone) continue
+        // The work budget is used up. The purge moves to the end of the queue, so that a large purge does not delay
+        // the other purges.
         pending.set(marker, channel.name)
         return
       }
     }
   }
 
-  /** Returns false if the step's work budget runs out before the channel is done. */
+  /**
+   * Removes a channel's messages that are older than the purge marker. Returns false if the step's work budget runs
+   * out before the channel is done.
+   */
   #purgeChannel(channel: Channel, marker: Marker): boolean {
     const { eviction } = this.usage
     while (eviction.mayContinue()) {
       eviction.work++
       const entry = channel.ring.at(0)
-      if (!entry || channel.retention.pinnedMs || orderPositionOf(entry).time >= marker.time) return true
+      // Purges do not apply to presence channels, whose messages are pinned.
+      if (!entry || channel.retention.pinnedMs) return true
+      if (orderPositionOf(entry).time >= marker.time) return true
       if (this.orderedLog.lastTime > marker.time) this.#noteLateLoss(marker)
       this.#purge(channel, entry)
     }
     return false
   }
 
-  /** Removes a message from one channel. It stays in its other channels. */
+  /** Removes a purged message from one channel. A message with several channels stays in the other channels. */
   #purge(channel: Channel, entry: Entry): void {
     const { lastValue, origin, seq, expiresMs } = entry
-    // `#evictFrom` would take a value with a time to live for replaced, and report no gap.
+    // `#evictFrom` raises no floor for a last value with a TTL, because it assumes that a newer value has replaced it.
+    // A purged value has no replacement, so raise the floor here. Subscribers that missed the value then get a gap.
     if (lastValue && !lastValue.original && expiresMs > this.nowMs) this.#raise(channel, origin, seq, this.nowMs)
     if (channelsOf(entry).length === 1) this.#expire(entry)
     else this.#evictFrom(channel, entry)
@@ -362,19 +399,24 @@ export class Channels extends ChannelRegistry {
   protected evict(first: Entry, bytesMax = 0): void {
     const { eviction } = this.usage
     const taken: Entry[] = []
-    const take = (entry: Entry): true => {
+    const take = (entry: Entry): void => {
       taken.push(entry)
       for (const channel of channelsOf(entry)) this.#evictFrom(channel, entry)
-      return true
     }
     const retention = retentionOf(first)
     const isAlike = (next: Entry): boolean =>
       next.kept && !next.isPinned && next.isRecent === first.isRecent && retentionOf(next) === retention
+
     try {
       take(first)
-      first.runWhile(bytesMax, (next) => isAlike(next) && eviction.mayContinue() && take(next))
+      first.runWhile(bytesMax, (next) => {
+        if (!isAlike(next) || !eviction.mayContinue()) return false
+        take(next)
+        return true
+      })
       this.#finishEviction()
     } catch (error) {
+      // Drop the messages without the usual bookkeeping, and report a gap on all channels instead.
       const { origin } = first
       origin.records.onFailure(error)
       this.#takeEvicted()
@@ -396,19 +438,25 @@ export class Channels extends ChannelRegistry {
   #evictFrom(channel: Channel, entry: Entry): void {
     this.usage.eviction.work += 1 + Math.floor(channel.patterns.length * removalWork.pattern)
     channel.ring.remove(entry)
+
     const isReplaced = entry.isPinned || (channel.retention.isState && channel.ring.length > 0)
     // The channel need not record this eviction if the message belongs to a log that the cluster has discarded, or is a
     // last value that was copied out of a dead node's log. Subscribers who missed such a message receive a gap event
     // anyway.
     const { origin, seq, lastValue } = entry
-    const isMarked =
-      origin.slot < 0 || (lastValue && (lastValue.original || seq <= Math.max(origin.evictedUpTo, origin.expiredUpTo)))
-    if (!isMarked && (entry.ttlMs === undefined || (entry.expiresMs > this.nowMs && !isReplaced))) {
+    const isLogDiscarded = origin.slot < 0
+    const isReportedAnyway =
+      isLogDiscarded || (lastValue && (lastValue.original || seq <= Math.max(origin.evictedUpTo, origin.expiredUpTo)))
+    const isLoss = entry.ttlMs === undefined || (entry.expiresMs > this.nowMs && !isReplaced)
+    if (isLoss && !isReportedAnyway) {
       this.#raise(channel, entry.origin, entry.seq, this.nowMs)
       channel.noteEvicted(entry)
     }
+
     if (channel.metIn !== this.#pass) this.#losers.push(channel)
     channel.metIn = this.#pass
+
+    // A message with several channels is freed only when its last channel evicts it.
     const { channelRef } = entry
     if (channelRef instanceof SharedChannels) {
       channelRef.channels.delete(channel)
@@ -437,20 +485,24 @@ export class Channels extends ChannelRegistry {
     return taken
   }
 
+  /** Frees a message that no channel retains. If it is a dedup record, only its payload is freed. */
   #discard(entry: Entry): void {
-    if (entry.isDedupRecord) {
-      entry.strip()
-      entry.publisher = ''
-      // Point the record at a placeholder channel. A reference to its real channel would keep that channel in memory
-      // after its removal, without the memory being accounted for.
-      if (this.#nowhere.tenant !== entry.tenant) this.#nowhere = { tenant: entry.tenant, name: '\0' }
-      entry.channelRef = this.#nowhere
-    } else entry.origin.drop(entry.seq)
+    if (!entry.isDedupRecord) {
+      entry.origin.drop(entry.seq)
+      return
+    }
+    entry.strip()
+    entry.publisher = ''
+    // Point the record at a placeholder channel. A reference to its real channel would keep that channel in memory
+    // after its removal, without the memory being accounted for.
+    if (this.#nowhere.tenant !== entry.tenant) this.#nowhere = { tenant: entry.tenant, name: '\0' }
+    entry.channelRef = this.#nowhere
   }
 
   /**
-   * Returns the oldest message of a log, except the messages that are older than `ageMs` because their channels allow
-   * it. `ageMs` must be one of `RetentionRules.ages`. The search stops early if `mayPass` returns false.
+   * Returns the oldest message of a log that is subject to the age limit `ageMs`, which must be one of
+   * `RetentionRules.ages`. A message that is already older than `ageMs` is skipped if its channel has a longer age
+   * limit. `mayPass` is called before each skip, and ends the search by returning false.
    */
   oldest(origin: OriginLog, ageMs: number, mayPass = () => true): Entry | undefined {
     const isOutliving = (entry: Entry): boolean =>
@@ -464,18 +516,23 @@ export class Channels extends ChannelRegistry {
     const { eviction } = this.usage
     this.purges.expire(this.orderedLog.clockMs())
     this.removeForgotten()
+
     const mayPass = (): boolean => {
       eviction.work += removalWork.passed
       return eviction.mayContinue()
     }
-    for (const ageMs of this.rules.ages)
-      for (const origin of this.orderedLog.origins)
-        for (let entry = this.oldest(origin, ageMs, mayPass); entry; entry = this.oldest(origin, ageMs, mayPass)) {
-          if (entry.acceptedAtMs > nowMs - ageMs) break
+    for (const ageMs of this.rules.ages) {
+      for (const origin of this.orderedLog.origins) {
+        let entry = this.oldest(origin, ageMs, mayPass)
+        while (entry && entry.acceptedAtMs <= nowMs - ageMs) {
           if (!eviction.mayContinue()) return
           if (ageMs >= this.options.retentionMs) origin.agedUpTo = Math.max(origin.agedUpTo, entry.seq)
           this.evict(entry, Number.POSITIVE_INFINITY)
+          entry = this.oldest(origin, ageMs, mayPass)
         }
+      }
+    }
+
     this.dedupKeys.expire(nowMs, eviction)
   }
 
@@ -485,8 +542,8 @@ export class Channels extends ChannelRegistry {
    */
   raise(origin: OriginLog, floor: Omit<ChannelFloor, 'kind'>, nowMs: number): void {
     const channel = this.open(floor.tenant, floor.channel)
-    if (floor.id && floor.seq > (channel.floors.get(origin)?.seq ?? 0))
-      channel.lastEvicted = { origin, id: detachString(floor.id) }
+    const knownSeq = channel.floors.get(origin)?.seq ?? 0
+    if (floor.id && floor.seq > knownSeq) channel.lastEvicted = { origin, id: detachString(floor.id) }
     this.#raise(channel, origin, floor.seq, nowMs)
     this.#noteLateLoss(this.purges.covering(floor.tenant, floor.channel, 0))
     this.countChannel(channel)
@@ -519,6 +576,7 @@ export class Channels extends ChannelRegistry {
       this.removeReleased(sweepCount)
       this.#sweepLeft = sweepCount
     }
+
     this.#sweep ??= this.all()
     for (; this.#sweepLeft > 0 && this.usage.eviction.mayContinue(); this.#sweepLeft--) {
       const channel: Channel | undefined = this.#interrupted ?? this.#sweep.next().value
@@ -531,8 +589,11 @@ export class Channels extends ChannelRegistry {
       // Skip a channel that has subscribers but no messages and no record of past evictions, because nothing in it can
       // expire.
       if (!channel.isCounted && channel.subscribers.length > 0 && channel.isEmpty) continue
-      if (channel.patterns.some(({ gone }) => gone)) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
-      if (!this.#dropExpired(channel, nowMs)) this.#interrupted = channel
+
+      const hasRemovedPatterns = channel.patterns.some(({ gone }) => gone)
+      if (hasRemovedPatterns) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
+      const isDone = this.#dropExpired(channel, nowMs)
+      if (!isDone) this.#interrupted = channel
       if (rules.isLongLived(channel.retention)) channel.mergeFloors(atMs - rules.ages[0], 'evictedUpTo')
       else channel.mergeFloors(atMs, into)
       channel.markOldValue(atMs - options.retentionMs, into)
@@ -541,11 +602,17 @@ export class Channels extends ChannelRegistry {
     }
   }
 
-  /** Drops this channel's value if it has expired, or marks it if it is old, without waiting for the next sweep. */
+  /**
+   * Does for one channel's last value what `sweep` would do later: evicts the value if it has expired, or calls
+   * `Channel.markOldValue` if it has not.
+   */
   sweepValue({ tenant, channel }: Pick<Entry, 'tenant' | 'channel'>): void {
     const found = this.find(tenant, channel)
-    if (found?.value && this.orderedLog.expiryOf(found.value) <= this.orderedLog.clockMs()) this.#expire(found.value)
-    found?.markOldValue(this.nowMs - (floorRetentions + 1) * this.options.retentionMs, this.rules.ordinaryFloor)
+    if (!found) return
+    const { value } = found
+    if (value && this.orderedLog.expiryOf(value) <= this.orderedLog.clockMs()) this.#expire(value)
+    const oldUntilMs = this.nowMs - (floorRetentions + 1) * this.options.retentionMs
+    found.markOldValue(oldUntilMs, this.rules.ordinaryFloor)
   }
 
   #expire(entry: Entry): void {
@@ -564,7 +631,8 @@ export class Channels extends ChannelRegistry {
   #dropExpired({ ring, retention: { pinnedMs } }: Channel, nowMs: number): boolean {
     for (let entry = ring.at(0); entry; entry = ring.at(0)) {
       const endMs = pinnedMs === undefined ? entry.expiresMs : entry.acceptedAtMs + pinnedMs
-      if (entry.lastValue ? this.orderedLog.expiryOf(entry) > this.orderedLog.clockMs() : endMs > nowMs) break
+      const isLive = entry.lastValue ? this.orderedLog.expiryOf(entry) > this.orderedLog.clockMs() : endMs > nowMs
+      if (isLive) break
       if (!this.usage.eviction.mayContinue()) return false
       this.#expire(entry)
     }

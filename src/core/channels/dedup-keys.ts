@@ -117,7 +117,9 @@ export class DedupKeys {
     const { tenant, dedupKey, number } = entry
     if (!dedupKey) return undefined
     const dedupRecord = this.#cover(tenant, dedupKey, number)
-    if (dedupRecord && dedupRecord.time > (dedupKey.keyCheckedUpTo ?? 0) && !this.#isOver(dedupRecord, nowMs - graceMs))
+    // The accepting node has already checked the records up to `keyCheckedUpTo`.
+    const isUnchecked = dedupRecord && dedupRecord.time > (dedupKey.keyCheckedUpTo ?? 0)
+    if (isUnchecked && !this.#isOver(dedupRecord, nowMs - graceMs))
       return this.#describe(dedupRecord, dedupKey, entry.borrow())
     this.hold(entry)
     return undefined
@@ -129,11 +131,12 @@ export class DedupKeys {
    */
   #describe(dedupRecord: Entry, dedupKey: DedupKey, message: NewMessage): Repeat {
     const { tenant, number = 0 } = message
-    if (dedupKey.digest !== undefined)
-      return {
-        id: formatId(dedupRecord),
-        conflict: dedupKey.digest === dedupRecord.dedupKey?.digest ? undefined : keyConflict,
-      }
+    if (dedupKey.digest !== undefined) {
+      const isSameContent = dedupKey.digest === dedupRecord.dedupKey?.digest
+      return { id: formatId(dedupRecord), conflict: isSameContent ? undefined : keyConflict }
+    }
+
+    // Look for a later record of the same producer from which the original's id can be computed.
     const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
     const from = this.#search(cells, number)
     for (const cell of cells.slice(from, from + searchedMax)) {
@@ -144,13 +147,12 @@ export class DedupKeys {
       const isOther = first && first.contentBytes > 0 && differs(first.borrow(), message)
       return { id: idBefore(later, distance), conflict: isOther ? keyConflict : undefined }
     }
+
     // This publish is a duplicate of a stored message whose exact id is no longer known. Respond with the id of a later
     // message from the same producer, which the client can still use as a cursor.
     const ackedBelow = this.#entryOrNone(cells.at(-1))?.dedupKey?.ackedBelow ?? 0
-    return {
-      id: formatId(dedupRecord),
-      conflict: number < Math.max(ackedBelow, dedupRecord.dedupKey?.ackedBelow ?? 0) ? ackedNumber : undefined,
-    }
+    const isAcked = number < Math.max(ackedBelow, dedupRecord.dedupKey?.ackedBelow ?? 0)
+    return { id: formatId(dedupRecord), conflict: isAcked ? ackedNumber : undefined }
   }
 
   /**
@@ -170,7 +172,8 @@ export class DedupKeys {
     }
     const isNewRequest = this.#lastHeld !== dedupKey
     this.#lastHeld = dedupKey
-    if (isNewRequest || !this.#extend(account, dedupKey, entry)) this.#add(account, dedupKey, entry, isNewRequest)
+    const isExtended = !isNewRequest && this.#extend(account, dedupKey, entry)
+    if (!isExtended) this.#add(account, dedupKey, entry, isNewRequest)
   }
 
   /**
@@ -199,7 +202,10 @@ export class DedupKeys {
       // full.
       account.dedupKeys.delete(dedupKey.key)
     }
-    if (cells.length > dedupRecordsMax) this.#drop(cells, cells[0] === entry.cell ? 1 : 0)
+    if (cells.length > dedupRecordsMax) {
+      const oldestOther = cells[0] === entry.cell ? 1 : 0
+      this.#drop(cells, oldestOther)
+    }
     account.dedupKeys.set(dedupKey.key, cells.length === 1 ? (cells[0] as number) : cells)
     account.budget.add(account, cells.length - before)
   }
@@ -217,7 +223,9 @@ export class DedupKeys {
       // Both sides of a network partition may have accepted the same idempotency key or sequence number. All nodes must
       // keep the same one of the two records for duplicate detection. They keep the record from which the ids of more
       // preceding messages can be computed or, in a tie, the later record.
-      if (rival.preceding === entry.preceding ? !precedes(rival, entry) : rival.preceding > entry.preceding) {
+      const isTie = rival.preceding === entry.preceding
+      const keepsRival = isTie ? !precedes(rival, entry) : rival.preceding > entry.preceding
+      if (keepsRival) {
         rival.since = entry.since
         entry.dedupKey = undefined
         return false
@@ -251,9 +259,8 @@ export class DedupKeys {
    */
   #extend({ dedupKeys }: DedupAccount, dedupKey: DedupKey, entry: Entry, distance = 1): boolean {
     const dedupRecords = dedupKeys.get(dedupKey.key)
-    const previous = this.#entryOrNone(
-      typeof dedupRecords === 'number' ? dedupRecords : dedupRecords?.[dedupRecords.length - 1],
-    )
+    const lastCell = typeof dedupRecords === 'number' ? dedupRecords : dedupRecords?.[dedupRecords.length - 1]
+    const previous = this.#entryOrNone(lastCell)
     if (!previous || !follows(previous, entry, distance)) return false
     entry.since = previous.since
     entry.preceding = previous.preceding + distance
@@ -274,14 +281,21 @@ export class DedupKeys {
     let kept = 0
     for (let i = 0; i < end; i++) {
       const cell = cells[i] as number
-      if ((this.#entryOrNone(cells[i + 1])?.since ?? ackedBelow) <= this.#entry(cell).number) letGo(this.#entry(cell))
-      else cells[kept++] = cell
+      const dedupRecord = this.#entry(cell)
+      const nextSince = this.#entryOrNone(cells[i + 1])?.since ?? ackedBelow
+      if (nextSince <= dedupRecord.number) {
+        letGo(dedupRecord)
+      } else {
+        cells[kept] = cell
+        kept++
+      }
     }
     cells.splice(kept, end - kept)
   }
 
   #drop(cells: number[], index: number): void {
-    letGo(this.#entry(cells.splice(index, 1)[0]))
+    const [cell] = cells.splice(index, 1)
+    letGo(this.#entry(cell))
   }
 
   /**
@@ -292,13 +306,15 @@ export class DedupKeys {
     const { orderedLog, budgets } = this.context
     const hasDedupRecords = budgets.keys.dedupRecords + budgets.producers.dedupRecords > 0
     const isDue = (entry: Entry): boolean => {
-      if ((entry.isDedupRecord && !this.#isOver(entry, nowMs - graceMs)) || !eviction.mayContinue()) return false
+      const isStillNeeded = entry.isDedupRecord && !this.#isOver(entry, nowMs - graceMs)
+      if (isStillNeeded || !eviction.mayContinue()) return false
       eviction.work++
       return true
     }
-    for (const origin of orderedLog.origins)
+    for (const origin of orderedLog.origins) {
       if (hasDedupRecords) this.#releaseWhile(origin, isDue)
       else this.#expiredUpTo.set(origin, origin.committed)
+    }
   }
 
   /**
@@ -311,13 +327,11 @@ export class DedupKeys {
 
   #releaseWhile(origin: OriginLog, isDue: (entry: Entry) => boolean): void {
     let seq = this.#expiredUpTo.get(origin) ?? 0
-    for (
-      let entry = origin.next(seq, origin.committed);
-      entry && isDue(entry);
-      entry = origin.next(seq, origin.committed)
-    ) {
+    let entry = origin.next(seq, origin.committed)
+    while (entry && isDue(entry)) {
       seq = entry.seq
       this.release(entry)
+      entry = origin.next(seq, origin.committed)
     }
     this.#expiredUpTo.set(origin, seq)
   }
@@ -343,7 +357,8 @@ export class DedupKeys {
   #findAccount(tenant: string, dedupKey: DedupKey): DedupAccount {
     if (this.#recent?.dedupKey === dedupKey && this.#recent.account.size > 0) return this.#recent.account
     const { user, digest } = dedupKey
-    const budget = this.context.budgets[digest === undefined ? 'producers' : 'keys']
+    const { budgets } = this.context
+    const budget = digest === undefined ? budgets.producers : budgets.keys
     const name = `${tenant}\0${user}`
     const account = budget.accounts.get(name) ?? { name, user, budget, store: this, dedupKeys: new Map(), size: 0 }
     this.#recent = { dedupKey, account }
@@ -395,11 +410,14 @@ export const findConflicts = (messages: readonly NewMessage[], repeats: readonly
   return messages.map((message, i): Refusal | undefined => {
     const { dedupKey, number } = message
     if (!firsts || !dedupKey || repeats[i]) return repeats[i]?.conflict
-    const key = dedupKey.digest === undefined ? `carillon:${dedupKey.key}:${number}` : dedupKey.key
+    const isProducer = dedupKey.digest === undefined
+    const key = isProducer ? `carillon:${dedupKey.key}:${number}` : dedupKey.key
     const first = firsts.get(key)
-    if (!first) firsts.set(key, message)
-    const isOther =
-      first && (dedupKey.digest === undefined ? differs(first, message) : dedupKey.digest !== first.dedupKey?.digest)
+    if (!first) {
+      firsts.set(key, message)
+      return undefined
+    }
+    const isOther = isProducer ? differs(first, message) : dedupKey.digest !== first.dedupKey?.digest
     return isOther ? keyConflict : undefined
   })
 }

@@ -77,21 +77,23 @@ export class DedupQuota {
     if (this.used <= this.max) return
     const largestFirst = [...this.accounts.values()].sort((a, b) => b.size - a.size)
     const [tenant, user] = largestFirst[0]?.name.split('\0') ?? []
+
     // Keep one Map iterator for each user throughout the loop. A new iterator would have to skip over all the entries
     // that were just deleted.
     const queues: Iterator<DedupRecords>[] = []
     const target = Math.ceil(this.max * (1 - freedShare))
-    for (let level = largestFirst[0]?.size ?? missing(), i = 0; level > 0 && this.used > target; i++) {
-      const account = largestFirst[i]
-      if (account && account.size >= level) {
+    // Level the largest accounts down together. Each round evicts one key from every account that has at least `level`
+    // dedup records, and then lowers the level by one.
+    for (let level = largestFirst[0]?.size ?? missing(); level > 0 && this.used > target; level--) {
+      for (let i = 0; this.used > target; i++) {
+        const account = largestFirst[i]
+        if (!account || account.size < level) break
         queues[i] ??= account.dedupKeys.values()
         account.store.releaseAll(queues[i]?.next().value)
         this.evicted++
-      } else {
-        level--
-        i = -1
       }
     }
+
     if (results.nowMs < this.#reportedMs + reportMs) return
     this.#reportedMs = results.nowMs
     results.report(`${this.kind}_evicted`, { tenant, user, total: this.evicted, limit: this.max })

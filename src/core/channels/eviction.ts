@@ -154,7 +154,9 @@ export class Eviction implements Retained {
    */
   fitMessages(): void {
     const { total, options } = this
-    if (total.bytes < options.retentionBytes * chargedFrom.bytes && total.heap < this.heapMax * chargedFrom.heap) return
+    const hasSpareBytes = total.bytes < options.retentionBytes * chargedFrom.bytes
+    const hasSpareHeap = total.heap < this.heapMax * chargedFrom.heap
+    if (hasSpareBytes && hasSpareHeap) return
     while (this.#chargeAll() && this.excess > 0 && this.#mayFit()) {
       const { largest } = total.bytes > options.retentionBytes ? this.bytes : this.heap
       if (!largest?.evictOldest(this.excess)) return
@@ -173,7 +175,8 @@ export class Eviction implements Retained {
   #chargeAll(): boolean {
     while (this.uncharged.length > 0) {
       if (!this.#mayFit()) return false
-      const count = this.uncharged.at(-1)?.chargeNext((this.options.stepWorkMax - this.work) / chargeWork)
+      const countMax = (this.options.stepWorkMax - this.work) / chargeWork
+      const count = this.uncharged.at(-1)?.chargeNext(countMax)
       if (count) this.work += count * chargeWork
       else this.uncharged.pop()
     }
@@ -191,12 +194,16 @@ export class Eviction implements Retained {
       this.#fitted = this.channels.amount
       const isNeeded = (): boolean => this.#isCrowded(name, channelShares.dead) && this.mayContinue()
       if (!isNeeded()) return
+
+      // Remove empty channels first: the heaviest publisher's own, and then those of other publishers.
       if (account.dropDead(isNeeded)) continue
-      if (this.#isCrowded(name, channelShares.dead, this.dead) && this.dead.largest?.dropDead(isNeeded)) continue
-      const mustGiveWay =
+      const hasManyEmptyChannels = this.#isCrowded(name, channelShares.dead, this.dead)
+      if (hasManyEmptyChannels && this.dead.largest?.dropDead(isNeeded)) continue
+
+      const mustEvictMessages =
         this.#isCrowded(name, channelShares.withMessages) ||
         this.#isCrowded(name, lastResort.own, account.shares.channels, lastResort.free)
-      if (!mustGiveWay || !account.evictOldest()) return
+      if (!mustEvictMessages || !account.evictOldest()) return
       this.#loser = account
       this.work++
     }
@@ -208,13 +215,14 @@ export class Eviction implements Retained {
    */
   makesSpace(tenant: string, publisher: string | undefined, bytes: number): boolean {
     const { largest } = this.channels
-    return (
-      largest?.tenant.name === tenant &&
-      largest.publisher === publisher &&
-      this.#isCrowded(tenant, lastResort.own, largest.shares.channels) &&
-      !this.#isCrowded(tenant, keepingUp.all) &&
-      this.channelLimits.every(({ limit, unitBytes }) => limit.leaves(tenant, bytes / unitBytes, keepingUp.free))
-    )
+    const isHeaviest = largest?.tenant.name === tenant && largest.publisher === publisher
+    if (!isHeaviest) return false
+    const willBeEvicted = this.#isCrowded(tenant, lastResort.own, largest.shares.channels)
+    if (!willBeEvicted) return false
+
+    // Eviction makes space in time only if it has not fallen behind.
+    if (this.#isCrowded(tenant, keepingUp.all)) return false
+    return this.channelLimits.every(({ limit, unitBytes }) => limit.leaves(tenant, bytes / unitBytes, keepingUp.free))
   }
 
   /**
@@ -222,7 +230,9 @@ export class Eviction implements Retained {
    * reached. Must be called whenever a channel gets its first message.
    */
   channelAdded(tenant: string): void {
-    this.isBehind ||= this.channels.amount > this.#fitted * urgentGrowth && this.#isCrowded(tenant, channelShares.dead)
+    if (this.isBehind) return
+    const hasGrownQuickly = this.channels.amount > this.#fitted * urgentGrowth
+    this.isBehind = hasGrownQuickly && this.#isCrowded(tenant, channelShares.dead)
   }
 
   /** Logs which publisher's messages were evicted early to free memory. */
@@ -240,9 +250,8 @@ export class Eviction implements Retained {
   #isCrowded(tenant: string, fraction: number, channels = this.channels, freeMax = 1): boolean {
     return this.channelLimits.some(({ limit, unitBytes, free }) => {
       const whole = limit.max * limit.share
-      return (
-        limit.capacityFor(tenant) < whole * Math.min(free, freeMax) && channels.amount / unitBytes > whole * fraction
-      )
+      const isNearlyFull = limit.capacityFor(tenant) < whole * Math.min(free, freeMax)
+      return isNearlyFull && channels.amount / unitBytes > whole * fraction
     })
   }
 }

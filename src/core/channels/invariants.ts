@@ -22,11 +22,13 @@ export const auditMemory = ({ orderedLog, forgetting }: Channels): string[] => {
   const { records, origins } = orderedLog
   let bytes = 0
   let count = 0
-  for (const origin of new Set([...origins, ...forgetting.keys()]))
+  for (const origin of new Set([...origins, ...forgetting.keys()])) {
     for (const entry of origin.between(0)) {
       bytes += entry.heldBytes
       count++
     }
+  }
+
   const broken: string[] = []
   const { arena } = records
   if (bytes !== arena.bytes) broken.push(`I9: records own ${bytes} of ${arena.bytes} bytes in the arena`)
@@ -61,7 +63,8 @@ const auditChannel = ({ ring, floors, name }: Channel): string[] => {
     if (seq > committed) broken.push(`I7: ${name} floor ${seq} of ${id}, committed ${committed}`)
   for (let i = 0; i < ring.length; i++) {
     const entry = ring.at(i)
-    if (!entry?.kept || !entry.origin.at(entry.seq)?.is(entry)) broken.push(`I9: ${name} has a foreign record at ${i}`)
+    const isInLog = entry?.kept && entry.origin.at(entry.seq)?.is(entry)
+    if (!isInLog) broken.push(`I9: ${name} has a foreign record at ${i}`)
     const last = i > 0 ? ring.at(i - 1) : undefined
     if (last && entry && !precedes(last, entry)) broken.push(`I9: ${name} is not in order at ${i}`)
   }
@@ -94,14 +97,18 @@ const auditOrigin = (origin: OriginLog): string[] => {
 export const auditDedupRecords = (stores: readonly Channels[], { budgets }: Usage): string[] => {
   const broken: string[] = []
   let unlisted = 0
-  for (const { orderedLog, forgetting } of stores)
-    for (const origin of new Set([...orderedLog.origins, ...forgetting.keys()]))
-      for (const { isDedupRecord } of origin.between(0)) if (isDedupRecord) unlisted++
+  for (const { orderedLog, forgetting } of stores) {
+    for (const origin of new Set([...orderedLog.origins, ...forgetting.keys()])) {
+      for (const { isDedupRecord } of origin.between(0)) {
+        if (isDedupRecord) unlisted++
+      }
+    }
+  }
   if (unlisted !== budgets.keys.dedupRecords + budgets.producers.dedupRecords)
     broken.push('I11: the dedup quotas are miscounted')
-  for (const { store, dedupKeys, size, user } of Object.values(budgets).flatMap(({ accounts }) => [
-    ...accounts.values(),
-  ])) {
+
+  const accounts = Object.values(budgets).flatMap((budget) => [...budget.accounts.values()])
+  for (const { store, dedupKeys, size, user } of accounts) {
     const records = stores.find((each) => each.dedupKeys === store)?.orderedLog.records
     for (const [key, cells] of dedupKeys) {
       const dedupRecords = [cells].flat().map((cell) => records?.entry(cell))
@@ -111,11 +118,13 @@ export const auditDedupRecords = (stores: readonly Channels[], { budgets }: Usag
         dedupRecord.number > (dedupRecords[i - 1]?.number ?? -1)
       if (dedupRecords.length === 0 || !dedupRecords.every(isRight)) broken.push(`I11: ${key} has wrong holders`)
     }
-    if ([...dedupKeys.values()].flat().length !== size)
-      broken.push(`I11: the dedup records of "${user}" are miscounted`)
+    const listed = [...dedupKeys.values()].flat().length
+    if (listed !== size) broken.push(`I11: the dedup records of "${user}" are miscounted`)
     unlisted -= size
   }
-  return unlisted === 0 ? broken : [...broken, `I11: ${unlisted} dedup records have no account`]
+
+  if (unlisted !== 0) broken.push(`I11: ${unlisted} dedup records have no account`)
+  return broken
 }
 
 /** Checks that each principal is charged for exactly its channels and waiting subscribers (invariant I12). */
@@ -123,6 +132,7 @@ export const auditPrincipals = (stores: readonly Channels[], usage: Usage): stri
   const channels = stores.flatMap((store) => [...store.all()])
   const waiting = [...new Set(channels.flatMap(({ subscribers }) => subscribers))]
   const check = (name: QuotaName, ofChannel: (each: Channel) => number, ofWaiting: typeof chargeOf): string[] => {
+    // Start with what each principal is charged, and deduct what it should be charged. Nothing may remain.
     const excess = new Map(
       usage[name].holdings.principals.map((principal) => [principal, usage[name].heldBy(principal)]),
     )

@@ -94,9 +94,12 @@ export class LastValues {
   check(blocks: readonly Block[]): Refusal | undefined {
     if (!this.isInUse) return undefined
     this.#releaseCommitted()
-    const [{ tenant = '', publisher = '' } = {}] = blocks
+    const tenant = blocks[0]?.tenant ?? ''
+    const publisher = blocks[0]?.publisher ?? ''
     const isLastValue = (channel: string): boolean => namesIn(channel).some((name) => this.#isLastValue(tenant, name))
-    if (!blocks.some(({ channel, columns }) => (columns?.channels ?? [channel]).some(isLastValue))) return undefined
+    const hasLastValues = blocks.some(({ channel, columns }) => (columns?.channels ?? [channel]).some(isLastValue))
+    if (!hasLastValues) return undefined
+
     let bytes = 0
     const refusals = splitAll(blocks).map(({ channel, head, tail, attributes }) => {
       if (!isLastValue(channel)) return undefined
@@ -111,8 +114,9 @@ export class LastValues {
   }
 
   /**
-   * Last values cannot be reclaimed from the heaviest publisher. Instead, a publisher that holds much less may use part
-   * of the reserve at which the heaviest one has been stopped.
+   * True if `principal` may store `bytes` more of last values. Last values are never evicted, so the node cannot take
+   * memory back from the heaviest publisher. Instead, the quota has a reserve that the heaviest publisher cannot use.
+   * A publisher that holds much less may use part of that reserve.
    */
   #admits(tenant: string, bytes: number, principal: string): boolean {
     const quota = this.#quota
@@ -134,9 +138,10 @@ export class LastValues {
   }
 
   /**
-   * Returns the message marked as a last value that is accepted at `clockMs`, or unchanged if its channel keeps none.
-   * This is for JetStream, where a message becomes a record only when it is committed. The marker of a purge lasts for
-   * at least `streamAgeMs`.
+   * Returns a copy of the message that is marked as a last value, with an expiry time counted from `clockMs`. If the
+   * channel is not a last-value channel, the message is returned unchanged. JetStream uses this method instead of
+   * `accept`, because there a message becomes a record only when it is committed. A purge marker lasts for at least
+   * `streamAgeMs`, so that it hides the purged messages for as long as the JetStream stream may hold them.
    */
   mark<Message extends NewMessage>(message: Message, clockMs: number, streamAgeMs: number): Message {
     const { tenant, channel } = message
@@ -167,17 +172,27 @@ export class LastValues {
     const channel = entry.channelRef as Channel
     this.count += count
     if (count > 0) this.changed?.add(channel)
+
     // Purges and revocations have quotas of their own.
     if (isMarkerName(channel.name)) this.#purges.update(entry, count)
     else if (kindOf(entry.tenant) !== 'revocations')
       this.#quota.add(entry.tenant, count * costOf(entry), principalOf(entry))
-    entry.origin.lastValueSeqs[count > 0 ? 'add' : 'delete'](entry.seq)
+
+    const { lastValueSeqs } = entry.origin
+    if (count > 0) lastValueSeqs.add(entry.seq)
+    else lastValueSeqs.delete(entry.seq)
+
     const original = entry.lastValue?.original
-    if (original)
-      this.#copies[count > 0 ? 'add' : 'delete']({ name: keyOf(original.time, original.origin.id), channel })
+    if (!original) return
+    const copy = { name: keyOf(original.time, original.origin.id), channel }
+    if (count > 0) this.#copies.add(copy)
+    else this.#copies.delete(copy)
   }
 
-  /** True if this channel has neither the value with this order position, nor a later message or purge. */
+  /**
+   * True if the last value at `position` would be new to its channel at this node. It is not new if the channel
+   * already has that value or a later message, or was purged after `position`.
+   */
   lacks({ tenant, channel }: Pick<NewMessage, 'tenant' | 'channel'>, position: OrderPosition): boolean {
     if (this.#purges.covering(tenant, channel, position.time)) return false
     const last = this.#channels.find(tenant, channel)?.ring.last
@@ -185,15 +200,16 @@ export class LastValues {
   }
 
   /**
-   * Called when a copy is committed. If it brings a value that this node lacks, as one from a state file can, then
-   * subscribers who are past its order position will never receive it. They get a gap instead.
+   * Called when a republished copy of a last value is committed. The copy may bring a value that this node never had,
+   * for example from a state file. A copy is delivered at the position of its original, so subscribers whose cursors
+   * are past that position will never receive it. This method raises a floor, so that they get a gap instead.
    */
   revealCopy(copy: Entry): void {
     const { origin, seq, tenant } = copy
     const floor = this.#channels.rules.ordinaryFloor
     if (isMarkerName(copy.channel)) return
-    if (kindOf(tenant) !== 'revocations' && this.lacks(copy, orderPositionOf(copy)))
-      origin[floor] = Math.max(origin[floor], seq)
+    if (kindOf(tenant) === 'revocations') return
+    if (this.lacks(copy, orderPositionOf(copy))) origin[floor] = Math.max(origin[floor], seq)
   }
 
   /**
@@ -220,7 +236,7 @@ export type ValueCopy = NewMessage & { readonly lastValue: Required<LastValue> }
 
 export const copyOf = (entry: Entry, log: OrderedLog, nowMs: number): ValueCopy => {
   const { tenant, channel, head, tail, publisher, attributes, origin, seq, time, expiresMs, lastValue } = entry
-  const { original = { seq, time, origin: { id: origin.id } } } = lastValue ?? {}
+  const original = lastValue?.original ?? { seq, time, origin: { id: origin.id } }
   const ttl = Number.isFinite(expiresMs) && { ttlMs: Math.max(0, Math.floor(expiresMs - nowMs)) }
   const content = { head, tail, ...(attributes && { attributes }) }
   return { tenant, channel, publisher, ...content, ...ttl, lastValue: { untilMs: log.expiryOf(entry), original } }
@@ -242,5 +258,8 @@ export const costOf = ({ channel, contentBytes, attributes = '' }: Sized): numbe
   return costs.channel + costs.message + channel.length + 2 ** Math.ceil(Math.log2(bytes))
 }
 
-const growthOf = (value: Sized, channel: Channel | undefined): number =>
-  Math.max(0, costOf(value) - (channel?.value ? costOf(channel.value) : 0))
+/** Returns how many more bytes of the quota a channel needs if `value` replaces its current last value. */
+const growthOf = (value: Sized, channel: Channel | undefined): number => {
+  const replacedBytes = channel?.value ? costOf(channel.value) : 0
+  return Math.max(0, costOf(value) - replacedBytes)
+}

@@ -24,10 +24,14 @@ export class NameIndex<Item extends HasName> {
     const blocks = this.#blocks
     const at = Math.min(search(blocks, item.name, lastName), blocks.length - 1)
     const block = blocks[at]
-    if (!block) blocks.push([item])
-    else {
-      block.splice(search(block, item.name, ownName), 0, item)
-      if (block.length > blockMax) blocks.splice(at + 1, 0, block.splice(blockMax / 2))
+    if (!block) {
+      blocks.push([item])
+      return
+    }
+    block.splice(search(block, item.name, ownName), 0, item)
+    if (block.length > blockMax) {
+      const upperHalf = block.splice(blockMax / 2)
+      blocks.splice(at + 1, 0, upperHalf)
     }
   }
 

@@ -1,5 +1,6 @@
-// The internal forms of names: of internal tenants, and of channels for patterns, purges, messages on several channels
-// and presence. Clients cannot put control characters into names, so the node uses them as separators.
+// Builds and parses internal names. Internal tenants have such names, and so do the channels that stand for a pattern,
+// a purge marker, a message with several channels, or presence data. Clients cannot put control characters into names,
+// so the node uses control characters as marks and separators.
 import type { Membership } from '../step.js'
 
 const patternMark = '\u0003'
@@ -52,7 +53,10 @@ export const isPresenceName = (name: string): boolean => name.startsWith(presenc
  */
 export type TenantKind = 'public' | 'leases' | 'revocations' | 'values'
 
-/** The name of an internal tenant ends in one of these control characters. They are stored, and sent to other nodes. */
+/**
+ * The codes of the control characters that end the names of internal tenants. The codes must not change, because the
+ * names are stored and sent to other nodes.
+ */
 const leasesMark = 1
 const valuesMark = 6
 
@@ -60,12 +64,15 @@ export const leaseTenantOf = (tenant: string): string => tenant + String.fromCha
 
 export const valueTenantOf = (tenant: string): string => tenant + String.fromCharCode(valuesMark)
 
-/** The leases of occupancy belong to processes, and so to no public tenant. */
+/**
+ * The internal tenant that stores the occupancy leases. Such a lease describes a whole process, with the subscribers
+ * of all tenants, so it belongs to no public tenant.
+ */
 export const occupancyTenant = leaseTenantOf('')
 
 export const revocationTenant = '\u0002'
 
-/** Runs for every message, so it allocates nothing. */
+/** Returns what a tenant holds, judging by its name. It is called for every message, so it must not allocate. */
 export const kindOf = (tenant: string): TenantKind => {
   const mark = tenant.charCodeAt(tenant.length - 1)
   if (mark === leasesMark) return 'leases'

@@ -11,22 +11,31 @@ export class PatternIndex {
   add(pattern: Pattern): void {
     const { prefix } = pattern.glob
     const byPrefix = this.#byLength.get(prefix.length) ?? new Map<string, Set<Pattern>>()
-    this.#byLength.set(prefix.length, byPrefix.set(prefix, (byPrefix.get(prefix) ?? new Set()).add(pattern)))
+    const patterns = byPrefix.get(prefix) ?? new Set<Pattern>()
+    patterns.add(pattern)
+    byPrefix.set(prefix, patterns)
+    this.#byLength.set(prefix.length, byPrefix)
   }
 
   delete(pattern: Pattern): void {
     const { prefix } = pattern.glob
     const byPrefix = this.#byLength.get(prefix.length)
-    byPrefix?.get(prefix)?.delete(pattern)
-    if (byPrefix?.get(prefix)?.size === 0) byPrefix.delete(prefix)
-    if (byPrefix?.size === 0) this.#byLength.delete(prefix.length)
+    if (!byPrefix) return
+    const patterns = byPrefix.get(prefix)
+    patterns?.delete(pattern)
+    if (patterns?.size === 0) byPrefix.delete(prefix)
+    if (byPrefix.size === 0) this.#byLength.delete(prefix.length)
   }
 
   matching(name: string): Pattern[] {
     const found: Pattern[] = []
     for (const [length, byPrefix] of this.#byLength) {
-      const candidates = length <= name.length ? byPrefix.get(name.slice(0, length)) : undefined
-      for (const pattern of candidates ?? []) if (pattern.glob.matches(name)) found.push(pattern)
+      if (length > name.length) continue
+      const candidates = byPrefix.get(name.slice(0, length))
+      if (!candidates) continue
+      for (const pattern of candidates) {
+        if (pattern.glob.matches(name)) found.push(pattern)
+      }
     }
     return found
   }

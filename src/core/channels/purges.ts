@@ -13,8 +13,10 @@ import { NameIndex } from './name-index.js'
 import { isMarkerName, isPatternName, isPresenceName, markerName, plainName, targetOf } from './names.js'
 
 /**
- * - `names`: the most channels and patterns in one purge.
- * - `count`, `perByte`: the most markers at a node, both as an absolute number and per byte of `maxMemory`.
+ * The limits on purges:
+ * - `names`: the maximum number of channels and patterns in one purge.
+ * - `count`: the maximum number of markers at a node.
+ * - `perByte`: the maximum number of markers per byte of `maxMemory`. The lower of the two limits applies.
  */
 export const purgeLimits = { names: 100, count: 100_000, perByte: 1 / 16_384 }
 
@@ -22,11 +24,15 @@ export const purgeLimits = { names: 100, count: 100_000, perByte: 1 / 16_384 }
 export type Selection = Pick<Subscribe, 'tenant' | 'channels'>
 
 /**
- * Returns the publishes that make up a purge. Each must be confirmed before the next is sent.
+ * Returns the two publishes that make up a purge. The first must be confirmed before the second is sent.
  *
- * The markers are written twice. A message with `ack: 'local'` may be confirmed while it is still on its way to this
- * node, and so be ordered after the first markers. This node commits those only once it has that message (rule R3), so
- * the second markers come later. `keyOf` makes an idempotency key, so that a delayed retry purges no later messages.
+ * Both publishes write the same markers. One round is not enough, because a message with `ack: 'local'` may have been
+ * confirmed to its publisher before it has reached this node. That message can be ordered after the first markers,
+ * and would survive the purge. This node commits the first markers only after it has received that message (rule R3
+ * in core/mesh/README.md), so the second markers are ordered after the message.
+ *
+ * `keyOf` returns an idempotency key for each marker. Without the key, a delayed retry of the purge would also delete
+ * messages that were published in the meantime.
  */
 export const toPublishes = (
   { tenant, channels }: Selection,
@@ -46,15 +52,19 @@ export const toPublishes = (
 
 /** The latest purge of one channel, or of all channels that begin with `prefix`. */
 export interface Marker {
-  /** The key in the index. */
+  /** The key under which `Purges` indexes this marker. See `keyOf`. */
   readonly name: string
   readonly tenant: string
   readonly prefix: string
   readonly isPattern: boolean
   /** Messages before this Lamport time are purged. */
   time: number
-  /** A cursor before this Lamport time may lack a purged message. It is later than `time` if one has arrived late. */
+  /**
+   * A subscriber whose cursor is before this Lamport time may have missed a purged message. The value is normally
+   * `time`. It is later if a purged message arrived, or was removed, after the marker was committed.
+   */
   missedBefore: number
+  /** When the marker expires, in milliseconds on the cluster's clock. */
   untilMs: number
   /** How many stored records hold this marker. */
   records: number
@@ -69,8 +79,10 @@ const full: Refusal = {
 const keyOf = (tenant: string, prefix: string, isPattern = false): string =>
   `${tenant}\0${prefix}${isPattern ? '\0' : ''}`
 
+/** Returns the text before a pattern's star. A channel name is returned unchanged. */
 const prefixOf = (name: string): string => (isPatternName(name) ? new Glob(plainName(name)).prefix : name)
 
+/** Returns the key under which a marker counts towards the quota of the caller that requested the purge. */
 const ownerOf = ({ tenant, publisher = '' }: Pick<NewMessage, 'tenant' | 'publisher'>): string =>
   `${tenant}\0${publisher}`
 
@@ -78,7 +90,7 @@ const ownerOf = ({ tenant, publisher = '' }: Pick<NewMessage, 'tenant' | 'publis
 export class Purges {
   /** The number of stored markers. */
   count = 0
-  /** The Lamport time of the latest purge, or 0. Later messages need no lookup. */
+  /** The Lamport time of the latest purge, or 0. No marker can apply to a message with a later time. */
   latest = 0
   /** Increases with each purge that this node learns of. */
   version = 0
@@ -86,11 +98,15 @@ export class Purges {
   readonly pending = new Map<Marker, string>()
   readonly #byKey = new Map<string, Marker>()
   readonly #sorted = new NameIndex<Marker>()
-  /** The lengths that the prefixes of patterns have had. A channel needs one lookup for each. */
+  /**
+   * The prefix lengths of all pattern markers so far. To find a channel's markers, its name is cut to each of these
+   * lengths and looked up in `#byKey`.
+   */
   readonly #lengths = new Set<number>()
   /**
-   * The markers without a record. An observer drops all its records when it moves to the other side of a partition, and
-   * must not take purged messages from there.
+   * The markers whose records are no longer stored. They stay in force until they expire. An observer drops all its
+   * records when it switches to the other side of a partition, and that side may still hold the purged messages.
+   * Without the markers, the observer would deliver those messages again.
    */
   readonly #orphans = new Set<Marker>()
 
@@ -99,10 +115,12 @@ export class Purges {
 
   /** Returns a refusal unless there is capacity for these new markers. Other traffic cannot use up their quota. */
   checkCapacity(added: readonly NewMessage[]): Refusal | undefined {
-    return added[0] && added.length > this.quota.capacityFor(ownerOf(added[0])) ? full : undefined
+    const first = added[0]
+    if (!first) return undefined
+    return added.length > this.quota.capacityFor(ownerOf(first)) ? full : undefined
   }
 
-  /** Notes that a record with a marker was stored, if `count` is 1, or removed, if it is -1. */
+  /** Updates the index for a marker's record: `count` is 1 when the record is stored, and -1 when it is removed. */
   update(entry: Entry, count: 1 | -1): void {
     const marker = this.#open(entry.tenant, targetOf(entry.channel))
     const { time } = orderPositionOf(entry)
@@ -110,7 +128,10 @@ export class Purges {
     this.count += count
     marker.records += count
     marker.untilMs = Math.max(marker.untilMs, entry.lastValue?.untilMs ?? 0)
-    this.#orphans[marker.records === 0 ? 'add' : 'delete'](marker)
+    if (marker.records === 0) this.#orphans.add(marker)
+    else this.#orphans.delete(marker)
+
+    // Only a purge that is later than the known one has further messages to remove.
     if (time <= marker.time) return
     marker.time = time
     marker.missedBefore = Math.max(marker.missedBefore, time)
@@ -125,6 +146,7 @@ export class Purges {
     const name = keyOf(tenant, prefix, isPattern)
     const known = this.#byKey.get(name)
     if (known) return known
+
     const marker = { name, tenant, prefix, isPattern, time: 0, missedBefore: 0, untilMs: 0, records: 0 }
     this.#byKey.set(name, marker)
     this.#sorted.add(marker)
@@ -133,12 +155,16 @@ export class Purges {
   }
 
   /**
-   * Forgets the markers without a record that have expired by the cluster's clock. It also forgets those from the
-   * future: they come from a former cluster whose clock was ahead, and would purge the new cluster's messages.
+   * Forgets each marker that has no record any more and has expired by the cluster's clock. Such a marker is also
+   * forgotten if its time lies in the future. It then comes from a former cluster whose clock was ahead, and would
+   * purge the new cluster's messages. `clockMs` is 0 while the cluster's clock is unknown.
    */
   expire(clockMs: number): void {
-    for (const marker of clockMs > 0 ? this.#orphans : []) {
-      if (clockMs < marker.untilMs && marker.time <= clockMs * ticksPerMs) continue
+    if (clockMs <= 0) return
+    for (const marker of this.#orphans) {
+      const hasExpired = clockMs >= marker.untilMs
+      const isInFuture = marker.time > clockMs * ticksPerMs
+      if (!hasExpired && !isInFuture) continue
       this.#orphans.delete(marker)
       this.#byKey.delete(marker.name)
       this.#sorted.delete(marker)
@@ -147,7 +173,8 @@ export class Purges {
 
   /** Returns the Lamport time of the latest purge of exactly this channel or pattern, or 0. */
   timeOf(tenant: string, name: string): number {
-    return this.#byKey.get(keyOf(tenant, prefixOf(name), isPatternName(name)))?.time ?? 0
+    const key = keyOf(tenant, prefixOf(name), isPatternName(name))
+    return this.#byKey.get(key)?.time ?? 0
   }
 
   /** Returns the latest marker that purges a channel's message with this Lamport time, if there is one. */
@@ -157,10 +184,12 @@ export class Purges {
     return latest && time < latest.time ? latest : undefined
   }
 
+  /** Returns the marker of this channel, and the markers of all patterns that match it. */
   #matching(tenant: string, channel: string): Marker[] {
     const lengths = [...this.#lengths].filter((length) => length <= channel.length)
-    const keys = lengths.map((length) => keyOf(tenant, channel.slice(0, length), true))
-    return [keyOf(tenant, channel), ...keys].flatMap((key) => this.#byKey.get(key) ?? [])
+    const patternKeys = lengths.map((length) => keyOf(tenant, channel.slice(0, length), true))
+    const keys = [keyOf(tenant, channel), ...patternKeys]
+    return keys.flatMap((key) => this.#byKey.get(key) ?? [])
   }
 
   /** True while messages are still being removed from these channels or patterns. */
@@ -168,20 +197,28 @@ export class Purges {
     return this.pending.size > 0 && this.concerns(selection, (marker) => this.pending.has(marker))
   }
 
-  /** True if `isWanted` accepts a marker that may concern one of a subscriber's channels or patterns. */
+  /**
+   * True if `isWanted` returns true for any marker that may apply to the selected channels, or to a channel that one of
+   * the selected patterns matches.
+   */
   concerns({ tenant, channels }: Selection, isWanted: (marker: Marker) => boolean): boolean {
     if (this.#byKey.size === 0) return false
+
+    // Check the markers within each pattern. A pattern such as `a.b.*` is skipped if `a.*` is selected too, so that no
+    // marker is checked twice.
     const prefixes = [...new Set(channels.filter(isPatternName).map(prefixOf))]
-    // Pass over each marker only once, however many of the patterns overlap.
-    for (const prefix of prefixes.filter(
-      (each) => !prefixes.some((other) => other !== each && each.startsWith(other)),
-    )) {
+    const hasShorterPrefix = (prefix: string): boolean =>
+      prefixes.some((other) => other !== prefix && prefix.startsWith(other))
+    for (const prefix of prefixes) {
+      if (hasShorterPrefix(prefix)) continue
       const start = keyOf(tenant, prefix)
       for (const marker of this.#sorted.from(start)) {
         if (!marker.name.startsWith(start)) break
         if (isWanted(marker)) return true
       }
     }
+
+    // Check the markers that cover a selected channel, or a whole selected pattern.
     return channels.some((name) => this.#matching(tenant, prefixOf(name)).some(isWanted))
   }
 }

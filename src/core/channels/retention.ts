@@ -27,26 +27,45 @@ export interface Retention {
    * channel. It applies to the messages that this node accepts from publishers.
    */
   readonly lastsMs?: number
-  /** On JetStream, the age from which a message is no longer read from the stream. Undefined for presence. */
+  /**
+   * The maximum age of the messages that are read back from the JetStream stream as history. Undefined for presence
+   * channels.
+   */
   readonly streamAgeMs?: number
 }
 
 type RetentionRule = Omit<Retention, 'ageMs'> & { readonly glob: Glob; readonly ageMs?: number }
 
+/** The groups are the pattern, the count (absent for `newest`), the age, and the unit of the age. */
+const ruleSyntax = /^(.+)=(?:([1-9]\d{0,6})|newest)(?::([1-9]\d{0,4})([smhd]))?$/
+
 const unitMs: Record<string, number> = { s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
 
 /** Reads `PATTERN=COUNT` or `PATTERN=newest`, each with an optional `:AGE`. Returns undefined for any other text. */
 export const parseRetentionRule = (text: string): RetentionRule | undefined => {
-  const [, pattern, count, age, unit = ''] =
-    /^(.+)=(?:([1-9]\d{0,6})|newest)(?::([1-9]\d{0,4})([smhd]))?$/.exec(text) ?? []
+  const [, pattern, count, age, unit = ''] = ruleSyntax.exec(text) ?? []
   if (pattern === undefined) return undefined
   const rule = { glob: new Glob(pattern), count: Number(count ?? 1), isState: count === undefined }
-  return age ? { ...rule, [count ? 'ageMs' : 'lastsMs']: Number(age) * (unitMs[unit] ?? missing()) } : rule
+  if (!age) return rule
+
+  // With a count, the age limits all of the channel's messages. With `newest`, it is the lifetime of the last value.
+  const ms = Number(age) * (unitMs[unit] ?? missing())
+  return count ? { ...rule, ageMs: ms } : { ...rule, lastsMs: ms }
 }
 
-/** Returns the longest age of this kind that these rules set, for a channel's messages or for its last value, or 0. */
+/**
+ * Returns the longest age in these rules, or 0 if there is none. `age` selects the kind: `ageMs` for the ages of
+ * ordinary messages, or `lastsMs` for the lifetimes of last values.
+ */
 export const longestAgeMs = (rules: readonly string[], age: 'ageMs' | 'lastsMs'): number =>
   Math.max(0, ...rules.map((text) => parseRetentionRule(text)?.[age] ?? 0))
+
+/** Returns a 32-bit hash of a text, with the prime of FNV-1a. Nodes compare the results, so it must not change. */
+const hashText = (text: string): number => {
+  let hash = 1
+  for (const character of text) hash = Math.imul(hash ^ character.charCodeAt(0), 0x01000193)
+  return hash
+}
 
 /**
  * Finds the retention rule of each channel. A channel is *long-lived* if its messages may get older than
@@ -70,22 +89,26 @@ export class RetentionRules {
       .flatMap((text) => parseRetentionRule(text) ?? [])
       .map((rule) => ({ ageMs, streamAgeMs: rule.ageMs ?? streamAgeMs, ...rule }))
     this.usual = { count: retentionCount, ageMs, streamAgeMs, isState: false }
+
     // Retain presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough.
     // A proxy may keep the user's old connection open for that long, and the node must not renew the membership for
     // that connection.
     this.#lease = { count: 1, ageMs, isState: true, pinnedMs: 2 * presenceTimeoutMs }
     this.#list = { count: 1, ageMs, isState: true, pinnedMs: ageMs }
+
     const ages = new Set([ageMs, ...this.#rules.map((rule) => rule.ageMs)])
     this.ages = [...ages].sort((a, b) => b - a) as [number, ...number[]]
-    const characters = [...JSON.stringify([ageMs, channelRetention])]
-    this.fingerprint = `${characters.reduce((hash, each) => Math.imul(hash ^ each.charCodeAt(0), 0x01000193), 1)}`
+    this.fingerprint = String(hashText(JSON.stringify([ageMs, channelRetention])))
   }
 
   get hasLongLived(): boolean {
     return this.ages[0] > this.usual.ageMs
   }
 
-  /** The floor of an `OriginLog` that concerns all channels which are not long-lived. */
+  /**
+   * The field of `OriginLog` into which the floors of ordinary channels are merged. If there are long-lived channels,
+   * it is a separate field, so that evictions on ordinary channels cause no gaps for their subscribers.
+   */
   get ordinaryFloor(): MergedFloor {
     return this.hasLongLived ? 'expiredUpTo' : 'evictedUpTo'
   }
@@ -101,17 +124,22 @@ export class RetentionRules {
     if (kindOf(tenant) === 'leases') return this.#lease
     if (kindOf(tenant) === 'revocations') return { ...this.usual, count: 1, isState: true, lastsMs: keptMsOf(name) }
     if (isMarkerName(name)) return this.#ofMarker(tenant, targetOf(name))
-    if (isPatternName(name))
-      return { count: 0, ageMs: Math.min(...this.allOf(tenant, name).map(({ ageMs }) => ageMs)), isState: false }
-    return isPresenceName(name) ? this.#list : (this.#rules.find(({ glob }) => glob.matches(name)) ?? this.usual)
+    if (isPatternName(name)) {
+      const ages = this.allOf(tenant, name).map(({ ageMs }) => ageMs)
+      return { count: 0, ageMs: Math.min(...ages), isState: false }
+    }
+    if (isPresenceName(name)) return this.#list
+    return this.#rules.find(({ glob }) => glob.matches(name)) ?? this.usual
   }
 
   /**
-   * A purge's marker must outlive all that it purges. Any rule's age may apply to those messages, because a message on
-   * several channels has the longest of their ages.
+   * Returns the retention of the channel that stores a purge marker. The marker must outlive every message that it
+   * purges, or a node that missed the purge could bring such a message back. The longest age of all rules is used, not
+   * only that of the purged channels, because a message with several channels has the longest of their ages.
    */
   #ofMarker(tenant: string, target: string): Retention {
-    const lastsMs = Math.max(this.ages[0], ...this.allOf(tenant, target).map((rule) => rule.lastsMs ?? 0))
+    const valueAges = this.allOf(tenant, target).map((rule) => rule.lastsMs ?? 0)
+    const lastsMs = Math.max(this.ages[0], ...valueAges)
     return { ...this.usual, count: 1, isState: true, lastsMs }
   }
 
@@ -123,7 +151,8 @@ export class RetentionRules {
     const rules: Retention[] = []
     for (const rule of this.#rules) {
       const { glob } = rule
-      if (prefix.startsWith(glob.prefix) || glob.prefix.startsWith(prefix)) rules.push(rule)
+      const mayOverlap = prefix.startsWith(glob.prefix) || glob.prefix.startsWith(prefix)
+      if (mayOverlap) rules.push(rule)
       // A rule that matches the pattern's own text matches all the pattern's channels, so later rules do not apply.
       if (glob.matches(pattern)) return rules
     }

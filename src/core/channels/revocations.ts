@@ -35,8 +35,8 @@ export interface Revocation {
   /** When the revocation expires, in milliseconds since 1970. The value is 0 for a ban that was lifted. */
   readonly untilMs: number
   /**
-   * Identifies the caller, unless that was an admin. Such a caller is charged for the revocation, and cannot take away
-   * the user's admin access to the cluster.
+   * Who made the revocation, or undefined if an admin made it. The revocation counts towards this caller's quota. A
+   * revocation with a caller does not affect the user's admin access to the cluster.
    */
   readonly caller?: string
 }
@@ -65,8 +65,9 @@ const parse = ({ channel, tail, publisher }: Entry): Revocation => {
   }
 }
 
+/** Returns how long the revocation that is stored in this internal channel is retained. */
 export const keptMsOf = (channel: string): number =>
-  revocationLimits.keptMs[channel.startsWith('ban') ? 'ban' : 'tokens']
+  channel.startsWith('ban') ? revocationLimits.keptMs.ban : revocationLimits.keptMs.tokens
 
 const full: Refusal = {
   code: 'quota_exceeded',
@@ -94,8 +95,13 @@ export class Revocations {
    * their own limit, which other traffic cannot use up.
    */
   checkCapacity(added: readonly NewMessage[]): Refusal | undefined {
-    const owner = added[0]?.publisher || added[0]?.channel.split('\0')[1]
-    return owner !== undefined && added.length > this.quota.capacityFor(owner) ? full : undefined
+    const first = added[0]
+    if (!first) return undefined
+    // The revocations of an admin have no publisher, and count towards the quota of their tenant.
+    const [, tenant] = first.channel.split('\0')
+    const owner = first.publisher || tenant
+    if (owner === undefined) return undefined
+    return added.length > this.quota.capacityFor(owner) ? full : undefined
   }
 
   /** Adds the revocation that `entry` holds to `byUser` if `count` is 1, or removes it if `count` is -1. */
@@ -119,7 +125,9 @@ export class Revocations {
   has(revocation: Revocation): boolean {
     const { atMs, untilMs } = revocation
     const own = this.current(revocation)
-    return own !== undefined && (own.atMs > atMs || (own.atMs === atMs && own.untilMs === untilMs))
+    if (!own) return false
+    const isSame = own.atMs === atMs && own.untilMs === untilMs
+    return isSame || own.atMs > atMs
   }
 
   /**
@@ -136,12 +144,14 @@ export class Revocations {
     const own = this.byUser.get(user) ?? []
     const isLifted = ({ tenant, atMs }: Revocation): boolean =>
       own.some((each) => each.untilMs === 0 && [tenant, allTenants].includes(each.tenant) && each.atMs >= atMs)
-    const running = own.filter(
-      ({ tenant, untilMs, caller }) => untilMs > wallMs && (tenant === allTenants || isWanted(tenant, !!caller)),
-    )
-    return (
-      running.find(({ kind }) => kind === 'ban') ??
-      running.find((each) => (issuedMs === undefined ? !isLifted(each) : issuedMs < each.atMs))
-    )
+    const active = own.filter(({ tenant, untilMs, caller }) => {
+      if (untilMs <= wallMs) return false
+      return tenant === allTenants || isWanted(tenant, Boolean(caller))
+    })
+
+    const ban = active.find(({ kind }) => kind === 'ban')
+    if (ban) return ban
+    if (issuedMs === undefined) return active.find((revocation) => !isLifted(revocation))
+    return active.find(({ atMs }) => issuedMs < atMs)
   }
 }

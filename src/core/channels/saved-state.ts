@@ -20,17 +20,17 @@ export interface SavedState extends SaveTime {
   readonly isComplete: boolean
   /** Changes with each purge. The file must then be rewritten, because it may hold purged values. */
   readonly purgeVersion: number
-  /** Identifies the options that decide which files this node refuses. */
+  /** A hash of the options that `load` checks a file against. It is written into the file. */
   readonly fingerprint: string
   /**
    * Takes the content of the file, before the engine's first step. A later value of a channel replaces an earlier one.
-   * `saved` is the time of the last save. `isOwn` is true if the writer of the file had the same `fingerprint`. Only
-   * otherwise does it throw NodeError, if the node must not start with this file.
+   * `saved` is the time of the last save. `isOwn` is true if the writer of the file had the same `fingerprint`. If
+   * `isOwn` is false, this method throws a NodeError when the file does not fit this node's options.
    */
   load(values: Iterable<SavedValue>, saved: SaveTime, isOwn: boolean): void
   /**
-   * Returns all values in slices, which may be read after later steps. A value that changes meanwhile may be left out,
-   * and is then among the next `changes`.
+   * Returns all values in slices, so that the engine can run steps between two slices. A value that changes in the
+   * meantime may be left out. The next call of `changes` then returns that value.
    */
   snapshot(): Slices
   /** Returns the values that have changed since the last call, in slices. */

@@ -32,7 +32,10 @@ export class Share<Owner> {
    */
   add(amount: number): void {
     const { whole } = this
-    if (whole && this.amount === 0) this.#index = whole.#parts.push(this) - 1
+    if (whole && this.amount === 0) {
+      this.#index = whole.#parts.length
+      whole.#parts.push(this)
+    }
     this.amount += amount
     if (!whole) return
     // A share that has dropped to zero is removed from the heap, and the heap's last share moves into its slot.
@@ -44,7 +47,11 @@ export class Share<Owner> {
   /** Moves a child share up or down from this index until the max-heap order is restored. */
   #sift(part: Share<Owner>, from: number): void {
     let index = from
-    while (index > 0 && this.#amountAt((index - 1) >> 1) < part.amount) index = this.#move((index - 1) >> 1, index)
+    while (index > 0) {
+      const parent = (index - 1) >> 1
+      if (this.#amountAt(parent) >= part.amount) break
+      index = this.#move(parent, index)
+    }
     for (let child = 2 * index + 1; child < this.#parts.length; child = 2 * index + 1) {
       if (this.#amountAt(child + 1) > this.#amountAt(child)) child++
       if (this.#amountAt(child) <= part.amount) break

@@ -64,7 +64,7 @@ export const subscriptionsPerPrincipal = 250_000
  */
 export const capacityMargin = 0.05
 
-/** A resource that the node can reclaim from a user: a waiting poll or stream, or a pattern subscription. */
+/** A resource that the node can reclaim from a user: a waiting poll, a push subscription, or a pattern. */
 export type Holding = WaitingSubscription | Channel
 
 /**
@@ -79,7 +79,7 @@ export class Usage {
   readonly memory: Quota<Holding>
   readonly eviction: Eviction
   readonly revocations: Revocations
-  /** The markers of purges, by caller. */
+  /** Limits the number of purge markers, and shares that limit between the callers that request purges. */
   readonly markers: SharedLimit
   /** The quota for last values, which the first `LastValues` creates. */
   lastValues: Quota<never> | undefined
@@ -147,22 +147,26 @@ export class Usage {
   }
 
   /**
-   * Returns a refusal if the memory of these patterns is too much for this subscriber. An unfinished search for
-   * matching channels needs free memory to continue. A new subscriber also needs quota for its part of the patterns
-   * that are charged to other users. Otherwise a few users could keep a large pattern alive by reconnecting in turn.
+   * Returns a refusal if this subscriber's user lacks the memory quota for these patterns. There are two cases:
+   * - A pattern is still searching for its matching channels, which needs free memory.
+   * - A new subscriber joins a pattern that is charged to another user. The subscriber needs quota for an equal share
+   *   of that pattern. Otherwise a few users could keep a large pattern alive by reconnecting in turn.
    */
   checkPatterns(
     { principal, subscription }: Subscriber,
     tenant: string,
     patterns: readonly Pattern[],
   ): Refusal | undefined {
-    const shared = subscription ? [] : patterns.filter((each) => each.principal !== principal)
-    const part = shared.reduce(
-      (sum, { heapBytes, subscribers }) => sum + heapBytes / Math.max(1, subscribers.length),
-      0,
-    )
+    const isNewSubscriber = !subscription
+    let sharedBytes = 0
+    if (isNewSubscriber) {
+      for (const pattern of patterns) {
+        if (pattern.principal !== principal) sharedBytes += pattern.heapBytes / Math.max(1, pattern.subscribers.length)
+      }
+    }
     const isSearching = patterns.some(({ searchFrom }) => searchFrom !== undefined)
-    return isSearching || part > 0 ? this.check('memory', tenant, 1, principal, 1 + part) : undefined
+    const needsMemory = isSearching || sharedBytes > 0
+    return needsMemory ? this.check('memory', tenant, 1, principal, 1 + sharedBytes) : undefined
   }
 
   /** Updates all counts for a subscriber: `count` is 1 when it starts to wait, and -1 when it stops. */
