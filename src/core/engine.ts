@@ -346,7 +346,7 @@ export class Engine {
       purges_usage: this.#usage.markers.usageBelow(0),
     }
     for (const { subscribers, channels } of this.#log.stores) {
-      gauges.streams += subscribers.streams
+      gauges.streams += subscribers.pushCount
       gauges.channels += channels.size
       gauges.retained_messages += channels.count
       gauges.retained_bytes += channels.bytes

@@ -776,7 +776,7 @@ export const mutants = {
   /** A subscriber that reads old values gets no gap for what is forgotten ahead of it. */
   lastValueExcuse: {
     edits: [
-      ['const time = hasValues ?', 'const time = false ?'],
+      ['time = Math.max(horizon, Math.min(...timesBeforeFirst))', ''],
       ['Math.max(firstOf(origin).seq - 1, hasGap ?', 'Math.max(0, true ?'],
     ],
     caughtBy: 'pagesAcrossCopies',

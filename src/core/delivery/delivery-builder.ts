@@ -1,6 +1,6 @@
-// Builds the deliveries for polls and streams. Given a subscriber's cursor and channels, it finds the messages that the
-// subscriber has not received, decides whether a gap must be reported, and computes the next cursor. `Subscribers`
-// calls this module. A cursor never moves past a lost message unless the same delivery reports the gap.
+// Builds the deliveries for polls and push subscriptions. Given a subscriber's cursor and channels, it finds the
+// messages that the subscriber has not received, decides whether a gap must be reported, and computes the next cursor.
+// `Subscribers` calls this module. A cursor never moves past a lost message unless the same delivery reports the gap.
 
 import { missing } from '../../shared/missing.js'
 import { type Channel, Pattern, SharedChannels, type WaitingSubscription } from '../channels/channel.js'
@@ -119,9 +119,12 @@ export class DeliveryBuilder {
    * for many channels marks all channels as changed.
    */
   ofSubscription({ ahead }: WaitingSubscription, channels: readonly Channel[], before?: Position): ReadPosition {
-    const reading = before ? this.at(ahead ? this.#without(before, ahead) : before) : this.tip
+    const start = before && ahead ? this.#without(before, ahead) : before
+    const reading = start ? this.at(start) : this.tip
     reading.isLongLived = channels.every(({ retention }) => this.context.channels.rules.isLongLived(retention))
     if (!ahead) return reading
+
+    // Advance the position to the subscriber's own cursor wherever that cursor is further ahead.
     const further = this.at(ahead)
     reading.missed ??= further.missed
     further.seqs.forEach((seq, slot) => {
@@ -174,8 +177,10 @@ export class DeliveryBuilder {
     const { options } = this.context
     // Use the ordinary paginated read if the request has no `last` or `recentMs` option. It also serves a `last`
     // request for many last-value channels, because each of those channels holds only one message.
-    if (start.recentMs === undefined && (start.last === undefined || areManyLastValues(channels, options)))
-      return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
+    const isOrdinaryRead =
+      start.recentMs === undefined && (start.last === undefined || areManyLastValues(channels, options))
+    if (isOrdinaryRead) return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
+
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
     // yet, so it could not be resumed in a later step.
     const page = this.#page(limit, bytes, freshStartWork * options.lastChannelsMax)
@@ -186,6 +191,7 @@ export class DeliveryBuilder {
     const all = [...new Set(listed(channels))].filter(({ ring }) => ring.length > 0)
     page.step.work += all.length
     if (all.length > options.lastChannelsMax) return undefined
+
     const { recentMs, last = 1 } = start
     const found =
       recentMs === undefined ? newest(all, last, start, page) : recent(all, page.step.nowMs - recentMs, start, page)
@@ -213,14 +219,16 @@ export class DeliveryBuilder {
     return [this.make(channels, reading, found, gap)]
   }
 
-  /** Yields all messages since `before` as deliveries for streams, split into batches of limited size. */
-  *pages(stream: WaitingSubscription, channels: readonly Channel[], before: Position): Generator<Delivery> {
+  /** Yields all messages since `before` as deliveries for push subscriptions, split into batches of limited size. */
+  *pages(subscription: WaitingSubscription, channels: readonly Channel[], before: Position): Generator<Delivery> {
     const page = this.#page(this.context.options.streamBatchMax)
-    const at = this.ofSubscription(stream, channels, before)
+    const at = this.ofSubscription(subscription, channels, before)
     for (let isFirst = true; ; isFirst = false) {
       const found = unread(channels, at, page)
       const gap = findGap(channels, at)
-      if (found.length === 0 && !(isFirst && gap)) return
+      // Only the first delivery may consist of a gap alone.
+      const hasContent = found.length > 0 || (isFirst && gap)
+      if (!hasContent) return
       yield this.make(channels, at, found, gap)
     }
   }
@@ -240,49 +248,21 @@ export class DeliveryBuilder {
     const reason = gap === 'evicted' && this.#missesPurge(channels, reading) ? 'purged' : gap
     // Clear `missed`, so that the lost messages are reported as a gap only once.
     reading.missed = undefined
+
+    // Determine which losses the cursors in this delivery must not report again. See gaps.ts.
     const hasValues = this.context.channels.lastValues.count > 0
     if (hasValues) reading.limitExcuses()
     const needsHash = !gap && (reading.isFresh || reading.floorsHash > 0)
-    if ((gap || reading.isFresh) && (hasValues || reading.hasMore))
+    const startsReading = gap !== undefined || reading.isFresh
+    if (startsReading && (hasValues || reading.hasMore))
       reading.reported = excusedLosses(channels, reading, { hasGap: gap !== undefined, store: this.context.channels })
     const floorsHash = needsHash && hasValues ? hashFloors(channels, reading) : 0
-    let last = ''
-    // Fill the array in a loop instead of using `map`. In V8, `map` would give the array a different element kind,
-    // which makes the code that reads deliveries polymorphic.
+
+    // Preallocate the array instead of using `map`. In V8, `map` would give the array a different element kind, which
+    // makes the code that reads deliveries polymorphic.
     const messages = new Array<DeliveredMessage>(entries.length)
-    let i = 0
-    let isSelected: ((channel: Channel) => boolean) | undefined
-    const messageWork = deliveryWork.message + reading.unknownOrigins.length * deliveryWork.origin
-    results.work += channels.length + messageWork
-    while (i < entries.length) {
-      const entry = entries[i] as Entry
-      const late = entry.time < reading.time
-      last = reading.take(entry)
-      const message = toDelivered(
-        entry,
-        entry.lastValue ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last,
-        late,
-      )
-      results.work += messageWork + Math.floor(bytesOf(entry) * deliveryWork.byte)
-      if (reading.request?.showsProvenance) Object.assign(message, { provenance: provenanceOf(entry, results.nowMs) })
-      if (entry.channelRef instanceof SharedChannels) {
-        isSelected ??= selecting(reading.request?.channels ?? channels.map(({ name }) => name))
-        results.work += entry.channelRef.all.length
-        // List only those of the message's channels that the subscriber follows, so that the subscriber never learns
-        // the names of the other channels.
-        const all = this.#unpurged(entry, entry.channelRef)
-        const names = all.filter(isSelected).map(({ name }) => name)
-        messages[i++] = onChannels(message, names)
-      } else messages[i++] = message
-      // Fast path: if the subscriber's cursor now equals this message's id, the remaining messages of the same stored
-      // batch can be delivered with their own ids, without computing a cursor for each.
-      if (!entries[i]?.continues(entry) || reading.request?.showsProvenance || last !== formatId(entry)) continue
-      const run = restOfRun(entries, i)
-      if (!run) continue
-      results.work += run.length * messageWork + Math.floor(deliverRun(run, messages, i) * deliveryWork.byte)
-      last = reading.take(lastOf(run))
-      i += run.length
-    }
+    let last = this.#fillMessages(messages, entries, channels, reading, floorsHash)
+
     // If the search scanned the log and stopped early, move the cursor to where it stopped. This must come after the
     // gap check, or the cursor could skip an evicted message without the gap being reported.
     if (reading.scanned) {
@@ -291,11 +271,14 @@ export class DeliveryBuilder {
       reading.pass(reading.scanned)
       last = reading.text()
     }
+
+    // Reuse the position after the last message as the cursor if more messages follow, or if the log ends there.
     const isLast = last !== '' && (reading.hasMore || endsAt(orderedLog, entries.at(-1), last))
     if (!reading.hasMore && !isLast) reading.merge(orderedLog.position())
     const oldestId = gap && this.#findOldestId(channels, entries)
     const delivery = results.makeDelivery(messages, isLast ? last : reading.text(), reason, oldestId)
     if (!reading.hasMore) return delivery
+
     // The cursor's `reported` field says which lost messages the subscriber has already been told about. Once the
     // subscriber has read past all evicted messages, drop the field to shorten the cursor.
     if (!hasValues && reading.reported && !hasLossesAhead(channels, reading)) reading.reported = undefined
@@ -306,7 +289,63 @@ export class DeliveryBuilder {
     return gap ? { ...delivery, cursor, more: true } : { messages, cursor, more: true }
   }
 
-  /** True if one of the subscriber's channels was purged after its position. Floors do not say why they were raised. */
+  /**
+   * Converts `entries` into delivered messages, writes them into `messages`, and advances `reading` past them. Returns
+   * the subscriber's position after the last message, or the empty string if there are no messages.
+   */
+  #fillMessages(
+    messages: DeliveredMessage[],
+    entries: readonly Entry[],
+    channels: readonly Channel[],
+    reading: ReadPosition,
+    floorsHash: number,
+  ): string {
+    const { results } = this.context
+    const showsProvenance = reading.request?.showsProvenance
+    const messageWork = deliveryWork.message + reading.unknownOrigins.length * deliveryWork.origin
+    results.work += channels.length + messageWork
+
+    let last = ''
+    let isSelected: ((channel: Channel) => boolean) | undefined
+    let i = 0
+    while (i < entries.length) {
+      const entry = entries[i] as Entry
+      const late = entry.time < reading.time
+      last = reading.take(entry)
+      const id = entry.lastValue ? withReported(last, reading.reported, reading.lastOrigin, floorsHash) : last
+      let message = toDelivered(entry, id, late)
+      results.work += messageWork + Math.floor(bytesOf(entry) * deliveryWork.byte)
+      if (showsProvenance) Object.assign(message, { provenance: provenanceOf(entry, results.nowMs) })
+
+      if (entry.channelRef instanceof SharedChannels) {
+        isSelected ??= selecting(reading.request?.channels ?? channels.map(({ name }) => name))
+        results.work += entry.channelRef.all.length
+        // List only those of the message's channels that the subscriber follows, so that the subscriber never learns
+        // the names of the other channels.
+        const all = this.#unpurged(entry, entry.channelRef)
+        const names = all.filter(isSelected).map(({ name }) => name)
+        message = onChannels(message, names)
+      }
+      messages[i] = message
+      i++
+
+      // Fast path: if the subscriber's cursor now equals this message's id, the remaining messages of the same stored
+      // batch can be delivered with their own ids, without computing a cursor for each.
+      const hasFastPath = entries[i]?.continues(entry) && !showsProvenance && last === formatId(entry)
+      const run = hasFastPath ? restOfRun(entries, i) : undefined
+      if (!run) continue
+      const bytes = deliverRun(run, messages, i)
+      results.work += run.length * messageWork + Math.floor(bytes * deliveryWork.byte)
+      last = reading.take(lastOf(run))
+      i += run.length
+    }
+    return last
+  }
+
+  /**
+   * True if one of the subscriber's channels was purged after the subscriber's position. The gap then gets the reason
+   * `purged`. The purge markers must be consulted for this, because a floor does not record why it was raised.
+   */
   #missesPurge(channels: readonly Channel[], { request, time }: ReadPosition): boolean {
     const selection = request ?? { tenant: channels[0]?.tenant ?? '', channels: channels.map(({ name }) => name) }
     return this.context.channels.purges.concerns(selection, ({ missedBefore }) => time < missedBefore)
@@ -326,11 +365,12 @@ export class DeliveryBuilder {
    */
   #findOldestId(channels: readonly Channel[], entries: readonly Entry[]): string | undefined {
     const isMany = countMatches(channels) > this.context.options.patternChannelsMax
-    const first = oldest(isMany ? [] : listed(channels)) ?? entries[0]
+    const first = isMany ? entries[0] : (oldest(listed(channels)) ?? entries[0])
     return first && !first.lastValue?.original ? formatId(first) : undefined
   }
 }
 
+/** True if the patterns match more channels than `from=last` may read, but each channel retains only one message. */
 const areManyLastValues = (channels: readonly Channel[], { lastChannelsMax }: CoreOptions): boolean =>
   countMatches(channels) > lastChannelsMax &&
   channels.every((each) => (each instanceof Pattern ? each.isAllLastValue : each.retention.isState))
@@ -382,7 +422,8 @@ const sharedTextBytes = 2 ** 16
  */
 const restOfRun = (entries: readonly Entry[], from: number): Run | undefined => {
   let end = from
-  for (let bytes = 0; end < entries.length && bytes < sharedTextBytes; end++) {
+  let bytes = 0
+  for (; end < entries.length && bytes < sharedTextBytes; end++) {
     const entry = entries[end] as Entry
     if (entry.contentBytes > joinedBytesMax || entry.channelRef instanceof SharedChannels) break
     if (!entry.continues(entries[end - 1] as Entry)) break

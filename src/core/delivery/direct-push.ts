@@ -42,6 +42,8 @@ export class DirectPush {
     const { subscribers, ring } = channel
     if (subscribers.length > directMax.subscribers) return undefined
     const { orderedLog, options, results } = this.builder.context
+
+    // Collect the unread messages, newest first.
     const messages: DeliveredMessage[] = []
     let bytes = 0
     for (let index = ring.length - 1; index >= 0; index--) {
@@ -49,14 +51,17 @@ export class DirectPush {
       if (!entry || this.#reading.covers(entry)) break
       bytes += entry.contentBytes
       const isPlain = entry.channelRef === channel && !entry.lastValue?.original && entry.expiresMs > results.nowMs
-      if (!isPlain || bytes > options.deliveryBytes || messages.length === directMax.messages) return undefined
+      const isTooMuch = bytes > options.deliveryBytes || messages.length === directMax.messages
+      if (!isPlain || isTooMuch) return undefined
       const id = formatId(entry)
       this.#cursor ??= endsAt(orderedLog, entry, id) ? id : this.builder.tip.text()
       messages.push(toDelivered(entry, id, false))
     }
+
     const { length } = messages
     if (length === 0 || length > options.streamBatchMax || findGap([channel], this.#reading)) return undefined
-    if (!subscribers.every((each) => takesOnly(each, channel) && length <= each.limit)) return undefined
+    const suitsAll = subscribers.every((each) => takesOnly(each, channel) && length <= each.limit)
+    if (!suitsAll) return undefined
     return { messages: messages.reverse(), cursor: this.#cursor as string }
   }
 }

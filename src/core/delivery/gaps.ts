@@ -25,15 +25,23 @@ import { countMatches, listed } from './unread.js'
  */
 export const findGap = (channels: readonly Channel[], reading: ReadPosition): GapReason | undefined => {
   const { orderedLog } = reading
-  if (reading.isFresh)
-    return reading.isEarliest && channels.some(({ losses }) => losses.size > 0) ? 'evicted' : reading.missed
+  if (reading.isFresh) {
+    const missesStart = reading.isEarliest && channels.some(({ losses }) => losses.size > 0)
+    return missesStart ? 'evicted' : reading.missed
+  }
   if (reading.hasNewGap) return 'unknown_cursor'
+
+  // Check for losses that affect all channels.
   const time = Math.max(reading.time, reading.reported?.time ?? 0)
-  if (time < orderedLog.lossHorizon && (reading.missed ?? 'evicted') === 'evicted') return 'data_lost'
+  const hasOtherReason = reading.missed !== undefined && reading.missed !== 'evicted'
+  if (time < orderedLog.lossHorizon && !hasOtherReason) return 'data_lost'
   if (reading.missed) return reading.missed
   if (time < orderedLog.horizon) return 'evicted'
+
+  // Check the floors. They cause no gap if they have not changed since the subscriber started without a cursor.
   if (!hasFloorAhead(channels, reading)) return undefined
-  return reading.floorsHash > 0 && reading.floorsHash === hashFloors(channels, reading) ? undefined : 'evicted'
+  const areFloorsUnchanged = reading.floorsHash > 0 && reading.floorsHash === hashFloors(channels, reading)
+  return areFloorsUnchanged ? undefined : 'evicted'
 }
 
 const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
@@ -46,7 +54,9 @@ const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boo
     // Skip a channel that has no evictions on record, which is the usual case. Checking the map's size is faster than
     // creating an iterator.
     if (losses.size === 0) continue
-    for (const [origin, floor] of losses) if (reading.lacks(origin, floor.seq)) return true
+    for (const [origin, floor] of losses) {
+      if (reading.lacks(origin, floor.seq)) return true
+    }
   }
   return false
 }
@@ -76,8 +86,11 @@ export const hashFloors = (channels: readonly Channel[], reading: ReadPosition):
     if (reading.lacks(origin, floor - 1) || !origin.at(floor)?.kept) return 0
     sum += scramble(floor)
   }
-  for (const { losses } of listed(channels))
-    for (const [origin, { seq }] of losses) if (reading.lacks(origin, seq)) sum += scramble(seq)
+  for (const { losses } of listed(channels)) {
+    for (const [origin, { seq }] of losses) {
+      if (reading.lacks(origin, seq)) sum += scramble(seq)
+    }
+  }
   return sum
 }
 
@@ -124,14 +137,23 @@ export const excusedLosses = (
   const { ages } = store.rules
   // JetStream discards no logs, and its cursors use this time for a `last:N` read that is unfinished.
   const hasValues = store.lastValues.count > 0 && !origins.some(({ id }) => isStreamId(id))
-  // Ignore the old messages of other channels that have a longer age than any of these.
-  const own = ages.length > 1 ? new Set(listed(channels).map(({ retention }) => retention.ageMs)) : undefined
-  const ageMs = ages.find((each) => own?.has(each)) ?? ages[0]
+
+  // Find the oldest message of each log, by the longest age limit among the subscriber's channels. Older messages
+  // belong to channels with a still longer limit, which do not concern this subscriber.
+  const ownAges = ages.length > 1 ? new Set(listed(channels).map(({ retention }) => retention.ageMs)) : undefined
+  const ageMs = ages.find((each) => ownAges?.has(each)) ?? ages[0]
   const firstOf = (origin: OriginLog) =>
     store.oldest(origin, ageMs) ?? { seq: origin.committed + 1, time: lastTime + 1 }
-  const time = hasValues ? Math.max(horizon, Math.min(...origins.map((origin) => firstOf(origin).time - 1))) : horizon
+
+  let time = horizon
+  if (hasValues) {
+    const timesBeforeFirst = origins.map((origin) => firstOf(origin).time - 1)
+    time = Math.max(horizon, Math.min(...timesBeforeFirst))
+  }
   return reading.orderedLog.positionWith(time, (origin) => {
     const seq = Math.max(firstOf(origin).seq - 1, hasGap ? highestFloor(channels, reading, origin) : 0)
-    return origin.isRetired && seq <= (reading.seqs[origin.slot] ?? missing()) ? 0 : seq
+    // Leave out a retired log if the subscriber has read that far anyway, to keep the cursor short.
+    const isNeedless = origin.isRetired && seq <= (reading.seqs[origin.slot] ?? missing())
+    return isNeedless ? 0 : seq
   })
 }

@@ -52,9 +52,8 @@ export class MessageStore {
    */
   runAt(first: Entry, accepts?: (next: Entry) => boolean): Run {
     const mayGrow = first.origin.at(first.seq + 1)?.continues(first) && this.orderedLog.inOrder(first)
-    return mayGrow && this.channels.dedupKeys.areNew(first)
-      ? first.runWhile(this.context.options.frameBytes, accepts)
-      : [first]
+    if (!mayGrow || !this.channels.dedupKeys.areNew(first)) return [first]
+    return first.runWhile(this.context.options.frameBytes, accepts)
   }
 
   /**
@@ -66,9 +65,11 @@ export class MessageStore {
     const age = Math.max(0, ageMs(run[0]))
     if (age < options.retentionMs) results.deliveryTimes.add(age, run.length)
     // The time to live counts from the publish, however long the message took to reach this node.
-    if (run[0].ttlMs !== undefined && this.hasClusterClock)
+    if (run[0].ttlMs !== undefined && this.hasClusterClock) {
       for (const entry of run) entry.acceptedAtMs = Math.min(entry.acceptedAtMs, results.nowMs - age)
+    }
     results.counters.committed += run.length
+
     try {
       if (run[0].contentBytes === 0) return this.#lose(run)
       this.listener?.commit(run, results.nowMs)
@@ -125,14 +126,19 @@ export class MessageStore {
   skip(origin: OriginLog, floors: readonly Floor[], lost: number): void {
     for (const floor of floors) {
       origin.highestFloor = Math.max(origin.highestFloor, floor.seq)
-      if (floor.kind === 'channel') this.channels.raise(origin, floor, this.context.results.nowMs)
-      // Waiting subscribers are not checked against prefixes, so they need a floor for all channels.
-      else if (floor.kind === 'prefix' && this.subscribers.waiting === 0)
+      if (floor.kind === 'channel') {
+        this.channels.raise(origin, floor, this.context.results.nowMs)
+      } else if (floor.kind === 'prefix' && this.subscribers.waiting === 0) {
+        // Waiting subscribers are not checked against prefix floors. So while there are any, the last branch raises
+        // the floor for all channels instead.
         origin.prefixFloors.addPrefix(floor.prefix, floor.seq, origin.evictedUpTo)
-      // If the sender has other retention rules, its `expiredUpTo` may concern channels that are long-lived here.
-      else if (floor.kind === 'expired' && floor.fingerprint === this.channels.rules.fingerprint)
+      } else if (floor.kind === 'expired' && floor.fingerprint === this.channels.rules.fingerprint) {
+        // The sender must have the same retention rules. Otherwise its `expiredUpTo` may concern channels that are
+        // long-lived here.
         this.#raise(origin, 'expiredUpTo', floor.seq)
-      else this.#raise(origin, 'evictedUpTo', floor.seq)
+      } else {
+        this.#raise(origin, 'evictedUpTo', floor.seq)
+      }
     }
     this.#raise(origin, 'evictedUpTo', lost)
   }
@@ -140,7 +146,8 @@ export class MessageStore {
   /** Returns the floors of a log that cover many channels but not all, in the form in which `skip` accepts them. */
   sharedFloors({ expiredUpTo, prefixFloors }: OriginLog): Floor[] {
     const expired: Floor = { kind: 'expired', fingerprint: this.channels.rules.fingerprint, seq: expiredUpTo }
-    return [expired, ...prefixFloors.all.map(({ prefix, seq }): Floor => ({ kind: 'prefix', prefix, seq }))]
+    const prefixes = prefixFloors.all.map(({ prefix, seq }): Floor => ({ kind: 'prefix', prefix, seq }))
+    return [expired, ...prefixes]
   }
 
   #raise(origin: OriginLog, floor: MergedFloor, seq: number): void {
@@ -166,7 +173,8 @@ export class MessageStore {
   sweep(nowMs: number, isNew: boolean): void {
     this.channels.expire(nowMs)
     this.channels.sweep(nowMs, isNew)
-    // Purges get what is left of the work budget, or repeated ones could keep all other messages from expiring.
+    // Purges come last, and get only the rest of the work budget. Otherwise a series of purges could use the whole
+    // budget in every step, and no other message would expire.
     this.channels.applyPurges()
     this.subscribers.wake(this.orderedLog.position())
   }

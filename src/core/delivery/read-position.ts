@@ -107,13 +107,19 @@ export class ReadPosition {
       ? orderedLog.withRetired(cursor.seqs).slice()
       : orderedLog.origins.map(({ forgotten }) => forgotten)
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
-    const { originsMax } = unknownOrigins.options
-    reading.originsMax = originsMax
+    reading.originsMax = unknownOrigins.options.originsMax
     if ('reported' in cursor) reading.reported = cursor.reported
     if ('floorsHash' in cursor) reading.floorsHash = cursor.floorsHash
     if ('lastOrigin' in cursor) reading.lastOrigin = cursor.lastOrigin
-    if (isOurs) return reading
-    reading.#named = cursor.origins
+    if (!isOurs) reading.#readOtherOrigins(cursor, unknownOrigins)
+    return reading
+  }
+
+  /** Reads the entries of a cursor whose list of origins is not this node's current list. */
+  #readOtherOrigins(cursor: Position | Cursor, unknownOrigins: UnknownOrigins): void {
+    const { orderedLog } = this
+    this.#named = cursor.origins
+
     // Track whether the cursor names any node that is known here. If so, the cursor's unknown nodes are on the other
     // side of a network partition, and their messages are delayed but not lost.
     let isRelated = false
@@ -122,28 +128,30 @@ export class ReadPosition {
       const origin = orderedLog.get(id)
       const mark = 'marks' in cursor ? (cursor.marks[i] ?? none) : none
       if (origin) {
-        reading.seqs[origin.slot] = seq
+        this.seqs[origin.slot] = seq
         // An entry for a known node normally shows that the cursor belongs to this cluster, but not if the entry is
         // marked `gapReported`. That mark means that the subscriber has since used a different cluster, which did not
         // know the node.
         isRelated ||= mark !== gapReported
-      } else reading.#meet(id, seq, mark, unknownOrigins)
+      } else {
+        this.#meet(id, seq, mark, unknownOrigins)
+      }
     })
-    reading.#addForgotten(cursor.origins, unknownOrigins)
-    reading.#mergeSlots(orderedLog.withRetired(seqs))
+    this.#addForgotten(cursor.origins, unknownOrigins)
+    this.#mergeSlots(orderedLog.withRetired(this.seqs))
+
     // Check whether the cursor has too many entries, so that those for unknown nodes must be dropped. An entry may be
     // dropped only after the subscriber has been told that it may have missed that node's messages, so in this case the
     // gap is reported without delay.
-    const isCrowded = reading.unknownOrigins.length + orderedLog.ids.length > originsMax
+    const isCrowded = this.unknownOrigins.length + orderedLog.ids.length > this.originsMax
     // Treat the cursor as coming from another cluster if it names no node known here, or if an earlier request has
     // marked it as still owing the subscriber a gap event. The mark counts even if this node knows some of the cursor's
     // nodes, as an observer with the old cluster's data would.
     const isApart = !isRelated || ('marks' in cursor && cursor.marks.includes(gapPending))
-    for (const origin of reading.unknownOrigins) {
+    for (const origin of this.unknownOrigins) {
       if (isCrowded) origin.inGracePeriod = false
       if (origin.mark === none && (isCrowded || isApart)) origin.mark = gapPending
     }
-    return reading
   }
 
   /**
@@ -153,27 +161,31 @@ export class ReadPosition {
    */
   #addForgotten(named: readonly NodeId[], unknownOrigins: UnknownOrigins): void {
     const reached = (id: NodeId): number => this.seqs[this.orderedLog.get(id)?.slot ?? -1] ?? 0
-    for (const { id, slot, committed, isRetired } of this.orderedLog.origins)
-      if (!isRetired && unknownOrigins.options.isOver?.(id, reached) && !named.includes(id)) this.seqs[slot] = committed
+    for (const { id, slot, committed, isRetired } of this.orderedLog.origins) {
+      if (isRetired) continue
+      const hasReadAll = unknownOrigins.options.isOver?.(id, reached)
+      if (hasReadAll && !named.includes(id)) this.seqs[slot] = committed
+    }
   }
 
+  /** Handles a cursor's entry for a log that this node does not have. See `OriginStatus` for the cases. */
   #meet(id: NodeId, seq: number, mark: OriginMark, unknownOrigins: UnknownOrigins): void {
-    const originStatus = unknownOrigins.options.originStatus(id, seq)
-    if (originStatus === 'missed' && unknownOrigins.options.originStatus(id, this.#reportedOf(id)) === 'missed')
-      this.missed = 'evicted'
+    const { options } = unknownOrigins
+    const originStatus = options.originStatus(id, seq)
+    if (originStatus === 'missed') {
+      const isUnreported = options.originStatus(id, this.#reportedOf(id)) === 'missed'
+      if (isUnreported) this.missed = 'evicted'
+    }
     if (originStatus === 'log_replaced' || originStatus === 'replaced') {
       this.missed = originStatus === 'replaced' ? 'unknown_cursor' : originStatus
       // Reset the cursor's Lamport time, because the cursor was issued for a different log, whose times cannot be
       // compared with those in this node's log.
       this.time = 0
     }
-    if (originStatus === 'beyond')
-      this.unknownOrigins.push({
-        id,
-        seq,
-        mark,
-        inGracePeriod: mark !== gapReported && unknownOrigins.inGracePeriod(id),
-      })
+    if (originStatus === 'beyond') {
+      const inGracePeriod = mark !== gapReported && unknownOrigins.inGracePeriod(id)
+      this.unknownOrigins.push({ id, seq, mark, inGracePeriod })
+    }
   }
 
   /**
@@ -184,8 +196,10 @@ export class ReadPosition {
     return (this.seqs[origin.slot] ?? seq) >= seq
   }
 
+  /** True if the subscriber's position is before this position in the message order. See `lastOrigin` for ties. */
   #isBefore({ time, origin }: OrderPosition): boolean {
-    return this.time < time || (this.time === time && (this.lastOrigin ?? origin.id) < origin.id)
+    if (this.time !== time) return this.time < time
+    return this.lastOrigin !== undefined && this.lastOrigin < origin.id
   }
 
   /**
@@ -232,7 +246,10 @@ export class ReadPosition {
   mergedFloor(origin: OriginLog): number {
     const { prefixFloors, slot } = origin
     const evictedUpTo = Math.max(origin.floorFor(this.#named), this.isLongLived ? 0 : origin.expiredUpTo)
-    if (!this.request || prefixFloors.highest <= Math.max(evictedUpTo, this.seqs[slot] ?? missing())) return evictedUpTo
+    if (!this.request) return evictedUpTo
+    const hasPrefixFloorAhead = prefixFloors.highest > Math.max(evictedUpTo, this.seqs[slot] ?? missing())
+    if (!hasPrefixFloorAhead) return evictedUpTo
+
     const { tenant, channels } = this.request
     const floorOf = (name: string): number =>
       isPatternName(name)
@@ -263,7 +280,9 @@ export class ReadPosition {
   }
 
   markGapReported(): void {
-    for (const origin of this.unknownOrigins) if (!origin.inGracePeriod) origin.mark = gapReported
+    for (const origin of this.unknownOrigins) {
+      if (!origin.inGracePeriod) origin.mark = gapReported
+    }
   }
 
   /**
@@ -304,16 +323,20 @@ export class ReadPosition {
    * the side that accepted the message.
    */
   startAt({ time, origin: { id } }: OrderPosition): void {
-    for (const origin of this.orderedLog.origins)
-      this.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(origin.id < id ? time : time - 1))
+    for (const origin of this.orderedLog.origins) {
+      // Messages with the same Lamport time are ordered by the ids of their origins.
+      const readUpToTime = origin.id < id ? time : time - 1
+      this.seqs[origin.slot] = Math.min(origin.committed, origin.upTo(readUpToTime))
+    }
   }
 
   /** Advances the subscriber past a message, and returns the id that it receives for that message. */
   take(entry: Entry): string {
     // Usually the message's own id serves as the subscriber's cursor. The id of an old last value may not, because it
     // can name nodes whose logs have since been discarded.
-    const isExact = this.pass(orderPositionOf(entry)) && !(entry.lastValue && this.reported)
-    return isExact ? formatId(entry) : this.text()
+    const isAtId = this.pass(orderPositionOf(entry))
+    const isOldValue = entry.lastValue && this.reported
+    return isAtId && !isOldValue ? formatId(entry) : this.text()
   }
 
   /**
@@ -323,7 +346,8 @@ export class ReadPosition {
   pass(orderPosition: OrderPosition & { readonly position?: Position | undefined }): boolean {
     const { time, origin, seq, position } = orderPosition
     if (this.#isBefore(orderPosition)) this.lastOrigin = origin.id
-    return this.merge(position ?? { time, origins: [origin.id], seqs: [seq] }) && position !== undefined
+    const isExact = this.merge(position ?? { time, origins: [origin.id], seqs: [seq] })
+    return isExact && position !== undefined
   }
 
   /**
@@ -349,12 +373,14 @@ export class ReadPosition {
       const seq = seqs[slot] ?? missing()
       if (seq > 0) components.push([id, seq, none])
     }
+
     // If the cursor would name no node of this cluster, as happens before the first message is published, add an entry
     // for the oldest node with sequence number 0. If the whole cluster later restarts, the new nodes do not know that
     // node id, and so can tell that the subscriber may have missed messages.
     const [oldest] = this.orderedLog.ids
-    if (oldest && components.length === unknown.length && unknown.length < this.originsMax)
-      components.push([oldest, 0, none])
+    const namesNoKnownNode = components.length === unknown.length
+    if (oldest && namesNoKnownNode && unknown.length < this.originsMax) components.push([oldest, 0, none])
+
     components.sort((a, b) => (a[0] < b[0] ? -1 : 1))
     return {
       time: this.time,
@@ -381,8 +407,8 @@ const seenMax = 1024
  * - `known`: the log was discarded, and the subscriber has read all of it.
  * - `missed`: the log was discarded, and the subscriber has missed some of it.
  * - `beyond`: the subscriber has read records that this node has never seen.
- * - `log_replaced`, `replaced`: the entry is from another kind of log or from a deleted stream, so the next cursor
- *   omits it.
+ * - `log_replaced`, `replaced`: the entry is from another kind of log or from a deleted JetStream stream, so the next
+ *   cursor omits it.
  */
 export type OriginStatus = 'known' | 'missed' | 'beyond' | 'log_replaced' | 'replaced'
 
@@ -437,10 +463,15 @@ export class UnknownOrigins {
     const startedAtMs = startTimeOf(id)
     // An unknown node cannot be a member that has just joined if it started before the last membership change, or if
     // the start time in its id lies in the future. For such a node, report the gap without a grace period.
-    if (startedAtMs < viewSince() - skewMs || startedAtMs > latestMs(this.#now) + skewMs) return false
+    if (startedAtMs < viewSince() - skewMs) return false
+    if (startedAtMs > latestMs(this.#now) + skewMs) return false
+
     if (!this.#seenMs.has(id)) this.see(id, this.#now.ms)
     const seenMs = this.#seenMs.get(id) ?? missing()
-    return this.#now.ms - seenMs < graceMs && !(currentMs && currentMs() > seenMs)
+    if (this.#now.ms - seenMs >= graceMs) return false
+    // The grace period ends early if the list of members has been complete at some time since the id was first seen.
+    const wouldBeKnown = currentMs !== undefined && currentMs() > seenMs
+    return !wouldBeKnown
   }
 
   /** Records when this unknown node id was first seen in a cursor, which starts its grace period. */

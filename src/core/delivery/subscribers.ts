@@ -1,6 +1,7 @@
-// Manages the polls and streams that wait for messages. The message store calls this module for each `Subscribe`, and
-// after each batch of commits. Subscribers at the same position share one delivery. A subscriber receives either every
-// later message of its channels in order, or a gap. Work that exceeds a step's budget is deferred, never dropped.
+// Manages the polls and push subscriptions that wait for messages. The message store calls this module for each
+// `Subscribe`, and after each batch of commits. Subscribers at the same position share one delivery. A subscriber
+// receives either every later message of its channels in order, or a gap. Work that exceeds a step's budget is
+// deferred, never dropped.
 
 import type { Refusal } from '../../shared/errors.js'
 import { type Audience, type Channel, groupAudiences, type Pattern, WaitingSubscription } from '../channels/channel.js'
@@ -53,9 +54,9 @@ interface Waking {
 }
 
 /**
- * Serves polls and streams. A subscriber reads the available messages and starts waiting within one engine step, so it
- * cannot miss a message in between. While the subscriber waits, it receives every newly committed message on its
- * channels.
+ * Serves polls and push subscriptions. A subscriber reads the available messages and starts waiting within one engine
+ * step, so it cannot miss a message in between. While the subscriber waits, it receives every newly committed message
+ * on its channels.
  */
 export class Subscribers {
   readonly builder: DeliveryBuilder
@@ -69,13 +70,14 @@ export class Subscribers {
     this.#waiting = new WaitingList(context.channels)
   }
 
-  /** The number of polls and streams that are waiting for messages. */
+  /** The number of polls and push subscriptions that are waiting for messages. */
   get waiting(): number {
     return this.#waiting.size
   }
 
-  get streams(): number {
-    return this.#waiting.streams
+  /** The number of push subscriptions, which are included in `waiting`. */
+  get pushCount(): number {
+    return this.#waiting.pushCount
   }
 
   get nextMs(): number {
@@ -98,9 +100,15 @@ export class Subscribers {
 
   #subscribe(request: Subscribe): void {
     const start = this.builder.resolveStart(request)
-    if (!start) this.reject(request, badCursor)
-    else if (this.awaitsPurge(request) || !this.openPatterns(request)) return
-    else if (request.isStream) this.#follow(request, start)
+    if (!start) {
+      this.reject(request, badCursor)
+      return
+    }
+    // Each of these two calls defers or refuses the request itself if it cannot be served now.
+    if (this.awaitsPurge(request)) return
+    if (!this.openPatterns(request)) return
+
+    if (request.isStream) this.#follow(request, start)
     else this.#read(request, start)
   }
 
@@ -125,17 +133,16 @@ export class Subscribers {
     const { channels, options, results, usage } = this.context
     if (!request.channels.some(isPatternName)) return true
     const wanted = request.channels.filter(isPatternName).map((channel) => ({ channel }))
-    const refusal =
-      channels.reserve(tenant, wanted, subscriber.principal, results.nowMs) ??
-      usage.checkPatterns(
-        subscriber,
-        tenant,
-        wanted.map(({ channel }) => channels.find(tenant, channel) as Pattern),
-      )
+    let refusal = channels.reserve(tenant, wanted, subscriber.principal, results.nowMs)
+    if (!refusal) {
+      const patterns = wanted.map(({ channel }) => channels.find(tenant, channel) as Pattern)
+      refusal = usage.checkPatterns(subscriber, tenant, patterns)
+    }
     if (refusal) {
       this.reject(request, refusal)
       return false
     }
+
     for (const { channel } of wanted) {
       const pattern = channels.open(tenant, channel) as Pattern
       results.work += channels.search(pattern, options.stepWorkMax - results.work)
@@ -160,26 +167,35 @@ export class Subscribers {
     return undefined
   }
 
+  /**
+   * Serves a poll from `start`: responds immediately if there is anything to send, and otherwise lets the poll wait.
+   */
   #read(request: Subscribe, start: ReadPosition): void {
     const { subscriber, lenientMs } = request
     this.cancel(subscriber)
     const channels = this.context.channels.findAll(request)
+
+    // A poll without a cursor first gets the current member lists of its presence rooms.
     if (request.from === 'now' && channels.some(hasList)) {
       const { cursor } = this.builder.empty()
       this.#results.page([subscriber], { messages: this.builder.lists(channels, cursor), cursor })
       return
     }
+
     const found = this.#find(request, start, channels)
     if (!found) return
     const gap =
       lenientMs === undefined ? findGap(channels, start) : this.#readLeniently(subscriber, start, channels, found)
     if (gap === 'deferred') return
-    if (found.length > 0 || start.hasMore || (gap && lenientMs === undefined) || request.waitMs <= 0) {
+
+    const hasNews = found.length > 0 || start.hasMore || (gap && lenientMs === undefined)
+    if (hasNews || request.waitMs <= 0) {
       const delivery = this.builder.make(channels, start, found, gap)
       const evictedId = request.showsEvicted && channels[0]?.evictedId
       this.#results.page([subscriber], evictedId ? { ...delivery, evictedId } : delivery)
       return
     }
+
     if (!this.#admits(request)) return
     const ahead = this.#aheadOf(start, gap)?.cursor()
     const all = channels.length === request.channels.length ? channels : this.context.channels.openAll(request)
@@ -201,38 +217,42 @@ export class Subscribers {
   }
 
   /**
-   * Serves a stream from `start`. The stream is registered even while it is still reading missed messages, so that it
-   * keeps its slot in the subscriber limits.
+   * Serves a push subscription from `start`. The subscription is registered even while it is still reading missed
+   * messages, so that it keeps its slot in the subscriber limits.
    */
   #follow(request: Subscribe, start: ReadPosition): void {
     const { subscriber } = request
-    const stream = this.#openStream(request)
-    if (!stream) return
-    const found = this.#find(request, start, stream.channels)
+    const subscription = this.#openPushSubscription(request)
+    if (!subscription) return
+    const found = this.#find(request, start, subscription.channels)
     if (!found) return
-    const gap = findGap(stream.channels, start)
-    const channels = stream.channels.map(({ name }) => name)
+
+    // A subscriber that is behind gets one page, and subscribes again for the next page.
+    const gap = findGap(subscription.channels, start)
+    const channels = subscription.channels.map(({ name }) => name)
     if (found.length > 0 || start.hasMore || gap) {
-      stream.isBehind = true
+      subscription.isBehind = true
       this.#results.emit({ type: 'catching_up', subscriber, channels })
-      this.#results.page([subscriber], this.builder.make(stream.channels, start, found, gap), true)
+      this.#results.page([subscriber], this.builder.make(subscription.channels, start, found, gap), true)
       return
     }
+
     const ahead = this.#aheadOf(start, gap)
-    stream.isBehind = false
+    subscription.isBehind = false
     const cursor = (ahead ?? this.builder.tip).text()
     this.#results.emit({ type: 'subscribed', subscriber, cursor, channels })
-    if (request.from === 'now') this.#pushLists(subscriber, stream.channels, cursor)
+    if (request.from === 'now') this.#pushLists(subscriber, subscription.channels, cursor)
     if (!ahead) return
-    // Register the subscriber as a poll instead of a stream until this node has caught up with the subscriber's cursor.
-    // A subscriber that is ahead of this node cannot share the deliveries of other streams.
+
+    // Register the subscriber as a poll until this node has caught up with the subscriber's cursor. A subscriber that
+    // is ahead of this node cannot share the deliveries of the push subscriptions.
     this.cancel(subscriber)
     this.#wait(request, this.context.channels.openAll(request), ahead.cursor())
   }
 
   /**
-   * Sends the current member lists to a stream that starts without a cursor. It would otherwise see no members until
-   * the next change.
+   * Sends the current member lists to a push subscription that starts without a cursor. It would otherwise see no
+   * members until the next change.
    */
   #pushLists(subscriber: Subscriber, channels: readonly Channel[], cursor: string): void {
     if (!channels.some(hasList)) return
@@ -245,34 +265,30 @@ export class Subscribers {
    * offered no new messages until it subscribes again. Returns false if a quota refuses it.
    */
   park(request: Subscribe): boolean {
-    const subscription = this.#openStream(request)
+    const subscription = this.#openPushSubscription(request)
     if (subscription) subscription.isBehind = true
     return subscription !== undefined
   }
 
   /**
-   * Returns the subscription of a stream, and creates a new one if the stream has none or its channels have changed.
+   * Returns the subscriber's push subscription, and creates a new one if there is none or the channels have changed.
    * Returns undefined if a quota refuses the new subscription.
    */
-  #openStream(request: Subscribe): WaitingSubscription | undefined {
+  #openPushSubscription(request: Subscribe): WaitingSubscription | undefined {
     const { subscriber, channels } = request
     const known = subscriber.subscription
-    const isSame = ({ name }: Channel, index: number): boolean => name === channels[index]
-    if (known instanceof WaitingSubscription && known.isStream && known.channels.length === channels.length)
-      if (known.channels.every(isSame)) return known
+    if (known instanceof WaitingSubscription && known.isStream) {
+      const hasSameChannels =
+        known.channels.length === channels.length && known.channels.every(({ name }, index) => name === channels[index])
+      if (hasSameChannels) return known
+    }
+
     this.cancel(subscriber)
     if (!this.#admits(request)) return undefined
-    const stream = new WaitingSubscription(
-      subscriber,
-      this.context.channels.openAll(request),
-      request.limit,
-      0,
-      false,
-      undefined,
-      true,
-    )
-    this.#waiting.add(stream)
-    return stream
+    const opened = this.context.channels.openAll(request)
+    const subscription = new WaitingSubscription(subscriber, opened, request.limit, 0, false, undefined, true)
+    this.#waiting.add(subscription)
+    return subscription
   }
 
   /** Returns the subscriber's position if that position is ahead of this node's log, and otherwise undefined. */
@@ -303,14 +319,23 @@ export class Subscribers {
     let changed = this.context.channels.takeDirty()
     if (changed.length === 0) return
     const waking: Waking = { before, workByPrincipal: new Map(), deferred: [] }
-    const direct = isInOrder ? new DirectPush(this.builder, before) : undefined
-    if (direct) changed = changed.filter((channel) => !this.#push(channel, direct, waking))
-    for (const audience of changed.length > 0 ? groupAudiences(changed) : [])
-      try {
-        this.#deliver(audience, waking)
-      } catch (error) {
-        this.#fail(error, audience.subscriptions)
+
+    // Serve as many channels as possible through the fast path, and keep the rest for the general path.
+    if (isInOrder) {
+      const direct = new DirectPush(this.builder, before)
+      changed = changed.filter((channel) => !this.#push(channel, direct, waking))
+    }
+
+    if (changed.length > 0) {
+      for (const audience of groupAudiences(changed)) {
+        try {
+          this.#deliver(audience, waking)
+        } catch (error) {
+          this.#fail(error, audience.subscriptions)
+        }
       }
+    }
+
     if (waking.deferred.length > 0) this.#defer(waking)
   }
 
@@ -327,10 +352,13 @@ export class Subscribers {
         (sum, { tail }) => sum + deliveryWork.message + tail.length * deliveryWork.byte,
         0,
       )
-      for (const subscription of channel.subscribers.slice())
-        if (!this.#charge(subscription, work, waking)) waking.deferred.push(subscription)
+      // Iterate over a copy, because a poll leaves the channel when it gets its response.
+      for (const subscription of channel.subscribers.slice()) {
+        const isWithinBudget = this.#charge(subscription, work, waking)
+        if (!isWithinBudget) waking.deferred.push(subscription)
         else if (subscription.isStream) results.push([subscription.subscriber], delivery)
         else if (this.#takes(subscription, delivery)) results.page([subscription.subscriber], delivery)
+      }
     } catch (error) {
       this.#fail(error, channel.subscribers)
     }
@@ -362,32 +390,43 @@ export class Subscribers {
     this.#results.emit({ type: 'deferred', subscribers: plain, cursor: formatPosition(before) })
   }
 
+  /** Serves the subscribers of one audience. The deliveries are built once for each group (see `groupKeyOf`). */
   #deliver(audience: Audience, { before, workByPrincipal, deferred }: Waking): void {
     const { results, options } = this.context
     const groups = new Map<number | WaitingSubscription, Group>()
     const mustResubscribe = this.context.mustResubscribe?.(audience.channels, before)
     for (const subscription of audience.subscriptions) {
       if (subscription.isBehind) continue
-      const { principal, isStream, ahead, gap, limit } = subscription
-      const key = ahead || gap ? subscription : isStream ? 0 : limit
-      const spent = principal === undefined ? 0 : (workByPrincipal.get(principal) ?? 0)
+      const { principal, isStream } = subscription
+      const key = groupKeyOf(subscription)
       let group = groups.get(key)
-      if (mustResubscribe || spent > options.stepWorkMax || (!group && results.work > options.stepWorkMax)) {
+
+      const spent = principal === undefined ? 0 : (workByPrincipal.get(principal) ?? 0)
+      const isUserOverBudget = spent > options.stepWorkMax
+      // Joining an existing group is cheap, so the step's work budget only limits the building of new deliveries.
+      const isStepOverBudget = !group && results.work > options.stepWorkMax
+      if (mustResubscribe || isUserOverBudget || isStepOverBudget) {
         deferred.push(subscription)
         continue
       }
+
       if (!group) {
         group = this.#createGroup(subscription, audience.channels, before)
         groups.set(key, group)
       }
       if (principal !== undefined) workByPrincipal.set(principal, spent + group.work + sendWork)
       const [delivery] = group.deliveries
-      if (delivery && (isStream || this.#takes(subscription, delivery))) group.subscribers.push(subscription.subscriber)
+      if (!delivery) continue
+      if (isStream || this.#takes(subscription, delivery)) group.subscribers.push(subscription.subscriber)
     }
-    for (const { isStream, deliveries, subscribers } of groups.values())
-      for (const delivery of subscribers.length > 0 ? deliveries : [])
+
+    for (const { isStream, deliveries, subscribers } of groups.values()) {
+      if (subscribers.length === 0) continue
+      for (const delivery of deliveries) {
         if (isStream) results.push(subscribers, delivery)
         else results.page(subscribers, delivery)
+      }
+    }
   }
 
   #createGroup(first: WaitingSubscription, channels: readonly Channel[], before: Position): Group {
@@ -399,7 +438,7 @@ export class Subscribers {
     return { isStream, deliveries, work: this.#results.work - work, subscribers: [] }
   }
 
-  /** Sends the current cursor to each of the given streams that has received all messages. */
+  /** Sends the current cursor to each of the given push subscribers that has received all messages. */
   refreshCursors(subscribers: readonly Subscriber[]): void {
     const current = subscribers.filter(
       ({ subscription }) => subscription instanceof WaitingSubscription && subscription.isCurrent,
@@ -412,14 +451,15 @@ export class Subscribers {
     this.#endPolls(this.#waiting.due(nowMs))
   }
 
-  /** Ends the fraction `share` of all polls and streams, because the node is stopping. */
+  /** Ends the fraction `share` of all polls and push subscriptions, because the node is stopping. */
   end(share = 1): void {
     const some = (all: readonly WaitingSubscription[]): WaitingSubscription[] =>
       all.slice(0, Math.ceil(all.length * share))
     this.#endPolls(some(this.#waiting.allPolls()))
-    const streams = some(this.#waiting.allStreams())
-    const current = streams.filter(({ isCurrent }) => isCurrent).map(({ subscriber }) => subscriber)
-    for (const stream of streams) this.#end(stream)
+
+    const pushed = some(this.#waiting.allPushSubscriptions())
+    const current = pushed.filter(({ isCurrent }) => isCurrent).map(({ subscriber }) => subscriber)
+    for (const subscription of pushed) this.#end(subscription)
     if (current.length > 0) this.#results.page(current, this.builder.empty())
   }
 
@@ -430,11 +470,13 @@ export class Subscribers {
       this.#end(poll)
       // Skip a deferred poll, because it is about to be resubmitted and receives its response then.
       if (isBehind) continue
-      if (!ahead && !gap) plain.push(subscriber)
-      else {
-        const at = this.builder.ofSubscription(poll, channels)
-        this.#results.page([subscriber], this.builder.make(channels, at, [], at.hasNewGap ? 'unknown_cursor' : gap))
+      if (!ahead && !gap) {
+        plain.push(subscriber)
+        continue
       }
+      const at = this.builder.ofSubscription(poll, channels)
+      const reason = at.hasNewGap ? 'unknown_cursor' : gap
+      this.#results.page([subscriber], this.builder.make(channels, at, [], reason))
     }
     if (plain.length > 0) this.#results.page(plain, this.builder.empty())
   }
@@ -459,10 +501,10 @@ export class Subscribers {
     ahead?: Cursor,
     gap?: GapReason,
   ): void {
+    const mayOweGap = ahead?.marks.includes(originMarks.gapPending)
+    const timeoutMs = mayOweGap ? Math.min(waitMs, gapDueMs) : waitMs
     // Round the deadline to an integer, because V8 would allocate a heap object for a fractional number.
-    const untilMs = Math.ceil(
-      this.#results.nowMs + (ahead?.marks.includes(originMarks.gapPending) ? Math.min(waitMs, gapDueMs) : waitMs),
-    )
+    const untilMs = Math.ceil(this.#results.nowMs + timeoutMs)
     const poll = new WaitingSubscription(subscriber, channels, limit, untilMs, lenientMs !== undefined, ahead)
     poll.gap = gap
     this.#waiting.add(poll)
@@ -472,6 +514,15 @@ export class Subscribers {
     this.#results.work += subscription.channels.length
     this.#waiting.remove(subscription)
   }
+}
+
+/**
+ * Returns a key that is equal for the subscriptions of an audience that can share their deliveries: all push
+ * subscriptions, or all polls with the same limit. A subscription with its own cursor or a pending gap shares nothing.
+ */
+const groupKeyOf = (subscription: WaitingSubscription): number | WaitingSubscription => {
+  if (subscription.ahead || subscription.gap) return subscription
+  return subscription.isStream ? 0 : subscription.limit
 }
 
 const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)

@@ -63,8 +63,9 @@ export const bytesOf = ({ contentBytes, channelRef }: Entry): number =>
 
 /** True if the subscriber has read everything that this node has committed. */
 const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
-  for (let slot = 0; slot < committed.length; slot++)
+  for (let slot = 0; slot < committed.length; slot++) {
     if ((seqs[slot] ?? missing()) < (committed[slot] ?? missing())) return false
+  }
   return true
 }
 
@@ -80,11 +81,14 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
   if (atTip(reading)) return nothing
   const { length } = reading.unknownOrigins
   const page = length === 0 ? wanted : { ...wanted, limit: Math.min(wanted.limit, Math.ceil(namedOriginsMax / length)) }
-  const matches = countMatches(channels)
-  if (matches <= Math.min(page.mergedMax, recordsAfter(reading))) {
+
+  const isMergeCheaper = countMatches(channels) <= Math.min(page.mergedMax, recordsAfter(reading))
+  if (isMergeCheaper) {
     const all = channels.some(isPattern) ? listed(channels) : channels
     const dense = all.length >= denseChannelsMin && readDense(all, reading, page)
     if (dense) return dense
+
+    // In a large channel, skip the messages that are older than the subscriber's first unread record on any channel.
     const time = all.some(isLarge) ? (earliestOf(firstUnread(reading))?.time ?? Number.POSITIVE_INFINITY) : 0
     const startOf = (channel: Channel): number => (isLarge(channel) ? channel.ring.since(time) : 0)
     const [only] = all
@@ -94,6 +98,7 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
         : first(merged(all, startOf, reading, page), reading, page)
     if (found.length > 0 || !reading.hasMore) return found
   }
+
   // Fall back to scanning the whole log for the subscriber's messages. Either the subscriber's patterns match too many
   // channels to merge their message lists, or the merge spent its work budget on expired or already read messages. A
   // scan advances the cursor even if it finds nothing, which a merge does not.
@@ -114,8 +119,12 @@ export const newest = (
   const { step } = page
   const startOf = ({ ring }: Channel): number => {
     let from = Math.max(0, ring.length - count)
-    for (let i = ring.length - 1; from > 0 && i >= from && step.work < page.workMax / 2; i--, step.work++)
-      if ((ring.at(i)?.expiresMs ?? missing()) <= step.nowMs) from--
+    // Start one message earlier for each expired message among the newest ones.
+    for (let i = ring.length - 1; from > 0 && i >= from && step.work < page.workMax / 2; i--) {
+      const { expiresMs } = ring.at(i) ?? missing()
+      if (expiresMs <= step.nowMs) from--
+      step.work++
+    }
     return from
   }
   return startFresh(channels, startOf, reading, page)
@@ -129,7 +138,7 @@ export const recent = (
   page: PageBudget,
 ): readonly Entry[] => {
   const startOf = ({ ring }: Channel): number =>
-    ring.search(({ acceptedAtMs, lastValue }) => acceptedAtMs < sinceMs || !!lastValue?.original)
+    ring.search(({ acceptedAtMs, lastValue }) => acceptedAtMs < sinceMs || lastValue?.original !== undefined)
   return startFresh(channels, startOf, reading, page)
 }
 
@@ -155,7 +164,8 @@ const startFresh = (
 
 /** Charges one unit of work for skipping a record, and ends the search if the step's work budget is used up. */
 const pass = (reading: ReadPosition, { step, workMax }: PageBudget): void => {
-  if (++step.work > workMax) reading.hasMore = true
+  step.work++
+  if (step.work > workMax) reading.hasMore = true
 }
 
 /**
@@ -247,9 +257,11 @@ function* merged(
     if (previous?.is(first.entry)) pass(reading, page)
     else yield first.entry
     previous = first.entry
+
+    // Replace the top of the heap by the channel's next message or, if the channel has no more, by the last heap item.
     const next = findHead(first.ring, first.at + 1, reading, page)
-    const last = next ?? heads.pop()
-    if (last && heads.length > 0) heads[0] = last
+    const replacement = next ?? heads.pop()
+    if (replacement && heads.length > 0) heads[0] = replacement
     siftDown(heads, 0)
   }
 }
@@ -275,7 +287,9 @@ const readDense = (channels: readonly Channel[], reading: ReadPosition, page: Pa
       reading.hasMore = found.length >= page.limit || (left < 0 && found.length > 0)
       if (reading.hasMore) break
       found.push(entry)
-    } else skipped++
+    } else {
+      skipped++
+    }
     heads[entry.origin.slot] = recordAfter(entry.origin, entry.seq)
   }
   return found
@@ -288,9 +302,13 @@ export const listed = (channels: readonly Channel[]): readonly Channel[] => {
   // Use a loop, because `flatMap` is several times slower, and a `from=last` request may have to list tens of thousands
   // of channels for each response.
   const all: Channel[] = []
-  for (const channel of channels)
-    if (channel instanceof Pattern) for (const match of channel.channels) all.push(match)
-    else all.push(channel)
+  for (const channel of channels) {
+    if (channel instanceof Pattern) {
+      for (const match of channel.channels) all.push(match)
+    } else {
+      all.push(channel)
+    }
+  }
   return all
 }
 
@@ -304,6 +322,7 @@ export const selecting = (names: readonly string[]): ((channel: Channel) => bool
   return ({ name, patterns }) => followed.has(name) || patterns.some((pattern) => followed.has(pattern.name))
 }
 
+/** Returns how many committed records, on any channel, lie after the subscriber's position. */
 const recordsAfter = ({ orderedLog: { committed }, seqs }: ReadPosition): number =>
   committed.reduce((sum, seq, slot) => sum + Math.max(0, seq - (seqs[slot] ?? missing())), 0)
 
@@ -321,8 +340,10 @@ function* walk(reading: ReadPosition, lastValues: LastValues): Generator<readonl
   const copies = lastValues.copiesAfter(reading.time, reading.lastOrigin)
   let copy = copies.next().value
   for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
-    for (; copy && compareOrderPositions(orderPositionOf(copy), entry) <= 0; copy = copies.next().value)
+    while (copy && compareOrderPositions(orderPositionOf(copy), entry) <= 0) {
       yield [copy, orderPositionOf(copy)]
+      copy = copies.next().value
+    }
     yield [entry, entry]
     heads[entry.origin.slot] = recordAfter(entry.origin, entry.seq)
   }
@@ -347,8 +368,9 @@ function* scanned(
       reading.scanned = previous
       return
     }
-    const retaining =
-      entry.kept && entry.tenant === tenant && orderPosition === orderPositionOf(entry) ? channelsOf(entry) : []
+    // `walk` yields a copied last value twice. It is delivered only at the position of its original.
+    const isCandidate = entry.kept && entry.tenant === tenant && orderPosition === orderPositionOf(entry)
+    const retaining = isCandidate ? channelsOf(entry) : []
     if (retaining.some(isSelected) && reading.wants(entry, step.nowMs)) yield entry
     step.work += retaining.reduce((sum, { patterns }) => sum + 1 + patterns.length, 1)
     previous = orderPosition

@@ -1,4 +1,4 @@
-// Keeps track of all waiting polls and streams, and finds the polls whose timeout has passed, with a timing wheel.
+// Keeps track of all waiting polls and push subscriptions. A timing wheel finds the polls whose timeout has passed.
 import { TimeoutNode, type WaitingSubscription } from '../channels/channel.js'
 import type { Channels } from '../channels/channels.js'
 
@@ -27,13 +27,15 @@ const link = (before: TimeoutNode, after: TimeoutNode): void => {
 }
 
 /**
- * All waiting polls, indexed by their timeout, and all streams. Adding or removing a subscription takes constant time.
+ * All waiting polls, indexed by their timeout, and all push subscriptions. Adding or removing a subscription takes
+ * constant time.
  */
 export class Timeouts {
   readonly #buckets = new Map<number, TimeoutBucket>()
-  /** Streams never time out, so they have a list of their own. */
-  readonly #streams = new TimeoutBucket(Number.POSITIVE_INFINITY)
-  streams = 0
+  /** Push subscriptions never time out, so they have a list of their own. */
+  readonly #pushSubscriptions = new TimeoutBucket(Number.POSITIVE_INFINITY)
+  /** The number of push subscriptions. */
+  pushCount = 0
   /**
    * The bucket that was used last, which is cached because most polls wait equally long. It is the only bucket that may
    * be empty.
@@ -48,11 +50,11 @@ export class Timeouts {
   }
 
   add(subscription: WaitingSubscription): void {
-    const bucket = subscription.isStream ? this.#streams : this.#openBucket(subscription)
+    const bucket = subscription.isStream ? this.#pushSubscriptions : this.#openBucket(subscription)
     link(bucket.last, subscription)
     link(subscription, bucket)
     this.size++
-    if (subscription.isStream) this.streams++
+    if (subscription.isStream) this.pushCount++
     else if (bucket.number < this.#soonest) this.#soonest = bucket.number
   }
 
@@ -73,8 +75,9 @@ export class Timeouts {
     link(last, next)
     link(subscription, subscription)
     this.size--
-    if (subscription.isStream) this.streams--
-    if (next === last && next instanceof TimeoutBucket && next !== this.#recent) this.#buckets.delete(next.number)
+    if (subscription.isStream) this.pushCount--
+    const isBucketEmpty = next === last && next instanceof TimeoutBucket
+    if (isBucketEmpty && next !== this.#recent) this.#buckets.delete(next.number)
   }
 
   /**
@@ -87,13 +90,15 @@ export class Timeouts {
     let channels = 0
     let soonest = Number.POSITIVE_INFINITY
     for (const [number, bucket] of this.#buckets) {
-      if (number * bucketMs > nowMs) soonest = Math.min(soonest, number)
-      else
-        for (const subscription of members(bucket)) {
-          if (subscribers.length === dueMax || channels >= dueChannelsMax) return subscribers
-          channels += subscription.channels.length
-          subscribers.push(subscription)
-        }
+      if (number * bucketMs > nowMs) {
+        soonest = Math.min(soonest, number)
+        continue
+      }
+      for (const subscription of members(bucket)) {
+        if (subscribers.length === dueMax || channels >= dueChannelsMax) return subscribers
+        channels += subscription.channels.length
+        subscribers.push(subscription)
+      }
     }
     this.#soonest = soonest
     return subscribers
@@ -103,8 +108,8 @@ export class Timeouts {
     return [...this.#buckets.values()].flatMap((bucket) => [...members(bucket)])
   }
 
-  allStreams(): WaitingSubscription[] {
-    return [...members(this.#streams)]
+  allPushSubscriptions(): WaitingSubscription[] {
+    return [...members(this.#pushSubscriptions)]
   }
 }
 

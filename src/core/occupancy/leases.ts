@@ -4,12 +4,15 @@ import type { CoreOptions } from '../options.js'
 /** One kind of name in one tenant: its channels, or its users. */
 export type Scope = `${'channels' | 'users'}:${string}` | typeof senders
 
-/** The scope, and its only name, to which each node that can send webhooks counts itself as a subscriber. */
+/**
+ * A special scope in which nodes announce that they can send webhooks. The scope has a single name, which is also
+ * `senders`. Each such node reports one subscriber for that name.
+ */
 export const senders = 'senders'
 
 /**
  * The counts of a name that has no subscriber at the reporting process.
- * - `returning`: the client has only just gone, or is expected back. Queries still count it.
+ * - `returning`: the client has only just disconnected, or is expected back. Queries still count it.
  * - `inGrace`: queries no longer count the client, but watchers are not told yet.
  */
 export const absent = { returning: 0, inGrace: -1 } as const
@@ -21,25 +24,25 @@ export type Shard = readonly (readonly [scope: Scope, name: string, count: numbe
  * The state of a process.
  * - `settled`: a member of a cluster that has run for long enough that its clients have reconnected.
  * - `running`: any other process that is ready.
- * - `stopped`: the process accepts no more clients, so its silence hides none.
+ * - `stopped`: the process accepts no more clients, so it cannot have unreported clients when it falls silent.
  */
 export type Heartbeat = 'settled' | 'running' | 'stopped'
 
-/** Returns the times of occupancy in milliseconds, which all follow from the options of presence. */
+/** Returns the intervals and timeouts of occupancy, in milliseconds. All are derived from the presence options. */
 export const timesOf = ({ presenceTimeoutMs: timeoutMs, presenceGraceMs }: CoreOptions) => {
   const heartbeatMs = Math.min(1000, timeoutMs / 8)
   return {
     heartbeatMs,
     /** A process whose last heartbeat is older than this is silent. */
     silenceMs: Math.min(2500, timeoutMs / 2),
-    /** The lifetime of a lease. It leaves time to tell the watchers within the presence timeout. */
+    /** The TTL of a lease. It is a little shorter than the presence timeout, so that watchers are told within that. */
     ttlMs: Math.ceil(timeoutMs - heartbeatMs),
     renewMs: timeoutMs / 4,
     /** How long clients get to reconnect after an outage of the whole cluster. */
     recoveryMs: timeoutMs / 2,
     /** For how long a name is `returning`, and for how long it is listed at all, after its client has disconnected. */
     closed: { returningMs: 250, listedMs: presenceGraceMs },
-    /** The same after a long poll has completed, or the node has sent the client elsewhere. */
+    /** The same two periods for a client that is expected back: its long poll has completed, or the node moved it. */
     expected: { returningMs: presenceGraceMs, listedMs: Math.max(presenceGraceMs, timeoutMs * 0.75) },
   }
 }

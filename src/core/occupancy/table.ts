@@ -15,9 +15,12 @@ interface Reporter {
   readonly id: string
   heartbeat: Heartbeat
   heartbeatMs: number
-  /** True if the last heartbeat shows that the cluster had kept running until then. */
+  /** True if the last heartbeat shows that the cluster has had no recent outage. See `OccupancyTable.isSettled`. */
   vouches?: boolean
-  /** The highest count that is believed of this process. It is lower once the process has stopped or is silent. */
+  /**
+   * A cap on the counts that this process reports. It is infinite while the process runs. Once the process has stopped
+   * or is silent, the cap is a value of `absent`, so that its former clients are no longer counted.
+   */
   countMax: number
   /** The unexpired leases of this process, by the name of their channel. */
   readonly leases: Map<string, { readonly tail: string; expiresMs: number; readonly listings: readonly Listing[] }>
@@ -40,7 +43,10 @@ interface Bucket {
 }
 
 export class OccupancyTable {
-  /** The position in the log of the latest lease, by which a watcher's next node can tell whether it lags. */
+  /**
+   * The log position of the latest lease in this table. A watcher's cursor carries it, so that a node can tell whether
+   * its own table is older than what the watcher has already seen.
+   */
   version = 0
   /** The number of names that `list` has examined. The caller may reset it. */
   work = 0
@@ -57,7 +63,7 @@ export class OccupancyTable {
     private readonly lacksLeases = (): boolean => false,
   ) {}
 
-  /** When this process wrote the latest of its heartbeats that it has received back through the log. */
+  /** The time at which this process wrote its latest heartbeat that has come back through the log. */
   get echoMs(): number {
     return this.#reporters.get(this.self)?.heartbeatMs ?? Number.NEGATIVE_INFINITY
   }
@@ -73,7 +79,10 @@ export class OccupancyTable {
     return this.isCurrent(nowMs) && !this.lacksLeases() && [...this.#reporters.values()].some(vouches)
   }
 
-  /** True if a name that the table lacks certainly has no subscriber. A silent process may have accepted any client. */
+  /**
+   * True if a name that is missing from the table certainly has no subscriber. That is not certain while any process is
+   * silent, because a silent process may have accepted clients that it could not report.
+   */
   isCertain(nowMs: number): boolean {
     const isKnown = (each: Reporter): boolean => each.heartbeat === 'stopped' || !this.#isSilent(each, nowMs)
     return this.isSettled(nowMs) && [...this.#reporters.values()].every(isKnown)
@@ -83,12 +92,47 @@ export class OccupancyTable {
     return atMs - heartbeatMs >= this.times.silenceMs
   }
 
-  /** Applies the lease that a channel has received. */
+  /** Updates the table from the lease or heartbeat that was just stored in this internal channel. */
   apply({ name: channel, ring }: Channel, nowMs: number): void {
     const record = ring.at(0)
     if (!record || record.expiresMs <= nowMs) return
     const [id = ''] = channel.split('\0')
-    const reporter: Reporter = this.#reporters.get(id) ?? {
+    const reporter = this.#openReporter(id)
+    this.version = Math.max(this.version, computeVersion(record.origin.id, record.time))
+
+    const { tail, expiresMs } = record
+    const known = reporter.leases.get(channel)
+    // A heartbeat is a JSON string, and any other lease is a JSON array.
+    const isHeartbeat = !tail.startsWith('[')
+    if (isHeartbeat) {
+      this.#applyHeartbeat(reporter, JSON.parse(tail), record.acceptedAtMs, known !== undefined)
+      this.#assess(reporter, nowMs)
+    }
+
+    // A renewal with the same content only extends the lease.
+    if (known?.tail === tail) {
+      known.expiresMs = expiresMs
+      return
+    }
+
+    const shard: Shard = isHeartbeat ? [] : JSON.parse(Buffer.from(tail, 'latin1').toString())
+    // Reuse the unchanged listings. Replacing them would invalidate the digests of their buckets.
+    const outdated = new Set(known?.listings)
+    const listings = shard.map(([scope, name, count]) => {
+      const same = known?.listings.find((old) => old.name === name && old.scope === scope && old.count === count)
+      const listing = same ?? { reporter, scope, name, count }
+      const isUnchanged = outdated.delete(listing)
+      if (!isUnchanged) this.#update(listing, (all) => all.concat(listing))
+      return listing
+    })
+    this.#remove(outdated)
+    reporter.leases.set(channel, { tail, expiresMs, listings })
+  }
+
+  #openReporter(id: string): Reporter {
+    const known = this.#reporters.get(id)
+    if (known) return known
+    const reporter: Reporter = {
       id,
       heartbeat: 'running',
       heartbeatMs: Number.NEGATIVE_INFINITY,
@@ -96,48 +140,34 @@ export class OccupancyTable {
       leases: new Map(),
     }
     this.#reporters.set(id, reporter)
-    this.version = Math.max(this.version, computeVersion(record.origin.id, record.time))
-    const { tail, expiresMs } = record
-    const known = reporter.leases.get(channel)
-    const isHeartbeat = !tail.startsWith('[')
-    if (isHeartbeat) {
-      const heartbeat: Heartbeat = JSON.parse(tail)
-      // After a process has missed heartbeats, its next one may be a retry from before an outage. That heartbeat does
-      // not prove that the cluster has kept running.
-      const isOutdated = known && this.#isSilent(reporter, record.acceptedAtMs)
-      // A settled process that stops still vouches for a moment, because its successor may have only just started.
-      const vouches = !isOutdated && (heartbeat === 'stopped' ? reporter.vouches : heartbeat === 'settled')
-      Object.assign(reporter, { heartbeat, vouches, heartbeatMs: record.acceptedAtMs })
-      this.#assess(reporter, nowMs)
-    }
-    if (known?.tail === tail) {
-      known.expiresMs = expiresMs
-      return
-    }
-    const shard: Shard = isHeartbeat ? [] : JSON.parse(Buffer.from(tail, 'latin1').toString())
-    // Reuse the unchanged listings. Replacing them would invalidate the digests of their buckets.
-    const outdated = new Set(known?.listings)
-    const listings = shard.map(([scope, name, count]) => {
-      const same = known?.listings.find((old) => old.name === name && old.scope === scope && old.count === count)
-      const listing = same ?? { reporter, scope, name, count }
-      if (!outdated.delete(listing)) this.#update(listing, (all) => all.concat(listing))
-      return listing
-    })
-    this.#remove(outdated)
-    reporter.leases.set(channel, { tail, expiresMs, listings })
+    return reporter
+  }
+
+  #applyHeartbeat(reporter: Reporter, heartbeat: Heartbeat, writtenMs: number, hasPrevious: boolean): void {
+    // After a process has missed heartbeats, its next heartbeat may be a retry from before an outage. Such a heartbeat
+    // does not prove that the cluster has kept running.
+    const isOutdated = hasPrevious && this.#isSilent(reporter, writtenMs)
+    if (isOutdated) reporter.vouches = false
+    // A process that stops keeps its previous `vouches` until it counts as silent. During a rolling restart, the other
+    // nodes may have started too recently to be settled themselves.
+    else if (heartbeat !== 'stopped') reporter.vouches = heartbeat === 'settled'
+    reporter.heartbeat = heartbeat
+    reporter.heartbeatMs = writtenMs
   }
 
   #remove(listings: Iterable<Listing>): void {
     for (const old of listings) this.#update(old, (all) => all.toSpliced(all.indexOf(old), 1))
   }
 
+  /** Replaces the listings of one name by the result of `change`. Empty buckets and scopes are removed. */
   #update({ scope, name }: Listing, change: (all: readonly Listing[]) => readonly Listing[]): void {
     const index = hash(name) % bucketCount
     const buckets = this.#scopes.get(scope) ?? new Map<number, Bucket>()
     const bucket = buckets.get(index) ?? { names: new Map(), revision: 0, digests: undefined }
     const listings = change(bucket.names.get(name) ?? [])
     bucket.digests = undefined
-    bucket.revision = ++this.revision
+    this.revision++
+    bucket.revision = this.revision
     keepIf(listings.length > 0, bucket.names, name, listings)
     keepIf(bucket.names.size > 0, buckets, index, bucket)
     keepIf(buckets.size > 0, this.#scopes, scope, buckets)
@@ -146,8 +176,11 @@ export class OccupancyTable {
   /** Removes expired leases, and notices the processes that have fallen silent. */
   sweep(nowMs: number): void {
     for (const [id, reporter] of this.#reporters) {
-      for (const [channel, { expiresMs, listings }] of reporter.leases)
-        if (expiresMs <= nowMs && reporter.leases.delete(channel)) this.#remove(listings)
+      for (const [channel, { expiresMs, listings }] of reporter.leases) {
+        if (expiresMs > nowMs) continue
+        reporter.leases.delete(channel)
+        this.#remove(listings)
+      }
       if (reporter.leases.size === 0) this.#reporters.delete(id)
       else this.#assess(reporter, nowMs)
     }
@@ -158,13 +191,20 @@ export class OccupancyTable {
    * Silence is measured up to this process's own last heartbeat, because stalled replication delays all heartbeats.
    */
   #assess(reporter: Reporter, nowMs: number): void {
-    const { heartbeat, heartbeatMs } = reporter
-    const isLeaving = heartbeat === 'stopped' && nowMs - heartbeatMs < this.times.expected.returningMs
-    const isGone =
-      heartbeat === 'stopped' || this.#isSilent(reporter, Math.max(this.echoMs, nowMs - this.times.renewMs))
-    const countMax = isLeaving ? absent.returning : isGone ? absent.inGrace : Number.POSITIVE_INFINITY
-    if (countMax !== reporter.countMax) this.#generation = ++this.revision
+    const countMax = this.#findCountMax(reporter, nowMs)
+    if (countMax === reporter.countMax) return
     reporter.countMax = countMax
+    this.revision++
+    this.#generation = this.revision
+  }
+
+  #findCountMax(reporter: Reporter, nowMs: number): number {
+    if (reporter.heartbeat === 'stopped') {
+      const mayStillReconnect = nowMs - reporter.heartbeatMs < this.times.expected.returningMs
+      return mayStillReconnect ? absent.returning : absent.inGrace
+    }
+    const measuredMs = Math.max(this.echoMs, nowMs - this.times.renewMs)
+    return this.#isSilent(reporter, measuredMs) ? absent.inGrace : Number.POSITIVE_INFINITY
   }
 
   #find(scope: Scope, name: string): readonly Listing[] {
@@ -195,20 +235,31 @@ export class OccupancyTable {
     return running.map(({ reporter }) => reporter.id).sort()
   }
 
-  /** Yields the buckets of all tenants that have a name. The table may change in between. */
+  /**
+   * Yields the scope and index of every non-empty bucket, in all tenants. The table may change during the iteration.
+   */
   *listBuckets(): Generator<[Scope, number]> {
-    for (const [scope, buckets] of this.#scopes)
-      if (scope !== senders) for (const index of buckets.keys()) yield [scope, index]
+    for (const [scope, buckets] of this.#scopes) {
+      if (scope === senders) continue
+      for (const index of buckets.keys()) yield [scope, index]
+    }
   }
 
-  /** Returns the names in one bucket that match a pattern: those with subscribers, and those that may regain one. */
+  /**
+   * Returns the names in one bucket that match a pattern. `active` names have subscribers. `pending` names have none,
+   * but are still in their grace period.
+   */
   list(scope: Scope, index: number, pattern: string): { active: string[]; pending: string[] } {
     const glob = new Glob(pattern)
-    const active = [] as string[]
-    const pending = [] as string[]
-    for (const [name, listings] of this.#scopes.get(scope)?.get(index)?.names ?? []) {
+    const active: string[] = []
+    const pending: string[] = []
+    const bucket = this.#scopes.get(scope)?.get(index)
+    if (!bucket) return { active, pending }
+    for (const [name, listings] of bucket.names) {
       this.work++
-      if (glob.matches(name)) (listings.some(isActive) ? active : pending).push(name)
+      if (!glob.matches(name)) continue
+      if (listings.some(isActive)) active.push(name)
+      else pending.push(name)
     }
     return { active, pending }
   }
@@ -226,6 +277,7 @@ export class OccupancyTable {
     const key = `${this.#generation} ${pattern}`
     const cached = bucket.digests?.get(key)
     if (cached !== undefined) return cached
+
     const { active, pending } = this.list(scope, index, pattern)
     const sumOf = (names: string[], seed: number): number => names.reduce((sum, name) => sum + hash(name, seed), 0)
     const digest = (sumOf(active, 1) + sumOf(pending, 2)) << 1
@@ -239,8 +291,11 @@ const believedCountOf = ({ count, reporter }: Listing): number => Math.min(count
 
 const isActive = (listing: Listing): boolean => believedCountOf(listing) !== absent.inGrace
 
-const keepIf = <Key, Value>(isKept: boolean, map: Map<Key, Value>, key: Key, value: Value): unknown =>
-  isKept ? map.set(key, value) : map.delete(key)
+/** Sets a map's entry if `isKept` is true, and deletes the entry otherwise. */
+const keepIf = <Key, Value>(isKept: boolean, map: Map<Key, Value>, key: Key, value: Value): void => {
+  if (isKept) map.set(key, value)
+  else map.delete(key)
+}
 
 /**
  * A multiplicative hash of 32 bits. All nodes must compute the same value, because a watcher's cursor depends on it.

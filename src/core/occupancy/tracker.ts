@@ -15,10 +15,12 @@ import { absent, type Heartbeat, type OccupancyTimes, type Scope, type Shard, se
 import { OccupancyTable } from './table.js'
 
 /**
- * - `shardNames`: the names in one lease, all of which are written again when one changes.
- * - `leasesPerReport`: the leases that one call of `report` writes. Further leases wait for their turn.
- * - `perPrincipal`: the tracked subscriptions of one user, including those in a grace period.
- * - `nameBytes`: a process tracks one name for this many bytes of `maxMemory`. Every other process stores it, too.
+ * The limits of occupancy tracking:
+ * - `shardNames`: the maximum number of names in one lease. The whole lease is rewritten when one of its names changes.
+ * - `leasesPerReport`: the maximum number of leases that one call of `report` writes. The rest stay queued.
+ * - `perPrincipal`: the maximum number of tracked subscriptions of one user, including those in a grace period.
+ * - `nameBytes`: a process may track one name for this many bytes of `maxMemory`. The value is high because every other
+ *   process stores the name, too.
  */
 export const trackingLimits = { shardNames: 32, leasesPerReport: 250, perPrincipal: 3000, nameBytes: 2000 }
 
@@ -50,7 +52,10 @@ export class OccupancyTracker {
   readonly tracksUsers: boolean
   /** Set when the process accepts no more clients. All further heartbeats then say `stopped`. */
   isStopping = false
-  /** True if the process may end without seeming to crash: it has never reported, or the log has stored `stopped`. */
+  /**
+   * True if the process can exit now without the other processes taking that for a crash. That holds if it has never
+   * reported anything, or once the log has stored its `stopped` heartbeat.
+   */
   mayLeave = true
   readonly times: OccupancyTimes
   readonly #globs: readonly Glob[]
@@ -99,9 +104,10 @@ export class OccupancyTracker {
     const keys = channels.filter((channel) => this.tracks(channel)).map((channel) => `channels:${tenant}\0${channel}`)
     if (this.tracksUsers && user !== undefined) keys.push(`users:${tenant}\0${user}`)
     const added = keys.filter((key) => !this.#names.has(key)).length
-    // A name that this principal has left behind is charged to it already.
+    // If this principal was a name's last subscriber, it is still charged for that name, and is not charged again.
     const charged = keys.filter((key) => this.#names.get(key)?.departure?.principal !== principal).length
     this.#checkCapacity(tenant, added, principal, charged)
+
     this.#quota.add(tenant, added, principal, keys.length)
     return keys.map((key) => {
       const tracked = this.#names.get(key) ?? this.#addName(tenant, detachString(key))
@@ -113,7 +119,7 @@ export class OccupancyTracker {
     })
   }
 
-  /** Tells the cluster that this process can send webhooks, for as long as it runs. */
+  /** Lists this process among the nodes that can send webhooks. The listing stays until the process stops. */
   offerToSend(): void {
     const tracked = this.#addName('', `${senders}\0${senders}`)
     tracked.subscribers = 1
@@ -140,20 +146,25 @@ export class OccupancyTracker {
   /** Undoes `enter`. `isExpected` is true if the client will be back: its poll has completed, or it was moved. */
   leave(names: readonly TrackedName[], isExpected: boolean, principal?: string): void {
     for (const tracked of names) {
-      if (--tracked.subscribers === 0) tracked.departure = { isExpected, principal }
+      tracked.subscribers--
+      if (tracked.subscribers === 0) tracked.departure = { isExpected, principal }
       else this.#quota.add(tracked.tenant, 0, principal, -1)
       this.#touch(tracked, principal)
     }
   }
 
+  /** Marks a name for the next report, and records which user has changed it. */
   #touch(tracked: TrackedName, principal: string | undefined): void {
-    if (!this.#changing.get(tracked)?.push(principal)) this.#changing.set(tracked, [principal])
+    const principals = this.#changing.get(tracked)
+    if (principals) principals.push(principal)
+    else this.#changing.set(tracked, [principal])
   }
 
   /** Called when the log has stored or dropped a lease of any process. */
   changed(channel: Channel, nowMs: number): void {
     this.table.apply(channel, nowMs)
-    // An earlier write whose outcome was unknown may have overtaken the latest one.
+    // If the log holds other content for a lease of this process than was last written, write the lease again. That
+    // happens when an earlier write, whose outcome was unknown, is stored after the latest write.
     const own = this.#leases.get(channel.name)
     const record = channel.ring.at(0)
     if (own && record && record.tail !== own.tail) this.#queue.add(own)
@@ -162,23 +173,38 @@ export class OccupancyTracker {
 
   /** Writes the leases that have changed or are due. */
   report(nowMs: number, out: OwnPublishes): void {
-    const { heartbeatMs, renewMs, ttlMs } = this.times
     const heartbeat = this.isStopping ? 'stopped' : this.#assess(nowMs)
+
+    // Queue the leases that have changed, are due for renewal, or could not be written.
     for (const [tracked, principals] of this.#changing) this.#update(tracked, principals, nowMs, out)
-    for (const lease of this.#leases.values())
-      if (!lease.isWriting && (lease.dueMs <= nowMs || lease.hasFailed)) this.#queue.add(lease)
+    for (const lease of this.#leases.values()) {
+      const needsWrite = lease.dueMs <= nowMs || lease.hasFailed
+      if (needsWrite && !lease.isWriting) this.#queue.add(lease)
+    }
+
+    // A stopping process repeats its `stopped` heartbeat until the log has stored it.
     if (!this.isStopping) this.mayLeave = false
     else if (!this.mayLeave) this.#queue.add(this.#heartbeat)
-    const ready = [...this.#queue].filter(({ isWriting }) => !isWriting).slice(0, trackingLimits.leasesPerReport)
-    for (const lease of ready) {
-      for (const tracked of lease.names) tracked.written = tracked.count
-      const shard: Shard = [...lease.names].map(({ scope, name, count = 0 }) => [scope, name, count])
-      const isHeartbeat = lease === this.#heartbeat
-      lease.tail = Buffer.from(JSON.stringify(isHeartbeat ? heartbeat : shard)).toString('latin1')
-      lease.dueMs = nowMs + (isHeartbeat ? heartbeatMs : shard.length > 0 ? renewMs : Number.POSITIVE_INFINITY)
-      this.#queue.delete(lease)
-      out.add(lease, { tenant: occupancyTenant, channel: lease.channel, head: '', tail: lease.tail, ttlMs })
-    }
+
+    const writable = [...this.#queue].filter(({ isWriting }) => !isWriting)
+    for (const lease of writable.slice(0, trackingLimits.leasesPerReport)) this.#write(lease, heartbeat, nowMs, out)
+  }
+
+  #write(lease: Lease, heartbeat: Heartbeat, nowMs: number, out: OwnPublishes): void {
+    const { heartbeatMs, renewMs, ttlMs } = this.times
+    for (const tracked of lease.names) tracked.written = tracked.count
+    const shard: Shard = [...lease.names].map(({ scope, name, count = 0 }) => [scope, name, count])
+    const isHeartbeat = lease === this.#heartbeat
+    const json = JSON.stringify(isHeartbeat ? heartbeat : shard)
+    lease.tail = Buffer.from(json).toString('latin1')
+
+    // An empty lease is not renewed, so that it expires.
+    if (isHeartbeat) lease.dueMs = nowMs + heartbeatMs
+    else if (shard.length > 0) lease.dueMs = nowMs + renewMs
+    else lease.dueMs = Number.POSITIVE_INFINITY
+
+    this.#queue.delete(lease)
+    out.add(lease, { tenant: occupancyTenant, channel: lease.channel, head: '', tail: lease.tail, ttlMs })
   }
 
   /**
@@ -190,30 +216,40 @@ export class OccupancyTracker {
     if (!this.table.isCurrent(nowMs)) return 'running'
     const outageMs = this.table.echoMs - this.#echoMs
     this.#echoMs = this.table.echoMs
-    if (outageMs > silenceMs) this.#settledMs = Math.max(this.#settledMs, nowMs + Math.min(outageMs, recoveryMs))
+    if (outageMs > silenceMs) {
+      const waitMs = Math.min(outageMs, recoveryMs)
+      this.#settledMs = Math.max(this.#settledMs, nowMs + waitMs)
+    }
     if (this.table.isSettled(nowMs)) this.#settledMs = nowMs
     return nowMs >= this.#settledMs && !this.isObserver ? 'settled' : 'running'
   }
 
+  /** Brings the count of a name up to date, and queues the name's lease if the count has changed. */
   #update(tracked: TrackedName, principals: (string | undefined)[], nowMs: number, out: OwnPublishes): void {
     const count = this.#countOf(tracked, nowMs)
+    // A name in its grace period stays in `#changing`, because its count changes as time passes.
     if (count === undefined || count > 0) this.#changing.delete(tracked)
     if (count === tracked.count && principals.length === 0) return
+
     // Without a new subscriber or departure, the count has changed because a grace period has ended.
     const causes = principals.length > 0 ? principals.splice(0) : [tracked.departure?.principal]
     const lease = tracked.lease ?? this.#unfilled.values().next().value ?? this.#addLease()
-    Object.assign(tracked, { count, lease })
-    if (count !== undefined) lease.names.add(tracked)
-    else {
+    tracked.count = count
+    tracked.lease = lease
+
+    if (count !== undefined) {
+      lease.names.add(tracked)
+    } else {
       lease.names.delete(tracked)
       this.#names.delete(`${tracked.scope}\0${tracked.name}`)
       this.#quota.add(tracked.tenant, -1, tracked.departure?.principal)
     }
     if (lease.names.size < trackingLimits.shardNames) this.#unfilled.add(lease)
     else this.#unfilled.delete(lease)
+
     if (count === tracked.written || this.#queue.has(lease)) return
-    // Any of the users may pay for the write, so a user who is over budget cannot delay the change of another. A change
-    // for which nobody pays is written with the next change or renewal of its lease.
+    // Charge the write to the first of these users who is within the write budget, so that a user who is over budget
+    // cannot delay another user's change. If all are over budget, the change waits for the lease's next write.
     const paying = causes.findIndex((principal) => !out.isOverBudget(principal))
     lease.dueMs = Math.min(lease.dueMs, nowMs + this.times.renewMs)
     if (paying < 0) return
@@ -227,12 +263,16 @@ export class OccupancyTracker {
     const { closed, expected, heartbeatMs } = this.times
     departure.ms ??= nowMs
     const ageMs = nowMs - departure.ms
-    // Stop expecting a client that has arrived at another process. The table needs a moment to drop its previous one.
-    departure.isExpected &&= ageMs < heartbeatMs || !this.table.isElsewhere(scope, name)
+
+    // Stop expecting a client back once it has connected to another process. Wait for one heartbeat interval first,
+    // because until then the table may still list the client at the process that it used before this one.
+    if (departure.isExpected && ageMs >= heartbeatMs && this.table.isElsewhere(scope, name))
+      departure.isExpected = false
     const { returningMs, listedMs } = departure.isExpected ? expected : closed
+
     // A subscriber that has come and gone between two reports, such as a refused one, does not occupy its channels.
-    if (ageMs < returningMs && (departure.isExpected || (count ?? absent.inGrace) !== absent.inGrace))
-      return absent.returning
+    const wasReportedPresent = count !== undefined && count !== absent.inGrace
+    if (ageMs < returningMs && (departure.isExpected || wasReportedPresent)) return absent.returning
     return ageMs < listedMs ? absent.inGrace : undefined
   }
 

@@ -5,9 +5,12 @@ import type { OccupancyTable } from './table.js'
 import type { OccupancyTracker } from './tracker.js'
 
 /**
- * - `batchBytes`: a batch is full at this size. With its last event, it stays below the 100 kB that Express accepts.
- * - `intervalMs`: the pause after all changes have been found. Serverless platforms charge for each request.
- * - `workPerTurn`: the buckets and names that one call of `next` examines.
+ * The limits of webhook requests:
+ * - `batchBytes`: a batch is sent once it reaches this size. Even with its last event, it stays below the 100 kB that
+ *   Express accepts by default.
+ * - `intervalMs`: the pause after all changes have been sent. It saves requests, which cost money on serverless
+ *   platforms.
+ * - `workPerTurn`: the maximum number of buckets and names that one call of `next` examines.
  * - `firstRetryMs`, `retryMaxMs`: the pause after a failed request, which doubles with each failure.
  */
 export const webhookLimits = {
@@ -30,7 +33,10 @@ export interface WebhookBatch {
   readonly body: string
 }
 
-/** One unbroken period of sending. It begins with a `reset` event, and ends when the endpoint needs the state again. */
+/**
+ * A period in which only this node sends webhooks. A term begins with a `reset` event and the complete state. It ends
+ * when the endpoint needs the complete state again, for example because another node may have sent events.
+ */
 interface Term {
   /** The position in the log at which the term began. It is the first part of each version. */
   readonly position: number
@@ -42,17 +48,22 @@ interface Term {
   batch?: WebhookBatch | undefined
 }
 
-/** The status with which an endpoint says that it has a newer version, or needs the whole state for another reason. */
+/**
+ * The HTTP status with which an endpoint requests the complete state, for example because it has already received a
+ * newer version from another sender.
+ */
 const conflict = 409
 
 export class WebhookFeed {
   /** True if this is the oldest running node that can send webhooks. */
   isSender = false
-  /** True if the last call of `next` has stopped at `workPerTurn`, so the next one should follow soon. */
+  /** True if the last call of `next` has used up `workPerTurn`, so that `next` should be called again soon. */
   isBehind = false
   /** The number of requests that have failed since the last success. */
   failures = 0
+  /** The nodes that could send webhooks at the last call of `next`. */
   #candidates: readonly string[] = []
+  /** The value of `OccupancyTable.echoMs` at the last call of `next`. */
   #echoMs = Number.NEGATIVE_INFINITY
   #term: Term | undefined
   #sequence = 0
@@ -70,15 +81,17 @@ export class WebhookFeed {
   next(nowMs: number, hasTrackingMismatch = false): WebhookBatch | undefined {
     const { table } = this.tracker
     this.isBehind = false
-    if (!this.#keepsTerm(nowMs) || hasTrackingMismatch) this.#endTerm(nowMs)
+    const keepsTerm = this.#keepsTerm(nowMs)
+    if (!keepsTerm || hasTrackingMismatch) this.#endTerm(nowMs)
     if (this.#isPosting || nowMs < this.#dueMs) return undefined
+
     this.#term ??= { position: table.version, changes: watchAll(table), events: [], bytes: 0 }
     this.#term.batch ??= this.#fill(this.#term, nowMs)
     this.#isPosting = this.#term.batch !== undefined
     return this.#term.batch
   }
 
-  /** Takes the HTTP status of the last batch, or 0 if there was no response. */
+  /** Records the outcome of the last request. `status` is the HTTP status, or 0 if there was no response. */
   settle(status: number, nowMs: number): void {
     const { firstRetryMs, retryMaxMs } = webhookLimits
     this.#isPosting = false
@@ -87,16 +100,23 @@ export class WebhookFeed {
       if (this.#term) this.#term.batch = undefined
       return
     }
-    this.#dueMs = Math.max(this.#dueMs, nowMs + Math.min(retryMaxMs, firstRetryMs * 2 ** this.failures++))
+
+    const backoffMs = Math.min(retryMaxMs, firstRetryMs * 2 ** this.failures)
+    this.failures++
+    this.#dueMs = Math.max(this.#dueMs, nowMs + backoffMs)
     if (status === conflict) this.#endTerm(nowMs)
   }
 
-  /** Elects the sender. Returns true if that is this node, and no other node can have sent since the last call. */
+  /**
+   * Updates `isSender`. Returns true if this node may continue its term: it is the sender, no other node can have sent
+   * webhooks since the last call, and the occupancy table is settled.
+   */
   #keepsTerm(nowMs: number): boolean {
     const { table, times, self } = this.tracker
     const candidates = table.listSenders()
     const hasNewcomer = candidates.some((id) => !this.#candidates.includes(id))
-    // Judge by the heartbeat that the last call saw. After a pause, a fresh one would hide that this node was silent.
+    // Use the heartbeat time from the previous call. After a pause of this process, a new heartbeat may already have
+    // arrived, which would hide that the node was silent and that another node may have taken over.
     const wasSilent = nowMs - this.#echoMs >= times.silenceMs
     this.#candidates = candidates
     this.#echoMs = table.echoMs
@@ -105,36 +125,50 @@ export class WebhookFeed {
     return this.isSender && !hasNewcomer && !wasSilent && table.isSettled(nowMs)
   }
 
-  /** The next term waits until any other sender has noticed this node, so that it begins later in the log. */
+  /**
+   * Ends the current term, and delays the next one by `silenceMs`. By then any other sender has noticed this node and
+   * stopped, so the new term gets a higher version than all terms of that sender.
+   */
   #endTerm(nowMs: number): void {
     this.#term = undefined
     this.#dueMs = Math.max(this.#dueMs, nowMs + this.tracker.times.silenceMs)
   }
 
-  /** Adds changes to the next batch, and returns it once it is full or has all of them. */
+  /**
+   * Adds events to the next batch. Returns the batch once it is full or holds all pending changes. Returns undefined if
+   * there are no changes, or if `workPerTurn` is used up first.
+   */
   #fill(term: Term, nowMs: number): WebhookBatch | undefined {
     const { table } = this.tracker
     table.work = 0
     while (term.bytes < webhookLimits.batchBytes) {
-      this.isBehind = table.work++ >= webhookLimits.workPerTurn
+      this.isBehind = table.work >= webhookLimits.workPerTurn
+      table.work++
       if (this.isBehind) return undefined
+
       const { value } = term.changes.next()
       if (value === 'working') continue
       if (value === 'done') {
         this.#dueMs = nowMs + webhookLimits.intervalMs
         break
       }
-      const event = JSON.stringify({ ...value, version: formatVersion(term.position, ++this.#sequence) })
+
+      this.#sequence++
+      const event = JSON.stringify({ ...value, version: formatVersion(term.position, this.#sequence) })
       term.events.push(event)
       term.bytes += Buffer.byteLength(event) + 1
     }
     if (term.bytes === 0) return undefined
+
+    const id = `msg_${formatVersion(term.position, this.#sequence)}`
+    const body = `{"events":[${term.events.join(',')}]}`
+    term.events.length = 0
     term.bytes = 0
-    return { id: `msg_${formatVersion(term.position, this.#sequence)}`, body: `{"events":[${term.events.splice(0)}]}` }
+    return { id, body }
   }
 }
 
-/** Versions have a fixed length, so that they compare as strings. */
+/** Joins numbers into a version. Each is padded to a fixed length, so that versions can be compared as strings. */
 const formatVersion = (...numbers: number[]): string => numbers.map((each) => `${each}`.padStart(16, '0')).join('-')
 
 /** What the endpoint has been told about one bucket of the table. */
@@ -166,11 +200,13 @@ function* watchAll(table: OccupancyTable): Term['changes'] {
 
 /** Yields an event for each name whose occupancy differs from what the endpoint was told, and records it in `known`. */
 function* compareBuckets(table: OccupancyTable, known: Map<string, KnownBucket>, isFirst: boolean) {
+  // Add the table's new buckets to `known`. It also holds the buckets that have disappeared since the last pass.
   for (const [scope, index] of table.listBuckets()) {
     const key = `${index} ${scope}`
     if (!known.has(key)) known.set(key, { scope, index, names: new Set(), revision: -1 })
     yield 'working' as const
   }
+
   for (const [key, bucket] of known) {
     const { scope, index, names } = bucket
     yield 'working' as const
@@ -178,17 +214,29 @@ function* compareBuckets(table: OccupancyTable, known: Map<string, KnownBucket>,
     bucket.revision = table.revision
     const { active, pending } = table.list(scope, index, '*')
     const listed = new Set([...active, ...pending])
-    for (const name of names) if (!listed.has(name) && names.delete(name)) yield describe(scope, name, false)
-    // The first pass includes the names in their grace period. Otherwise `synced` would end that period early.
-    for (const name of isFirst ? listed : active)
-      if (!names.has(name) && names.add(name)) yield describe(scope, name, true)
+
+    for (const name of names) {
+      if (listed.has(name)) continue
+      names.delete(name)
+      yield describe(scope, name, false)
+    }
+
+    // The first pass also reports the names that are in their grace period. At `synced`, the endpoint removes every
+    // name that it has not received, which would end that grace period early.
+    const present = isFirst ? listed : active
+    for (const name of present) {
+      if (names.has(name)) continue
+      names.add(name)
+      yield describe(scope, name, true)
+    }
+
     if (listed.size === 0) known.delete(key)
   }
 }
 
+/** Returns the event which says that a user or channel has become present or absent. */
 const describe = (scope: Scope, name: string, isPresent: boolean): Change => {
   const tenant = scope.slice(scope.indexOf(':') + 1)
-  return scope.startsWith('users')
-    ? { type: isPresent ? 'online' : 'offline', tenant, user: name }
-    : { type: isPresent ? 'occupied' : 'vacated', tenant, channel: name }
+  if (scope.startsWith('users')) return { type: isPresent ? 'online' : 'offline', tenant, user: name }
+  return { type: isPresent ? 'occupied' : 'vacated', tenant, channel: name }
 }

@@ -14,10 +14,16 @@ import { readState } from './states.js'
 
 /** A lease is renewed when less than this fraction of its lifetime is left. */
 const renewedBelow = 0.75
-/** A user who is over its write budget changes a lease only when less than this fraction of its lifetime is left. */
+/**
+ * While a user is over the write budget, a change of the user's lease waits until less than this fraction of the
+ * lease's lifetime is left.
+ */
 const changedBelow = 0.25
 
-/** How often in each grace period a node renews its leases while it cannot see whether they have been shortened. */
+/**
+ * How many times per grace period a node renews its leases while it receives no lease updates from NATS. Another node
+ * may have shortened a lease to the grace period, and this node would not notice.
+ */
 const blindRenewals = 3
 
 /**
@@ -103,7 +109,9 @@ export class Leases {
    * who have since left their room through another node.
    */
   mayBeOutdated(nowMs: number): boolean {
-    return this.#requestAgeMs(nowMs) > Math.min(this.options.presenceGraceMs, this.options.presenceTimeoutMs / 2)
+    const { presenceGraceMs, presenceTimeoutMs } = this.options
+    const ageMaxMs = Math.min(presenceGraceMs, presenceTimeoutMs / 2)
+    return this.#requestAgeMs(nowMs) > ageMaxMs
   }
 
   /**
@@ -111,7 +119,8 @@ export class Leases {
    * lease is ordered after the leave.
    */
   hasLeft({ tenant, name }: Pick<Channel, 'tenant' | 'name'>): boolean {
-    return (this.find(tenant, siblingName(name, 'left'))?.ring.length ?? 0) > 0
+    const tombstones = this.find(tenant, siblingName(name, 'left'))
+    return tombstones !== undefined && tombstones.ring.length > 0
   }
 
   /**
@@ -121,7 +130,9 @@ export class Leases {
    */
   keepLaterCopy(message: NewMessage): NewMessage {
     const { tenant, channel, tail } = message
-    const record = splitPresenceName(channel)[3] === 'copy' ? this.find(tenant, channel)?.ring.at(0) : undefined
+    const [, , , kind] = splitPresenceName(channel)
+    if (kind !== 'copy') return message
+    const record = this.find(tenant, channel)?.ring.at(0)
     const kept = record && readState(record, true)
     // Accept the presence state that the client has resent if it is at least as new as the stored state. Also accept it
     // if the stored state was erased when the user left, because a returning user may restore any earlier state.
@@ -145,16 +156,18 @@ export class Leases {
   countJoins(tenant: string, memberships: readonly Membership[], nowMs: number): number {
     return memberships.filter((membership) => {
       const lease = this.find(leaseTenantOf(tenant), leaseName(membership))
-      return (lease?.ring.at(0)?.expiresMs ?? lease?.reservedUntilMs ?? 0) <= nowMs
+      const validUntilMs = lease?.ring.at(0)?.expiresMs ?? lease?.reservedUntilMs ?? 0
+      return validUntilMs <= nowMs
     }).length
   }
 
   /** Records that a subscriber is now a member of exactly the rooms that its poll names. */
   hold({ subscriber, tenant, memberships = [], isStream }: Subscribe, nowMs: number): void {
-    const isNewStream = isStream && !this.#bySubscriber.has(subscriber)
-    const reconnectingUntilMs = isNewStream ? nowMs + this.options.presenceGraceMs : 0
+    const isNewConnection = isStream && !this.#bySubscriber.has(subscriber)
+    const reconnectingUntilMs = isNewConnection ? nowMs + this.options.presenceGraceMs : 0
     this.release(subscriber, true, nowMs)
     if (memberships.length === 0) return
+
     const localSessions = memberships.map((each) =>
       this.#openLocalSession(leaseTenantOf(tenant), each, reconnectingUntilMs),
     )
@@ -162,7 +175,8 @@ export class Leases {
     for (const localSession of localSessions) {
       localSession.subscribers.add(subscriber)
       localSession.principal = subscriber.principal
-      if (isNewStream && nowMs < localSession.reconnectingUntilMs)
+      // A further attempt of a client that is still reconnecting extends its time to reconnect.
+      if (isNewConnection && nowMs < localSession.reconnectingUntilMs)
         localSession.reconnectingUntilMs = reconnectingUntilMs
       this.#note(localSession, 'asked')
     }
@@ -198,7 +212,8 @@ export class Leases {
     this.#bySubscriber.delete(subscriber)
     for (const localSession of localSessions) {
       if (nowMs >= localSession.reconnectingUntilMs) localSession.reconnectingUntilMs = 0
-      if (localSession.subscribers.delete(subscriber) && hasLeft) this.#note(localSession, 'closed')
+      const wasMember = localSession.subscribers.delete(subscriber)
+      if (wasMember && hasLeft) this.#note(localSession, 'closed')
     }
   }
 
@@ -209,42 +224,60 @@ export class Leases {
 
   /** Writes the leases that are due. It is called several times a second while the node is ready. */
   check(nowMs: number, out: OwnPublishes, copyOf?: (tenant: string) => LeaseCopy | undefined): void {
-    if (nowMs - this.#checkedMs > recoveryMs)
-      this.#lastPause = { fromMs: this.#checkedMs, recoveredMs: nowMs + recoveryMs }
+    const wasPaused = nowMs - this.#checkedMs > recoveryMs
+    if (wasPaused) this.#lastPause = { fromMs: this.#checkedMs, recoveredMs: nowMs + recoveryMs }
     this.#checkedMs = nowMs
+
     for (const localSession of this.#localSessions.values()) {
       const copy = copyOf?.(localSession.tenant)
       // Wait for the leases to load. Without its lease, a client that reconnects would look like a new member.
       if (copy?.isLoaded === false && nowMs < localSession.reconnectingUntilMs) continue
       const isBlind = copy?.isStale === true
-      if ((isBlind || localSession.dueMs <= nowMs) && !localSession.isWriting)
-        this.#check(localSession, nowMs, out, isBlind)
+      const isDue = isBlind || localSession.dueMs <= nowMs
+      if (isDue && !localSession.isWriting) this.#check(localSession, nowMs, out, isBlind)
     }
   }
 
+  /**
+   * Renews, shortens or ends the lease of one session, and forgets the session when nothing is left to do. `isBlind` is
+   * true while this node receives no lease updates, so that its copy of the lease may be out of date.
+   */
   #check(localSession: LocalSession, nowMs: number, out: OwnPublishes, isBlind: boolean): void {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
     const { tenant, name, subscribers, principal } = localSession
-    const news = localSession.news === 'shortened' && localSession.hasFailed ? 'closed' : localSession.news
+    const mustShortenAgain = localSession.news === 'shortened' && localSession.hasFailed
+    const news = mustShortenAgain ? 'closed' : localSession.news
+
     // Remove the subscribers whose polls have received a response. Unlike a disconnect, a completed poll causes no
     // `cancel` input that would remove the subscriber.
-    for (const subscriber of subscribers) if (!subscriber.subscription) subscribers.delete(subscriber)
+    for (const subscriber of subscribers) {
+      if (!subscriber.subscription) subscribers.delete(subscriber)
+    }
+
     const lease = this.find(tenant, name)?.ring.at(0)
     const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
-    // A room member gets extra time to reconnect only after it has moved here from another node. Such a member still has
-    // a lease that outlasts the grace period. A new member has no lease, and one that reloads its page has a short one.
+    // A room member gets extra time to reconnect only after it has moved here from another node. Such a member still
+    // has a lease that outlasts the grace period. A new member has no lease, and a member that reloads its web app has
+    // a shortened lease.
     if (leftMs <= presenceGraceMs) localSession.reconnectingUntilMs = 0
     const write = (ttlMs: number): void =>
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
-    // Joins, disconnects and new entries are charged. If the user is over budget, the change waits until the lease is
-    // about to expire, so a user who keeps reconnecting causes no writes at all.
-    if (news === 'closed' || (!isBlind && (leftMs <= 0 || lease?.tail !== localSession.entry))) {
-      if (out.isOverBudget(principal) && leftMs > presenceTimeoutMs * changedBelow) return
+
+    // Joins, disconnects and changed member entries count against the user's write budget. If the user is over budget,
+    // the change waits until the lease is about to expire, so a user who keeps reconnecting causes no writes at all.
+    const isJoin = leftMs <= 0
+    const hasNewEntry = lease?.tail !== localSession.entry
+    const isCharged = news === 'closed' || (!isBlind && (isJoin || hasNewEntry))
+    if (isCharged) {
+      const canWait = leftMs > presenceTimeoutMs * changedBelow
+      if (canWait && out.isOverBudget(principal)) return
       out.charge(principal)
       this.chargeRoom(principal, tenant, name)
     }
+
     localSession.news = undefined
     if (this.mayBeOutdated(nowMs)) {
+      // Write nothing after a long pause of this node, because the user may have left through another node meanwhile.
       if (subscribers.size === 0) this.#localSessions.delete(localSession.key)
     } else if (this.hasLeft(localSession)) {
       // The user has left the presence session, although a proxy may still hold its connection open. Overwrite the
@@ -257,7 +290,7 @@ export class Leases {
       localSession.dueMs = nowMs + leftMs - ttlMs * renewedBelow
       // Rewrite the lease immediately if the user's entry has changed, for instance because a new token carries
       // different `info`. Other members should not have to wait for the next renewal to see it.
-      if (news === 'asked' && lease?.tail !== localSession.entry) localSession.dueMs = nowMs
+      if (news === 'asked' && hasNewEntry) localSession.dueMs = nowMs
       // While this node receives no lease updates, another node may have shortened the lease unnoticed. So renew it
       // several times in each grace period, whatever the local copy says.
       if (isBlind) localSession.dueMs = localSession.renewedUntilMs - ttlMs + presenceGraceMs / blindRenewals
@@ -276,6 +309,8 @@ export class Leases {
       // the client's session is still connected to another node, that node renews the lease.
       write(presenceGraceMs)
       localSession.news = 'shortened'
-    } else this.#localSessions.delete(localSession.key)
+    } else {
+      this.#localSessions.delete(localSession.key)
+    }
   }
 }

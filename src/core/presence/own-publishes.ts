@@ -11,11 +11,13 @@ const bytesMax = 2 ** 18
 
 /**
  * The write budget of one user at one process, in units of one presence lease.
- * - `entries`, `bytes`: this many names or presence records, and this many bytes, cost one more unit.
- * - `perSweep`: what a user regains four times a second.
+ * Each write adds its cost to the user's debt, which is repaid over time:
+ * - `entries`: a write costs one more unit for this many names or presence records.
+ * - `bytes`: a write costs one more unit for this many bytes.
+ * - `perSweep`: the debt that is repaid in each sweep, four times a second.
  * - `burst`: the debt at which a user is over budget.
- * - `chargeMax`: the highest cost of one change, so that a member of one huge room stays within its budget.
- * - `debtMax`: the highest debt, which takes a minute to repay.
+ * - `chargeMax`: the maximum cost of one change, so that a member of one huge room stays within the budget.
+ * - `debtMax`: the maximum debt, which takes a minute to repay.
  */
 export const writeBudget = { entries: 16, bytes: 4096, perSweep: 64, burst: 1000, chargeMax: 100, debtMax: 15_000 }
 
@@ -55,16 +57,18 @@ export class OwnPublishes {
 
   /** Charges a user for one write that covers this many entries and bytes. A client without a principal is trusted. */
   charge(principal: string | undefined, entries = 0, bytes = 0): void {
-    const cost = Math.min(1 + entries / writeBudget.entries + bytes / writeBudget.bytes, writeBudget.chargeMax)
-    const debt = Math.min((this.#debts.get(principal) ?? 0) + cost, writeBudget.debtMax)
-    if (principal !== undefined) this.#debts.set(principal, debt)
+    if (principal === undefined) return
+    const cost = 1 + entries / writeBudget.entries + bytes / writeBudget.bytes
+    const debt = (this.#debts.get(principal) ?? 0) + Math.min(cost, writeBudget.chargeMax)
+    this.#debts.set(principal, Math.min(debt, writeBudget.debtMax))
   }
 
   /** Reduces all debts. It is called once in each sweep. */
   repay(): void {
-    for (const [principal, debt] of this.#debts)
+    for (const [principal, debt] of this.#debts) {
       if (debt > writeBudget.perSweep) this.#debts.set(principal, debt - writeBudget.perSweep)
       else this.#debts.delete(principal)
+    }
   }
 
   add(writer: Writer, message: NewMessage): void {
@@ -81,6 +85,7 @@ export class OwnPublishes {
     writer.isWriting = true
   }
 
+  /** Returns one publish for each batch that was collected since the last call. */
   take(): readonly Publish[] {
     const batches = this.#batches
     this.#batches = []

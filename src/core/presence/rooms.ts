@@ -22,6 +22,8 @@ const handoverMs = 400
  * The maximum number of leases and listed members that one step examines. The remaining rooms wait for the next step.
  */
 const checkedMax = 20_000
+/** The fixed work of checking a room, as the number of leases that take equally long to examine. */
+const roomOverhead = 4
 /**
  * If the members in a list would take more bytes than this, the list contains only their count, because NATS refuses a
  * message above 1 MiB by default.
@@ -131,25 +133,32 @@ export class Rooms {
       staleMs: never,
       isWriting: false,
     }
+
     // Detect a plain renewal, where a lease is rewritten with the same content. It does not change the member list, so
     // the room need not be checked before the lease expires.
     const checked = room.records.get(channel)
     const isRenewal = isKept && checked !== undefined && checked === channel.ring.at(0)?.tail
     room.dueMs = isRenewal ? Math.min(room.dueMs, channel.ring.at(0)?.expiresMs ?? never) : never
+
     if (!isLease) room.list = isKept ? channel : undefined
     else if (isKept) room.records.set(channel, isRenewal ? checked : undefined)
     else room.records.delete(channel)
+
     if (room.list || room.records.size > 0) this.#rooms.set(key, room)
     else this.#rooms.delete(key)
   }
 
   /**
-   * Charges a user who changes a presence record for the check and the new list that the announcer will need. Further
-   * changes within `listPauseMs` are free, because they share a list.
+   * Charges a user's write budget for a change of a presence record. The charge covers the work that the change causes
+   * at the announcer: reading the whole room, and publishing a new member list. Further changes of the room within
+   * `listPauseMs` are free, because they appear in the same list.
    */
   charge(principal: string | undefined, tenant: string, channel: string, out: OwnPublishes): void {
-    const room = this.#rooms.get(`${publicTenantOf(tenant)}\0${splitPresenceName(channel)[0]}`)
-    if (!room || this.results.nowMs < (room.chargedMs ?? never) + listPauseMs) return
+    const [roomName] = splitPresenceName(channel)
+    const room = this.#rooms.get(`${publicTenantOf(tenant)}\0${roomName}`)
+    if (!room) return
+    const wasJustCharged = this.results.nowMs < (room.chargedMs ?? never) + listPauseMs
+    if (wasJustCharged) return
     room.chargedMs = this.results.nowMs
     out.charge(principal, room.records.size, room.list?.ring.at(0)?.size)
   }
@@ -163,32 +172,41 @@ export class Rooms {
     const { presenceGraceMs, presenceTimeoutMs } = this.options
     const awakeMs = this.#awakeMs ?? nowMs - presenceGraceMs
     this.#awakeMs = nowMs
+
     // If this node has just started, was paused or was cut off, it may have missed lease renewals. Keep the affected
     // users listed for a while, so that they have time to reconnect.
     if (nowMs - awakeMs > recoveryMs) this.#addOutage(awakeMs, Math.min(presenceGraceMs, nowMs - awakeMs + recoveryMs))
     if (term === undefined) return
+
     // If this node has only just taken over publishing the lists, keep users with recently expired leases listed a
     // little longer. The cluster's membership change may have delayed their renewals.
     if (this.#announcedMs < awakeMs) this.#addOutage(Math.max(this.#announcedMs, nowMs - presenceTimeoutMs), recoveryMs)
     this.#announcedMs = nowMs
     if (term !== this.#term) this.#repeatAll(nowMs)
     this.#term = term
+    this.#checkDueRooms(nowMs, out)
+  }
+
+  /** Continues the pass over all rooms, and checks the rooms that are due, up to `checkedMax` records. */
+  #checkDueRooms(nowMs: number, out: OwnPublishes): void {
     this.#round ??= this.#rooms.values()
-    for (let left = checkedMax; left > 0; ) {
+    let left = checkedMax
+    while (left > 0) {
       const { done, value: room } = this.#round.next()
       if (done) {
         this.#round = undefined
         return
       }
-      if (room.isWriting || nowMs < room.dueMs || nowMs < room.listedMs + listPauseMs) continue
-      if (!this.announces(room.tenant)) continue
+      const isDue = nowMs >= room.dueMs && nowMs >= room.listedMs + listPauseMs
+      if (room.isWriting || !isDue || !this.announces(room.tenant)) continue
+
       try {
         this.#check(room, nowMs, out)
       } catch (error) {
         room.listedMs = nowMs + this.options.presenceGraceMs
         this.results.contain(error)
       }
-      left -= room.records.size + 4
+      left -= room.records.size + roomOverhead
       // Rate-limit the checks of a very large room, even if this check published no new member list. Every update of a
       // member's presence state triggers a check, so the whole room would otherwise be read on every pass over the
       // rooms.
@@ -198,7 +216,8 @@ export class Rooms {
 
   #addOutage(fromMs: number, forMs: number): void {
     const nowMs = this.#awakeMs ?? 0
-    this.#outages = [...this.#outages.filter(({ untilMs }) => untilMs > nowMs), { fromMs, untilMs: nowMs + forMs }]
+    const ongoing = this.#outages.filter(({ untilMs }) => untilMs > nowMs)
+    this.#outages = [...ongoing, { fromMs, untilMs: nowMs + forMs }]
   }
 
   /**
@@ -223,14 +242,20 @@ export class Rooms {
     const before = parseList(last)
     const census = this.#takeCensus(room, nowMs)
     const isPresent = (id: string): boolean => census.leases.has(id) || this.#spares(room, census.ends.get(id), nowMs)
+
     // The state of a user who is listed only because of an outage is left alone. Another announcer may have erased it.
-    for (const [id, state] of census.states)
+    for (const [id, state] of census.states) {
       if (census.leases.has(id)) this.#keepState(room, state, 'present', out)
       else if (!isPresent(id)) this.#keepState(room, state, before.members?.has(id) ? 'left' : 'absent', out)
+    }
+
+    // Build the list. A room that is too large gets only a count.
     const { count, ids } = chooseMembers(census, before, isPresent)
     const hasNames = count === ids.length && count <= this.options.maxPresenceMembers
     const members = hasNames ? formatMembers(ids.sort(), census, before) : undefined
     const content = members ? `"count":${count},"members":${members},` : `"count":${count}}`
+
+    // Publish the list if it has changed, or if the previous list must be repeated.
     const isSame = last ? last.tail.startsWith(content) : count === 0
     const refreshAtMs = last && count > 0 ? last.acceptedAtMs + this.#refreshMs : Number.POSITIVE_INFINITY
     const isStale = last !== undefined && (last.acceptedAtMs <= room.staleMs || nowMs >= refreshAtMs)
@@ -266,19 +291,24 @@ export class Rooms {
       if (kind === 'update' || kind === 'copy') {
         const isCopy = kind === 'copy'
         const state = readState(record, isCopy)
-        if (state.version + (isCopy ? 0.5 : 0) > (states.get(id)?.version ?? -1)) states.set(id, state)
+        // A copy wins over the update with the same version, because the copy may erase that state.
+        const knownVersion = states.get(id)?.version ?? -1
+        const isNewer = isCopy ? state.version >= knownVersion : state.version > knownVersion
+        if (isNewer) states.set(id, state)
         continue
       }
+
       const isHandover = kind === 'left' && nowMs < record.acceptedAtMs + handoverMs
-      const endMs = isHandover
-        ? record.acceptedAtMs + handoverMs
-        : this.leases.hasLeft(channel)
-          ? never
-          : record.expiresMs
+      let endMs = record.expiresMs
+      if (isHandover) endMs = record.acceptedAtMs + handoverMs
+      else if (this.leases.hasLeft(channel)) endMs = never
       ends.set(id, Math.max(endMs, ends.get(id) ?? never))
-      room.records.set(channel, endMs > nowMs ? record.tail : undefined)
-      if (endMs > nowMs) room.dueMs = Math.min(room.dueMs, endMs)
-      if (endMs > nowMs && !isHandover) leases.set(id, record)
+
+      const isValid = endMs > nowMs
+      room.records.set(channel, isValid ? record.tail : undefined)
+      if (!isValid) continue
+      room.dueMs = Math.min(room.dueMs, endMs)
+      if (!isHandover) leases.set(id, record)
     }
     return { leases, ends, states }
   }
@@ -295,7 +325,8 @@ export class Rooms {
     // Decide when to refresh or erase the user's stored presence state. The state of a user who is not in the room
     // (`absent`) is erased only after a grace period, because a state update can arrive before the lease that adds the
     // user to the room.
-    const dueMs = acceptedAtMs + { present: this.#refreshMs, absent: this.options.presenceGraceMs, left: never }[member]
+    const delaysMs = { present: this.#refreshMs, absent: this.options.presenceGraceMs, left: never }
+    const dueMs = acceptedAtMs + delaysMs[member]
     room.dueMs = Math.min(room.dueMs, dueMs)
     if (dueMs > this.#announcedMs) return
     const tail = `${version} ${member === 'present' ? text : ''}`
@@ -308,12 +339,15 @@ export class Rooms {
  * list.
  */
 const chooseMembers = ({ leases, ends }: Census, before: RoomList, isPresent: (id: string) => boolean) => {
-  const spared = [...(before.members ?? ends).keys()].filter((id) => !leases.has(id) && isPresent(id))
+  // These users have no valid lease, but stay listed because of an outage or a handover between tabs.
+  const candidates = before.members ?? ends
+  const spared = [...candidates.keys()].filter((id) => !leases.has(id) && isPresent(id))
   const count = leases.size + spared.length
   if (before.members) return { count, ids: [...leases.keys(), ...spared] }
   // The room's previously published member list gave only a count, so it is unknown which users with expired leases it
   // included. Such users may therefore keep the member count at its previous value, but must not raise it.
-  return { count: Math.min(count, Math.max(before.count, leases.size)), ids: [...leases.keys()] }
+  const countMax = Math.max(before.count, leases.size)
+  return { count: Math.min(count, countMax), ids: [...leases.keys()] }
 }
 
 /** Returns the JSON array of these members with their states, or undefined if it is too large for a list. */
@@ -333,14 +367,18 @@ const formatMembers = (ids: readonly string[], { leases, states }: Census, befor
  */
 const formatChanges = (ids: readonly string[], { members: earlier = new Map() }: RoomList): string => {
   const present = new Set(ids)
-  const joined = stringify(ids.filter((id) => !earlier.has(id)))
-  return `"joined":${joined},"left":${stringify([...earlier.keys()].filter((id) => !present.has(id)))}}`
+  const joined = ids.filter((id) => !earlier.has(id))
+  const left = [...earlier.keys()].filter((id) => !present.has(id))
+  return `"joined":${stringify(joined)},"left":${stringify(left)}}`
 }
 
 // Payloads are stored as UTF-8 with one character for each byte, so JSON is converted through latin1.
 const parseList = (record: Entry | undefined): RoomList => {
-  const { count = 0, members } = record ? JSON.parse(Buffer.from(`{${record.tail}`, 'latin1').toString()) : {}
-  return { count, members: members && new Map(members.map((member: { id: string }) => [member.id, member])) }
+  if (!record) return { count: 0, members: undefined }
+  const json = Buffer.from(`{${record.tail}`, 'latin1').toString()
+  const { count = 0, members } = JSON.parse(json)
+  const byId = members && new Map(members.map((member: { id: string }) => [member.id, member]))
+  return { count, members: byId }
 }
 
 const stringify = (value: unknown): string => Buffer.from(JSON.stringify(value)).toString('latin1')

@@ -16,8 +16,8 @@ export interface PresenceState {
 
 /**
  * Returns the version of a presence state update, which is normally its Lamport time. On JetStream, Lamport times
- * restart with each new stream, so the stream's creation time is added. Otherwise a state that a client resends from a
- * deleted stream would override newer updates.
+ * restart with each new JetStream stream, so its creation time is added. Otherwise a state that a client resends from a
+ * deleted JetStream stream would override newer updates.
  */
 export const computeVersion = (origin: NodeId | undefined, time: number): number =>
   origin && isStreamId(origin) ? startTimeOf(origin) * ticksPerMs + time : time
@@ -31,5 +31,7 @@ export const readState = (record: Entry, isCopy: boolean): PresenceState => {
   const { tail, origin, time } = record
   const version = computeVersion(origin.id, time)
   if (!isCopy) return { version, text: tail, record }
-  return { version: Math.min(Number.parseInt(tail, 10), version), text: tail.slice(tail.indexOf(' ') + 1), record }
+  const claimedVersion = Number.parseInt(tail, 10)
+  const text = tail.slice(tail.indexOf(' ') + 1)
+  return { version: Math.min(claimedVersion, version), text, record }
 }
