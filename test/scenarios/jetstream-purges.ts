@@ -3,7 +3,7 @@
 import { joinNames } from '../../src/core/channels/names.js'
 import { toPublishes } from '../../src/core/channels/purges.js'
 import { eraseLimits } from '../../src/core/jetstream/eraser.js'
-import { historyLimits } from '../../src/core/jetstream/history.js'
+import { historyLimits } from '../../src/core/jetstream/history/limits.js'
 import type { NewMessage } from '../../src/core/log/record.js'
 import type { CoreOptions } from '../../src/core/options.js'
 import type { From } from '../../src/core/step.js'

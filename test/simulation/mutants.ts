@@ -1268,19 +1268,19 @@ export const mutants = {
   /** On JetStream, a history read skips purged messages. */
   streamHidesPurged: {
     edits: [
-      ['!refusal && read.hasPurged', 'false'],
-      ['followed.filter((name) => !this.#purges.covering(this.tenant.name, name, offset))', 'followed'],
+      ['if (read.hasPurged)', 'if (false)'],
+      ['followed.filter((name) => !purges.covering(tenant, name, offset))', 'followed'],
     ],
     caughtBy: 'markerHidesHistory',
   },
   /** It gives a gap for a purged message. */
   streamPurgeGap: {
-    edits: [['if (wanted.length < followed.length && offset > this.#excused) this.#reportPurged()', '']],
+    edits: [['if (isPurged && offset > this.#reportedUpTo) this.#reportPurged()', '']],
     caughtBy: 'markerHidesHistory',
   },
   /** It gives a gap for messages that NATS may have deleted for a purge. */
   streamErasedGap: {
-    edits: [['if (hasHoles(page.stream) &&', 'if (false &&']],
+    edits: [['if (this.#hasUnreadPurge(page)) this.#reportPurged()', '']],
     caughtBy: 'markerHidesHistory',
   },
   /** A node that has loaded such a hole gives other channels no gap for it, even if their cursors are old. */
@@ -1290,17 +1290,17 @@ export const mutants = {
   },
   /** A channel that has begun after the purge gets no such gap from `earliest`. */
   streamNewChannel: {
-    edits: [['hasHoles(page.stream) && !this.start.isFresh', 'hasHoles(page.stream)']],
+    edits: [['if (this.start.isFresh) return false', '']],
     caughtBy: 'newChannelHasNoGap',
   },
   /** Nor does it if its read takes several responses. */
   streamNewChannelCursor: {
-    edits: [['Math.max(this.#offset, this.#skippedUpTo)', 'this.#offset']],
+    edits: [['Math.max(this.scanner.offset, this.#purgedUpTo)', 'this.scanner.offset']],
     caughtBy: 'newChannelHasNoGap',
   },
   /** A history read delivers no last value that awaits its removal. */
   streamReadAwaitsRemoval: {
-    edits: [['if (this.#purges.isRemoving(this.request)) return true', '']],
+    edits: [['if (this.purges.isRemoving(this.request)) return true', '']],
     caughtBy: 'purgedValuesDuringHistoryRead',
   },
   /** NATS deletes nothing for a marker that is a duplicate. */
@@ -1310,17 +1310,17 @@ export const mutants = {
   },
   /** Those holes give other channels no gap. */
   streamPurgeHoles: {
-    edits: [['seqAfter(this.#purges.latest - 1)', '0']],
+    edits: [['seqAfter(this.purges.latest - 1)', '0']],
     caughtBy: 'markerHidesHistory',
   },
   /** A hole does not make a scan go back again. */
   streamScansHoles: {
-    edits: [[' && this.range.channels)', ')']],
+    edits: [['lacksSome && !this.needsAllChannels', 'lacksSome']],
     caughtBy: 'scanCrossesHoles',
   },
   /** A read is repeated if its messages are purged before it ends. */
   streamReadRepeats: {
-    edits: [['!refusal && read.hasPurged', 'false']],
+    edits: [['if (read.hasPurged)', 'if (false)']],
     caughtBy: 'purgeDuringHistoryRead',
   },
   /** A node loads the markers that are older than its messages. */

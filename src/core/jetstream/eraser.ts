@@ -2,7 +2,7 @@
 // but they stay in the stream for the deduplication window: a node that loads the tenant learns the dedup keys from
 // them, and would otherwise store a retry as a new message.
 import type { TenantEvent } from '../jetstream-messages.js'
-import type { TenantContext } from './history.js'
+import type { TenantContext } from './tenant-context.js'
 
 /**
  * - `graceMs`: how long after the deduplication window the messages are deleted.

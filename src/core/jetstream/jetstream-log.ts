@@ -15,8 +15,8 @@ import type { LeaseCopy } from '../presence/leases.js'
 import type { LeaseSource, LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
 import { byName, type MemberStatus, noInfo, ownStatus } from '../status.js'
 import type { Publish, Subscribe, Subscriber } from '../step.js'
-import type { SharedState } from './history.js'
 import { StreamTenant } from './tenant.js'
+import type { SharedState } from './tenant-context.js'
 
 export const tenantLimits = {
   /**

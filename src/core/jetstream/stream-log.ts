@@ -50,7 +50,7 @@ export interface CommittedMessage {
  * 1. A record's sequence number and Lamport time are both its position in the stream, so they are equal on all nodes.
  * 2. Duplicates are recognized from the stream's content alone (see `DedupKeys`), so all nodes reach the same decision.
  *    For that purpose, each batch records in `seen` how far its publishing node had read the stream.
- * 3. The stream may have older messages than this node has in memory. `StreamHistory` reads those messages.
+ * 3. The stream may have older messages than this node has in memory. `HistoryScheduler` reads those messages.
  */
 export class StreamLog {
   readonly store: MessageStore

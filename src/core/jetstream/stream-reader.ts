@@ -4,9 +4,9 @@
 import { describeTenant, kindOf } from '../channels/names.js'
 import type { Delivery, LogRequest, SavedValue, StreamDescription, TenantEvent } from '../jetstream-messages.js'
 import type { StreamStatus } from '../status.js'
-import type { TenantContext } from './history.js'
 import { Patience } from './patience.js'
 import { endOf } from './stream-log.js'
+import type { TenantContext } from './tenant-context.js'
 
 /**
  * The NATS consumer is restarted if nothing has arrived from the server for this long. The server sends a message or a

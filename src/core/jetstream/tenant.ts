@@ -21,10 +21,11 @@ import { OwnPublisher } from '../results.js'
 import type { StreamStatus } from '../status.js'
 import type { Outcome, Publish, Subscribe, Subscriber } from '../step.js'
 import { Eraser } from './eraser.js'
-import { type SharedState, StreamHistory } from './history.js'
+import { HistoryScheduler } from './history/scheduler.js'
 import { Patience } from './patience.js'
 import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
 import { interruption, outageMs, StreamReader } from './stream-reader.js'
+import type { SharedState } from './tenant-context.js'
 import { ValueSaver } from './values.js'
 
 /**
@@ -46,7 +47,7 @@ const correctionMs = 500
 export class StreamTenant {
   log: StreamLog
   readonly reader: StreamReader
-  readonly history: StreamHistory
+  readonly history: HistoryScheduler
   readonly saver: ValueSaver
   readonly eraser = new Eraser(this)
   readonly publishing: Publishing
@@ -97,7 +98,7 @@ export class StreamTenant {
     this.log = this.#createLog()
     this.saver = new ValueSaver(this)
     this.reader = new StreamReader(this)
-    this.history = new StreamHistory(this)
+    this.history = new HistoryScheduler(this)
     this.#stores = new StoreRequests(this)
     this.publishing = new Publishing({
       ...context,

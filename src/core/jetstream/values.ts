@@ -9,9 +9,9 @@ import { splitAll } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Publish } from '../step.js'
-import type { TenantContext } from './history.js'
 import { Patience } from './patience.js'
 import { toSaved } from './stream-log.js'
+import type { TenantContext } from './tenant-context.js'
 
 export const saveLimits = {
   /**

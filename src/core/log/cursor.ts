@@ -18,7 +18,7 @@ export interface Cursor extends Position {
   /**
    * A position ahead of the cursor, up to which the subscriber has already been told about missed messages, so that the
    * same gap is not reported twice. On JetStream, this field has a second use: if its `time` is above 0, it marks an
-   * unfinished `last:N` read (see `jetstream/history.ts`).
+   * unfinished `last:N` read (see `jetstream/history/last-read.ts`).
    */
   readonly reported?: Position
   /**

@@ -1,5 +1,5 @@
 // JetStream as a backend for the checks that also run on the mesh.
-import { historyLimits } from '../../../src/core/jetstream/history.js'
+import { historyLimits } from '../../../src/core/jetstream/history/limits.js'
 import type { CoreOptions } from '../../../src/core/options.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import type { Backend } from '../../support/backends.js'

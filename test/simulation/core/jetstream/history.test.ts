@@ -3,7 +3,7 @@
 import { test } from 'tap'
 import { joinNames, namesIn, patternName } from '../../../../src/core/channels/names.js'
 import { toPublishes } from '../../../../src/core/channels/purges.js'
-import { historyLimits } from '../../../../src/core/jetstream/history.js'
+import { historyLimits } from '../../../../src/core/jetstream/history/limits.js'
 import { parseCursor, withReported } from '../../../../src/core/log/cursor.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'

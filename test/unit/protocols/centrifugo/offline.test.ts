@@ -1,6 +1,6 @@
 // A client that was away for almost the age of its channel, at a node that has never had its last message.
 import { test } from 'tap'
-import { historyLimits } from '../../../../src/core/jetstream/history.js'
+import { historyLimits } from '../../../../src/core/jetstream/history/limits.js'
 import type { Delivery, From, Subscribe } from '../../../../src/core/step.js'
 import { computeOffset, recover } from '../../../../src/protocols/centrifugo/recovery.js'
 import { SimulatedCluster } from '../../../scenarios/support/jetstream-cluster.js'

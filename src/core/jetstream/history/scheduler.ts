@@ -1,0 +1,176 @@
+// Serves subscribers that need older messages than this node has in memory, by fetching pages from the JetStream
+// stream. This file shares the fetches fairly among users. A `HistoryRead` decides which pages one delivery needs.
+import { overloaded, type Refusal } from '../../../shared/errors.js'
+import type { ReadPosition } from '../../delivery/read-position.js'
+import type { StreamPage, TenantEvent } from '../../jetstream-messages.js'
+import type { Subscribe, Subscriber } from '../../step.js'
+import type { TenantContext } from '../tenant-context.js'
+import { ForwardRead } from './forward-read.js'
+import type { HistoryRead } from './history-read.js'
+import { LastRead } from './last-read.js'
+import { historyLimits } from './limits.js'
+
+/** A request for one page that NATS has not responded to yet. */
+interface Fetch {
+  readonly read: HistoryRead
+  /** The user whose turn this fetch has used. */
+  readonly principal: string | undefined
+  /** The last sequence number that the fetch has requested. */
+  readonly until: number
+}
+
+/**
+ * Runs the history reads of one tenant. Subscribers with the same request share one read, because thousands may fall
+ * behind together.
+ */
+export class HistoryScheduler {
+  /**
+   * The history reads in progress, keyed by their request parameters. After each page, a read moves to the end of the
+   * map, so that the reads are served round-robin.
+   */
+  readonly #reads = new Map<string, HistoryRead>()
+  readonly #bySubscriber = new WeakMap<Subscriber, HistoryRead>()
+  /** The fetches in flight, by request id. Each ends with either a page or a failure. */
+  readonly #fetches = new Map<number, Fetch>()
+
+  constructor(readonly tenant: TenantContext) {}
+
+  read(request: Subscribe, start: ReadPosition): void {
+    const { from, limit, bytes, isStream, lenientMs, channels, showsEvicted } = request
+    const key = JSON.stringify([from, limit, bytes, isStream, lenientMs, channels, showsEvicted])
+    const read = this.#reads.get(key) ?? this.#createRead(key, request, start)
+    read.requests.set(request.subscriber, request)
+    read.tip = this.tenant.log.origin.committed
+    this.#reads.set(key, read)
+    this.#bySubscriber.set(request.subscriber, read)
+    this.#fetchPages([read])
+  }
+
+  #createRead(key: string, request: Subscribe, start: ReadPosition): HistoryRead {
+    // The cursor of an unfinished `last:N` read carries N in `reported.time`.
+    const count = start.last ?? start.reported?.time
+    if (count && !start.missed) return new LastRead(key, request, start, this.tenant, count)
+    return new ForwardRead(key, request, start, this.tenant)
+  }
+
+  cancel(subscriber: Subscriber): void {
+    const read = this.#bySubscriber.get(subscriber)
+    if (!read?.requests.has(subscriber)) return
+    read.requests.delete(subscriber)
+    if (read.requests.size === 0) this.#reads.delete(read.key)
+  }
+
+  /** Requests the next page for each of these reads, within the limits on concurrent fetches. */
+  #fetchPages(reads: Iterable<HistoryRead>): void {
+    for (const read of reads) {
+      if (this.#fetches.size >= historyLimits.pages) return
+      const inFlight = [...this.#fetches.values()]
+      if (inFlight.some((fetch) => fetch.read === read)) continue
+
+      for (const { principal } of read.requests.keys()) {
+        const hasFetch = principal !== undefined && inFlight.some((fetch) => fetch.principal === principal)
+        if (hasFetch) continue
+        this.#fetchPage(read, principal)
+        break
+      }
+    }
+  }
+
+  #fetchPage(read: HistoryRead, principal: string | undefined): void {
+    const { name, context, shared } = this.tenant
+    const id = shared.takeNumber()
+    const { range } = read
+    this.#fetches.set(id, { read, principal, until: range.until })
+    shared.counters.stream_fetches++
+    context.results.emit({ type: 'log', request: { type: 'fetch', tenant: name, fetch: id, ...range } })
+  }
+
+  heard(event: TenantEvent): void {
+    if (event.type !== 'fetched' && event.type !== 'fetch_failed') return
+    const fetch = this.#fetches.get(event.fetch)
+    this.#fetches.delete(event.fetch)
+
+    if (fetch && fetch.read.requests.size > 0) {
+      if (event.type === 'fetched') this.#takePage(fetch, event.page)
+      else this.#end(fetch.read, unreadable(event.reason))
+    }
+    this.#fetchPages(this.#reads.values())
+  }
+
+  #takePage({ read, until }: Fetch, page: StreamPage): void {
+    const isOtherStream = page.stream.id !== this.tenant.log.origin.id
+    if (isOtherStream || page.stream.last < until) {
+      this.#end(read, unreadable('the servers have another or a shorter stream than this node has read'))
+      return
+    }
+
+    const needsMore = read.take(page)
+    if (!needsMore) {
+      this.#end(read)
+    } else if (this.#reads.has(read.key)) {
+      // Move the read to the end of the queue.
+      this.#reads.delete(read.key)
+      this.#reads.set(read.key, read)
+    }
+  }
+
+  tick(): void {
+    const { nowMs } = this.tenant.context.results
+    for (const read of this.#reads.values()) {
+      if (nowMs >= read.pageMs + historyLimits.waitMs) this.#timeOut(read)
+    }
+    this.#fetchPages(this.#reads.values())
+  }
+
+  /** Ends a read that has had no page for too long. Its subscribers get what it has found, or else a refusal. */
+  #timeOut(read: HistoryRead): void {
+    const [fetchId] = [...this.#fetches].find(([, fetch]) => fetch.read === read) ?? []
+    if (fetchId) this.#fetches.delete(fetchId)
+
+    if (read.hasAdvanced) this.#end(read)
+    else if (fetchId) this.#end(read, unreadable('NATS does not respond'))
+    else this.#end(read, busy)
+  }
+
+  /** Refuses all subscribers that are waiting for a page of history from NATS. */
+  endAll(refusal: Refusal): void {
+    for (const read of this.#reads.values()) this.#end(read, refusal)
+  }
+
+  /** Responds to all subscribers of a read: with the refusal if there is one, and otherwise with the read's result. */
+  #end(read: HistoryRead, refusal?: Refusal): void {
+    const { results } = this.tenant.context
+    const { subscribers } = this.tenant.log.store
+    const requests = new Map(read.requests)
+    read.requests.clear()
+    this.#reads.delete(read.key)
+
+    if (refusal) {
+      for (const request of requests.values()) subscribers.reject(request, refusal)
+      return
+    }
+    if (read.hasPurged) {
+      // The subscribers poll again, which starts a new read that skips the purged messages.
+      for (const subscriber of requests.keys()) results.emit({ type: 'deferred', subscribers: [subscriber] })
+      return
+    }
+
+    const delivery = read.makeDelivery()
+    if (!delivery) {
+      for (const request of requests.values()) subscribers.subscribe(read.continueInRings(request))
+      return
+    }
+    const { isStream } = read.request
+    if (!isStream) {
+      for (const subscriber of requests.keys()) subscribers.cancel(subscriber)
+    }
+    results.page([...requests.keys()], delivery, isStream)
+  }
+}
+
+const busy = overloaded('history', 'too many history reads are waiting for JetStream: retry later')
+
+const unreadable = (reason: string): Refusal => ({
+  code: 'not_ready',
+  reason: `JetStream cannot return the history now: ${reason}`,
+})
