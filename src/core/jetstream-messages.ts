@@ -5,11 +5,11 @@ import type { NodeId } from './log/node-id.js'
 import type { Owned } from './log/record.js'
 import type { NodeInfo } from './peer-messages.js'
 
-/** Maximum number of messages in a `StreamBatch`. */
+/** Maximum number of messages in a `JetStreamBatch`. */
 export const messagesMax = 1000
 
 /** The messages of one publish. They are stored as one message of the stream, so all are stored or none. */
-export interface StreamBatch {
+export interface JetStreamBatch {
   /** Identifies the publish. The token stays the same when the request is retried. */
   readonly token: string
   /**
@@ -21,12 +21,12 @@ export interface StreamBatch {
 }
 
 /** A message of the stream. */
-export interface StreamMessage {
+export interface JetStreamMessage {
   readonly seq: number
   /** When the message was stored, in milliseconds by the clock of the NATS servers. */
   readonly storedMs: number
   /** The decoded messages, or undefined if another program stored this stream message. */
-  readonly batch: StreamBatch | undefined
+  readonly batch: JetStreamBatch | undefined
 }
 
 /** A last value as it is saved outside the tenant's stream, with the place and the time that it had in that stream. */
@@ -38,7 +38,7 @@ export interface SavedValue {
 }
 
 /** A message that a node receives while it follows the stream. */
-export interface Delivery extends StreamMessage {
+export interface Delivery extends JetStreamMessage {
   /**
    * The consumer's delivery counter, starting at 1. A jump in this counter means that a message was lost in transit. A
    * jump only in `seq` means that a message was deleted from the stream.
@@ -50,11 +50,11 @@ export interface Delivery extends StreamMessage {
  * Where a read begins: at a sequence number, or at the first message stored since `sinceMs`, by the clock of the NATS
  * servers.
  */
-export type StreamStart = number | { readonly sinceMs: number }
+export type JetStreamStart = number | { readonly sinceMs: number }
 
 /** The range of old messages that must be fetched next from a JetStream stream for a subscriber. */
 export interface PageRange {
-  readonly from: StreamStart
+  readonly from: JetStreamStart
   /** The last stream sequence number that the subscriber needs. */
   readonly until: number
   /**
@@ -75,16 +75,16 @@ export interface PageRange {
  * One page of a requested range of stream messages, covering the sequence numbers from `start` to `end`. If `start` is
  * later than requested, the stream has deleted the messages before it. A page may have holes before `purgedBefore`.
  */
-export interface StreamPage {
+export interface JetStreamPage {
   readonly start: number
   readonly end: number
-  readonly messages: readonly StreamMessage[]
+  readonly messages: readonly JetStreamMessage[]
   /** The state of the JetStream stream just after this page of old messages was fetched from it. */
-  readonly stream: StreamDescription
+  readonly stream: JetStreamDescription
 }
 
 /** The state of a stream. */
-export interface StreamDescription {
+export interface JetStreamDescription {
   /** The stream's id, which changes if the stream is deleted and created again. */
   readonly id: NodeId
   readonly name: string
@@ -163,7 +163,7 @@ export type LogRequest =
       readonly tenant: string
       /** Identifies this `read` request, so that late events from earlier `read` requests can be ignored. */
       readonly epoch: number
-      readonly from: StreamStart
+      readonly from: JetStreamStart
     }
   /** Stores a batch as one stream message. The response is `stored` or `store_failed`. */
   | {
@@ -172,7 +172,7 @@ export type LogRequest =
       readonly ticket: number
       /** JetStream recognizes a repeated request by this id. */
       readonly id: string
-      readonly batch: StreamBatch
+      readonly batch: JetStreamBatch
     }
   /** Fetches one page of old messages. The response is `fetched` or `fetch_failed`. */
   | ({ readonly type: 'fetch'; readonly tenant: string; readonly fetch: number } & PageRange)
@@ -208,7 +208,7 @@ export type LogEvent =
   | TenantEvent
 
 export type TenantEvent = { readonly tenant: string } /** `stream` is undefined if the tenant has none. */ & (
-  | { readonly type: 'opened'; readonly stream: StreamDescription | undefined }
+  | { readonly type: 'opened'; readonly stream: JetStreamDescription | undefined }
   | { readonly type: 'open_failed'; readonly reason: string }
   /**
    * The response to a `read` request: delivery starts at sequence number `from`, or at the next message that exists.
@@ -246,7 +246,7 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
       /** The error code for the client, present only if a retry cannot succeed. */
       readonly code?: Refusal['code']
     }
-  | { readonly type: 'fetched'; readonly fetch: number; readonly page: StreamPage }
+  | { readonly type: 'fetched'; readonly fetch: number; readonly page: JetStreamPage }
   | { readonly type: 'fetch_failed'; readonly fetch: number; readonly reason: string }
   | {
       readonly type: 'saved'
@@ -278,11 +278,11 @@ export const replaces = (value: SavedValue, saved: SavedValue): boolean =>
     : value.stream > saved.stream
 
 /** True if messages after the stream's first have been deleted, by a purge or by an operator. */
-export const hasHoles = ({ first, last, messages }: StreamDescription): boolean => messages <= last - first
+export const hasHoles = ({ first, last, messages }: JetStreamDescription): boolean => messages <= last - first
 
 /**
  * Returns the first stream sequence number that the duplicate check of this message did not cover, because the
  * publishing node had not read that far. Any message between that number and this message may have the same idempotency
  * key. If the node had read the whole stream, the result is this message's own `seq`.
  */
-export const unseenFrom = ({ seq, batch }: StreamMessage): number => (batch ? batch.seen + 1 : seq)
+export const unseenFrom = ({ seq, batch }: JetStreamMessage): number => (batch ? batch.seen + 1 : seq)

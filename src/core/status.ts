@@ -1,5 +1,5 @@
 // What a node reports about itself and its cluster: the data types behind `/cluster` and the metrics.
-import type { StreamDescription } from './jetstream-messages.js'
+import type { JetStreamDescription } from './jetstream-messages.js'
 import type { NodeId } from './log/node-id.js'
 import type { KnownMember, NodeInfo, ObserverState } from './peer-messages.js'
 import type { DialRefusal } from './step.js'
@@ -87,7 +87,7 @@ export interface StreamsStatus {
  * The inherited fields describe the stream when it was last checked: its first and last sequence numbers, its size in
  * messages and in bytes, and its number of replicas.
  */
-export interface StreamStatus extends Pick<StreamDescription, 'first' | 'last' | 'messages' | 'bytes' | 'replicas'> {
+export interface StreamStatus extends Pick<JetStreamDescription, 'first' | 'last' | 'messages' | 'bytes' | 'replicas'> {
   readonly tenant: string
   readonly stream: string
   /**

@@ -1,10 +1,10 @@
 // Encodes batches and node announcements as the payloads of NATS messages, and decodes them.
 import {
   type Announcement,
+  type JetStreamBatch,
   messagesMax,
   type OpenTenant,
   type SavedValue,
-  type StreamBatch,
 } from '../../core/jetstream-messages.js'
 import type { Block } from '../../core/log/record.js'
 import { attempt, nodeInfo, packValue, unpack } from '../wire/codec.js'
@@ -18,9 +18,9 @@ import { messageList, tenantName } from '../wire/records.js'
  */
 const version = 1
 
-const batch = struct<StreamBatch>({ token: text(64, 1), seen: count, messages: messageList(messagesMax) })
+const batch = struct<JetStreamBatch>({ token: text(64, 1), seen: count, messages: messageList(messagesMax) })
 
-const savedValue = struct<Omit<SavedValue, 'message'> & Pick<StreamBatch, 'messages'>>({
+const savedValue = struct<Omit<SavedValue, 'message'> & Pick<JetStreamBatch, 'messages'>>({
   stream: nodeId,
   offset: count,
   storedMs: count,
@@ -53,11 +53,12 @@ const parse = <T>(field: Field<T>, bytes: Uint8Array): T | undefined => {
   return read instanceof PeerError ? undefined : read
 }
 
-export const encodeBatch = (value: StreamBatch): Uint8Array => pack(batch, value)
+export const encodeBatch = (value: JetStreamBatch): Uint8Array => pack(batch, value)
 
-export const decodeBatch = (bytes: Uint8Array, tenant: string): StreamBatch | undefined => {
+export const decodeBatch = (bytes: Uint8Array, tenant: string): JetStreamBatch | undefined => {
   const read = parse(batch, bytes)
-  return read?.messages.every((message: Block) => message.tenant === tenant && !message.columns) ? read : undefined
+  const isValid = (message: Block): boolean => message.tenant === tenant && !message.columns
+  return read?.messages.every(isValid) ? read : undefined
 }
 
 export const encodeValue = (value: SavedValue): Uint8Array => pack(savedValue, { ...value, messages: [value.message] })
@@ -65,7 +66,8 @@ export const encodeValue = (value: SavedValue): Uint8Array => pack(savedValue, {
 export const decodeValue = (bytes: Uint8Array, tenant: string): SavedValue | undefined => {
   const read = parse(savedValue, bytes)
   const message = read?.messages[0]
-  return read && message?.tenant === tenant && message.lastValue ? { ...read, message } : undefined
+  if (!read || message?.tenant !== tenant || !message.lastValue) return undefined
+  return { ...read, message }
 }
 
 export const encodeAnnouncement = (value: Announcement): Uint8Array => pack(announcement, value)

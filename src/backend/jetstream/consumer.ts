@@ -1,7 +1,7 @@
 // Receives the new messages of one JetStream stream from NATS.
 import type { ConsumerConfig } from '@nats-io/jetstream'
 import type { Msg, Subscription } from '@nats-io/transport-node'
-import type { Delivery, LogRequest, StreamStart } from '../../core/jetstream-messages.js'
+import type { Delivery, JetStreamStart, LogRequest } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
 import { type NatsAccess, nanosPerMs } from './nats.js'
 import { askLeader, formatStreamName, streamFrom, type TenantResult } from './streams.js'
@@ -44,7 +44,7 @@ interface ConsumerOptions extends NatsAccess, Extract<LogRequest, { type: 'read'
  * Returns the settings of an ephemeral consumer that starts at `from` and needs no acknowledgements. NATS deletes it
  * after `inactiveMs` without a reader.
  */
-export const createConsumerConfig = (from: StreamStart, inactiveMs = unusedMs): Partial<ConsumerConfig> => ({
+export const createConsumerConfig = (from: JetStreamStart, inactiveMs = unusedMs): Partial<ConsumerConfig> => ({
   ...(typeof from === 'number'
     ? { deliver_policy: 'by_start_sequence', opt_start_seq: Math.max(1, from) }
     : { deliver_policy: 'by_start_time', opt_start_time: new Date(from.sinceMs).toISOString() }),
@@ -60,7 +60,7 @@ export const createConsumerConfig = (from: StreamStart, inactiveMs = unusedMs): 
  * numbers its deliveries, which lets the core detect lost ones. Messages are held back until the core has the result
  * of `start`.
  */
-export class StreamConsumer {
+export class JetStreamConsumer {
   readonly #options: ConsumerOptions
   readonly #stream: string
   readonly #subscription: Subscription
@@ -117,8 +117,10 @@ export class StreamConsumer {
   }
 
   /**
-   * Tells the core if the consumer is gone, and then resolves with true. A server that stops ends its consumers without
-   * a word, and missing heartbeats take seconds to notice. A push consumer refuses a pull, but only while it exists.
+   * Checks whether the consumer still exists. If it is gone, tells the core and resolves with true.
+   *
+   * A NATS server that stops ends its consumers silently, and missing heartbeats take seconds to notice. So the probe
+   * sends a pull request: a push consumer responds with an error, while a consumer that is gone has no responders.
    */
   async probe(): Promise<boolean> {
     const { nats, connection, epoch, report } = this.#options
@@ -126,9 +128,10 @@ export class StreamConsumer {
       () => false,
       (error) => error instanceof nats.transport.RequestError && error.isNoResponders(),
     )
-    if (isGone) this.server = undefined
-    if (isGone && !this.#closed) report({ type: 'gone', epoch })
-    return isGone
+    if (!isGone) return false
+    this.server = undefined
+    if (!this.#closed) report({ type: 'gone', epoch })
+    return true
   }
 
   close(): void {
@@ -158,6 +161,7 @@ export class StreamConsumer {
     if (this.#isReleased && this.#collected.length === 1) queueMicrotask(() => this.#release())
   }
 
+  /** Handles a status message of NATS. The status 100 is a heartbeat or a flow control request, and others are errors. */
   #control(message: Msg, code: number): void {
     const { connection, epoch, report } = this.#options
     const { headers, reply } = message
@@ -165,9 +169,12 @@ export class StreamConsumer {
       this.#fail(headers?.description || `status ${code}`)
       return
     }
+
+    // NATS delivers no more until its flow control request is answered. A heartbeat repeats an unanswered request.
     const stalled = headers?.get('Nats-Consumer-Stalled')
     if (reply) message.respond()
     else if (stalled) connection.publish(stalled)
+
     const delivery = Number(headers?.get('Nats-Last-Consumer') || Number.NaN)
     if (this.#isReleased && Number.isSafeInteger(delivery)) report({ type: 'idle', epoch, delivery })
   }

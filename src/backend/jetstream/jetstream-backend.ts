@@ -18,7 +18,7 @@ import type { Tls } from '../../runtime/tls.js'
 import type { Backend, BackendOptions, CreateBackend, NatsLogin } from '../backend.js'
 import { decode, encode } from '../wire/codec.js'
 import { decodeAnnouncement, encodeAnnouncement } from './codec.js'
-import { StreamConsumer } from './consumer.js'
+import { JetStreamConsumer } from './consumer.js'
 import { erase } from './erase.js'
 import {
   checkVersion,
@@ -40,8 +40,9 @@ const retryMs = 1000
 /** How long a stopping node waits for the NATS server to receive the announcement that the node is leaving. */
 const flushMs = 300
 /**
- * For how long a missing permission or another lasting refusal is shown as a warning, and is not logged again. No
- * stream is updated in that time if that was the denied request.
+ * How long the node remembers that NATS has refused a request for a reason that only an operator can fix, such as a
+ * missing permission. During that time, the node shows a warning, and does not log the refusal again. If NATS has denied
+ * the update of a stream, the node does not try another.
  */
 const deniedMs = 60_000
 /** How often a node checks that each NATS server still has its consumers. */
@@ -63,7 +64,7 @@ class JetStreamBackend implements Backend {
   readonly counters = {}
   readonly founds = true
   readonly #dependencies: JetStreamDependencies
-  readonly #consumers = new Map<string, StreamConsumer>()
+  readonly #consumers = new Map<string, JetStreamConsumer>()
   readonly #denied = new LRUCache<string, true>({ max: 100, ttl: deniedMs })
   /** The latest lasting refusal for each tenant. */
   readonly #refused = new LRUCache<string, string>({ max: 10, ttl: deniedMs })
@@ -103,14 +104,21 @@ class JetStreamBackend implements Backend {
     this.#probeTimer = setInterval(() => this.#probe(), probeMs)
   }
 
-  /** Probes one consumer on each server, so that the cost does not grow with the tenants. If it is gone, probes all. */
+  /**
+   * Probes one consumer on each NATS server, so that the cost does not grow with the number of tenants. If that consumer
+   * is gone, probes the server's other consumers too.
+   */
   #probe(): void {
     const consumers = [...this.#consumers.values()]
-    for (const [server, sample] of new Map(consumers.map((each) => [each.server, each])))
-      if (server)
-        void sample.probe().then((isGone) => {
-          if (isGone) for (const each of consumers) if (each.server === server) void each.probe()
-        })
+    const samples = new Map(consumers.map((each) => [each.server, each]))
+    for (const [server, sample] of samples) {
+      if (!server) continue
+      void sample.probe().then((isGone) => {
+        if (!isGone) return
+        const others = consumers.filter((each) => each.server === server)
+        for (const each of others) void each.probe()
+      })
+    }
   }
 
   carryOut(effect: Effect): void {
@@ -163,20 +171,26 @@ class JetStreamBackend implements Backend {
     const { nats } = this.#dependencies
     this.#connection = connection
     const manager = await nats.jetstream.jetstreamManager(connection, { checkAPI: false, timeout: requestMs })
+
     connection.subscribe(formatAnnouncementSubject(this.#prefix), {
       callback: (error, message) => {
         const announcement = error ? undefined : decodeAnnouncement(message.data)
         if (announcement) this.#heard({ type: 'heard', announcement })
       },
     })
-    for (const to of [undefined, this.#dependencies.self.id])
+
+    // Surveys arrive as queries for all nodes, and as replies for this one.
+    for (const to of [undefined, this.#dependencies.self.id]) {
       connection.subscribe(formatSurveySubject(this.#prefix, to), {
         callback: (error, message) => {
-          const survey = error ?? decode(message.data)
-          if (!(survey instanceof Error) && survey.type === 'survey')
-            this.#dependencies.surveyed?.(survey.asker, survey)
+          if (error) return
+          const survey = decode(message.data)
+          if (survey instanceof Error || survey.type !== 'survey') return
+          this.#dependencies.surveyed?.(survey.asker, survey)
         },
       })
+    }
+
     const access = { nats, connection, manager, denied: this.#denied }
     void this.#watch(access)
     this.#connected(access)
@@ -251,8 +265,10 @@ class JetStreamBackend implements Backend {
       if (isLasting(error)) this.#refuse(request.tenant, error.message)
       result = createFailure(request, messageOf(error))
     }
-    if (result.type === 'saved')
-      for (const reason of result.refused?.values() ?? []) this.#refuse(request.tenant, reason)
+
+    if (result.type === 'saved' && result.refused) {
+      for (const reason of result.refused.values()) this.#refuse(request.tenant, reason)
+    }
     if (result.type === 'store_failed' && result.code === 'quota_exceeded') this.#refuse(request.tenant, result.reason)
     report(result)
   }
@@ -269,7 +285,7 @@ class JetStreamBackend implements Backend {
         return { type: 'opened', stream: await openStream(access, options, request) }
       case 'read': {
         this.#closeConsumer(request.tenant)
-        const consumer = new StreamConsumer({ ...access, ...request, prefix, report })
+        const consumer = new JetStreamConsumer({ ...access, ...request, prefix, report })
         this.#consumers.set(request.tenant, consumer)
         return await consumer.start()
       }

@@ -127,6 +127,8 @@ export const connectionOptions = (
       return secrets().tls?.key ?? ''
     },
   }
+  const usesTls = jetstreamTlsCa !== '' || jetstream.includes('tls://')
+
   return {
     name: `carillon ${name}`.trim(),
     servers: parseUrls(jetstream).map(({ protocol, host }) => `${protocol}//${host}`),
@@ -137,7 +139,7 @@ export const connectionOptions = (
     // The NATS connection is considered lost after two unanswered pings.
     pingInterval: 2000,
     maxPingOut: 2,
-    ...((jetstreamTlsCa !== '' || jetstream.includes('tls://')) && { tls }),
+    ...(usesTls && { tls }),
     authenticator: (nonce) => authenticate(nats, secrets(), nonce),
   }
 }

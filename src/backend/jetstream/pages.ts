@@ -7,10 +7,10 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
   hasHoles,
+  type JetStreamMessage,
+  type JetStreamPage,
+  type JetStreamStart,
   type PageRange,
-  type StreamMessage,
-  type StreamPage,
-  type StreamStart,
   unseenFrom,
 } from '../../core/jetstream-messages.js'
 import { decodeBatch } from './codec.js'
@@ -54,10 +54,11 @@ interface PageOptions extends NatsAccess, PageRange {
 }
 
 /** Returns the next page of messages from a range of the stream. Rejects if the NATS servers cannot provide it now. */
-export const fetchPage = async (options: PageOptions): Promise<StreamPage> => {
+export const fetchPage = async (options: PageOptions): Promise<JetStreamPage> => {
   const { from, channels } = options
   const canLookUp = typeof from === 'number' && channels && channels.length <= pageLimits.channels
-  return (canLookUp && (await lookUp(options, from, channels))) || scan(options)
+  const page = canLookUp ? await lookUp(options, from, channels) : undefined
+  return page ?? scan(options)
 }
 
 /**
@@ -68,7 +69,7 @@ const lookUp = async (
   options: PageOptions,
   from: number,
   channels: readonly string[],
-): Promise<StreamPage | undefined> => {
+): Promise<JetStreamPage | undefined> => {
   const { manager, prefix, tenant, until, purgedBefore = 0 } = options
   const name = formatStreamName(prefix, tenant)
   const before = await manager.streams.info(name)
@@ -76,27 +77,35 @@ const lookUp = async (
   // Read the stream sequentially instead of looking up messages by subject, if messages were deleted manually or a new
   // stream leader has not caught up yet. Lookups would skip the missing messages without noticing. In a stream with a
   // purge, holes are expected.
-  if ((hasHoles(known) && purgedBefore < known.first) || known.last < until) return undefined
+  const hasUnexplainedHoles = hasHoles(known) && purgedBefore < known.first
+  if (hasUnexplainedHoles || known.last < until) return undefined
+
+  // `heads` has the next message of each subject. The page is built by taking the earliest of them again and again.
   const start = Math.max(from, known.first)
   const next = async (subject: string, seq: number) => {
     const query = { seq, next_by_subj: subject }
     const found = seq > until ? null : await manager.streams.getMessage(name, query)
     return { subject, found, seq: Math.min(found?.seq ?? until + 1, until + 1) }
   }
-  const heads = await Promise.all(
-    [undefined, ...channels].map((each) => next(formatSubject(prefix, tenant, each), start)),
-  )
-  const messages: StreamMessage[] = []
+  const subjects = [formatSubject(prefix, tenant), ...channels.map((each) => formatSubject(prefix, tenant, each))]
+  const heads = await Promise.all(subjects.map((subject) => next(subject, start)))
+
+  const messages: JetStreamMessage[] = []
   const endMs = performance.now() + pageLimits.lookupMs
   let end = until
-  for (let bytes = 0; ; ) {
-    const { subject, found, seq } = heads.sort((a, b) => b.seq - a.seq).pop() ?? { subject: '', seq: until + 1 }
-    if (!found || seq > until) break
-    const { data, time } = found
+  let bytes = 0
+  for (;;) {
+    heads.sort((a, b) => b.seq - a.seq)
+    const earliest = heads.pop()
+    if (!earliest?.found || earliest.seq > until) break
+    const { subject, seq } = earliest
+    const { data, time } = earliest.found
     const message = { seq, storedMs: time.getTime(), batch: decodeBatch(data, tenant) }
-    if (messages.push(message) === pageLimits.probes && seq - start < pageLimits.probes * pageLimits.lookupCost)
-      return undefined
+    messages.push(message)
     bytes += data.length
+
+    const isScanCheaper = seq - start < pageLimits.probes * pageLimits.lookupCost
+    if (messages.length === pageLimits.probes && isScanCheaper) return undefined
     // Stop fetching at a message that could be a duplicate, because its idempotency key may have been used earlier on
     // another channel. To find out, the core must fetch the preceding messages of all channels, so further lookups by
     // channel would be wasted.
@@ -108,6 +117,7 @@ const lookUp = async (
     }
     heads.push(await next(subject, seq + 1))
   }
+
   const after = await manager.streams.info(name)
   const stream = streamFrom(after)
   if (after.cluster?.leader !== before.cluster?.leader) return undefined
@@ -128,15 +138,17 @@ const lookUp = async (
  * A page that starts later than `from` means that the earlier messages were deleted. But NATS places the consumer on
  * any replica, so this rejects if the stream's leader still has the last message that was skipped.
  */
-const scan = async (options: PageOptions): Promise<StreamPage> => {
+const scan = async (options: PageOptions): Promise<JetStreamPage> => {
   const { manager, prefix, tenant, from, until, bytes } = options
   const name = formatStreamName(prefix, tenant)
-  const [fromSeq, sinceMs] = typeof from === 'number' ? [from, 0] : [0, from.sinceMs]
+  const fromSeq = typeof from === 'number' ? from : 0
+  const sinceMs = typeof from === 'number' ? 0 : from.sinceMs
   const batch = Math.max(1, Math.min(pageLimits.scanned, until + 1 - fromSeq))
   const { page, serverMs } = await scanRaw(options, name, from, { batch, max_bytes: bytes })
   const info = await manager.streams.info(name)
   const stream = streamFrom(info)
   const start = page[0]?.seq ?? stream.last + 1
+
   const skipped =
     start > Math.max(fromSeq, stream.first) && (await manager.streams.getMessage(name, { seq: start - 1 }))
   // A page may skip messages that are about to expire, because a replica can expire them before the leader does.
@@ -148,18 +160,23 @@ const scan = async (options: PageOptions): Promise<StreamPage> => {
   const expectsMessages = typeof from === 'number' ? from > stream.last : stream.lastMs >= sinceMs
   const isWronglyEmpty = page.length === 0 && stream.messages > 0 && expectsMessages
   if (isReplicaBehind || isWronglyEmpty) throw new Error(behind)
-  const wanted = fromSeq > 0 && start <= (options.purgedBefore ?? 0) ? Math.max(fromSeq, stream.first) : start
+
+  // If a purge may explain why the page starts late, the page begins where it was requested, with a hole.
+  const mayStartWithHole = fromSeq > 0 && start <= (options.purgedBefore ?? 0)
+  const wanted = mayStartWithHole ? Math.max(fromSeq, stream.first) : start
   const first = Math.min(wanted, start)
+  const completeCount = await countComplete(options, page, first)
   const messages = page
-    .slice(0, await countComplete(options, page, first))
+    .slice(0, completeCount)
     .map(({ data, ...delivered }) => ({ ...delivered, batch: decodeBatch(data, tenant) }))
   if (page.length > 0 && messages.length === 0) throw new Error(behind)
   return { start: first, end: messages.at(-1)?.seq ?? start - 1, messages, stream }
 }
 
 /**
- * Returns how many messages at the start of a page follow each other from the sequence number `from`, except for purged
- * ones. A replica may lack other messages too, so the stream's leader must confirm each hole.
+ * Returns how many messages at the start of a page can be trusted: between the sequence number `from` and the last of
+ * them, only purged messages are missing. A hole could also mean that the replica lags, so the stream's leader must
+ * confirm each one.
  */
 const countComplete = async (options: PageOptions, page: readonly RawMessage[], from: number): Promise<number> => {
   const { manager, prefix, tenant, purgedBefore = 0 } = options
@@ -167,13 +184,15 @@ const countComplete = async (options: PageOptions, page: readonly RawMessage[], 
     .map(({ seq }, index) => ({ index, start: (page[index - 1]?.seq ?? from - 1) + 1, next: seq }))
     .filter(({ start, next }) => start < next)
   const isPurged = async ({ start, next }: (typeof holes)[number]): Promise<boolean> => {
+    if (next > purgedBefore) return false
     const query = { seq: start, next_by_subj: formatSubjectFilter(prefix, tenant) }
-    return (
-      next <= purgedBefore && (await manager.streams.getMessage(formatStreamName(prefix, tenant), query))?.seq === next
-    )
+    const nextAtLeader = await manager.streams.getMessage(formatStreamName(prefix, tenant), query)
+    return nextAtLeader?.seq === next
   }
+
   const purged = await Promise.all(holes.slice(0, pageLimits.holes).map(isPurged))
-  return holes.find((_, i) => !purged[i])?.index ?? page.length
+  const unexplained = holes.find((_, i) => !purged[i])
+  return unexplained?.index ?? page.length
 }
 
 type RawMessage = Delivered & { readonly data: Uint8Array }
@@ -187,12 +206,14 @@ interface PullLimits {
  * Returns a `page` of the next messages of a stream, within `limits`. One message is returned even if it exceeds them.
  * `serverMs` is when the read began, by the clock of the NATS servers.
  */
-export const scanRaw = async (access: NatsAccess, stream: string, from: StreamStart, limits: PullLimits) => {
+export const scanRaw = async (access: NatsAccess, stream: string, from: JetStreamStart, limits: PullLimits) => {
   const { manager } = access
   const { name, created } = await manager.consumers.add(stream, createConsumerConfig(from, 2 * requestMs))
   try {
-    const messages = (await pull(access, `${stream}.${name}`, limits)) ?? (await sleep(pageLimits.retryMs, []))
-    const page = messages.length > 0 ? messages : await pull(access, `${stream}.${name}`, { batch: 1 })
+    const consumer = `${stream}.${name}`
+    let page = await pull(access, consumer, limits)
+    if (!page) await sleep(pageLimits.retryMs)
+    if (!page || page.length === 0) page = await pull(access, consumer, { batch: 1 })
     if (!page) throw new Error('the consumer is unavailable')
     return { page, serverMs: Date.parse(created) }
   } finally {
@@ -211,13 +232,16 @@ const pull = ({ nats, connection }: NatsAccess, consumer: string, limits: PullLi
     let bytesLeft = limits.max_bytes ?? Number.POSITIVE_INFINITY
     // NATS sends 404 or 408 when it has no more messages, and 409 when `max_bytes` is reached or the consumer is gone.
     const endStatuses = limits.max_bytes ? [404, 408, 409] : [404, 408]
+
     const timer = setTimeout(() => end(new Error('the page took too long')), requestMs)
     const end = (error?: Error | null, status?: number): void => {
       clearTimeout(timer)
       subscription.unsubscribe()
+      const isAvailable = !status || endStatuses.includes(status)
       if (error) reject(error)
-      else resolve(!status || endStatuses.includes(status) ? messages : undefined)
+      else resolve(isAvailable ? messages : undefined)
     }
+
     const subscription = connection.subscribe(inbox, {
       callback: (error, message) => {
         if (error || message.headers?.code) return end(error, message?.headers?.code)
@@ -227,9 +251,11 @@ const pull = ({ nats, connection }: NatsAccess, consumer: string, limits: PullLi
         // NATS 2.9 sends no final status if the messages add up to exactly `max_bytes`.
         const { subject, reply = '', headers, data } = message
         bytesLeft -= Buffer.byteLength(`${subject}${reply}${headers ?? ''}`) + data.length
-        if (delivered?.pending === 0 || messages.length === limits.batch || bytesLeft <= 0) end()
+        const isFull = messages.length === limits.batch || bytesLeft <= 0
+        if (isFull || delivered?.pending === 0) end()
       },
     })
+
     const request = JSON.stringify({ no_wait: true, ...limits })
     connection.publish(`$JS.API.CONSUMER.MSG.NEXT.${consumer}`, request, { reply: inbox })
   })

@@ -17,9 +17,9 @@ import { longestAgeMs } from '../../core/channels/retention.js'
 import { revocationLimits } from '../../core/channels/revocations.js'
 import {
   hasHoles,
+  type JetStreamBatch,
+  type JetStreamDescription,
   type LogRequest,
-  type StreamBatch,
-  type StreamDescription,
   type TenantEvent,
 } from '../../core/jetstream-messages.js'
 import { makeStreamId, type NodeId } from '../../core/log/node-id.js'
@@ -67,7 +67,7 @@ export const formatSubjectFilter = (prefix: string, tenant: string): string => `
  * Returns the channel of a batch if all of its messages have the same one, and otherwise undefined. Also returns
  * undefined for presence leases, because they are never looked up by channel. The markers of all purges share one name.
  */
-const channelOf = ({ messages }: StreamBatch): string | undefined => {
+const channelOf = ({ messages }: JetStreamBatch): string | undefined => {
   const [{ tenant = '', channel = '' } = {}] = messages
   if (isMarkerName(channel)) return markerName('')
   const isAlone = !isJoined(channel) && messages.every((message) => message.channel === channel)
@@ -92,10 +92,13 @@ const createStreamId = (name: string, created: string): NodeId => {
 /**
  * Returns the creation time that identifies a stream. NATS may report another time after a restart (see
  * `findings/nats-stream-creation-time-changes.sh`), so nodes copy the first one into the stream's description. A stream
- * that never had a message may have got its description from a deleted stream.
+ * that never had a message may carry the description of a deleted stream, so its description is ignored.
  */
-const createdOf = ({ config, created, state }: Pick<StreamInfo, 'config' | 'created' | 'state'>): string =>
-  (state.last_seq > 0 && /, created (\S+Z)$/.exec(config.description ?? '')?.[1]) || String(created)
+const createdOf = ({ config, created, state }: Pick<StreamInfo, 'config' | 'created' | 'state'>): string => {
+  const recorded = /, created (\S+Z)$/.exec(config.description ?? '')?.[1]
+  const hasHadMessages = state.last_seq > 0
+  return recorded && hasHadMessages ? recorded : String(created)
+}
 
 /** The interval at which a request for a stream's info is repeated while the stream has no leader. */
 const repeatMs = 200
@@ -108,30 +111,36 @@ export const openStream = async (
   access: NatsAccess,
   options: JetStreamOptions,
   { tenant, creates }: { readonly tenant: string; readonly creates: boolean },
-): Promise<StreamDescription | undefined> => {
+): Promise<JetStreamDescription | undefined> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
   const subjects = formatSubjectFilter(options.jetstreamPrefix, tenant)
   const markers = formatSubject(options.jetstreamPrefix, tenant, markerName(''))
   const found = await askLeader(access, name, markers)
   const unsafe = checkVersion(access.connection, found?.config.num_replicas ?? options.jetstreamReplicas)
   if (unsafe) throw new Error(unsafe)
-  const info = found ?? (creates ? await create(access, options, tenant) : undefined)
-  if (info && info.config.subjects?.join() !== subjects)
+
+  if (!found && !creates) return undefined
+  const info = found ?? (await create(access, options, tenant))
+  if (info.config.subjects?.join() !== subjects)
     throw new Error(`the stream ${name} must have the subjects ${subjects}`)
-  if (!info) return undefined
+
   // Record the creation time, and raise `max_age` to what this node's flags need. The next call retries a failure.
   const description = `Carillon: ${describeTenant(tenant)}, created ${createdOf(info)}`
   const { max_age: age } = info.config
-  const max_age = age && Math.max(age, ageMsOf(options, tenant) * nanosPerMs)
-  if ((description !== info.config.description || max_age > age) && !access.denied?.has('$JS.API.STREAM.UPDATE.*')) {
+  const isUnlimited = !age
+  const max_age = isUnlimited ? age : Math.max(age, ageMsOf(options, tenant) * nanosPerMs)
+  const isOutdated = description !== info.config.description || max_age > age
+  if (isOutdated && !access.denied?.has('$JS.API.STREAM.UPDATE.*')) {
     const updated = access.manager.streams.update(name, { description, max_age }).catch(() => {})
     if (info.state.last_seq === 0) await updated
   }
+
   const stream = streamFrom(info)
-  const lacksLast =
-    hasHoles(stream) &&
-    kindOf(tenant) !== 'values' &&
-    !(await access.manager.streams.getMessage(name, { seq: stream.last }))
+  let lacksLast = false
+  if (hasHoles(stream) && kindOf(tenant) !== 'values') {
+    const last = await access.manager.streams.getMessage(name, { seq: stream.last })
+    lacksLast = !last
+  }
   // If another node has just created the stream, `create` returns it without markers, and this node reads them itself.
   return { ...stream, lacksLast, hasMarkers: info.state.subjects?.[markers] !== undefined }
 }
@@ -144,8 +153,8 @@ const ageMsOf = (options: JetStreamOptions, tenant: string): number => {
   if (kindOf(tenant) === 'leases') return Math.ceil(2 * presenceTimeout * 1000)
   const keptMs = Math.ceil((jetstreamRetentionSeconds || retentionSeconds) * 1000)
   if (kindOf(tenant) === 'revocations') return keptMs
-  // The position of a Centrifugo client can be over half a retention period old when it leaves. Nodes deliver nothing
-  // from this margin, but need it to tell that the client has missed nothing.
+  // Add one retention period as a margin, because a Centrifugo client's position can already be half a period old when
+  // the client disconnects. Nodes deliver nothing from the margin, but read it to see that the client missed nothing.
   return Math.max(keptMs, longestAgeMs(channelRetention, 'ageMs')) + Math.ceil(retentionSeconds * 1000)
 }
 
@@ -164,11 +173,14 @@ export const askLeader = async (
   try {
     return await new Promise<StreamInfo>((resolve, reject) => {
       const ask = (): void => {
-        if (performance.now() > deadlineMs) reject(new Error('the stream has no leader that responds'))
-        else
-          manager.streams
-            .info(name, subject ? { subjects_filter: subject } : {})
-            .then((info) => hasLeader(info) && resolve(info), reject)
+        if (performance.now() > deadlineMs) {
+          reject(new Error('the stream has no leader that responds'))
+          return
+        }
+        const query = subject ? { subjects_filter: subject } : {}
+        manager.streams.info(name, query).then((info) => {
+          if (hasLeader(info)) resolve(info)
+        }, reject)
       }
       timer = setInterval(ask, repeatMs)
       ask()
@@ -228,7 +240,14 @@ const create = async (access: NatsAccess, options: JetStreamOptions, tenant: str
   return info
 }
 
-export const streamFrom = ({ config, created, state }: StreamInfo): StreamDescription => ({
+/**
+ * True if the size limit may be what has deleted the stream's first messages. NATS drops whole messages, so a stream at
+ * its size limit may be well below that limit.
+ */
+const mayBeFull = ({ config, state }: Pick<StreamInfo, 'config' | 'state'>): boolean =>
+  config.max_bytes > 0 && state.first_seq > 1 && 2 * state.bytes > config.max_bytes
+
+export const streamFrom = ({ config, created, state }: StreamInfo): JetStreamDescription => ({
   id: createStreamId(config.name, createdOf({ config, created, state })),
   name: config.name,
   // NATS reports 0 as the first sequence number of a stream that never had a message, but its first message will be
@@ -238,13 +257,10 @@ export const streamFrom = ({ config, created, state }: StreamInfo): StreamDescri
   messages: state.messages,
   bytes: state.bytes,
   lastMs: Date.parse(state.last_ts),
-  // NATS drops whole messages, so a stream at its size limit may be well below that limit.
-  ...(config.max_bytes > 0 &&
-    state.first_seq > 1 &&
-    2 * state.bytes > config.max_bytes && { spanMs: Date.parse(state.last_ts) - Date.parse(state.first_ts) }),
+  ...(mayBeFull({ config, state }) && { spanMs: Date.parse(state.last_ts) - Date.parse(state.first_ts) }),
   replicas: config.num_replicas,
   duplicateMs: config.duplicate_window / nanosPerMs,
-  // A stream without an age gets that of a ban, which is a century.
+  // NATS reports 0 for an unlimited age. The core gets a century instead, which is how long a ban lasts.
   maxAgeMs: config.max_age / nanosPerMs || revocationLimits.keptMs.ban,
 })
 
@@ -277,10 +293,12 @@ export const store = async (
   const subject = formatSubject(prefix, tenant, channelOf(batch))
   const failed = (reason: string, sure = true) => ({ type: 'store_failed', ticket, reason, sure }) as const
   const refused = (reason: string): TenantResult => ({ ...failed(reason), code: 'too_large' })
+
   const data = encodeBatch(batch)
   const bytesMax = (connection.info?.max_payload ?? 2 ** 20) - headerBytes
   if (data.length > bytesMax)
     return refused(`NATS accepts ${bytesMax} bytes at a time (max_payload of NATS), and this is ${data.length}`)
+
   const headers = nats.transport.headers()
   headers.set('Nats-Msg-Id', id)
   try {
@@ -294,7 +312,7 @@ export const store = async (
         code: isFull(error) ? 'quota_exceeded' : 'not_ready',
       }
     // Other errors leave the outcome unknown: NATS also refuses a message whose duplicate it is still replicating.
-    const isNobody = error instanceof nats.transport.RequestError && error.isNoResponders()
-    return isNobody ? failed('no NATS server has the stream') : failed(messageOf(error), false)
+    const hasNoResponders = error instanceof nats.transport.RequestError && error.isNoResponders()
+    return hasNoResponders ? failed('no NATS server has the stream') : failed(messageOf(error), false)
   }
 }

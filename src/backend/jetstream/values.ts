@@ -10,12 +10,15 @@ import { formatStreamName, formatSubject, openStream, readConfirmation, type Ten
 /** The JetStream error codes for a write whose subject has an unexpected last message, or another write in flight. */
 const conflicts: readonly unknown[] = [10071, 10164]
 
-/** Turns the error of a full NATS into the result undefined. */
+/** Returns undefined if the error says that a limit of NATS is reached. Rethrows any other error. */
 const ignoreFull = (error: Error): undefined => {
   if (!isFull(error)) throw error
 }
 
-/** Saves each value unless a later one is saved. Rejects if a value is unsaved, and a retry may save it. */
+/**
+ * Saves each value unless a later one is saved, and deletes the expired ones. The result names the values that NATS
+ * will refuse until an operator acts. Rejects after any other failure, so that the core retries.
+ */
 export const saveValues = async (
   access: NatsAccess,
   options: JetStreamOptions,
@@ -25,39 +28,52 @@ export const saveValues = async (
   const prefix = options.jetstreamPrefix
   const own = valueTenantOf(tenant)
   const name = formatStreamName(prefix, own)
+
   const find = async (channel: string) => {
     const subject = formatSubject(prefix, own, channel)
     const last = await manager.streams.getMessage(name, { last_by_subj: subject })
     return { subject, seq: last?.seq ?? 0, saved: last && decodeValue(last.data, tenant) }
   }
-  // The stream has the longest age of the rules, so it would keep the values of other rules long after their expiry.
+
+  // The stream's maximum age is that of the longest retention rule. So NATS would keep a value with a shorter age long
+  // after it has expired.
   const drop = async (channel: string, index: number): Promise<void> => {
     const { seq, saved } = await find(channel)
-    if (saved && ((saved.message.lastValue?.untilMs ?? 0) <= serverMs || saved.offset < (purgedBefore[index] ?? 0)))
-      await manager.streams.deleteMessage(name, seq, false)
+    if (!saved) return
+    const hasExpired = (saved.message.lastValue?.untilMs ?? 0) <= serverMs
+    const isPurged = saved.offset < (purgedBefore[index] ?? 0)
+    if (hasExpired || isPurged) await manager.streams.deleteMessage(name, seq, false)
   }
+
+  // A compare-and-set, which is repeated until `untilMs` if another node writes the subject in between.
   const save = async (value: SavedValue, untilMs: number): Promise<void> => {
     const { subject, seq, saved } = await find(value.message.channel)
     if (saved && !replaces(value, saved)) return
     if (performance.now() > untilMs) throw new Error('saving a last value took too long')
     const headers = nats.transport.headers()
     headers.set('Nats-Expected-Last-Subject-Sequence', `${seq}`)
-    await connection
-      .request(subject, encodeValue(value), { timeout: requestMs, headers })
-      .then(readConfirmation)
-      .catch((error) => (conflicts.includes(error.code) ? save(value, untilMs) : Promise.reject(error)))
+    const reply = connection.request(subject, encodeValue(value), { timeout: requestMs, headers })
+    await reply.then(readConfirmation).catch((error) => {
+      if (!conflicts.includes(error.code)) throw error
+      return save(value, untilMs)
+    })
   }
+
   // A deletion that fails is repeated by the next load.
   await Promise.allSettled(expired.map(drop))
+
   const opened = values.length > 0 ? openStream(access, options, { tenant: own, creates: true }) : undefined
   // The marker of a purge may have to last longer than the values of any rule. If the stream dropped it earlier, purged
   // messages would become readable again.
   const markers = values.filter(({ message }) => isMarkerName(message.channel))
-  const ageMs = Math.ceil(Math.max(0, ...markers.map(({ message }) => (message.lastValue?.untilMs ?? 0) - serverMs)))
+  const lifetimesMs = markers.map(({ message }) => (message.lastValue?.untilMs ?? 0) - serverMs)
+  const ageMs = Math.ceil(Math.max(0, ...lifetimesMs))
   const raiseAge = async (): Promise<void> => {
-    if (((await opened)?.maxAgeMs ?? 0) < ageMs) await manager.streams.update(name, { max_age: ageMs * nanosPerMs })
+    const stream = await opened
+    if ((stream?.maxAgeMs ?? 0) < ageMs) await manager.streams.update(name, { max_age: ageMs * nanosPerMs })
   }
   const raised = markers.length > 0 ? raiseAge() : undefined
+
   const refused = new Map<string, string>()
   const attempt = async (value: SavedValue): Promise<void> => {
     try {
@@ -84,19 +100,21 @@ export const restoreValues = async (
   // of the stream yet. If NATS has no room for it, then it does not exist.
   const stream = await openStream(access, options, { tenant: own, creates: true }).catch(ignoreFull)
   if (!stream) return { type: 'restored', epoch, values: [] }
-  // Only a write shows where the stream ends, because a new leader responds to reads before it has applied its log.
-  // While NATS is full, the leader's word must do.
-  const marker = await access.connection
+
+  // Write an empty message to learn where the stream ends. A read is not reliable, because a new leader responds to
+  // reads before it has applied its log. If NATS is full and refuses the write, the read's result must suffice.
+  const writtenSeq = await access.connection
     .request(formatSubject(prefix, own), '', { timeout: requestMs })
     .then(readConfirmation)
     .catch(ignoreFull)
-  const last = marker || stream.last
+  const last = writtenSeq || stream.last
+
   const { page } = await scanRaw(access, stream.name, from, { batch: pageLimits.scanned, max_bytes: options.pageBytes })
-  if (
-    page.length === 0 &&
-    (marker || (last > 0 && (await access.manager.streams.getMessage(stream.name, { seq: last }))))
-  )
-    throw new Error('a server has not caught up with the last values yet')
+  if (page.length === 0 && last > 0) {
+    const hasLast = writtenSeq || (await access.manager.streams.getMessage(stream.name, { seq: last }))
+    if (hasLast) throw new Error('a server has not caught up with the last values yet')
+  }
+
   const end = page.at(-1)?.seq ?? last
   const values = page.flatMap(({ data }) => decodeValue(data, tenant) ?? [])
   return { type: 'restored', epoch, values, ...(end < last && { next: end + 1 }) }

@@ -4,14 +4,19 @@
 import type { TenantEvent } from '../jetstream-messages.js'
 import type { TenantContext } from './tenant-context.js'
 
-/**
- * - `graceMs`: how long after the deduplication window the messages are deleted.
- * - `count`: the most markers in one request.
- * - `retryMs`: the delay after a failed request.
- */
-export const eraseLimits = { graceMs: 10_000, count: 256, retryMs: 60_000 }
+export const eraseLimits = {
+  /** How long after the deduplication window the messages are deleted. */
+  graceMs: 10_000,
+  /** The maximum number of markers in one request. */
+  count: 256,
+  /** The delay before a failed request is repeated. */
+  retryMs: 60_000,
+}
 
-/** Sends one request at a time. Every node that reads a marker does so, in case the others stop. */
+/**
+ * Asks NATS to delete purged messages, with one request in flight at a time. Every node that has read a marker sends
+ * such a request, because the node that accepted the purge may stop before the request is due.
+ */
 export class Eraser {
   /** The markers whose messages may still be in the stream, by their channel, in the order in which they are due. */
   readonly pending = new Map<string, { readonly seq: number; readonly dueMs: number }>()
@@ -24,7 +29,9 @@ export class Eraser {
   committed(channel: string, seq: number, ageMs: number): void {
     const { context, reader } = this.tenant
     const delayMs = context.options.retentionMs + eraseLimits.graceMs
-    if ((reader.stream?.maxAgeMs ?? 0) <= delayMs) return
+    const expiresSooner = (reader.stream?.maxAgeMs ?? 0) <= delayMs
+    if (expiresSooner) return
+    // Delete the entry first, so that it moves to the end of the map.
     this.pending.delete(channel)
     this.pending.set(channel, { seq, dueMs: context.results.nowMs - ageMs + delayMs })
   }
@@ -33,13 +40,16 @@ export class Eraser {
     const { name: tenant, context, reader, log } = this.tenant
     const { nowMs } = context.results
     if (this.pending.size === 0 || nowMs < this.#nextMs) return
+
     const markers: (readonly [string, number])[] = []
     for (const [channel, { seq, dueMs }] of this.pending) {
       if (dueMs > nowMs || markers.length === eraseLimits.count) break
-      if (seq > (reader.stream?.first ?? 0)) markers.push([channel, seq])
+      const hasEarlierMessages = seq > (reader.stream?.first ?? 0)
+      if (hasEarlierMessages) markers.push([channel, seq])
       else this.pending.delete(channel)
     }
     if (markers.length === 0) return
+
     this.#sent = markers
     this.#nextMs = Number.POSITIVE_INFINITY
     context.results.emit({ type: 'log', request: { type: 'erase', tenant, stream: log.origin.id, markers } })
@@ -48,10 +58,16 @@ export class Eraser {
   heard(event: TenantEvent): void {
     if (event.type !== 'erased') return
     const { name: tenant, context } = this.tenant
-    const { failure: reason } = event
-    this.#nextMs = reason === undefined ? 0 : context.results.nowMs + eraseLimits.retryMs
-    if (reason !== undefined) context.results.report('purge_incomplete', { tenant, reason })
-    else
-      for (const [channel, seq] of this.#sent) if (this.pending.get(channel)?.seq === seq) this.pending.delete(channel)
+    if (event.failure !== undefined) {
+      this.#nextMs = context.results.nowMs + eraseLimits.retryMs
+      context.results.report('purge_incomplete', { tenant, reason: event.failure })
+      return
+    }
+
+    this.#nextMs = 0
+    for (const [channel, seq] of this.#sent) {
+      // A channel that was purged again in the meantime stays pending.
+      if (this.pending.get(channel)?.seq === seq) this.pending.delete(channel)
+    }
   }
 }

@@ -15,7 +15,7 @@ import type { LeaseCopy } from '../presence/leases.js'
 import type { LeaseSource, LogContext, LogInput, LogState, ReplicatedLog } from '../replicated-log.js'
 import { byName, type MemberStatus, noInfo, ownStatus } from '../status.js'
 import type { Publish, Subscribe, Subscriber } from '../step.js'
-import { StreamTenant } from './tenant.js'
+import { JetStreamTenant } from './tenant.js'
 import type { SharedState } from './tenant-context.js'
 
 export const tenantLimits = {
@@ -85,16 +85,16 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
   readonly unconfirmed = { bytes: 0 }
   /** The open tenants by name, including the internal tenants that hold presence leases. */
-  readonly #tenants = new Map<string, StreamTenant>()
+  readonly #tenants = new Map<string, JetStreamTenant>()
   /**
    * The tenants that the current engine step has used. Only these tenants are checked at the end of the step, so that a
    * step does not get slower as more tenants are open.
    */
-  #touched: StreamTenant[] = []
+  #touched: JetStreamTenant[] = []
   /** The earliest timer deadline among the tenants that the current engine step has not touched. */
   #nextMs = Number.POSITIVE_INFINITY
   /** The tenant of each subscriber's latest request, so that a cancellation can be routed to it. */
-  readonly #asked = new WeakMap<Subscriber, StreamTenant>()
+  readonly #asked = new WeakMap<Subscriber, JetStreamTenant>()
   /** For each user, the tenants whose streams that user has created since `sinceMs`. */
   #created = { sinceMs: 0, byPrincipal: new Map<string, Set<string>>() }
   readonly #nodes = new KnownNodes(this)
@@ -108,7 +108,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   #outageMs = Number.NEGATIVE_INFINITY
   #connectedMs = Number.POSITIVE_INFINITY
   /** The tenants that this node must still catch up on before its start is complete. */
-  readonly #awaited = new Set<StreamTenant>()
+  readonly #awaited = new Set<JetStreamTenant>()
 
   constructor(readonly context: LogContext) {
     this.now = context.now
@@ -121,7 +121,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
 
   storeOf(tenant: string, open = false, principal?: string): MessageStore | undefined {
     const found = open ? this.#use(tenant, principal) : this.#tenants.get(tenant)
-    return found instanceof StreamTenant ? found.log.store : undefined
+    return found instanceof JetStreamTenant ? found.log.store : undefined
   }
 
   /**
@@ -134,7 +134,8 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     if (!tenant?.knowsLeases || !this.#nodes.isOldest(name, this.now.ms)) return false
     const candidateMs = this.#nodes.candidateSinceMs.get(name)
     if (candidateMs === undefined) this.#nodes.announceSoon()
-    return this.now.ms >= (candidateMs ?? this.now.ms) + this.takeoverMs
+    const sinceMs = candidateMs ?? this.now.ms
+    return this.now.ms >= sinceMs + this.takeoverMs
   }
 
   leasesOf(tenant: string): LeaseCopy | undefined {
@@ -156,15 +157,19 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   get unready(): string | undefined {
     if (this.draining) return 'this node is stopping'
     if (this.#isLongAway) return this.away?.reason
-    if (this.isStarting || this.loading)
-      return this.loading?.reason ?? 'this node is asking the other nodes for their tenants'
+    const { loading } = this
+    if (loading) return loading.reason
+    if (this.isStarting) return 'this node is asking the other nodes for their tenants'
+
     let reason: string | undefined
     for (const { name, failure, reader, usedMs, standbyMs } of this.#tenants.values()) {
       // Ignore tenants that this node has loaded only so that other nodes' clients can fail over to it. Their state
       // does not affect this node's own clients.
-      if (kindOf(name) !== 'public' || standbyMs - usedMs > tenantLimits.idleMs) continue
+      const isOnlyStandby = standbyMs - usedMs > tenantLimits.idleMs
+      if (kindOf(name) !== 'public' || isOnlyStandby) continue
       // After a NATS outage, a stream accepts no publishes until this node has reopened it.
-      if (!failure && !reader.loadsSlowly && reader.checkedMs >= this.#outageMs) return undefined
+      const isReopened = reader.checkedMs >= this.#outageMs
+      if (!failure && !reader.loadsSlowly && isReopened) return undefined
       reason ??= `${name}: ${failure?.reason ?? 'the tenant is still being loaded from JetStream'}`
     }
     return reason
@@ -200,7 +205,9 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   get nextMs(): number {
-    return this.#touched.reduce((ms, { nextMs }) => Math.min(ms, nextMs), Math.min(this.#nextMs, this.#nodes.nextMs))
+    let nextMs = Math.min(this.#nextMs, this.#nodes.nextMs)
+    for (const tenant of this.#touched) nextMs = Math.min(nextMs, tenant.nextMs)
+    return nextMs
   }
 
   begin(now: Now): void {
@@ -214,21 +221,24 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   takeNumber(): number {
-    return ++this.#number
+    this.#number++
+    return this.#number
   }
 
   publish(publish: Publish): void {
     const tenant = this.#use(publish.messages[0]?.tenant ?? '', publish.principal)
-    if (tenant instanceof StreamTenant) tenant.publish(publish)
+    if (tenant instanceof JetStreamTenant) tenant.publish(publish)
     else this.context.results.refuse(publish, tenant)
   }
 
   subscribe(request: Subscribe): void {
     const tenant = this.#use(request.tenant, request.subscriber.principal)
-    if (tenant instanceof StreamTenant) {
+    if (tenant instanceof JetStreamTenant) {
       this.#asked.set(request.subscriber, tenant)
       tenant.subscribe(request)
-    } else this.context.results.refuse(request, tenant)
+    } else {
+      this.context.results.refuse(request, tenant)
+    }
   }
 
   cancel(subscriber: Subscriber): void {
@@ -236,28 +246,31 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   #refreshCursors(subscribers: readonly Subscriber[]): void {
-    for (const tenant of this.#tenants.values())
-      tenant.log.store.subscribers.refreshCursors(
-        subscribers.filter((subscriber) => this.#asked.get(subscriber) === tenant),
-      )
+    for (const tenant of this.#tenants.values()) {
+      const own = subscribers.filter((subscriber) => this.#asked.get(subscriber) === tenant)
+      tenant.log.store.subscribers.refreshCursors(own)
+    }
   }
 
   /** Returns the tenant, and opens it on first use. Returns a refusal if the tenant cannot be opened. */
-  #use(name: string, principal?: string): StreamTenant | Refusal {
+  #use(name: string, principal?: string): JetStreamTenant | Refusal {
     const tenant = this.#tenants.get(name) ?? this.#open(name, principal)
-    if (tenant instanceof StreamTenant) this.#touched.push(tenant)
+    if (tenant instanceof JetStreamTenant) this.#touched.push(tenant)
     return tenant
   }
 
-  #open(name: string, principal: string | undefined): StreamTenant | Refusal {
+  #open(name: string, principal: string | undefined): JetStreamTenant | Refusal {
     const hasParent = kindOf(name) === 'leases' && name !== occupancyTenant
-    const chargedTo = hasParent ? this.#use(publicTenantOf(name), principal) : principal
-    if (typeof chargedTo === 'object' && !(chargedTo instanceof StreamTenant)) return chargedTo
-    const refusal = chargedTo instanceof StreamTenant ? undefined : (this.away ?? this.#checkCapacity(principal))
-    if (refusal) return refusal
-    const tenant = new StreamTenant(detachString(name), this, this.context, chargedTo)
+    if (!hasParent) return this.away ?? this.#checkCapacity(principal) ?? this.#add(name, principal)
+    // The presence leases of a tenant are opened whenever that tenant is open, and count against no limit.
+    const parent = this.#use(publicTenantOf(name), principal)
+    return parent instanceof JetStreamTenant ? this.#add(name, parent) : parent
+  }
+
+  #add(name: string, chargedTo: string | JetStreamTenant | undefined): JetStreamTenant {
+    const tenant = new JetStreamTenant(detachString(name), this, this.context, chargedTo)
     this.#tenants.set(tenant.name, tenant)
-    if (chargedTo instanceof StreamTenant) chargedTo.leases = tenant
+    if (chargedTo instanceof JetStreamTenant) chargedTo.leases = tenant
     tenant.reader.open()
     return tenant
   }
@@ -271,10 +284,13 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
       return overUserQuota(
         `a user may open at most ${openPerPrincipal} tenants at a node: unused ones close in two minutes`,
       )
-    if (own.reduce((sum, tenant) => sum + tenant.valueShare, 0) >= valuesPerPrincipal)
+
+    const valueShare = own.reduce((sum, tenant) => sum + tenant.valueShare, 0)
+    if (valueShare >= valuesPerPrincipal)
       return overUserQuota(
         "this user's other tenants are still loading, or have many last values: unused ones close in two minutes",
       )
+
     if (this.#public.length < open) return undefined
     return overloaded('tenants', `a node has at most ${open} tenants open: route them over more nodes`)
   }
@@ -282,23 +298,25 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   chargeStream(tenant: string, principal: string | undefined): Refusal | undefined {
     const { createdPerPrincipal, creationMs } = tenantLimits
     if (principal === undefined) return undefined
-    if (this.now.ms - this.#created.sinceMs > creationMs)
-      this.#created = { sinceMs: this.now.ms, byPrincipal: new Map() }
+    const isNewPeriod = this.now.ms - this.#created.sinceMs > creationMs
+    if (isNewPeriod) this.#created = { sinceMs: this.now.ms, byPrincipal: new Map() }
+
     const created = this.#created.byPrincipal.get(principal) ?? new Set()
     if (created.size >= createdPerPrincipal && !created.has(tenant))
       return overUserQuota(
         `a user may create at most ${createdPerPrincipal} tenants a day: publish first with an API key`,
       )
-    this.#created.byPrincipal.set(principal, created.add(tenant))
+    created.add(tenant)
+    this.#created.byPrincipal.set(principal, created)
     return undefined
   }
 
   /** The open tenants, without the internal tenants that hold presence leases or revocations. */
-  get #public(): readonly StreamTenant[] {
+  get #public(): readonly JetStreamTenant[] {
     return [...this.#tenants.values()].filter(({ name }) => kindOf(name) === 'public')
   }
 
-  #sum(of: (tenant: StreamTenant) => number): number {
+  #sum(of: (tenant: JetStreamTenant) => number): number {
     let sum = 0
     for (const tenant of this.#tenants.values()) sum += of(tenant)
     return sum
@@ -329,27 +347,35 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
         for (const { reader } of this.#touchAll()) reader.lose(event.reason)
         break
       case 'heard':
-        this.#nodes.heard(event.announcement, this.now.ms)
-        for (const { name, stream } of event.announcement.id === this.context.self ? [] : event.announcement.tenants)
-          this.#tenants.get(name)?.reader.compare(event.announcement.name, stream)
-        if (event.announcement.needsStandby) this.#standBy(event.announcement)
+        this.#takeAnnouncement(event.announcement)
         break
       default:
         this.#pass(event)
     }
   }
 
+  #takeAnnouncement(announcement: Announcement): void {
+    if (announcement.id === this.context.self) return
+    this.#nodes.heard(announcement, this.now.ms)
+    for (const { name, stream } of announcement.tenants) {
+      this.#tenants.get(name)?.reader.compare(announcement.name, stream)
+    }
+    if (announcement.needsStandby) this.#standBy(announcement)
+  }
+
   /**
    * Opens the tenants that another node's clients use, and keeps them open so that those clients can fail over to this
    * node.
    */
-  #standBy({ id, tenants }: Announcement): void {
-    if (id === this.context.self || this.#nodes.isRouted(this.#public)) return
+  #standBy({ tenants }: Announcement): void {
+    if (this.#nodes.isRouted(this.#public)) return
     for (const { name, isUsed, hasStream } of tenants) {
       const isNew = !this.#tenants.has(name)
-      if (!isUsed || !hasStream || (isNew && this.#tenants.size >= tenantLimits.standbyOpen)) continue
+      const isOverLimit = isNew && this.#tenants.size >= tenantLimits.standbyOpen
+      if (!isUsed || !hasStream || isOverLimit) continue
+
       const tenant = this.#use(name)
-      if (!(tenant instanceof StreamTenant)) continue
+      if (!(tenant instanceof JetStreamTenant)) continue
       if (isNew) tenant.usedMs = Number.NEGATIVE_INFINITY
       tenant.standbyMs = this.now.ms
       if (this.isStarting && !tenant.reader.isLoaded) this.#awaited.add(tenant)
@@ -368,7 +394,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     if (creates && tenant.reader.stream) this.#nodes.announceSoon()
   }
 
-  #touchAll(): readonly StreamTenant[] {
+  #touchAll(): readonly JetStreamTenant[] {
     this.#touched = [...this.#tenants.values()]
     return [...this.#touched]
   }
@@ -391,13 +417,15 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
       // load it as a standby. Otherwise one stream that no node can read would keep this node from serving the other
       // tenants.
       const isAbandoned = this.now.ms - tenant.standbyMs > this.context.options.suspectTimeoutMs
-      if (tenant.reader.isSteady || (isAbandoned && tenant.reader.failure)) this.#awaited.delete(tenant)
+      const isHopeless = isAbandoned && tenant.reader.failure
+      if (tenant.reader.isSteady || isHopeless) this.#awaited.delete(tenant)
     }
+
     const hasGreeted = !this.#away && this.now.ms >= this.#connectedMs + tenantLimits.greetingMs
     if (hasGreeted && this.#awaited.size === 0) this.isStarting = false
   }
 
-  #close(tenant: StreamTenant): void {
+  #close(tenant: JetStreamTenant): void {
     if (tenant.leases) this.#close(tenant.leases)
     tenant.publishing.expire(Number.POSITIVE_INFINITY)
     tenant.reset()
@@ -426,7 +454,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     const { self, options } = this.context
     const { name, url } = options
     const ready = this.unready === undefined
-    const isUsed = ({ usedMs }: StreamTenant): boolean => this.now.ms - usedMs <= tenantLimits.idleMs
+    const isUsed = ({ usedMs }: JetStreamTenant): boolean => this.now.ms - usedMs <= tenantLimits.idleMs
     const tenants = this.#public.map((tenant) => {
       const { name, reader, knowsLeases } = tenant
       return {
@@ -437,6 +465,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
         isUsed: isUsed(tenant) && !tenant.failure,
       }
     })
+
     const usedBytes = this.#sum((tenant) => (isUsed(tenant) ? (tenant.reader.stream?.bytes ?? 0) : 0))
     const isRouted = this.#nodes.isRouted(this.#public)
     const needsStandby = !isRouted && usedBytes >= tenantLimits.standbyBytes
@@ -446,15 +475,22 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     return { id: self, name, url, ready, leaving: this.#leaving, info, needsStandby, tenants }
   }
 
+  get #state(): LogState['state'] {
+    if (this.draining) return 'draining'
+    if (this.unready === undefined) return 'ready'
+    return this.#wasConnected ? 'frozen' : 'joining'
+  }
+
   status(now: Now): LogState {
     const { unready } = this
     const members = this.#nodes.statuses(now.ms)
     const inView = members.filter((member) => member.in_view).map(({ name }) => name)
     const streams = [...this.#tenants.values()].map((tenant) => tenant.status())
     const warnings = this.#public.flatMap(({ reader }) => reader.conflict ?? [])
+
     return {
       ...(warnings.length > 0 && { warnings }),
-      state: this.draining ? 'draining' : unready === undefined ? 'ready' : this.#wasConnected ? 'frozen' : 'joining',
+      state: this.#state,
       view: { id: 'jetstream', members: inView },
       members,
       log: {
@@ -528,6 +564,8 @@ class KnownNodes {
   tick(nowMs: number): void {
     if (nowMs < this.nextMs) return
     this.announce(nowMs)
+
+    // Forget the nodes that have been silent for long, and the silent ones that an operator has removed.
     const { options } = this.log.context
     const announced = [...this.#others.values()].map(({ announcement }) => announcement)
     const removed = [this.log, ...announced].flatMap(({ info }) => info.removed)
@@ -555,13 +593,14 @@ class KnownNodes {
   }
 
   heard(announcement: Announcement, nowMs: number): void {
-    if (announcement.id === this.log.context.self) return
     // A restarted node has the same name and a newer id, and replaces the entry of its previous incarnation.
-    for (const [id, other] of this.#others)
-      if (other.announcement.name === announcement.name && id < announcement.id) {
-        this.#reportLoss(other)
-        this.#others.delete(id)
-      }
+    for (const [id, other] of this.#others) {
+      const isPrevious = other.announcement.name === announcement.name && id < announcement.id
+      if (!isPrevious) continue
+      this.#reportLoss(other)
+      this.#others.delete(id)
+    }
+
     const tenants = new Map(announcement.tenants.map((tenant) => [tenant.name, tenant]))
     const isNew = !this.#others.has(announcement.id)
     if (isNew && this.#others.size >= othersMax) return
@@ -598,15 +637,20 @@ class KnownNodes {
    * this node's subscribers belong to tenants that have clients only here. A subscriber that was disconnected to
    * balance load would then be routed straight back.
    */
-  isRouted(tenants: readonly StreamTenant[]): boolean {
+  isRouted(tenants: readonly JetStreamTenant[]): boolean {
     const others = [...this.#others.values()].filter(
       (other) => other.announcement.info.subscribers > 0 && this.#isAlive(other, this.log.now.ms),
     )
-    const isShared = (name: string): boolean => others.some((other) => other.tenants.get(name)?.isUsed === true)
-    return (
-      others.length > 0 &&
-      tenants.reduce((sum, { name, waiting }) => sum + (isShared(name) ? -waiting : waiting), 0) > 0
-    )
+    if (others.length === 0) return false
+
+    let inSharedTenants = 0
+    let inOwnTenants = 0
+    for (const { name, waiting } of tenants) {
+      const isShared = others.some((other) => other.tenants.get(name)?.isUsed === true)
+      if (isShared) inSharedTenants += waiting
+      else inOwnTenants += waiting
+    }
+    return inOwnTenants > inSharedTenants
   }
 
   statuses(nowMs: number): MemberStatus[] {
@@ -615,7 +659,8 @@ class KnownNodes {
     }
     const others = [...this.#others.values()].map((other): MemberStatus => {
       const inView = this.#isAlive(other, nowMs)
-      const state = other.announcement.leaving ? 'left' : inView ? 'alive' : 'suspect'
+      const liveness = inView ? 'alive' : 'suspect'
+      const state = other.announcement.leaving ? 'left' : liveness
       return {
         ...describe(other.announcement),
         self: false,

@@ -1,10 +1,10 @@
 // What the parts of an open tenant may use of that tenant and of its node. The parts get these interfaces instead of
 // the classes, so that imports point one way.
 import type { Refusal } from '../../shared/errors.js'
-import type { StreamDescription } from '../jetstream-messages.js'
+import type { JetStreamDescription } from '../jetstream-messages.js'
 import type { Now } from '../log/lamport-order.js'
 import type { LogContext } from '../replicated-log.js'
-import type { StreamLog } from './stream-log.js'
+import type { TenantLog } from './tenant-log.js'
 
 /** The state of the JetStream log that all open tenants of a node share. */
 export interface SharedState {
@@ -42,11 +42,11 @@ export interface SharedState {
   chargeStream(tenant: string, principal: string | undefined): Refusal | undefined
 }
 
-/** The members of `StreamTenant` that its reader, history, value saver and eraser use. */
+/** The members of `JetStreamTenant` that its reader, history, value saver and eraser use. */
 export interface TenantContext {
   readonly name: string
   readonly context: LogContext
   readonly shared: SharedState
-  readonly log: StreamLog
-  readonly reader: { readonly stream: StreamDescription | undefined; readonly serverMs: number }
+  readonly log: TenantLog
+  readonly reader: { readonly stream: JetStreamDescription | undefined; readonly serverMs: number }
 }

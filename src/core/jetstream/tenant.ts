@@ -13,7 +13,7 @@ import {
   occupancyTenant,
   publicTenantOf,
 } from '../channels/names.js'
-import type { LogRequest, StreamBatch, StreamMessage, TenantEvent } from '../jetstream-messages.js'
+import type { JetStreamBatch, JetStreamMessage, LogRequest, TenantEvent } from '../jetstream-messages.js'
 import { detachBlock, sizeOfAll, splitAll } from '../log/block.js'
 import type { Block } from '../log/record.js'
 import type { LogContext } from '../replicated-log.js'
@@ -23,9 +23,9 @@ import type { Outcome, Publish, Subscribe, Subscriber } from '../step.js'
 import { Eraser } from './eraser.js'
 import { HistoryScheduler } from './history/scheduler.js'
 import { Patience } from './patience.js'
-import { type CommittedMessage, lostCursor, StreamLog } from './stream-log.js'
-import { interruption, outageMs, StreamReader } from './stream-reader.js'
+import { interruption, JetStreamReader, outageMs } from './reader.js'
 import type { SharedState } from './tenant-context.js'
+import { type CommittedMessage, lostCursor, TenantLog } from './tenant-log.js'
 import { ValueSaver } from './values.js'
 
 /**
@@ -44,15 +44,15 @@ const correctionMs = 500
  * One open tenant on JetStream: its stream, the messages that this node retains in memory, and the publishes in
  * progress.
  */
-export class StreamTenant {
-  log: StreamLog
-  readonly reader: StreamReader
+export class JetStreamTenant {
+  log: TenantLog
+  readonly reader: JetStreamReader
   readonly history: HistoryScheduler
   readonly saver: ValueSaver
   readonly eraser = new Eraser(this)
   readonly publishing: Publishing
   /** The internal tenant that holds this tenant's presence leases. It is undefined until presence is used. */
-  leases: StreamTenant | undefined
+  leases: JetStreamTenant | undefined
   /** When a client last used this tenant. Presence messages that the node publishes itself do not count as use. */
   usedMs: number
   /** When another node last asked this node to keep the tenant open as a standby. */
@@ -92,12 +92,12 @@ export class StreamTenant {
      * Who caused this tenant to be opened: the principal of the request or, for an internal presence tenant,
      * its parent tenant.
      */
-    readonly chargedTo: string | StreamTenant | undefined,
+    readonly chargedTo: string | JetStreamTenant | undefined,
   ) {
     this.usedMs = context.results.nowMs
     this.log = this.#createLog()
     this.saver = new ValueSaver(this)
-    this.reader = new StreamReader(this)
+    this.reader = new JetStreamReader(this)
     this.history = new HistoryScheduler(this)
     this.#stores = new StoreRequests(this)
     this.publishing = new Publishing({
@@ -149,7 +149,8 @@ export class StreamTenant {
   get knowsLeases(): boolean {
     const { isLoaded, state, failure } = this.reader
     if (this.context.results.nowMs < this.#recoveredMs) return false
-    return isLoaded && state !== 'lost' && failure === undefined && this.leases?.reader.isSteady === true
+    const isCurrent = isLoaded && state !== 'lost' && failure === undefined
+    return isCurrent && this.leases?.reader.isSteady === true
   }
 
   /**
@@ -170,9 +171,12 @@ export class StreamTenant {
     const { results, options } = this.context
     const { stalledMs, triedMs } = this.#stores
     const isStalled = triedMs - stalledMs > Math.min(outageMs, options.presenceTimeoutMs / 4)
-    const { failure, state, reason } = this.reader
-    const why = state === 'lost' && !this.reader.isOpen ? reason : failure
-    if (why === undefined && !(isStalled && results.nowMs < triedMs + joinPauseMs)) return undefined
+    const isPaused = isStalled && results.nowMs < triedMs + joinPauseMs
+
+    const { failure, state, reason, isOpen } = this.reader
+    const hasFailedToOpen = state === 'lost' && !isOpen
+    const why = hasFailedToOpen ? reason : failure
+    if (why === undefined && !isPaused) return undefined
     return notReady(`JetStream cannot store presence leases: ${why ?? this.#stores.reason}`)
   }
 
@@ -202,7 +206,9 @@ export class StreamTenant {
   publish(publish: Publish, sinceMs?: number): void {
     const isOwn = publish.publisher instanceof OwnPublisher
     const awaitsClient = isOwn && !this.#isWritten && this.name !== occupancyTenant
-    const refusal = awaitsClient ? undefined : (this.#requireStream(publish.principal) ?? this.saver.check(publish))
+    let refusal: Refusal | undefined
+    if (!awaitsClient) refusal = this.#requireStream(publish.principal) ?? this.saver.check(publish)
+
     if (!isOwn) this.usedMs = this.context.results.nowMs
     this.#isWritten ||= this.reader.isOpen
     if (refusal) this.context.results.refuse(publish, refusal)
@@ -211,32 +217,59 @@ export class StreamTenant {
 
   subscribe(request: Subscribe): void {
     const { subscriber, memberships } = request
-    const { reader, log } = this
-    const { subscribers } = log.store
+    const { subscribers } = this.log.store
     const leases = memberships?.length ? this.leases : undefined
     this.usedMs = this.context.results.nowMs
     this.publishing.queue.remove(subscriber)
     this.history.cancel(subscriber)
+
     let refusal = this.failure
-    if (leases)
-      refusal ??=
-        leases.leaseFailure ?? this.#requireStream(subscriber.principal) ?? leases.#requireStream(subscriber.principal)
-    if (refusal) subscribers.reject(request, refusal)
-    else if (!reader.isLoaded || (leases && !(reader.isOpen && leases.reader.isOpen))) this.#postpone(request)
-    else if (this.#correctedMs > 0 && mayGetLists(request)) this.#postpone(request)
-    else if (!subscribers.awaitsPurge(request) && subscribers.openPatterns(request)) {
-      const start = log.before(request, reader.stream?.first ?? 1)
-      // If the cursor names a newer stream or a later message than this node knows of, postpone the poll and check the
-      // stream again before reporting a gap. Another node may have just created the stream or written to it.
-      const receivedMs = this.#receivedMs.get(request) ?? Number.POSITIVE_INFINITY
-      const isLost = reader.endsBefore(log.lastRead)
-      if ((log.metNewer || isLost) && reader.checkedMs < receivedMs) {
-        this.#postpone(request)
-        reader.check()
-      } else if (log.metNewer && reader.mayExist) this.#postpone(request)
-      else if (isLost) this.subscribe({ ...request, from: { cursor: lostCursor } })
-      else if (!start) subscribers.subscribe(request)
-      else if (subscribers.park(request)) this.history.read(request, start)
+    if (!refusal && leases) refusal = this.#prepareJoin(leases, subscriber.principal)
+    if (refusal) {
+      subscribers.reject(request, refusal)
+      return
+    }
+
+    const awaitsLeases = leases !== undefined && !(this.reader.isOpen && leases.reader.isOpen)
+    const awaitsLists = this.#correctedMs > 0 && mayGetLists(request)
+    if (!this.reader.isLoaded || awaitsLeases || awaitsLists) {
+      this.#postpone(request)
+      return
+    }
+
+    // Each of these two calls takes care of the request itself if it cannot be served now.
+    if (subscribers.awaitsPurge(request)) return
+    if (subscribers.openPatterns(request)) this.#serve(request)
+  }
+
+  /** Starts to create the JetStream streams that a room member needs. Returns a refusal if the member cannot join. */
+  #prepareJoin(leases: JetStreamTenant, principal: string | undefined): Refusal | undefined {
+    return leases.leaseFailure ?? this.#requireStream(principal) ?? leases.#requireStream(principal)
+  }
+
+  /** Serves a poll from the ring buffers if they have all its messages, and otherwise from the JetStream stream. */
+  #serve(request: Subscribe): void {
+    const { reader, log } = this
+    const { subscribers } = log.store
+    const start = log.before(request, reader.stream?.first ?? 1)
+    const isLost = reader.endsBefore(log.lastRead)
+    const isCursorAhead = log.metNewer || isLost
+    const receivedMs = this.#receivedMs.get(request) ?? Number.POSITIVE_INFINITY
+
+    if (isCursorAhead && reader.checkedMs < receivedMs) {
+      // The cursor names a newer stream or a later message than this node knows of. Check the stream again before
+      // reporting a gap, because another node may have just created the stream or written to it.
+      this.#postpone(request)
+      reader.check()
+    } else if (log.metNewer && reader.mayExist) {
+      this.#postpone(request)
+    } else if (isLost) {
+      this.subscribe({ ...request, from: { cursor: lostCursor } })
+    } else if (!start) {
+      subscribers.subscribe(request)
+    } else {
+      const isWithinQuota = subscribers.park(request)
+      if (isWithinQuota) this.history.read(request, start)
     }
   }
 
@@ -244,13 +277,14 @@ export class StreamTenant {
   #postpone(request: Subscribe): void {
     const { subscribers } = this.log.store
     const { state, reason } = this.reader
-    if (state === 'lost') subscribers.reject(request, notReady(`JetStream cannot provide the stream: ${reason}`))
-    else {
-      const receivedMs = this.#receivedMs.get(request) ?? this.context.results.nowMs
-      this.#receivedMs.set(request, receivedMs)
-      subscribers.cancel(request.subscriber)
-      this.publishing.queue.addSubscribe(request, receivedMs)
+    if (state === 'lost') {
+      subscribers.reject(request, notReady(`JetStream cannot provide the stream: ${reason}`))
+      return
     }
+    const receivedMs = this.#receivedMs.get(request) ?? this.context.results.nowMs
+    this.#receivedMs.set(request, receivedMs)
+    subscribers.cancel(request.subscriber)
+    this.publishing.queue.addSubscribe(request, receivedMs)
   }
 
   cancel(subscriber: Subscriber): void {
@@ -263,12 +297,15 @@ export class StreamTenant {
     const { log } = this
     const before = log.store.orderedLog.position()
     const wasOpen = this.reader.isOpen
+
     this.reader.heard(event)
     this.#stores.heard(event)
     this.history.heard(event)
     this.eraser.heard(event)
     this.saver.heard(event)
     this.saver.send()
+
+    // The event may have reset the tenant, which replaces its log.
     if (log === this.log) log.store.subscribers.wake(before, true)
     // If the stream has just finished loading, resume the polls that were waiting for it. Do so after `wake` has pushed
     // the loaded messages to subscribers. In the opposite order, the resumed polls would get those messages twice.
@@ -284,12 +321,21 @@ export class StreamTenant {
     this.saver.send()
     this.publishing.expire(nowMs)
     if (this.waiting > 0) this.usedMs = nowMs
-    const refused = this.failure ? 'all' : this.leases?.leaseFailure && 'members'
+
+    const refused = this.#whoIsRefused()
     if (refused && refused !== this.#refused) this.log.deferAll()
     this.#refused = refused
-    if (this.#correctedMs === 0 || nowMs < this.#correctedMs) return
-    this.#correctedMs = 0
-    this.changed()
+
+    const areListsCorrected = this.#correctedMs !== 0 && nowMs >= this.#correctedMs
+    if (areListsCorrected) {
+      this.#correctedMs = 0
+      this.changed()
+    }
+  }
+
+  #whoIsRefused(): 'all' | 'members' | undefined {
+    if (this.failure) return 'all'
+    return this.leases?.leaseFailure ? 'members' : undefined
   }
 
   drain(): void {
@@ -297,15 +343,20 @@ export class StreamTenant {
     this.history.endAll(stopping)
   }
 
-  take(message: StreamMessage, ageMs: number): void {
+  take(message: JetStreamMessage, ageMs: number): void {
     const committed = this.log.take(message, ageMs, this.shared.now)
-    const isList = kindOf(this.name) !== 'leases' && isPresenceName(message.batch?.messages[0]?.channel ?? '')
-    if (isList && !this.reader.isLoaded) this.#correctedMs = Number.POSITIVE_INFINITY
-    for (const [i, { channel, lastValue }] of (message.batch?.messages ?? []).entries()) {
-      if (lastValue) this.saver.committed(channel, message.storedMs)
-      // A retried marker that was stored twice purges nothing, so NATS must keep the messages between the two.
-      if (lastValue && isMarkerName(channel) && !committed[i]?.first) this.eraser.committed(channel, message.seq, ageMs)
+    const messages = message.batch?.messages ?? []
+    const isMemberList = kindOf(this.name) !== 'leases' && isPresenceName(messages[0]?.channel ?? '')
+    if (isMemberList && !this.reader.isLoaded) this.#correctedMs = Number.POSITIVE_INFINITY
+
+    for (const [i, { channel, lastValue }] of messages.entries()) {
+      if (!lastValue) continue
+      this.saver.committed(channel, message.storedMs)
+      // If a retry has stored a marker twice, only the first purges. NATS must keep the messages between the two.
+      const isNewMarker = isMarkerName(channel) && !committed[i]?.first
+      if (isNewMarker) this.eraser.committed(channel, message.seq, ageMs)
     }
+
     if (message.batch) this.#stores.committed(message.batch, committed)
   }
 
@@ -322,8 +373,8 @@ export class StreamTenant {
     this.log = this.#createLog()
   }
 
-  #createLog(): StreamLog {
-    const log = new StreamLog(this.context, () => this.reader.serverMs)
+  #createLog(): TenantLog {
+    const log = new TenantLog(this.context, () => this.reader.serverMs)
     log.store.channels.lastValues.onExpired = (channel) => this.saver.committed(channel, 0)
     return log
   }
@@ -333,7 +384,9 @@ export class StreamTenant {
    * also checks and renews their presence room memberships.
    */
   changed(): void {
-    if (this.#correctedMs === Number.POSITIVE_INFINITY && (this.shared.announces(this.name) || this.knowsLeases)) {
+    const awaitedLeases = this.#correctedMs === Number.POSITIVE_INFINITY
+    const hasLoadedLeases = awaitedLeases && (this.shared.announces(this.name) || this.knowsLeases)
+    if (hasLoadedLeases) {
       // After a NATS interruption, wait before publishing presence member lists. Other nodes may still be writing
       // delayed lease renewals for their users, who would otherwise seem to have left. Every node waits for the same
       // duration.
@@ -341,10 +394,12 @@ export class StreamTenant {
       this.#recoveredMs = this.context.results.nowMs + waitMs
       this.#correctedMs = this.#recoveredMs + this.shared.takeoverMs + correctionMs
     }
-    for (const { request, sinceMs } of this.publishing.queue.takeAll())
+
+    for (const { request, sinceMs } of this.publishing.queue.takeAll()) {
       if (request.type === 'subscribe') this.context.resume(request)
       else this.publish(request, sinceMs)
-    if (this.chargedTo instanceof StreamTenant) this.chargedTo.changed()
+    }
+    if (this.chargedTo instanceof JetStreamTenant) this.chargedTo.changed()
   }
 
   status(): StreamStatus {
@@ -377,7 +432,10 @@ const retryMs = 200
  */
 const unreadMs = 1000
 
-/** How long NATS may still have a message after the stream's age. The marker of a purge hides it until then. */
+/**
+ * NATS may delete a message this long after the message has reached the stream's maximum age. The marker of a purge
+ * must last until then, or the purged message would become readable again.
+ */
 const expiryLagMs = 60_000
 
 /** A request to store one publish in the JetStream stream. */
@@ -421,7 +479,7 @@ class StoreRequests implements PublishLog {
   triedMs = 0
   reason = ''
 
-  constructor(readonly tenant: StreamTenant) {
+  constructor(readonly tenant: JetStreamTenant) {
     const { results, options } = tenant.context
     const timedOut = (publish: PendingPublish) => this.#timedOut(publish)
     this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut })
@@ -445,11 +503,13 @@ class StoreRequests implements PublishLog {
       saver.send()
       return
     }
+
     // Store the messages individually rather than as blocks, because a read of old messages must be able to select
     // single messages.
     const single = splitAll(blocks).map(detachBlock)
     const streamAgeMs = (reader.stream?.maxAgeMs ?? 0) + expiryLagMs
     const fresh = hasValues ? single.map((message) => lastValues.mark(message, reader.serverMs, streamAgeMs)) : single
+
     const number = shared.takeNumber()
     const token = `${context.self}${number}`
     const batch = { token, seen: reader.next - 1, messages: fresh }
@@ -477,8 +537,8 @@ class StoreRequests implements PublishLog {
     const [oldest] = this.#unanswered
     if (isStored) this.#patience.observe(nowMs - stored.publish.sinceMs)
     this.#unanswered.delete(stored)
-    if (stored === oldest)
-      this.#overdueMs = nowMs + (this.#unanswered.size > 0 ? this.#patience.ms : Number.POSITIVE_INFINITY)
+    if (stored !== oldest) return
+    this.#overdueMs = this.#unanswered.size > 0 ? nowMs + this.#patience.ms : Number.POSITIVE_INFINITY
   }
 
   #retryAt(stored: StoreRequest, ms: number): void {
@@ -487,10 +547,13 @@ class StoreRequests implements PublishLog {
   }
 
   /** Completes the publish that a batch belongs to, now that this node has read the batch back from the stream. */
-  committed({ token }: StreamBatch, messages: readonly CommittedMessage[]): void {
+  committed({ token }: JetStreamBatch, messages: readonly CommittedMessage[]): void {
     const { self } = this.tenant.context
-    const stored = token.startsWith(self) ? this.#requests.get(Number(token.slice(self.length))) : undefined
+    if (!token.startsWith(self)) return
+    const ticket = Number(token.slice(self.length))
+    const stored = this.#requests.get(ticket)
     if (!stored) return
+
     this.stalledMs = Number.POSITIVE_INFINITY
     for (const [i, { entry, first }] of messages.entries()) stored.publish.confirm(i, [entry], first)
     this.#remove(stored, true)
@@ -503,10 +566,14 @@ class StoreRequests implements PublishLog {
     const isOneRequest = kindOf(name) === 'revocations' || isMarkerName(channels[0] ?? '')
     saver.settleWhenSaved(publish, channels, (refusal) => {
       const outcome = publish.outcome(replicas)
-      if (!refusal || !outcome.ok) this.pending.settle(publish, outcome)
-      else if (refusal.errors && !isOneRequest)
-        this.pending.settle(publish, { ...outcome, errors: [...(outcome.errors ?? []), ...refusal.errors] })
-      else this.pending.settle(publish, { ok: false, ...refusal, unknown: true })
+      if (!refusal || !outcome.ok) {
+        this.pending.settle(publish, outcome)
+      } else if (refusal.errors && !isOneRequest) {
+        const errors = [...(outcome.errors ?? []), ...refusal.errors]
+        this.pending.settle(publish, { ...outcome, errors })
+      } else {
+        this.pending.settle(publish, { ok: false, ...refusal, unknown: true })
+      }
     })
   }
 
@@ -516,23 +583,29 @@ class StoreRequests implements PublishLog {
     if (!stored || stored.isUnread) return
     this.#stopWaiting(stored, event.type === 'stored')
     if (event.type === 'store_failed') this.#failed(stored, event)
-    else {
-      this.#retries.delete(stored)
-      if (kindOf(this.tenant.name) === 'leases' && stored.publish.publisher instanceof OwnPublisher) {
-        stored.isUnread = true
-        this.#retryAt(stored, this.tenant.context.results.nowMs + unreadMs)
-      }
-      // If NATS says that it stored the batch at a sequence number that this node has already read past, check whether
-      // the stream was deleted and recreated. In the original stream, this node would already have seen the batch.
-      if (event.seq < this.tenant.reader.next) this.tenant.reader.open()
+    else this.#confirmed(stored, event.seq)
+  }
+
+  /** Notes that NATS has stored a batch under the sequence number `seq`. This node has not read the batch back yet. */
+  #confirmed(stored: StoreRequest, seq: number): void {
+    const { name, context, reader } = this.tenant
+    this.#retries.delete(stored)
+    const isOwnLease = kindOf(name) === 'leases' && stored.publish.publisher instanceof OwnPublisher
+    if (isOwnLease) {
+      stored.isUnread = true
+      this.#retryAt(stored, context.results.nowMs + unreadMs)
     }
+    // If NATS says that it stored the batch at a sequence number that this node has already read past, check whether
+    // the stream was deleted and recreated. In the original stream, this node would already have seen the batch.
+    if (seq < reader.next) reader.open()
   }
 
   #failed(stored: StoreRequest, { reason, sure, code }: Extract<TenantEvent, { type: 'store_failed' }>): void {
     stored.reason = reason
     this.reason = reason
     if (sure) stored.attempts--
-    if (code !== undefined && stored.attempts === 0) this.#settle(stored, { ok: false, code, reason, unknown: false })
+    const isFinal = code !== undefined && stored.attempts === 0
+    if (isFinal) this.#settle(stored, { ok: false, code, reason, unknown: false })
     else this.#retryAt(stored, this.tenant.context.results.nowMs + retryMs)
   }
 
@@ -545,6 +618,7 @@ class StoreRequests implements PublishLog {
         this.#retryAt(stored, nowMs)
       }
     }
+
     for (const stored of this.#retries) {
       if (stored.retryAtMs > nowMs) continue
       this.#retries.delete(stored)
@@ -571,9 +645,11 @@ class StoreRequests implements PublishLog {
   #timedOut(publish: PendingPublish): Outcome {
     const { saver } = this.tenant
     const stored = this.#requests.get(publish.firstSeq)
-    const cause = saver.waiters.delete(publish) ? saver.reason : stored?.reason
+    const awaitedSave = saver.waiters.delete(publish)
+    const cause = awaitedSave ? saver.reason : stored?.reason
     const hasFailed = stored !== undefined && this.#retries.has(stored) && stored.attempts === 0
     if (stored) this.#remove(stored)
+
     const why = cause ? ` (${cause})` : ''
     if (hasFailed) {
       const reason = `JetStream did not accept the message${why}; nothing was published`

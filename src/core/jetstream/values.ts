@@ -1,6 +1,6 @@
 // Saves the last values of one tenant in a second stream, which keeps only the newest message of each channel. The
-// tenant's own stream gives the values their order, but deletes them when it is full or they are old. `StreamTenant`
-// reports each committed value here, and `StreamReader` restores the saved values before it skips any messages.
+// tenant's own stream gives the values their order, but deletes them when it is full or they are old. `JetStreamTenant`
+// reports each committed value here, and `JetStreamReader` restores the saved values before it skips any messages.
 import { joinRefusals, type Refusal } from '../../shared/errors.js'
 import type { PendingPublish } from '../admission.js'
 import { isMarkerName } from '../channels/names.js'
@@ -10,20 +10,21 @@ import type { NewMessage } from '../log/record.js'
 import type { Entry } from '../log/record-store.js'
 import type { Publish } from '../step.js'
 import { Patience } from './patience.js'
-import { toSaved } from './stream-log.js'
 import type { TenantContext } from './tenant-context.js'
+import { toSaved } from './tenant-log.js'
 
 export const saveLimits = {
   /**
-   * A node that has not accepted a value saves it after this time, in case the accepting node has died. Usually the
-   * value is saved by then, and NATS is only asked for it.
+   * Every other node saves a value this long after reading it, in case the node that accepted the publish has crashed.
+   * That is called a repair. Usually the value is saved by then, and the repair writes nothing.
    */
   repairMs: 5000,
   /** No further publishes or repairs are added to a request once it has this many values or bytes. */
   count: 256,
   bytes: 2 ** 20,
-  /** The delay before a request is repeated if it has failed, and the longest delay if it has no response. */
+  /** The delay before a failed request is repeated. */
   retryMs: 200,
+  /** The longest wait for a response, after which the request is repeated. */
   silentMs: 10_000,
 }
 
@@ -38,6 +39,17 @@ interface Waiter {
 /** The offset of each channel's value, or undefined if the value has expired. */
 type Offsets = Map<string, number | undefined>
 
+/** The request that is in flight, or that has failed and waits for its retry. */
+interface SaveRequest {
+  readonly ticket: number
+  readonly sentMs: number
+  /** No further request is sent before this time. */
+  untilMs: number
+  /** The publishes that the response will settle. */
+  readonly publishes: readonly PendingPublish[]
+  readonly offsets: Offsets
+}
+
 /** Saves values with one request at a time, so that the publishes which arrive meanwhile share the next request. */
 export class ValueSaver {
   /** The publishes that wait for their values, oldest first. */
@@ -49,14 +61,13 @@ export class ValueSaver {
   /** The channels whose current value NATS has refused, with the reason. Repairs keep trying to save them. */
   readonly #refused = new Map<string, string>()
   readonly #patience = new Patience()
-  #request:
-    | { ticket: number; sentMs: number; untilMs: number; publishes: PendingPublish[]; offsets: Offsets }
-    | undefined
+  #request: SaveRequest | undefined
 
   constructor(readonly tenant: TenantContext) {}
 
   /**
-   * True if a repair is long overdue. Others may be left to the nodes that have clients, or that load the tenant next.
+   * True if a repair is long overdue, which keeps an idle tenant open. Repairs that are not overdue need not keep it
+   * open, because every other node that has the tenant open, or loads it later, makes them too.
    */
   get isBehind(): boolean {
     const [oldest] = this.unsaved.values()
@@ -77,7 +88,8 @@ export class ValueSaver {
       !isMarkerName(message.channel) &&
       !this.#valueOf(message.channel) &&
       lastValues.mark(message, 0, 0).lastValue !== undefined
-    return joinRefusals(splitAll(messages).map((each) => (isNew(each) ? refuse(reason) : undefined)))
+    const refusals = splitAll(messages).map((each) => (isNew(each) ? refuse(reason) : undefined))
+    return joinRefusals(refusals)
   }
 
   /** Settles a publish on these channels now, or as soon as the channels' values are saved. */
@@ -93,26 +105,37 @@ export class ValueSaver {
     this.reason = event.failure ?? ''
     request.untilMs = nowMs + saveLimits.retryMs
     if (event.failure !== undefined) return
+
     this.#request = undefined
     this.#patience.observe(nowMs - request.sentMs)
-    for (const [channel, offset] of request.offsets) {
-      const { storedMs } = this.unsaved.get(channel) ?? {}
-      this.unsaved.delete(channel)
-      const reason = event.refused?.get(channel)
-      // A marker may be refused only for the age that it needs, which says nothing about other values.
-      if (reason && !isMarkerName(channel)) this.#refused.set(channel, reason)
-      else this.#refused.delete(channel)
-      if (storedMs !== undefined && (reason || this.#valueOf(channel)?.seq !== offset))
-        this.committed(channel, storedMs)
-    }
-    for (const publish of request.publishes) {
-      const waiter = this.waiters.get(publish)
-      const reasons = waiter?.channels.map((channel) => event.refused?.get(channel)) ?? []
-      waiter?.settle(
-        joinRefusals(reasons.map((reason) => (reason ? refuse(`it was delivered, but ${reason}`) : undefined))),
-      )
-      this.waiters.delete(publish)
-    }
+    for (const [channel, offset] of request.offsets) this.#noteResult(channel, offset, event.refused?.get(channel))
+    for (const publish of request.publishes) this.#settle(publish, event.refused)
+  }
+
+  /** Notes that NATS has saved the channel's value at this offset, or has refused it with `reason`. */
+  #noteResult(channel: string, offset: number | undefined, reason: string | undefined): void {
+    const unsaved = this.unsaved.get(channel)
+    this.unsaved.delete(channel)
+
+    // NATS may refuse a purge's marker just because the marker needs a longer age. That must not block other values.
+    if (reason && !isMarkerName(channel)) this.#refused.set(channel, reason)
+    else this.#refused.delete(channel)
+
+    const hasChanged = this.#valueOf(channel)?.seq !== offset
+    const needsRepair = Boolean(reason) || hasChanged
+    if (unsaved && needsRepair) this.committed(channel, unsaved.storedMs)
+  }
+
+  /** Settles a waiting publish. `refused` has the channels whose values NATS has refused, each with the reason. */
+  #settle(publish: PendingPublish, refused: ReadonlyMap<string, string> | undefined): void {
+    const waiter = this.waiters.get(publish)
+    if (!waiter) return
+    const refusals = waiter.channels.map((channel) => {
+      const reason = refused?.get(channel)
+      return reason ? refuse(`it was delivered, but ${reason}`) : undefined
+    })
+    waiter.settle(joinRefusals(refusals))
+    this.waiters.delete(publish)
   }
 
   #valueOf(channel: string): Entry | undefined {
@@ -123,7 +146,26 @@ export class ValueSaver {
   send(): void {
     const { name: tenant, context, shared, reader } = this.tenant
     const { nowMs } = context.results
-    if (this.unsaved.size + this.waiters.size === 0 || nowMs < (this.#request?.untilMs ?? nowMs)) return
+    if (this.unsaved.size === 0 && this.waiters.size === 0) return
+    if (this.#request && nowMs < this.#request.untilMs) return
+    const { values, offsets, publishes } = this.#collect(nowMs)
+    if (offsets.size === 0 && publishes.length === 0) return
+
+    const ticket = shared.takeNumber()
+    if (this.#request) this.#patience.double()
+    const untilMs = nowMs + Math.min(this.#patience.ms, saveLimits.silentMs)
+    this.#request = { ticket, sentMs: nowMs, untilMs, publishes, offsets }
+
+    const { serverMs } = reader
+    const { purges } = this.tenant.log.store.channels
+    const expired = [...offsets.keys()].filter((channel) => offsets.get(channel) === undefined)
+    const purgedBefore = expired.map((channel) => purges.covering(tenant, channel, 0)?.time ?? 0)
+    const request = { type: 'save', tenant, ticket, values, expired, purgedBefore, serverMs } as const
+    context.results.emit({ type: 'log', request })
+  }
+
+  /** Chooses the content of the next request: first the values of waiting publishes, and then the repairs that are due. */
+  #collect(nowMs: number): { values: SavedValue[]; offsets: Offsets; publishes: PendingPublish[] } {
     const values: SavedValue[] = []
     const offsets: Offsets = new Map()
     const publishes: PendingPublish[] = []
@@ -138,6 +180,7 @@ export class ValueSaver {
       if (entry) values.push(toSaved(entry, unsaved.storedMs))
       bytes += entry?.contentBytes ?? 0
     }
+
     for (const [publish, { channels }] of this.waiters) {
       // Leave half of the request to repairs, so that steady publishing cannot postpone them.
       if (isFull(1 / 2)) break
@@ -148,16 +191,6 @@ export class ValueSaver {
       if (isFull(1) || dueMs > nowMs) break
       add(channel)
     }
-    if (offsets.size + publishes.length === 0) return
-    const ticket = shared.takeNumber()
-    const { serverMs } = reader
-    const expired = [...offsets].flatMap(([channel, offset]) => (offset === undefined ? channel : []))
-    const { purges } = this.tenant.log.store.channels
-    const purgedBefore = expired.map((channel) => purges.covering(tenant, channel, 0)?.time ?? 0)
-    if (this.#request) this.#patience.double()
-    const untilMs = nowMs + Math.min(this.#patience.ms, saveLimits.silentMs)
-    this.#request = { ticket, sentMs: nowMs, untilMs, publishes, offsets }
-    const request = { type: 'save', tenant, ticket, values, expired, purgedBefore, serverMs } as const
-    context.results.emit({ type: 'log', request })
+    return { values, offsets, publishes }
   }
 }

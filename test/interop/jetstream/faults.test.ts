@@ -7,7 +7,7 @@ import { loadNats, nanosPerMs } from '../../../src/backend/jetstream/nats.js'
 import { fetchPage } from '../../../src/backend/jetstream/pages.js'
 import { formatStreamName } from '../../../src/backend/jetstream/streams.js'
 import { connect as connectClient } from '../../../src/client/index.js'
-import type { StreamStart } from '../../../src/core/jetstream-messages.js'
+import type { JetStreamStart } from '../../../src/core/jetstream-messages.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
 import { checkKeyConflicts, conflictSecret } from '../../support/key-conflicts.js'
 import { production } from '../../support/limits.js'
@@ -81,7 +81,7 @@ test('a page skips only messages that the leader lacks too, or that have expired
   const timeOf = async (seq: number) => ({ sinceMs: Number((await manager.streams.getMessage(stream, { seq }))?.time) })
   const add = manager.consumers.add.bind(manager.consumers)
   /** Reads as from a replica whose first message is `first`, and whose clock has advanced by `laterMs`. */
-  const scan = (from: StreamStart, first: number, laterMs = 0) => {
+  const scan = (from: JetStreamStart, first: number, laterMs = 0) => {
     manager.consumers.add = async (name, { opt_start_time: _, ...config }) => ({
       ...(await add(name, { ...config, ...createConsumerConfig(first) })),
       created: new Date(Date.now() + laterMs).toISOString(),

@@ -1,6 +1,6 @@
 import { connect } from '@nats-io/transport-node'
 import { test } from 'tap'
-import { StreamConsumer } from '../../../src/backend/jetstream/consumer.js'
+import { JetStreamConsumer } from '../../../src/backend/jetstream/consumer.js'
 import { loadNats } from '../../../src/backend/jetstream/nats.js'
 import { ask } from '../../support/request.js'
 import { startNode } from '../../support/test-nodes.js'
@@ -13,7 +13,7 @@ test('a probe finds a consumer gone only when it is', async (t) => {
   t.teardown(() => connection.close())
   await manager.streams.add({ name: 'carillon_main', subjects: ['a'] })
   const events: string[] = []
-  const consumer = new StreamConsumer({
+  const consumer = new JetStreamConsumer({
     ...{ nats: await loadNats(), connection, manager, prefix: 'carillon' },
     ...{ type: 'read', tenant: 'main', epoch: 1, from: 1 },
     report: ({ type }) => events.push(type),
@@ -26,16 +26,16 @@ test('a probe finds a consumer gone only when it is', async (t) => {
 })
 
 test('a node probes one consumer of a server, and the others only if that one is gone', async (t) => {
-  const started: StreamConsumer[] = []
-  const probed: StreamConsumer[] = []
+  const started: JetStreamConsumer[] = []
+  const probed: JetStreamConsumer[] = []
   let isGone = false
-  const { start } = StreamConsumer.prototype
-  t.capture(StreamConsumer.prototype, 'start', async function (this: StreamConsumer) {
+  const { start } = JetStreamConsumer.prototype
+  t.capture(JetStreamConsumer.prototype, 'start', async function (this: JetStreamConsumer) {
     const result = await start.call(this)
     started.push(this)
     return result
   })
-  t.capture(StreamConsumer.prototype, 'probe', function (this: StreamConsumer) {
+  t.capture(JetStreamConsumer.prototype, 'probe', function (this: JetStreamConsumer) {
     probed.push(this)
     return Promise.resolve(isGone && this.server === 'one')
   })

@@ -2,12 +2,12 @@ import { Glob } from '../../../src/core/channels/glob.js'
 import { isMarkerName, isPatternName, namesIn, plainName, targetOf } from '../../../src/core/channels/names.js'
 import {
   type Announcement,
+  type JetStreamMessage,
+  type JetStreamPage,
   type LogEvent,
   type LogRequest,
   replaces,
   type SavedValue,
-  type StreamMessage,
-  type StreamPage,
 } from '../../../src/core/jetstream-messages.js'
 import { makeStreamId, type NodeId } from '../../../src/core/log/node-id.js'
 
@@ -15,7 +15,7 @@ interface Stored {
   readonly seq: number
   readonly wall: number
   readonly id: string
-  readonly message: StreamMessage
+  readonly message: JetStreamMessage
 }
 
 interface Reading {
@@ -47,7 +47,7 @@ export class FakeStream {
   }
 
   /** Returns the `seq` of the message, and whether it was a duplicate. */
-  store(id: string, wall: number, duplicateMs: number, message: Omit<StreamMessage, 'seq' | 'storedMs'>) {
+  store(id: string, wall: number, duplicateMs: number, message: Omit<JetStreamMessage, 'seq' | 'storedMs'>) {
     const known = this.#known.find((each) => each.id === id && wall - each.wall < duplicateMs)
     if (known) return { seq: known.seq, duplicate: true }
     const seq = ++this.last
@@ -224,7 +224,7 @@ export class FakeLog {
   }
 
   /** Like the real backend, it leaves out other channels only if the stream has no holes. */
-  #page({ tenant, from, until, channels, purgedBefore = 0 }: Extract<LogRequest, { type: 'fetch' }>): StreamPage {
+  #page({ tenant, from, until, channels, purgedBefore = 0 }: Extract<LogRequest, { type: 'fetch' }>): JetStreamPage {
     const { messages, first, last } = this.stream(tenant)
     const stream = this.#told(tenant)
     const after = messages.filter(({ seq, wall }) => (typeof from === 'number' ? seq >= from : wall >= from.sinceMs))
@@ -239,7 +239,7 @@ export class FakeLog {
       const messages = intact.slice(0, this.pageSize)
       return { start, end: start + messages.length - 1, messages, stream }
     }
-    const isFound = ({ seq, batch }: StreamMessage): boolean => {
+    const isFound = ({ seq, batch }: JetStreamMessage): boolean => {
       const names = new Set(batch?.messages.flatMap(({ channel }) => namesIn(channel)))
       return seq <= until && (names.size > 1 || channels.some((name) => names.has(name)))
     }

@@ -5,8 +5,8 @@ import type { SavedValue } from '../../jetstream-messages.js'
 import type { Owned } from '../../log/record.js'
 import type { Entry } from '../../log/record-store.js'
 import type { Subscribe } from '../../step.js'
-import { toSaved } from '../stream-log.js'
 import type { TenantContext } from '../tenant-context.js'
+import { toSaved } from '../tenant-log.js'
 
 /** A message that is selected for delivery. Newer messages may still replace it on some or all of its channels. */
 export interface Found extends Pick<SavedValue, 'message' | 'offset' | 'storedMs'> {

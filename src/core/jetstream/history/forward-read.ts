@@ -2,11 +2,11 @@
 // messages, until its delivery is full or it reaches the messages that this node has in memory.
 import type { Marker } from '../../channels/purges.js'
 import type { ReadPosition } from '../../delivery/read-position.js'
-import { hasHoles, type StreamPage } from '../../jetstream-messages.js'
+import { hasHoles, type JetStreamPage } from '../../jetstream-messages.js'
 import type { Owned } from '../../log/record.js'
 import type { Subscribe } from '../../step.js'
-import { endOf } from '../stream-log.js'
 import type { TenantContext } from '../tenant-context.js'
+import { endOf } from '../tenant-log.js'
 import { HistoryRead } from './history-read.js'
 import type { Selection } from './message-filter.js'
 
@@ -38,7 +38,7 @@ export class ForwardRead extends HistoryRead {
     return this.tip
   }
 
-  protected readPage(page: StreamPage): boolean {
+  protected readPage(page: JetStreamPage): boolean {
     if (this.found.size === 0) this.leaveAllToRings(page)
     if (this.inRings) return false
 
@@ -59,7 +59,7 @@ export class ForwardRead extends HistoryRead {
    * Passes the messages that NATS has deleted before the start of this page. The subscriber gets a gap for them, unless
    * the ring buffers still have them. Returns false if the read must end here.
    */
-  #passDeleted(page: StreamPage): boolean {
+  #passDeleted(page: JetStreamPage): boolean {
     const { scanner } = this
     const { log } = this.tenant
     if (this.#ignoresDeleted) {
@@ -93,7 +93,7 @@ export class ForwardRead extends HistoryRead {
    * channel, so any purge of the subscriber's channels counts. A new subscriber gets no gap for erased messages, as for
    * expired ones, because its channel may have begun after the purge.
    */
-  #hasUnreadPurge(page: StreamPage): boolean {
+  #hasUnreadPurge(page: JetStreamPage): boolean {
     if (!hasHoles(page.stream)) return false
     if (this.start.isFresh) return false
     const readUpTo = Math.max(this.firstOffset, this.#reportedUpTo)

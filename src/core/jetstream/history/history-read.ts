@@ -5,13 +5,13 @@ import type { Purges } from '../../channels/purges.js'
 import { onChannels } from '../../delivery/delivery-builder.js'
 import type { ReadPosition } from '../../delivery/read-position.js'
 import { listed } from '../../delivery/unread.js'
-import type { PageRange, StreamPage } from '../../jetstream-messages.js'
+import type { JetStreamPage, PageRange } from '../../jetstream-messages.js'
 import { withReported } from '../../log/cursor.js'
 import type { Owned } from '../../log/record.js'
 import type { Entry } from '../../log/record-store.js'
 import type { Delivery, GapReason, Subscribe, Subscriber } from '../../step.js'
-import { endOf, seqAfter } from '../stream-log.js'
 import type { TenantContext } from '../tenant-context.js'
+import { endOf, seqAfter } from '../tenant-log.js'
 import { Findings, type Found } from './findings.js'
 import { historyLimits } from './limits.js'
 import { MessageFilter, type Selection } from './message-filter.js'
@@ -70,7 +70,7 @@ export abstract class HistoryRead {
   protected abstract get scanEnd(): number
 
   /** Processes one page. Returns true if another page is needed. */
-  protected abstract readPage(page: StreamPage): boolean
+  protected abstract readPage(page: JetStreamPage): boolean
 
   /** Returns the cursor with which a subscriber continues after the message at this log position. */
   protected abstract cursorAfter(offset: number): string
@@ -124,7 +124,7 @@ export abstract class HistoryRead {
   }
 
   /** Processes a fetched page. Returns true if another page is needed, and false if it is time to respond. */
-  take(page: StreamPage): boolean {
+  take(page: JetStreamPage): boolean {
     this.pageMs = this.tenant.context.results.nowMs
     const needsMore = this.readPage(page)
     if (!needsMore) return false
@@ -139,7 +139,7 @@ export abstract class HistoryRead {
    * Leaves the whole poll to the ring buffers if NATS no longer has older messages than they have. NATS may have deleted
    * those messages since the read began.
    */
-  protected leaveAllToRings({ stream }: StreamPage): void {
+  protected leaveAllToRings({ stream }: JetStreamPage): void {
     const start = this.tenant.log.before(this.request, stream.first)
     if (start) this.gap ??= start.missed
     else this.inRings = 'all'

@@ -2,10 +2,10 @@
 // JetStream stream, each before the previous one, until every channel has N messages. A pattern may match unknown
 // channels, so a read with a pattern has a single window: the whole stream.
 import type { ReadPosition } from '../../delivery/read-position.js'
-import type { StreamPage } from '../../jetstream-messages.js'
+import type { JetStreamPage } from '../../jetstream-messages.js'
 import type { Delivery, Subscribe } from '../../step.js'
-import { endOf, seqAfter } from '../stream-log.js'
 import type { TenantContext } from '../tenant-context.js'
+import { endOf, seqAfter } from '../tenant-log.js'
 import { HistoryRead } from './history-read.js'
 import { historyLimits } from './limits.js'
 
@@ -51,7 +51,7 @@ export class LastRead extends HistoryRead {
     return this.#window.high
   }
 
-  protected readPage(page: StreamPage): boolean {
+  protected readPage(page: JetStreamPage): boolean {
     this.leaveAllToRings(page)
     if (this.inRings) return false
 
@@ -69,7 +69,7 @@ export class LastRead extends HistoryRead {
   }
 
   /** Counts the messages of the scanned window. If a channel needs more, opens a larger window before it. */
-  #endWindow({ stream }: StreamPage): void {
+  #endWindow({ stream }: JetStreamPage): void {
     const { low, high } = this.#window
     const hasMetTooOld = this.evictedOffset > 0
     const hasReachedStart = low <= Math.max(this.firstOffset, endOf(stream.first - 1))

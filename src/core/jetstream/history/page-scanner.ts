@@ -1,9 +1,9 @@
 // Walks forwards through fetched pages of a JetStream stream. It collects the subscriber's messages, drops duplicates,
 // and knows where the next page must begin. Both kinds of history read use it.
-import { type StreamMessage, type StreamPage, type StreamStart, unseenFrom } from '../../jetstream-messages.js'
+import { type JetStreamMessage, type JetStreamPage, type JetStreamStart, unseenFrom } from '../../jetstream-messages.js'
 import type { Owned } from '../../log/record.js'
 import type { LogContext } from '../../replicated-log.js'
-import { endOf, offsetOf, seqAfter } from '../stream-log.js'
+import { endOf, offsetOf, seqAfter } from '../tenant-log.js'
 import type { Findings } from './findings.js'
 import type { MessageFilter, Selection } from './message-filter.js'
 import { SeenDedupKeys } from './seen-dedup-keys.js'
@@ -18,7 +18,7 @@ export class PageScanner {
   /** The log position up to which all messages have been examined. */
   offset = 0
   /** Where the next page begins. It lies before `offset` while the scanner looks for the original of a duplicate. */
-  next: StreamStart = 0
+  next: JetStreamStart = 0
   readonly #dedupKeys = new SeenDedupKeys()
 
   constructor(
@@ -42,13 +42,13 @@ export class PageScanner {
   }
 
   /** Passes the messages that NATS has deleted before the start of this page, but not the log position `upTo`. */
-  skipDeleted({ start }: StreamPage, upTo: number): void {
+  skipDeleted({ start }: JetStreamPage, upTo: number): void {
     const deletedUpTo = endOf(start - 1)
     if (deletedUpTo > this.offset) this.offset = Math.min(deletedUpTo, upTo)
   }
 
   /** Collects the subscriber's messages of a page, up to the log position `upTo`. Returns false if the delivery is full. */
-  scan(page: StreamPage, upTo: number): boolean {
+  scan(page: JetStreamPage, upTo: number): boolean {
     const { results, options } = this.context
     if (typeof this.next !== 'number') this.#dedupKeys.startAt(page.start)
     const lacksSome = page.messages.length <= page.end - page.start
@@ -77,7 +77,7 @@ export class PageScanner {
    * Collects the subscriber's messages of one stored batch. The result is `full` if the delivery has no space for one,
    * and `rewound` if one may be a duplicate, so that earlier pages must be searched for its original first.
    */
-  #scanBatch(stored: StreamMessage): 'done' | 'full' | 'rewound' {
+  #scanBatch(stored: JetStreamMessage): 'done' | 'full' | 'rewound' {
     const { seq, storedMs } = stored
     const messages = stored.batch?.messages ?? []
     for (const [index, message] of messages.entries()) {

@@ -2,7 +2,7 @@
 // stream. This file shares the fetches fairly among users. A `HistoryRead` decides which pages one delivery needs.
 import { overloaded, type Refusal } from '../../../shared/errors.js'
 import type { ReadPosition } from '../../delivery/read-position.js'
-import type { StreamPage, TenantEvent } from '../../jetstream-messages.js'
+import type { JetStreamPage, TenantEvent } from '../../jetstream-messages.js'
 import type { Subscribe, Subscriber } from '../../step.js'
 import type { TenantContext } from '../tenant-context.js'
 import { ForwardRead } from './forward-read.js'
@@ -97,7 +97,7 @@ export class HistoryScheduler {
     this.#fetchPages(this.#reads.values())
   }
 
-  #takePage({ read, until }: Fetch, page: StreamPage): void {
+  #takePage({ read, until }: Fetch, page: JetStreamPage): void {
     const isOtherStream = page.stream.id !== this.tenant.log.origin.id
     if (isOtherStream || page.stream.last < until) {
       this.#end(read, unreadable('the servers have another or a shorter stream than this node has read'))

@@ -1,8 +1,8 @@
 // Recognizes duplicates among the old messages of a JetStream stream, by the rule of `channels/dedup-keys.ts`. The
 // stream may hold a retried publish twice, because two nodes can each store it before reading the other node's copy.
-import { type StreamMessage, unseenFrom } from '../../jetstream-messages.js'
+import { type JetStreamMessage, unseenFrom } from '../../jetstream-messages.js'
 import type { Owned } from '../../log/record.js'
-import { endOf } from '../stream-log.js'
+import { endOf } from '../tenant-log.js'
 
 /**
  * The idempotency keys and producer sequence numbers that a read of old messages has seen so far. The read uses them to
@@ -41,7 +41,7 @@ export class SeenDedupKeys {
    * back to `unseenFrom(message)` to look for the original. For a producer's retry, the original is on the same
    * channel; for an idempotency key, it may be on any channel.
    */
-  rewindsFor({ dedupKey }: Owned, message: StreamMessage): boolean {
+  rewindsFor({ dedupKey }: Owned, message: JetStreamMessage): boolean {
     if (!dedupKey) return false
     const from = unseenFrom(message)
     const { own, all } = this.#knownFrom
@@ -58,7 +58,7 @@ export class SeenDedupKeys {
    * True if an earlier stream message has the same idempotency key, or the same producer id and sequence number. Such a
    * duplicate gets stored if the publishing node had not yet read the original.
    */
-  repeats({ dedupKey, number }: Owned, offset: number, message: StreamMessage): boolean {
+  repeats({ dedupKey, number }: Owned, offset: number, message: JetStreamMessage): boolean {
     if (!dedupKey) return false
     const key = `${dedupKey.user}\0${dedupKey.key}\0${number}`
     const first = this.#offsets.get(key) ?? 0

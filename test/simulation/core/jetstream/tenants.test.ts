@@ -2,7 +2,7 @@
 import { test } from 'tap'
 import { leaseTenantOf, patternName } from '../../../../src/core/channels/names.js'
 import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
-import { outageMs } from '../../../../src/core/jetstream/stream-reader.js'
+import { outageMs } from '../../../../src/core/jetstream/reader.js'
 import type { Announcement } from '../../../../src/core/jetstream-messages.js'
 import { sizeOf } from '../../../../src/core/log/block.js'
 import type { NodeId } from '../../../../src/core/log/node-id.js'

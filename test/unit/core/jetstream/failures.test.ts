@@ -1,8 +1,8 @@
 // What clients see when NATS refuses, loses, repeats or deletes messages, and when nodes stop.
 import { test } from 'tap'
 import { JetStreamLog } from '../../../../src/core/jetstream/jetstream-log.js'
-import { endOf } from '../../../../src/core/jetstream/stream-log.js'
-import { missingMs } from '../../../../src/core/jetstream/stream-reader.js'
+import { missingMs } from '../../../../src/core/jetstream/reader.js'
+import { endOf } from '../../../../src/core/jetstream/tenant-log.js'
 import type { LogEvent } from '../../../../src/core/jetstream-messages.js'
 import { formatPosition } from '../../../../src/core/log/cursor.js'
 import type { MeshLog } from '../../../../src/core/mesh/mesh-log.js'

@@ -1,7 +1,7 @@
 // Nodes follow each other's busy tenants, so that no client waits for a node that has to load one.
 import { test } from 'tap'
 import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
-import { outageMs, slowLoadMs } from '../../../../src/core/jetstream/stream-reader.js'
+import { outageMs, slowLoadMs } from '../../../../src/core/jetstream/reader.js'
 import type { Announcement } from '../../../../src/core/jetstream-messages.js'
 import { noInfo } from '../../../../src/core/status.js'
 import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'

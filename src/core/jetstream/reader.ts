@@ -1,12 +1,12 @@
-// Follows the stream of one tenant, and tracks how far this node's copy lags behind it. `StreamTenant` feeds the reader
+// Follows the stream of one tenant, and tracks how far this node's copy lags behind it. `JetStreamTenant` feeds the reader
 // with the events from NATS, and asks it whether subscribers may be served. The reader passes on every stream message
 // exactly once and in order, or reports the message as deleted.
 import { describeTenant, kindOf } from '../channels/names.js'
-import type { Delivery, LogRequest, SavedValue, StreamDescription, TenantEvent } from '../jetstream-messages.js'
+import type { Delivery, JetStreamDescription, LogRequest, SavedValue, TenantEvent } from '../jetstream-messages.js'
 import type { StreamStatus } from '../status.js'
 import { Patience } from './patience.js'
-import { endOf } from './stream-log.js'
 import type { TenantContext } from './tenant-context.js'
+import { endOf } from './tenant-log.js'
 
 /**
  * The NATS consumer is restarted if nothing has arrived from the server for this long. The server sends a message or a
@@ -33,9 +33,10 @@ export const interruption = { afterMs: 1000, recoveryMs: 3000 }
  */
 export const outageMs = 15_000
 /**
- * How much history a node reads when it loads a stream. It exceeds the retention period for two reasons. A retained
- * message may duplicate a slightly older one, which the node must see. And a Centrifugo client that has left within that
- * period may name a message that was half a period and a heartbeat old by then.
+ * How much history a node reads when it loads a stream. It is longer than the retention period for two reasons:
+ * - To recognize a retained message as a duplicate, the node must also read the slightly older original.
+ * - The position of a Centrifugo client can be half a retention period and a heartbeat old when the client disconnects,
+ *   and the client may then stay away for a whole retention period.
  */
 const loadMs = (retentionMs: number): number => 1.5 * retentionMs + 60_000
 /**
@@ -52,7 +53,28 @@ export const missingMs = 4000
 /** A node's copy is stale if it is older than this, which is two heartbeats of the consumer. */
 const staleMs = 2000
 
-interface StreamListener extends TenantContext {
+interface SavedValues {
+  /** The stream's last sequence number before the values were fetched. The values cover the messages up to there. */
+  readonly upTo: number
+  /** The values by channel. */
+  readonly values: Map<string, SavedValue>
+  /** The values that are not restored yet, newest first. They are sorted once, because a load may skip many holes. */
+  rest?: SavedValue[]
+}
+
+/** Another node that announces a different JetStream stream for this tenant than the one that this node reads. */
+interface Rival {
+  readonly name: string
+  /** The id of the other node's stream. */
+  readonly id: string
+  /** When the difference was first seen, and when it is forgotten unless the other node announces it again. */
+  readonly sinceMs: number
+  readonly untilMs: number
+  /** True if this node has checked its own stream since `sinceMs`, and the two still differ. */
+  isConfirmed?: true
+}
+
+interface JetStreamListener extends TenantContext {
   /** Called when the stream has been deleted, and possibly replaced by a new one. */
   reset(): void
   /** Called with each stream message in order. `ageMs` is the time since the stream stored it. */
@@ -68,10 +90,10 @@ interface StreamListener extends TenantContext {
  * Follows a stream in order through a NATS consumer. If the consumer fails, a new one starts after the last message
  * read. A missing message is read again if it was lost in transit, or reported as a gap if the stream has deleted it.
  */
-export class StreamReader {
+export class JetStreamReader {
   state: StreamStatus['state'] = 'opening'
   /** The stream's state at the last check. Undefined before the first check, and if the tenant has no stream. */
-  stream: StreamDescription | undefined
+  stream: JetStreamDescription | undefined
   /** True while this node tries to create the stream. */
   creates = false
   /** The sequence number of the next stream message to read. */
@@ -98,7 +120,10 @@ export class StreamReader {
   #openingMs: number | undefined
   /** The number of messages that were waiting when the current consumer started. */
   #pending = Number.POSITIVE_INFINITY
-  /** The stream's last message when the current read began. A lagging replica does not count it as waiting. */
+  /**
+   * The sequence number of the stream's last message when the current read began. The load waits for that message,
+   * because a lagging replica may not count it in `#pending`.
+   */
   #lastAtRead = 0
   /** How far the clock of the NATS servers is ahead of this node's monotonic clock, in milliseconds. */
   #offsetMs = 0
@@ -119,22 +144,19 @@ export class StreamReader {
   /** The sequence number of the last message that this node had read when it sent the latest `open` request. */
   #readAtOpen = 0
   /**
-   * The saved last values, by channel, while the stream is loaded. They take the place of the skipped messages up to
-   * `upTo`, where the stream ended before they were fetched. `rest` has those that are not passed yet, latest first,
-   * because a purge can leave thousands of holes to skip.
+   * The saved last values, while the stream is being loaded. They stand in for the messages that the load skips.
    */
-  #saved: { readonly upTo: number; readonly values: Map<string, SavedValue>; rest?: SavedValue[] } | undefined
+  #saved: SavedValues | undefined
   /** True if messages must be skipped, so that the saved last values must be fetched before the next read. */
   #needsValues = false
   /** Since when NATS has reported the stream as missing. Undefined if the last check has found it. */
   #missingMs: number | undefined
-  /** Until when this node may lack leases that a full stream has dropped, because they have not been renewed yet. */
+  /** If the stream was full and has dropped presence leases: the time by which their owners will have renewed them. */
   #completeFromMs = 0
-  /** Another node that reads another stream for this tenant. It is confirmed by a check that began after `sinceMs`. */
-  #rival: { name: string; id: string; readonly sinceMs: number; untilMs: number; isConfirmed?: true } | undefined
+  #rival: Rival | undefined
   readonly #patience = new Patience()
 
-  constructor(readonly tenant: StreamListener) {}
+  constructor(readonly tenant: JetStreamListener) {}
 
   /**
    * True if the stream exists and its initial load is complete, so that this node can recognize duplicate publishes.
@@ -166,7 +188,8 @@ export class StreamReader {
     // which nothing is stored, and allow extra time. If the node was already lagging, allow none: a congested link is
     // more likely, and the stream keeps growing.
     const waitLimitMs = this.#lagMs < interruption.afterMs ? outageMs : 0
-    if (behindMs <= Math.max(waitLimitMs, maxObserverLagMs) && this.#lagMs <= maxObserverLagMs) return undefined
+    const isRecent = behindMs <= Math.max(waitLimitMs, maxObserverLagMs)
+    if (isRecent && this.#lagMs <= maxObserverLagMs) return undefined
     return this.state === 'lost' ? this.reason : `this node is ${(behindMs / 1000).toFixed(1)} s behind`
   }
 
@@ -176,7 +199,9 @@ export class StreamReader {
    */
   get conflict(): string | undefined {
     const rival = this.#rival
-    if (!rival?.isConfirmed || rival.untilMs < this.#nowMs || rival.id === this.stream?.id) return undefined
+    if (!rival?.isConfirmed) return undefined
+    const isResolved = rival.untilMs < this.#nowMs || rival.id === this.stream?.id
+    if (isResolved) return undefined
     return `node ${rival.name} uses another stream for ${this.tenant.name}: connect all nodes to one JetStream domain`
   }
 
@@ -242,7 +267,7 @@ export class StreamReader {
    * if an earlier `open` request is still in flight.
    */
   open(): void {
-    this.#readAtOpen = this.#openingMs === undefined ? this.next - 1 : this.#readAtOpen
+    if (this.#openingMs === undefined) this.#readAtOpen = this.next - 1
     this.#openingMs = this.#nowMs
     const { name } = this.tenant
     // Try to create the stream of revocations before believing that there is none, which would admit banned users.
@@ -297,15 +322,18 @@ export class StreamReader {
    */
   tick(): void {
     const nowMs = this.#nowMs
-    const isStarting =
-      this.isLoaded && this.state === 'loading' && !this.#needsValues && this.#pending === Number.POSITIVE_INFINITY
-    if (isStarting && nowMs >= this.#consumerMs + this.#patience.ms) {
+    const isRestarting = this.isLoaded && this.state === 'loading'
+    const awaitsConsumer = !this.#needsValues && this.#pending === Number.POSITIVE_INFINITY
+    if (isRestarting && awaitsConsumer && nowMs >= this.#consumerMs + this.#patience.ms) {
       this.#patience.double()
       this.#read()
     } else if (this.#openingMs !== undefined) {
       if (nowMs >= this.#openingMs + silentMs) this.#failed('NATS does not respond')
-    } else if (this.#isReading && nowMs >= this.#heardMs + silentMs) this.#failed('the log is silent')
-    else if (nowMs >= this.#checkAtMs) this.open()
+    } else if (this.#isReading && nowMs >= this.#heardMs + silentMs) {
+      this.#failed('the log is silent')
+    } else if (nowMs >= this.#checkAtMs) {
+      this.open()
+    }
   }
 
   heard(event: TenantEvent): void {
@@ -341,39 +369,47 @@ export class StreamReader {
     }
   }
 
-  #opened(stream: StreamDescription | undefined): void {
+  #opened(stream: JetStreamDescription | undefined): void {
     if (this.#openingMs === undefined) return
     const wasMissing = this.#missingMs !== undefined
-    this.#missingMs = stream ? undefined : (this.#missingMs ?? this.#nowMs)
-    if (this.stream && this.#nowMs < (this.#missingMs ?? Number.NEGATIVE_INFINITY) + missingMs)
+    if (stream) this.#missingMs = undefined
+    else this.#missingMs ??= this.#nowMs
+    const isBrieflyMissing = this.#missingMs !== undefined && this.#nowMs < this.#missingMs + missingMs
+    if (this.stream && isBrieflyMissing) {
       this.lose('the stream does not exist')
-    else {
-      if (this.isLoaded && this.#isOverdue) this.#steadyFromMs = this.#nowMs + interruption.recoveryMs
-      this.checkedMs = this.#openingMs
-      this.#openingMs = undefined
-      this.#checkAtMs = this.#nowMs + this.#checkMs
-      this.reason = ''
-      // Treat the stream as replaced if it now ends before a message that this node has read. After a power failure, a
-      // single NATS server may lose its newest messages and reuse their sequence numbers. A stream that was
-      // missing may have been restored from a backup. In other cases, a new leader is merely lagging.
-      const hasShrunk = stream && (stream.replicas === 1 || wasMissing) && stream.last < this.#readAtOpen
-      if (this.stream && (this.stream.id !== stream?.id || hasShrunk)) this.#forget(this.stream)
-      if (stream) this.#follow(stream)
-      else this.#awaitStream()
-      this.#confirmRival()
-      this.tenant.changed()
+      return
     }
+
+    if (this.isLoaded && this.#isOverdue) this.#steadyFromMs = this.#nowMs + interruption.recoveryMs
+    this.checkedMs = this.#openingMs
+    this.#openingMs = undefined
+    this.#checkAtMs = this.#nowMs + this.#checkMs
+    this.reason = ''
+
+    // Treat the stream as replaced if it now ends before a message that this node has read. After a power failure, a
+    // single NATS server may lose its newest messages and reuse their sequence numbers. A stream that was
+    // missing may have been restored from a backup. In other cases, a new leader is merely lagging.
+    const mayLoseMessages = stream?.replicas === 1 || wasMissing
+    const hasShrunk = stream !== undefined && mayLoseMessages && stream.last < this.#readAtOpen
+    const isReplaced = this.stream?.id !== stream?.id || hasShrunk
+    if (this.stream && isReplaced) this.#forget(this.stream)
+
+    if (stream) this.#follow(stream)
+    else this.#awaitStream()
+    this.#confirmRival()
+    this.tenant.changed()
   }
 
   #confirmRival(): void {
     const { name, context } = this.tenant
-    if (!this.#rival || this.#rival.isConfirmed || this.checkedMs < this.#rival.sinceMs) return
+    if (!this.#rival || this.#rival.isConfirmed) return
+    if (this.checkedMs < this.#rival.sinceMs) return
     this.#rival.isConfirmed = true
     if (this.conflict) context.results.report('stream_lost', { tenant: name, reason: this.conflict })
     else this.#rival = undefined
   }
 
-  #forget({ name }: StreamDescription): void {
+  #forget({ name }: JetStreamDescription): void {
     this.tenant.context.results.report('stream_replaced', {
       tenant: describeTenant(this.tenant.name),
       stream: name,
@@ -398,7 +434,7 @@ export class StreamReader {
     if (this.creates) this.open()
   }
 
-  #follow(stream: StreamDescription): void {
+  #follow(stream: JetStreamDescription): void {
     const isNew = this.stream === undefined
     this.stream = stream
     this.creates = false
@@ -408,9 +444,11 @@ export class StreamReader {
     } else if (this.#isReading) {
       // If the same message is unread at two checks in a row, assume that it was deleted before delivery. Restarting
       // the consumer shows which message comes next.
-      const isStuck = stream.last >= this.next && this.#stuckAt === this.next
-      this.#stuckAt = stream.last >= this.next ? this.next : 0
-      if (this.state === 'following' && (isStuck || stream.first > this.next)) this.#again()
+      const hasUnread = stream.last >= this.next
+      const isStuck = hasUnread && this.#stuckAt === this.next
+      this.#stuckAt = hasUnread ? this.next : 0
+      const isNextDeleted = isStuck || stream.first > this.next
+      if (this.state === 'following' && isNextDeleted) this.#again()
       return
     }
     this.#read()
@@ -426,19 +464,26 @@ export class StreamReader {
     const { first = 1, last: upTo = 0, lacksLast } = this.stream ?? {}
     this.#deletedUpTo = lacksLast ? upTo : first - 1
     this.#lastAtRead = upTo
-    // A restore creates the stream of saved values. That for bans must exist before tenants can use up all streams.
-    const mustRestore = this.next === 0 && (upTo > 0 || kindOf(this.tenant.name) === 'revocations')
-    if (this.hasValues && (this.#needsValues || mustRestore)) {
+
+    // Restoring also creates the stream of saved values. For revocations it is therefore done even if there are none
+    // yet: NATS limits the number of streams, and tenants could otherwise use them all before the first ban.
+    const isFirstLoad = this.next === 0
+    const mayHaveSaved = upTo > 0 || kindOf(this.tenant.name) === 'revocations'
+    const mustRestore = this.#needsValues || (isFirstLoad && mayHaveSaved)
+    if (this.hasValues && mustRestore) {
       this.#needsValues = true
       this.#saved = { upTo, values: new Map() }
       this.#ask({ type: 'restore', tenant: this.tenant.name, epoch: this.#epoch, from: 1 })
-    } else this.#startConsumer()
+    } else {
+      this.#startConsumer()
+    }
   }
 
   #restored({ values, next, epoch }: Extract<TenantEvent, { type: 'restored' }>): void {
     this.#heardMs = this.#nowMs
-    for (const value of values)
+    for (const value of values) {
       if (value.stream === this.stream?.id) this.#saved?.values.set(value.message.channel, value)
+    }
     this.#needsValues = next !== undefined
     if (next === undefined) this.#startConsumer()
     else this.#ask({ type: 'restore', tenant: this.tenant.name, epoch, from: next })
@@ -450,7 +495,8 @@ export class StreamReader {
     // Compute the start time from the timestamp of the stream's last message, and not from this node's clock, which may
     // be wrong.
     const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - loadMs(context.options.retentionMs))
-    this.#ask({ type: 'read', tenant: name, epoch: this.#epoch, from: this.next > 0 ? this.next : { sinceMs } })
+    const from = this.next > 0 ? this.next : { sinceMs }
+    this.#ask({ type: 'read', tenant: name, epoch: this.#epoch, from })
   }
 
   /** Starts a new consumer, because a message or the consumer itself was lost. */
@@ -478,11 +524,13 @@ export class StreamReader {
     this.#heardMs = this.#nowMs
     for (const message of messages) {
       if (message.delivery <= this.#delivery) continue
-      if (message.delivery > this.#delivery + 1 || this.next === 0) {
+      const isOneLost = message.delivery > this.#delivery + 1
+      if (isOneLost || this.next === 0) {
         this.#again()
         return
       }
       this.#delivery = message.delivery
+
       if (message.seq < this.next) continue
       if (!this.#pass(message.seq)) return
       this.next = message.seq + 1
@@ -526,9 +574,11 @@ export class StreamReader {
       this.#openAgain()
       return false
     }
-    // Every live lease is written again within half of the presence timeout.
+
+    // A full stream may have dropped live leases. Their owners write each again within half of the presence timeout.
     if (kindOf(this.tenant.name) === 'leases' && this.stream?.spanMs !== undefined)
       this.#completeFromMs = this.#nowMs + this.tenant.context.options.presenceTimeoutMs / 2 - this.stream.spanMs
+
     if (this.next === 0) log.origin.agedUpTo = endOf(seq - 1)
     else shared.counters.stream_holes += seq - this.next
     this.next = seq
@@ -542,12 +592,17 @@ export class StreamReader {
     const saved = this.#saved
     if (!saved) return
     saved.rest ??= [...saved.values.values()].sort((a, b) => b.offset - a.offset)
-    while ((saved.rest.at(-1)?.offset ?? Number.POSITIVE_INFINITY) <= offset) yield saved.rest.pop() as SavedValue
+    for (let oldest = saved.rest.at(-1); oldest && oldest.offset <= offset; oldest = saved.rest.at(-1)) {
+      saved.rest.pop()
+      yield oldest
+    }
   }
 
   #finishLoading(): void {
     if (this.state !== 'loading' || this.#delivery < this.#pending) return
-    if (!this.#pass(this.#deletedUpTo + 1) || this.next <= this.#lastAtRead) return
+    const hasPassed = this.#pass(this.#deletedUpTo + 1)
+    if (!hasPassed || this.next <= this.#lastAtRead) return
+
     this.#saved = undefined
     this.#reach(this.#nowMs - this.checkedMs)
     // Start with a nonzero lag, because the messages that were stored during the initial load are still unread.

@@ -1,4 +1,4 @@
-// Commits the messages of one JetStream stream to this node's in-memory store. `StreamTenant` passes it each stream
+// Commits the messages of one JetStream stream to this node's in-memory store. `JetStreamTenant` passes it each stream
 // message in order. Every node derives the same ids from a message's position in the stream, so a cursor is valid at
 // any node.
 
@@ -11,7 +11,7 @@ import { findGap } from '../delivery/gaps.js'
 import { MessageStore } from '../delivery/message-store.js'
 import { type OriginStatus, ReadPosition, UnknownOrigins } from '../delivery/read-position.js'
 import { countMatches, listed } from '../delivery/unread.js'
-import type { SavedValue, StreamMessage } from '../jetstream-messages.js'
+import type { JetStreamMessage, SavedValue } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
 import { isStreamId, makeStreamId, type NodeId } from '../log/node-id.js'
@@ -52,7 +52,7 @@ export interface CommittedMessage {
  *    For that purpose, each batch records in `seen` how far its publishing node had read the stream.
  * 3. The stream may have older messages than this node has in memory. `HistoryScheduler` reads those messages.
  */
-export class StreamLog {
+export class TenantLog {
   readonly store: MessageStore
   origin: OriginLog
   /**
@@ -133,8 +133,10 @@ export class StreamLog {
     const { orderedLog } = this.store
     const serverMs = orderedLog.clockMs()
     const skipped = [...saved].filter(({ offset }) => offset > this.origin.committed && offset <= endOf(seq))
-    for (const { offset, storedMs, message } of skipped.sort((a, b) => a.offset - b.offset)) {
-      const run = this.origin.append(message, offset, offset, this.context.results.nowMs - (serverMs - storedMs))
+    skipped.sort((a, b) => a.offset - b.offset)
+    for (const { offset, storedMs, message } of skipped) {
+      const ageMs = serverMs - storedMs
+      const run = this.origin.append(message, offset, offset, this.context.results.nowMs - ageMs)
       orderedLog.commit(run)
       this.store.adopt(run)
       this.store.channels.sweepValue(message)
@@ -145,10 +147,11 @@ export class StreamLog {
    * Commits the batch of messages that one JetStream message contains, and returns them. `ageMs` is the time since the
    * stream stored the batch.
    */
-  take({ seq, storedMs, batch }: StreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
+  take({ seq, storedMs, batch }: JetStreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
     const messages = batch?.messages ?? []
     this.#ageMs = now.wall - storedMs
     if (ageMs > this.context.options.retentionMs) this.origin.agedUpTo = endOf(seq)
+
     const seen = endOf(batch?.seen ?? 0)
     const complete = completeDedupKeys(seen)
     const taken = messages.map((message, i): CommittedMessage => {
@@ -164,6 +167,8 @@ export class StreamLog {
       if (message.lastValue) this.store.channels.sweepValue(message)
       return { entry: run[0], first }
     })
+
+    // Another program has stored this JetStream message. Cursors must still move past it.
     if (taken.length === 0) {
       this.origin.skip(endOf(seq), this.origin.time, now.ms)
       this.store.orderedLog.advanceTo(this.origin, endOf(seq))
@@ -191,6 +196,7 @@ export class StreamLog {
     const start = this.store.subscribers.builder.resolveStart(request)
     this.lastRead = start ? Math.floor(this.reached(start) / offsetsPerBatch) : 0
     if (!start || request.from === 'now') return undefined
+
     // If a client of Tryton (an ERP system) presents a cursor from a different log, send it only the messages within
     // the retention time, as the mesh backend does. These clients display every message that they get, so they must not
     // receive the stream's whole history.
@@ -200,25 +206,28 @@ export class StreamLog {
     if (start.reported?.time && !start.missed) return start
     // The node has all last values in memory.
     if (this.#hasOnly(request, ({ lastsMs }) => lastsMs !== undefined)) return undefined
+
     // A purge leaves a hole in the stream. If served from memory, every subscriber with a cursor before that hole would
     // get a gap. So read from JetStream, which gives a gap only to the subscribers of the purged channels.
     const reached = this.reached(start)
     const meetsHole = !start.isFresh && reached < Math.min(this.origin.evictedUpTo, this.store.channels.purges.latest)
     const offset = Math.max(reached, endOf(first - 1), meetsHole ? 0 : this.agedUpTo(request))
     if (offset >= this.keptFrom(request) || this.#keepsNewest(request, start, offset)) return undefined
+
     const isDeleted = ({ losses }: Channel): boolean =>
       (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= offset
     if (start.isEarliest && this.store.channels.findAll(request).some(isDeleted)) start.missed = 'evicted'
     return start
   }
 
+  /** True if every retention rule that applies to the poll's channels passes the test `isWanted`. */
   #hasOnly({ tenant, channels }: Subscribe, isWanted: (retention: Retention) => boolean): boolean {
     return channels.every((name) => this.store.channels.rules.allOf(tenant, name).every(isWanted))
   }
 
   /**
-   * Returns a log position up to which all messages are too old for the poll's channels, or 0. It saves a search of the
-   * stream, which keeps older messages as a margin, and maybe a day of them for the sake of other channels.
+   * Returns a log position up to which all messages are too old for the poll's channels, or 0. A history read can skip
+   * that part of the JetStream stream, which may be long if other channels retain their messages for days.
    */
   agedUpTo(request: Subscribe): number {
     const { retentionMs } = this.context.options
@@ -234,43 +243,70 @@ export class StreamLog {
     const { last = 0, recentMs } = start
     if (last === 0 && recentMs === undefined) return false
     if (request.channels.every((name) => isPresenceName(plainName(name)))) return true
-    const { results, options } = this.context
+
+    const { options } = this.context
     const named = this.store.channels.findAll(request)
     if (countMatches(named) > options.lastChannelsMax) return false
-    const hasLost = ({ losses }: Channel): boolean => (losses.get(this.origin)?.seq ?? 0) > offset
     const mergedFloor = start.mergedFloor(this.origin)
-    /**
-     * Returns the index in a channel's ring buffer from which the retained messages are contiguous. Earlier messages
-     * may have holes between them, because the messages of the publisher that uses the most memory are evicted first.
-     */
-    const completeFrom = ({ ring, losses }: Channel): number =>
-      ring.search(({ seq }) => seq < (losses.get(this.origin)?.seq ?? 0))
     if (recentMs !== undefined) {
-      const sinceMs = results.nowMs - recentMs
-      const hasLostRecent = (channel: Channel): boolean =>
-        (channel.losses.get(this.origin)?.atMs ?? sinceMs) > sinceMs &&
-        (channel.ring.at(completeFrom(channel))?.acceptedAtMs ?? results.nowMs) >= sinceMs
       const mayBeRemoved = mergedFloor > this.origin.evictedUpTo
-      return recentMs <= options.retentionMs && !mayBeRemoved && !listed(named).some(hasLostRecent)
+      if (recentMs > options.retentionMs || mayBeRemoved) return false
+      return !listed(named).some((channel) => this.#hasEvictedRecent(channel, recentMs))
     }
-    const isShort = (channel: Channel): boolean => {
-      const { ring, retention } = channel
-      const from = completeFrom(channel)
-      let lacking = retention.isState ? 1 : last
-      for (
-        let i = ring.length - 1;
-        lacking > 0 && i >= from + lacking - 1 && ++results.work < 2 * options.stepWorkMax;
-        i--
-      )
-        if ((ring.at(i)?.expiresMs ?? missing()) > results.nowMs) lacking--
-      return lacking > 0
-    }
+
+    const isShort = (channel: Channel): boolean => this.#hasFewerThan(channel, last)
     // JetStream may hold older messages than this node has in memory. The poll can then be served from memory only if
     // it has no wildcard pattern, and each of its channels has enough messages in memory. A pattern could match old
     // channels that this node has never seen.
     if (mergedFloor > offset) return named.length === request.channels.length && !named.some(isShort)
-    return !listed(named).some((channel) => hasLost(channel) && isShort(channel))
+    return !listed(named).some((channel) => this.#evictedUpTo(channel) > offset && isShort(channel))
   }
+
+  /** Returns the log position of the newest message that this channel has evicted, or 0. */
+  #evictedUpTo({ losses }: Channel): number {
+    return losses.get(this.origin)?.seq ?? 0
+  }
+
+  /**
+   * Returns the index in a channel's ring buffer from which the retained messages are contiguous. Earlier messages may
+   * have holes between them, because the messages of the publisher that uses the most memory are evicted first.
+   */
+  #contiguousFrom(channel: Channel): number {
+    const evictedUpTo = this.#evictedUpTo(channel)
+    return channel.ring.search(({ seq }) => seq < evictedUpTo)
+  }
+
+  /** True if the channel may have evicted a message that is younger than `recentMs`. */
+  #hasEvictedRecent(channel: Channel, recentMs: number): boolean {
+    const { nowMs } = this.context.results
+    const sinceMs = nowMs - recentMs
+    const evictedAtMs = channel.losses.get(this.origin)?.atMs ?? sinceMs
+    if (evictedAtMs <= sinceMs) return false
+    const oldestContiguous = channel.ring.at(this.#contiguousFrom(channel))
+    return (oldestContiguous?.acceptedAtMs ?? nowMs) >= sinceMs
+  }
+
+  /**
+   * True if the contiguous end of a channel's ring buffer has fewer than `count` unexpired messages. Also true if the
+   * step runs out of work before they are counted.
+   */
+  #hasFewerThan(channel: Channel, count: number): boolean {
+    const { results, options } = this.context
+    const { ring, retention } = channel
+    const from = this.#contiguousFrom(channel)
+    let lacking = retention.isState ? 1 : count
+    for (let i = ring.length - 1; lacking > 0; i--) {
+      const unexamined = i - from + 1
+      if (unexamined < lacking) return true
+      results.work++
+      if (results.work >= 2 * options.stepWorkMax) return true
+      const { expiresMs } = ring.at(i) ?? missing()
+      if (expiresMs > results.nowMs) lacking--
+    }
+    return false
+  }
+
+  /** Returns the log position that a subscriber has reached in this log. */
 
   reached({ seqs }: ReadPosition): number {
     return seqs[this.origin.slot] ?? missing()
@@ -284,8 +320,7 @@ export class StreamLog {
   /** Returns the log position after which this node has all messages of the poll's channels in memory. */
   keptFrom(request: Subscribe): number {
     let offset = Math.max(this.origin.evictedUpTo, this.origin.expiredUpTo, this.origin.prefixFloors.highest)
-    for (const { losses } of this.store.channels.findAll(request))
-      offset = Math.max(offset, losses.get(this.origin)?.seq ?? 0)
+    for (const channel of this.store.channels.findAll(request)) offset = Math.max(offset, this.#evictedUpTo(channel))
     return offset
   }
 }
@@ -297,6 +332,7 @@ export class StreamLog {
 export const offsetOf = (seq: number, index: number, count: number): number =>
   index === count - 1 ? endOf(seq) : seq * offsetsPerBatch + index
 
+/** Returns the log position of the last message in the batch with this sequence number. */
 export const endOf = (seq: number): number => (seq + 1) * offsetsPerBatch - 1
 
 /**
