@@ -10,14 +10,17 @@ import type { HttpServer } from '../http/server.js'
 import { Fields, readList, readString, refuse } from '../json/fields.js'
 import type { JsonReader } from '../json/reader.js'
 import { FairQueue } from '../runtime/fair-queue.js'
-import { type Surveys, surveyLimits } from './inspect/surveys.js'
-import { confirmationLimits, publish, respond, unconfirmed, waitFor } from './revoke.js'
+import { ConfirmationQueue, publishChange, respondWithCoverage, unconfirmed, waitUntil } from './confirmation.js'
+import type { Surveys } from './inspect/surveys.js'
 
-/**
- * How many purges a process is `running`, how many are `queued` including those, and for how long one waits for its turn.
- * One caller gets at most half of each limit.
- */
-export const removalLimits = { running: 4, queued: 1000, waitMs: 2000 }
+/** The limits on purges whose messages this process is removing. One caller gets at most half of each count. */
+export const removalLimits = {
+  running: 4,
+  /** The number of purges that may be running or waiting. */
+  queued: 1000,
+  /** How long a purge may wait for its turn before it is refused. */
+  waitMs: 2000,
+}
 
 const busy = createErrorResponse('too_many_requests', 'earlier purges are still running: retry later')
 
@@ -36,11 +39,13 @@ const checkNames = (request: HttpRequest, channels: readonly string[], patterns:
     refuse(`a purge needs 1 to ${purgeLimits.names} channels or patterns`)
   if (!patterns.every((pattern) => /^[^*]*\*$/.test(pattern)))
     refuse('a pattern to purge must end in its only *, such as user:42:*')
-  // A name is literal, so a pattern in its place would remove nothing, and still be confirmed.
+  // A channel name is taken literally. So a pattern that is passed as a channel would remove nothing, and the purge
+  // would still be confirmed.
   if (channels.some((name) => name.endsWith('*'))) refuse('a channel to purge must not end in *: pass it as a pattern')
+
   for (const name of [...channels, ...patterns]) {
-    if (isPresenceName(checkChannel(name, request.context.options)))
-      refuse('a presence room cannot be purged: revoke the user, who then leaves the room')
+    checkChannel(name, request.context.options)
+    if (isPresenceName(name)) refuse('a presence room cannot be purged: revoke the user, who then leaves the room')
     // A pattern is checked like a channel name. That is enough: a permission that matches the text `user:42:*` also
     // matches every channel that begins with `user:42:`.
     request.identity.checkPublish?.(name)
@@ -48,54 +53,76 @@ const checkNames = (request: HttpRequest, channels: readonly string[], patterns:
   return names
 }
 
-/** The Lamport time of the marker of each channel or pattern. */
+/** The survey that confirms a purge: does a process have these markers, or later ones? */
 interface Question {
   readonly tenant: string
+  /** The Lamport time of the marker of each channel or pattern. */
   readonly times: readonly (readonly [name: string, time: number])[]
 }
 
 export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const { node } = server.context
-  const confirm = async ({ tenant, times }: Question) => {
+
+  const hasMarkers = ({ tenant, times }: Question): boolean => {
+    const purges = node.purgesOf?.(tenant)
     // A node on JetStream that does not have the tenant open reads the markers when it loads the tenant.
-    const hasAll = (): boolean =>
-      times.every(([name, time]) => (node.purgesOf?.(tenant)?.timeOf(tenant, name) ?? time) >= time)
-    return (await waitFor(hasAll)) ? { isSaved: await node.stateFile?.flush() } : undefined
+    if (!purges) return true
+    return times.every(([name, time]) => purges.timeOf(tenant, name) >= time)
+  }
+  const confirm = async (question: Question) => {
+    const hasArrived = await waitUntil(() => hasMarkers(question))
+    if (!hasArrived) return undefined
+    return { isSaved: await node.stateFile?.flush() }
   }
   const askWhoHas = surveys.define('purged', confirm, true)
-  const confirmations = new FairQueue(surveyLimits.open - confirmationLimits.running, confirmationLimits.queued)
+  const confirmations = new ConfirmationQueue('purge')
   const removals = new FairQueue(removalLimits.running, removalLimits.queued)
+
   /**
    * Publishes the markers, and waits for this node to remove their messages. Without that backpressure, a caller could
    * repeat a large purge so fast that it never ends at any node. Resolves with the error response, if there is one.
    */
   const remove = async (request: HttpRequest, channels: readonly string[], key: string | undefined) => {
     const { tenant, identity } = request
-    const detail = { tenant, names: channels.map(plainName).join(' '), by: identity.user }
-    const keyOf = key === undefined ? key : (text: string) => hash('sha256', `${key}\0${text}`, 'base64url')
-    for (const [round, messages] of toPublishes({ tenant, channels }, identity.publisher, keyOf).entries()) {
-      const outcome = await publish(node, messages, request.memoryPrincipal)
-      if (!outcome.ok)
-        return round > 0 ? unconfirmed('purge') : createErrorResponse(outcome.code, outcome.reason, outcome)
-      if (round === 0 && outcome.duplicates.includes(false)) node.report({ event: 'purged', detail })
+    const keyOf = key === undefined ? undefined : (text: string) => hash('sha256', `${key}\0${text}`, 'base64url')
+    const rounds = toPublishes({ tenant, channels }, identity.publisher, keyOf)
+
+    for (const [round, messages] of rounds.entries()) {
+      const isFirstRound = round === 0
+      const outcome = await publishChange(node, messages, request.memoryPrincipal)
+      if (!outcome.ok) {
+        return isFirstRound ? createErrorResponse(outcome.code, outcome.reason, outcome) : unconfirmed('purge')
+      }
+      if (isFirstRound && outcome.duplicates.includes(false)) {
+        const names = channels.map(plainName).join(' ')
+        node.report({ event: 'purged', detail: { tenant, names, by: identity.user } })
+      }
     }
-    await waitFor(() => !node.purgesOf?.(tenant)?.isRemoving({ tenant, channels }))
+
+    await waitUntil(() => !node.purgesOf?.(tenant)?.isRemoving({ tenant, channels }))
     return undefined
   }
+
   const purge = async (request: HttpRequest, channels: readonly string[], key: string | undefined): Promise<void> => {
     const { tenant, principal } = request
     const signal = AbortSignal.timeout(removalLimits.waitMs)
-    const error = await removals.run([principal], signal, () => remove(request, channels, key)).catch(() => busy)
+    const removal = removals.run([principal], signal, () => remove(request, channels, key))
+    const error = await removal.catch(() => busy)
     if (error) return request.refuse(error)
-    const times = channels.map((name) => [name, node.purgesOf?.(tenant)?.timeOf(tenant, name) ?? 0] as const)
-    const ask = () => askWhoHas({ tenant, times })
-    const replies = await confirmations.run([principal], new AbortController().signal, ask).catch(() => {})
-    return replies ? respond(request, replies) : request.refuse(unconfirmed('purge'))
+
+    const purges = node.purgesOf?.(tenant)
+    const times = channels.map((name) => [name, purges?.timeOf(tenant, name) ?? 0] as const)
+    const replies = await confirmations.run(principal, () => askWhoHas({ tenant, times }))
+    if (replies) respondWithCoverage(request, replies)
+    else request.refuse(unconfirmed('purge'))
   }
+
   const handle = (request: HttpRequest, body: JsonReader): void => {
     const { channels = [], patterns = [], key } = fields.readBody(body, undefined)
     if (key !== undefined) checkKey(key, request.context.options)
-    purge(request, checkNames(request, channels, patterns), key).catch((error) => request.fail(error))
+    const names = checkNames(request, channels, patterns)
+    purge(request, names, key).catch((error) => request.fail(error))
   }
+
   return { path: '/{tenant}/bus/purge', methods: ['POST'], permission: 'purge', bodyLimit: 'maxMessageBytes', handle }
 }

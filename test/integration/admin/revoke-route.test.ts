@@ -1,8 +1,8 @@
 // The revoke route: who may call it, and what holds once it has responded. test/process/cli/revoke.test.ts covers the
 // command, bans and restarts.
 import tap, { type Test, test } from 'tap'
+import { confirmationLimits } from '../../../src/admin/confirmation.js'
 import { surveyLimits } from '../../../src/admin/inspect/surveys.js'
-import { confirmationLimits } from '../../../src/admin/revoke.js'
 import { connect } from '../../../src/client/index.js'
 import { revocationLimits } from '../../../src/core/channels/revocations.js'
 import { signToken } from '../../../src/index.js'
@@ -178,11 +178,11 @@ test("one caller's backlog of revocations does not delay those of another", asyn
     if (isHolding) await new Promise<void>((resolve) => held.push(resolve))
   })
   const revoke = (token: string, user: string) => expectStatus(post(node, '/main/bus/revoke', token, { user }))
-  const backlog = Array.from({ length: 2 * confirmationLimits.running }, (_, i) => revoke(eve, `user${i}`))
+  const backlog = Array.from({ length: 2 * confirmationLimits.running.revocation }, (_, i) => revoke(eve, `user${i}`))
   await until('all are stored', () => node.revocations?.byUser.size === backlog.length)
   isHolding = false
   await t.resolves(revoke(ann, 'other'))
-  t.equal(held.length, confirmationLimits.running / 2)
+  t.equal(held.length, confirmationLimits.running.revocation / 2)
   for (const release of held) release()
   await Promise.all(backlog)
 })
