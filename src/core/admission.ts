@@ -57,7 +57,9 @@ export class PendingPublish {
     for (let i = 0; i < length; i++) {
       this.ids[i] = repeats[i]?.id
       this.duplicates[i] = repeats[i] !== undefined
-      if (!repeats[i]) this.fresh[count++] = i
+      if (repeats[i]) continue
+      this.fresh[count] = i
+      count++
     }
     if (count < length) this.fresh.length = count
   }
@@ -74,8 +76,12 @@ export class PendingPublish {
   confirm(index: number, run: Run, first: Repeat | undefined): void {
     const message = this.fresh[index] ?? missing()
     const ids = first ? [first.id] : formatIds(run)
-    for (let i = 0; i < ids.length; i++) this.ids[this.fresh[index + i] ?? missing()] = ids[i]
+    for (let i = 0; i < ids.length; i++) {
+      const position = this.fresh[index + i] ?? missing()
+      this.ids[position] = ids[i]
+    }
     this.duplicates[message] = first !== undefined
+
     const { origin, seq } = lastOf(run)
     if (origin.failedSeq === seq) this.#hasFailed = true
     if (!first?.conflict) return
@@ -86,18 +92,25 @@ export class PendingPublish {
   outcome(replicas: number): Outcome {
     const { ids, duplicates, minReplicas } = this
     if (this.#hasFailed) return { ok: false, ...internalError, unknown: true }
+
     const conflict = this.#conflicts && joinRefusals(this.#conflicts)
     // An idempotency key conflict fails the whole publish only if none of its messages was stored as new. Messages are
     // committed one by one, so others in the batch may already be stored when the conflict is found.
     if (conflict && !duplicates.includes(false)) return { ok: false, ...conflict, unknown: false }
+
     if (replicas < minReplicas) {
-      const reason = `held by ${replicas} node${replicas === 1 ? '' : 's'}, not ${minReplicas}: a node has left the view in the meantime`
+      const nodes = replicas === 1 ? 'node' : 'nodes'
+      const reason = `held by ${replicas} ${nodes}, not ${minReplicas}: a node has left the view in the meantime`
       return { ok: false, code: 'too_few_replicas', reason, unknown: true }
     }
+
+    if (ids.includes(undefined)) {
+      const reason = 'the other nodes continued while this node was cut off: retry with the same key'
+      return { ok: false, code: 'outcome_unknown', reason, unknown: true }
+    }
+
     const stored = { ok: true, ids: ids as string[], replicas, duplicates } as const
-    if (!ids.includes(undefined)) return conflict?.errors ? { ...stored, errors: conflict.errors } : stored
-    const reason = 'the other nodes continued while this node was cut off: retry with the same key'
-    return { ok: false, code: 'outcome_unknown', reason, unknown: true }
+    return conflict?.errors ? { ...stored, errors: conflict.errors } : stored
   }
 }
 
@@ -130,7 +143,9 @@ export class PendingPublishes {
   get #oldest(): PendingPublish | undefined {
     let oldest = this.first
     if (this.#overtaken.size === 0) return oldest
-    for (const each of this.#overtaken) if (!oldest || each.sinceMs < oldest.sinceMs) oldest = each
+    for (const each of this.#overtaken) {
+      if (!oldest || each.sinceMs < oldest.sinceMs) oldest = each
+    }
     return oldest
   }
 
@@ -144,6 +159,7 @@ export class PendingPublishes {
     this.size++
   }
 
+  /** Removes a publish from the list, and sends its outcome to the publisher. */
   settle(publish: PendingPublish, outcome: Outcome): void {
     const { previous, next } = publish
     if (previous) previous.next = next
@@ -158,12 +174,15 @@ export class PendingPublishes {
   }
 
   expire(nowMs: number): void {
-    for (let oldest = this.#oldest; oldest && this.nextMs <= nowMs; oldest = this.#oldest)
+    let oldest = this.#oldest
+    while (oldest && this.nextMs <= nowMs) {
       this.settle(oldest, this.context.timedOut(oldest))
+      oldest = this.#oldest
+    }
   }
 }
 
-/** The log to which accepted publishes are appended: the node's own log in a mesh, or a stream on JetStream. */
+/** The log to which accepted publishes are appended: the node's own log in a mesh, or a JetStream stream. */
 export interface PublishLog {
   readonly pending: PendingPublishes
   /** True if `append` must also be called for a publish that has only duplicates. */
@@ -195,12 +214,17 @@ interface PublishingContext {
 }
 
 export const stopping: Refusal = { code: 'draining', reason: 'this node is stopping' }
-/** Names no limit, because none was reached, and raising one would not help. */
+/**
+ * The refusal for a request that may have waited through a pause of this node. Unlike other overload refusals, it names
+ * no limit, because no limit was reached.
+ */
 export const outdated = overloaded(undefined, 'this node was paused, so the request may be stale: retry it')
 const late: Refusal = {
   code: 'not_ready',
   reason: 'this node could not accept the request in time; nothing was published',
 }
+
+const queueFull = overloaded('publish_queue', 'too many publishes are waiting for this node to accept them')
 
 const outOfOrder = overloaded(
   'publish_queue',
@@ -255,9 +279,8 @@ export class Publishing {
     try {
       // Only a request with idempotency keys, or a producer's retry, has to be checked for duplicates message by
       // message.
-      const messages = publish.messages.every((block) => dedupKeys.areNew(block))
-        ? undefined
-        : splitAll(publish.messages)
+      const areAllNew = publish.messages.every((block) => dedupKeys.areNew(block))
+      const messages = areAllNew ? undefined : splitAll(publish.messages)
       if (messages) repeats = messages.map((message) => dedupKeys.find(message, results.nowMs))
       const conflict = messages && joinRefusals(findConflicts(messages, repeats))
       const stale = results.isStale(publish.publisher, sinceMs) ? outdated : undefined
@@ -265,15 +288,12 @@ export class Publishing {
     } catch (error) {
       results.contain(error)
     }
+
     if (refusal) results.refuse(publish, refusal)
     else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)
     else if (this.context.isOpen()) this.#append(publish, sinceMs, repeats)
     else if (this.#queueHeadroom.take(publish.principal, 1, this.queue.size)) this.queue.addPublish(publish, sinceMs)
-    else
-      results.refuse(
-        publish,
-        overloaded('publish_queue', 'too many publishes are waiting for this node to accept them'),
-      )
+    else results.refuse(publish, queueFull)
   }
 
   /**
@@ -281,12 +301,11 @@ export class Publishing {
    * must then wait to preserve the producer's order.
    */
   #isEarly({ messages }: Publish): boolean {
-    const {
-      tenant = '',
-      dedupKey,
-      number = 0,
-    } = messages.find(({ dedupKey }) => dedupKey?.ackedBelow !== undefined) ?? {}
-    if (!dedupKey || number <= (dedupKey.ackedBelow ?? missing())) return false
+    const first = messages.find(({ dedupKey }) => dedupKey?.ackedBelow !== undefined)
+    if (!first?.dedupKey) return false
+    const { tenant, dedupKey, number = 0 } = first
+    const isPreviousAcked = number <= (dedupKey.ackedBelow ?? missing())
+    if (isPreviousAcked) return false
     return !this.context.channels().dedupKeys.has(tenant, dedupKey, number - 1)
   }
 
@@ -297,7 +316,8 @@ export class Publishing {
     // Limit each user to a fraction of the queue space that other users are not using. Otherwise one large request
     // could fill the whole queue.
     const left = options.unacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - held)
-    const fits = held + sizeOfAll(publish.messages) <= left * (user === undefined ? 1 : 1 - shareLimits.wideReserve)
+    const userShare = user === undefined ? 1 : 1 - shareLimits.wideReserve
+    const fits = held + sizeOfAll(publish.messages) <= left * userShare
     if (fits && this.#earlyHeadroom.take(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
     else results.refuse(publish, outOfOrder)
   }
@@ -312,20 +332,27 @@ export class Publishing {
     const used = this.context.unconfirmedBytes() + channels.usage.eviction.excess
     if (!channels.usage.unconfirmed.take(principal, sizeOfAll(messages), used))
       return overloaded('unacknowledged_bytes', 'too many messages are waiting for replication, or for free memory')
+
     // Skip the channel limits for the internal messages of presence rooms (leases and member lists). The limits were
     // already checked when each user joined the room. Also, one batch of these messages covers many users, and a
     // refusal would affect them all.
-    const [{ tenant = '', channel = '' } = {}] = messages
+    const tenant = messages[0]?.tenant ?? ''
+    const channel = messages[0]?.channel ?? ''
     if (kindOf(tenant) === 'leases' || isPresenceName(channel)) return undefined
+
     // Revocations and purges have their own memory limits. Otherwise a user could prevent them by filling the node's
     // memory.
     if (kindOf(tenant) === 'revocations' || isMarkerName(channel)) {
       const added = splitAll(messages).filter((each) => !channels.find(tenant, each.channel)?.hasValue)
-      const refusal = (isMarkerName(channel) ? channels.purges : channels.usage.revocations).checkCapacity(added)
-      // A record becomes a last value only if its channel exists. No quota would limit the channels of refusals.
-      if (!refusal) for (const each of added) channels.open(tenant, each.channel)
-      return refusal
+      const owner = isMarkerName(channel) ? channels.purges : channels.usage.revocations
+      const refusal = owner.checkCapacity(added)
+      if (refusal) return refusal
+      // Create the channels now, because a record becomes a last value only if its channel exists. A refused request
+      // must create none, because these channels count towards no other quota.
+      for (const each of added) channels.open(tenant, each.channel)
+      return undefined
     }
+
     return channels.lastValues.check(messages) ?? channels.reserve(tenant, messages, undefined, results.nowMs)
   }
 
@@ -333,15 +360,17 @@ export class Publishing {
     const { results, log } = this.context
     const pending = new PendingPublish(publish, sinceMs, repeats)
     if (publish.messages[0]?.tenant !== occupancyTenant) results.counters.published += pending.fresh.length
-    const fresh = repeats.some(Boolean) ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
+    const hasRepeats = repeats.some(Boolean)
+    const fresh = hasRepeats ? splitAll(publish.messages).filter((_, i) => !repeats[i]) : publish.messages
     if (fresh.length > 0 || log.settlesRepeats) log.append(pending, fresh, publish.ack, publish.messages)
     else results.published(publish.publisher, pending.outcome(this.context.replicas()), sinceMs)
   }
 
   /** Handles the queued publishes, now that the log is open again. */
   release(): void {
-    for (const { request, sinceMs } of this.queue.takeAll())
+    for (const { request, sinceMs } of this.queue.takeAll()) {
       if (request.type === 'publish') this.publish(request, sinceMs)
+    }
   }
 
   /**
@@ -353,6 +382,7 @@ export class Publishing {
     log.pending.expire(nowMs)
     for (const { request } of this.queue.takeExpired(nowMs)) results.refuse(request, late)
     for (const { request } of this.#early.takeExpired(nowMs)) results.refuse(request, outOfOrder)
+
     this.#checkedAt = results.counters.committed
     const due = this.#early.take((each) => each.type === 'publish' && !this.#isEarly(each))
     for (const { request, sinceMs } of due) this.publish(request as Publish, sinceMs)
@@ -396,7 +426,8 @@ class RequestQueue {
 
   /** When the oldest queued request reaches its time limit. */
   get nextMs(): number {
-    const [oldest] = this.size > 0 ? this.#requests.values() : []
+    if (this.size === 0) return Number.POSITIVE_INFINITY
+    const [oldest] = this.#requests.values()
     return oldest ? oldest.sinceMs + this.timeoutMs : Number.POSITIVE_INFINITY
   }
 
@@ -406,13 +437,14 @@ class RequestQueue {
    */
   bytesOf(user: string | undefined): number {
     let sum = 0
-    for (const { request, bytes } of this.#requests.values())
+    for (const { request, bytes } of this.#requests.values()) {
       if (request.type === 'publish' && userOf(request) === user) sum += bytes
+    }
     return sum
   }
 
   addSubscribe(request: Subscribe, sinceMs: number): void {
-    this.#requests.set(request.subscriber, { request: request, sinceMs, bytes: 0 })
+    this.#requests.set(request.subscriber, { request, sinceMs, bytes: 0 })
   }
 
   addPublish(publish: Publish, sinceMs: number): void {

@@ -23,14 +23,14 @@ export interface Load {
 
 /**
  * The load of a node or worker, including how many of its subscribers use long polling. The remaining subscribers use
- * streaming connections.
+ * push connections.
  */
 export interface MixedLoad extends Load {
   readonly polls: number
 }
 
 /**
- * How many long polls and how many streaming connections a node or worker should disconnect, so that their clients
+ * How many long polls and how many push connections a node or worker should disconnect, so that their clients
  * reconnect elsewhere.
  */
 export interface Moves {
@@ -81,8 +81,8 @@ export const balancerLimits = {
    */
   pauseMs: { first: 10_000, max: 300_000 },
   /**
-   * The maximum number of subscribers of one kind (polls or streams) that are moved per second, for each process that
-   * serves clients. A higher rate would delay the other clients of the receiving nodes.
+   * The maximum number of subscribers of one kind (long polls or push connections) that are moved per second, for each
+   * process that serves clients. A higher rate would delay the other clients of the receiving nodes.
    */
   movesPerSecond: 200,
   /**
@@ -105,10 +105,12 @@ const capacityOf = ({ subscribers, capacity }: Load): number => subscribers + ca
  * fairness).
  */
 const shareOf = (own: Load, loads: readonly Load[], total = countAll(loads)): number => {
-  const perWeight = total / loads.reduce((sum, load) => sum + load.weight, 0)
+  const totalWeight = loads.reduce((sum, load) => sum + load.weight, 0)
+  const perWeight = total / totalWeight
   const small = loads.find((load) => capacityOf(load) < perWeight * load.weight)
   if (!small || small.id === own.id) return Math.min(capacityOf(own), perWeight * own.weight)
-  return shareOf(own, loads.toSpliced(loads.indexOf(small), 1), total - capacityOf(small))
+  const others = loads.toSpliced(loads.indexOf(small), 1)
+  return shareOf(own, others, total - capacityOf(small))
 }
 
 /**
@@ -131,9 +133,11 @@ const measureGain = (before: readonly Load[], loads: readonly Load[]): number =>
   // still reconnecting. The growth is subtracted from the underloaded nodes' gain, so a negative value would inflate
   // that gain.
   const growth = Math.max(0, countAll(loads) - countAll(before))
-  const emptier = before.filter((load) => load.subscribers < shareOf(load, before))
-  const now = loads.filter(({ id }) => emptier.some((load) => load.id === id))
-  return countAll(now) - countAll(emptier) - emptier.reduce((sum, load) => sum + shareOf(load, before, growth), 0)
+  const underloadedBefore = before.filter((load) => load.subscribers < shareOf(load, before))
+  const underloadedNow = loads.filter(({ id }) => underloadedBefore.some((load) => load.id === id))
+  const gain = countAll(underloadedNow) - countAll(underloadedBefore)
+  const gainFromGrowth = underloadedBefore.reduce((sum, load) => sum + shareOf(load, before, growth), 0)
+  return gain - gainFromGrowth
 }
 
 interface Round {
@@ -147,35 +151,37 @@ interface Round {
   moved: number
 }
 
-const streamsOf = (load: MixedLoad): Load => ({ ...load, subscribers: load.subscribers - load.polls })
+const pushConnectionsOf = (load: MixedLoad): Load => ({ ...load, subscribers: load.subscribers - load.polls })
 const pollsOf = (load: MixedLoad): Load => ({ ...load, subscribers: load.polls })
 
 /**
- * Balances streaming connections and long polls separately, because their costs are not comparable: a long poll costs a
+ * Balances push connections and long polls separately, because their costs are not comparable: a long poll costs a
  * whole request for each message, and nothing on a quiet channel. A node that has its fair share of both kinds has its
  * fair share of the work.
  */
 export class MixedBalancer {
-  readonly #streams = new Balancer()
+  readonly #pushConnections = new Balancer()
   readonly #polls = new Balancer()
 
   /** Returns how many subscribers the node or worker `own` should move in this second. `loads` must include `own`. */
   check(own: MixedLoad, loads: readonly MixedLoad[], nowMs: number): Moves {
     return {
-      streams: this.#streams.check(streamsOf(own), loads.map(streamsOf), nowMs),
+      streams: this.#pushConnections.check(pushConnectionsOf(own), loads.map(pushConnectionsOf), nowMs),
       polls: this.#polls.check(pollsOf(own), loads.map(pollsOf), nowMs),
     }
   }
 }
 
 /**
- * Decides how many subscribers of one kind (polls or streams) a node or worker should move to other nodes or workers.
+ * Decides how many subscribers of one kind (long polls or push connections) a node or worker should move to other nodes
+ * or workers.
  */
 export class Balancer {
   #ids = ''
   #isUneven = false
-  /** The last time at which the load was balanced. The next field is the last time at which it was unbalanced. */
+  /** The last time at which the load was balanced. */
   #evenMs = 0
+  /** The last time at which the load was unbalanced. */
   #unevenMs = 0
   #round: Round | undefined
   #part = 0
@@ -194,32 +200,56 @@ export class Balancer {
 
   /** Returns how many subscribers the node or worker `own` should move in this second. `loads` must include `own`. */
   check(own: Load, loads: readonly Load[], nowMs: number): number {
-    const { startSkew, stopSkew, debounceMs, roundMs, movesPerSecond, forgetMs, allowance } = balancerLimits
-    const ids = String(loads.map(({ id }) => id).sort())
-    if (ids !== this.#ids) this.#pausedUntilMs = nowMs + balancerLimits.afterChangeMs
-    const total = countAll(loads)
-    const { stormGrowth } = balancerLimits
-    if (total > this.#peak + stormGrowth) this.#pausedUntilMs = Math.max(this.#pausedUntilMs, nowMs + debounceMs)
-    this.#peak = ids === this.#ids ? Math.max(total, this.#peak - stormGrowth) : total
-    this.#spent *= ids === this.#ids ? 0.5 ** (1000 / allowance.halfLifeMs) : 0
-    if (ids !== this.#ids || nowMs - this.#unevenMs > forgetMs) this.#reset(ids, nowMs)
+    const { debounceMs, roundMs, movesPerSecond, allowance } = balancerLimits
+    this.#observeCluster(loads, nowMs)
     if (this.#round && nowMs >= this.#round.endMs) this.#judge(this.#round, loads, nowMs)
-    this.#isUneven = measureSkew(loads) > (this.#isUneven ? stopSkew : startSkew)
-    if (this.#isUneven) this.#unevenMs = nowMs
-    else this.#evenMs = nowMs
-    const excess = own.subscribers - shareOf(own, loads)
-    if (excess < 1 || nowMs < Math.max(this.#evenMs + debounceMs, this.#pausedUntilMs)) return 0
-    if (this.#spent >= allowance.shares * shareOf(own, loads)) return 0
+    this.#observeSkew(loads, nowMs)
+
+    const share = shareOf(own, loads)
+    const excess = own.subscribers - share
+    const mustWait = nowMs < this.#evenMs + debounceMs || nowMs < this.#pausedUntilMs
+    const isAllowanceSpent = this.#spent >= allowance.shares * share
+    if (excess < 1 || mustWait || isAllowanceSpent) return 0
+
     this.#round ??= { endMs: nowMs + roundMs, loads, budget: Math.ceil(own.subscribers * this.#part), moved: 0 }
     const { budget, moved } = this.#round
+    const budgetPerSecond = (budget * 1000) / roundMs
     // Per second, move at most a third of the subscribers that this node has above its fair share. That excess is only
     // an estimate, because clients moved in the last few seconds do not appear in the other nodes' counts yet.
-    const count = Math.ceil(
-      Math.min(excess / 3, (budget * 1000) / roundMs, budget - moved, movesPerSecond * own.weight),
-    )
+    const count = Math.ceil(Math.min(excess / 3, budgetPerSecond, budget - moved, movesPerSecond * own.weight))
     this.#round.moved += count
     this.#spent += count
     return count
+  }
+
+  /** Pauses balancing after a node has joined or left, and during a reconnect storm. */
+  #observeCluster(loads: readonly Load[], nowMs: number): void {
+    const { afterChangeMs, stormGrowth, debounceMs, forgetMs, allowance } = balancerLimits
+    const ids = String(loads.map(({ id }) => id).sort())
+    const haveNodesChanged = ids !== this.#ids
+    if (haveNodesChanged) this.#pausedUntilMs = nowMs + afterChangeMs
+
+    const total = countAll(loads)
+    const isStorm = total > this.#peak + stormGrowth
+    if (isStorm) this.#pausedUntilMs = Math.max(this.#pausedUntilMs, nowMs + debounceMs)
+
+    if (haveNodesChanged) {
+      this.#peak = total
+      this.#spent = 0
+    } else {
+      this.#peak = Math.max(total, this.#peak - stormGrowth)
+      this.#spent *= 0.5 ** (1000 / allowance.halfLifeMs)
+    }
+
+    const hasBeenEvenForLong = nowMs - this.#unevenMs > forgetMs
+    if (haveNodesChanged || hasBeenEvenForLong) this.#reset(ids, nowMs)
+  }
+
+  #observeSkew(loads: readonly Load[], nowMs: number): void {
+    const threshold = this.#isUneven ? balancerLimits.stopSkew : balancerLimits.startSkew
+    this.#isUneven = measureSkew(loads) > threshold
+    if (this.#isUneven) this.#unevenMs = nowMs
+    else this.#evenMs = nowMs
   }
 
   /**
@@ -241,8 +271,10 @@ export class Balancer {
     // Count this round of rebalancing as a success if the underloaded nodes have gained at least 1/(4N) of the
     // disconnected clients, where N is the number of nodes. A round-robin proxy would send each node 1/N; the threshold
     // is lower because some clients are still reconnecting.
-    if (measureGain(before, loads) >= moved / (4 * loads.length)) this.#part = Math.min(part.max, this.#part * 3)
-    else {
+    const hasHelped = measureGain(before, loads) >= moved / (4 * loads.length)
+    if (hasHelped) {
+      this.#part = Math.min(part.max, this.#part * 3)
+    } else {
       this.#part = Math.max(part.min, this.#part / 5)
       this.#pausedUntilMs = nowMs + this.#pauseMs
       this.#pauseMs = Math.min(pauseMs.max, this.#pauseMs * 3)

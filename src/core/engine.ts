@@ -73,17 +73,25 @@ export class Engine {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
     this.#usage = new Usage(options)
+
     const find = (tenant: string, name: string) => this.#log.storeOf(tenant)?.channels.find(tenant, name)
-    this.#leases = new Leases(options, find, (...change) => this.#rooms.charge(...change, this.#ownPublishes))
+    this.#leases = new Leases(options, find, (principal, tenant, name) =>
+      this.#rooms.charge(principal, tenant, name, this.#ownPublishes),
+    )
     this.#rooms = new Rooms(options, this.#results, this.#leases, (tenant) => this.#log.announces(tenant))
+
     const onPresence: PresenceListener = (channel, isKept) => {
-      if (channel.tenant === occupancyTenant) return this.occupancy?.changed(channel, this.#results.nowMs)
+      if (channel.tenant === occupancyTenant) {
+        this.occupancy?.changed(channel, this.#results.nowMs)
+        return
+      }
       this.#leases.changed(channel)
       this.#rooms.changed(channel, isKept)
     }
     const shared = { results: this.#results, usage: this.#usage, onPresence, resume: this.#subscribe.bind(this) }
     this.#log = new Log({ self: this.id, options, random, now, ...shared })
     if (this.#log.isStarting) this.#rooms.startComplete(now.ms)
+
     const lacksLeases = () => this.#log.leasesOf(occupancyTenant)?.lacksLeases === true
     if (options.trackUsers || options.trackChannels.length > 0)
       this.occupancy = new OccupancyTracker(this.id, options, this.#log.isObserver, lacksLeases)
@@ -99,7 +107,7 @@ export class Engine {
     return this.#log.serves
   }
 
-  /** The number of open polls and streams. */
+  /** The number of open polls and push subscriptions. */
   get waiting(): number {
     return this.#log.stores.reduce((sum, { subscribers }) => sum + subscribers.waiting, 0)
   }
@@ -135,11 +143,15 @@ export class Engine {
     this.#results.begin(now.ms, this.#options)
     this.#usage.eviction.work = 0
     this.#log.begin(now)
+
     this.#take(input, now.ms)
+
+    // If the input was admitted beyond a shared limit, reclaim that capacity from the heaviest user.
     const { memory, subscribers, subscriptions } = this.#usage
     if (memory.debt) this.#takeBack(memory)
     if (subscribers.debt) this.#takeBack(subscribers)
     if (subscriptions.debt) this.#takeBack(subscriptions)
+
     this.#log.end()
     return this.#effects
   }
@@ -188,11 +200,17 @@ export class Engine {
   #publish(publish: Publish): void {
     const { messages } = publish
     const refusal = this.#log.draining ? stopping : this.#admit(publish)
-    if (refusal) this.#results.refuse(publish, refusal)
-    else if (kindOf(messages[0]?.tenant ?? '') === 'leases')
-      this.#log.publish({ ...publish, messages: messages.map((each) => this.#leases.keepLaterCopy(each)) })
-    else if (messages.length === 1) this.#log.publish(publish)
-    else this.#log.publish({ ...publish, messages: joinMessages(messages, this.#options.frameBytes) })
+    if (refusal) {
+      this.#results.refuse(publish, refusal)
+    } else if (kindOf(messages[0]?.tenant ?? '') === 'leases') {
+      const checked = messages.map((each) => this.#leases.keepLaterCopy(each))
+      this.#log.publish({ ...publish, messages: checked })
+    } else if (messages.length === 1) {
+      this.#log.publish(publish)
+    } else {
+      const blocks = joinMessages(messages, this.#options.frameBytes)
+      this.#log.publish({ ...publish, messages: blocks })
+    }
   }
 
   /**
@@ -201,15 +219,18 @@ export class Engine {
    */
   #admit({ messages, principal }: Publish): Refusal | undefined {
     const tenant = messages[0]?.tenant ?? ''
+    // Purge markers have a quota of their own, which the log checks.
     if (principal !== undefined && isMarkerName(messages[0]?.channel ?? '')) return undefined
     if (kindOf(tenant) !== 'leases')
       return principal === undefined ? undefined : this.#reserve(tenant, messages, principal)
+
+    // The publish is a presence change, such as a state update or a leave.
     if (this.#leases.mayBeOutdated(this.#results.nowMs)) return outdated
     if (this.#ownPublishes.isOverBudget(principal)) return overUserQuota('too many presence changes: retry later')
     for (const { channel } of messages) this.#rooms.charge(principal, tenant, channel, this.#ownPublishes)
     const updates = messages.filter(({ channel }) => splitPresenceName(channel)[3] === 'update')
-    const replicas = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
-    return this.#reserve(tenant, [...messages, ...replicas], principal)
+    const copies = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
+    return this.#reserve(tenant, [...messages, ...copies], principal)
   }
 
   #subscribe(request: Subscribe): void {
@@ -220,9 +241,14 @@ export class Engine {
       if (refusal) {
         log.cancel(request.subscriber)
         this.#results.refuse(request, refusal)
-      } else log.subscribe(request)
-      if (request.memberships && !this.#effects.slice(earlier).some(({ type }) => type === 'refuse'))
-        this.#leases.hold(request, this.#results.nowMs)
+      } else {
+        log.subscribe(request)
+      }
+
+      if (!request.memberships) return
+      // The subscriber joins its presence rooms only if the log has not refused the request either.
+      const wasRefused = this.#effects.slice(earlier).some(({ type }) => type === 'refuse')
+      if (!wasRefused) this.#leases.hold(request, this.#results.nowMs)
     } catch (error) {
       log.cancel(request.subscriber)
       this.#results.contain(error, [request.subscriber])
@@ -240,8 +266,8 @@ export class Engine {
         this.#take({ type: 'cancel', subscriber: held.subscriber }, this.#results.nowMs)
         this.#emit({ type: 'refuse', subscriber: held.subscriber, ...displaced })
       }
-      for (const channel of held instanceof Channel ? [held] : held.channels)
-        this.#log.storeOf(channel.tenant)?.channels.takeBack(channel)
+      const channels = held instanceof Channel ? [held] : held.channels
+      for (const channel of channels) this.#log.storeOf(channel.tenant)?.channels.takeBack(channel)
       if (this.#results.work > workMax) return
     }
   }
@@ -254,7 +280,8 @@ export class Engine {
 
   #reserve(tenant: string, items: readonly { readonly channel: string }[], principal?: string): Refusal | undefined {
     if (!this.#log.serves) return undefined
-    return this.#log.storeOf(tenant, true, principal)?.channels.reserve(tenant, items, principal, this.#results.nowMs)
+    const store = this.#log.storeOf(tenant, true, principal)
+    return store?.channels.reserve(tenant, items, principal, this.#results.nowMs)
   }
 
   /**
@@ -301,7 +328,8 @@ export class Engine {
 
   #publishOccupancy(nowMs: number): void {
     this.occupancy?.table.sweep(nowMs)
-    // A node that expects its cluster writes nothing, so that it can join without merging two logs.
+    // A new node that may still be found by its former cluster writes no leases. Its log thus stays empty, and it can
+    // join that cluster without merging two logs.
     if (!this.occupancy || !this.#log.serves || this.#log.expectsCluster) return
     this.occupancy.report(nowMs, this.#ownPublishes)
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
@@ -327,13 +355,13 @@ export class Engine {
   #gauges(): Status['gauges'] {
     const { subscriptions, memory, eviction, budgets, memoryCapacity, subscribers } = this.#usage
     const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap }
-    const rooms = { capacity_memory: memoryCapacity, capacity_subscribers: subscribers.leastCapacity }
+    const capacities = { capacity_memory: memoryCapacity, capacity_subscribers: subscribers.leastCapacity }
     const { maxMemory, maxChannels, retentionBytes } = this.#options
     const limits = { max_memory: maxMemory, max_channels: maxChannels, max_retained_bytes: retentionBytes }
     const dedupKeys = { keys: budgets.keys.dedupRecords, producers: budgets.producers.dedupRecords }
     const gauges = {
       ...kept,
-      ...rooms,
+      ...capacities,
       ...limits,
       ...dedupKeys,
       streams: 0,
@@ -368,7 +396,7 @@ export class Engine {
     return this.#usage.revocations
   }
 
-  /** Returns the markers of the store that has this tenant, or undefined if the tenant is not open at this node. */
+  /** Returns the purge markers of the tenant's message store, or undefined if the tenant is not open at this node. */
   purgesOf(tenant: string): Purges | undefined {
     return this.#log.storeOf(tenant)?.channels.purges
   }

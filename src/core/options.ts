@@ -12,7 +12,7 @@ export const coreDefaults = {
   url: 'http://127.0.0.1:7400',
   /**
    * An observer refuses clients while it lags behind the cluster by more than this. On JetStream, the same limit
-   * applies to a node's lag behind a tenant's stream.
+   * applies to a node's lag behind a tenant's JetStream stream.
    */
   maxObserverLagMs: 10_000,
   /**
@@ -41,8 +41,8 @@ export const coreDefaults = {
   /** After a longer pause than this, the node refuses the publishes that have waited for it. See `Results.isStale`. */
   stalePauseMs: 1000,
   /**
-   * After such a pause, how long the node takes to read the requests that have waited in its sockets, which it cannot
-   * tell from new ones.
+   * For how long after a pause of more than `stalePauseMs` the node keeps refusing publishes. During this time it reads
+   * the requests that have waited in its sockets, and cannot tell them from new requests.
    */
   pauseBacklogMs: 1000,
   /**
@@ -77,7 +77,10 @@ export const coreDefaults = {
   /** Rules that override `retentionCount` for matching channels. See `parseRetentionRule`. */
   channelRetention: [] as readonly string[],
   retentionMs: 300_000,
-  /** `--jetstream-retention-seconds`: how long a channel without an age is readable on JetStream, or 0. */
+  /**
+   * `--jetstream-retention-seconds`: how long the messages of a channel stay readable in the JetStream stream, unless
+   * the channel's retention rule has an age. 0 means that `retentionMs` applies.
+   */
   streamRetentionMs: 0,
   retentionBytes: 256 * 2 ** 20,
   /**
@@ -89,10 +92,10 @@ export const coreDefaults = {
    * membership is changing.
    */
   queueMax: 10_000,
-  /** The heap memory that channels, polls and streams may use before new ones are refused. 0 means no limit. */
+  /** The heap memory that channels and subscribers may use before new ones are refused. 0 means no limit. */
   maxMemory: 0,
   subscribersMax: 100_000,
-  /** The maximum number of subscriptions, where each waiting poll or stream counts once for each of its channels. */
+  /** The maximum number of subscriptions, where each waiting subscriber counts once for each of its channels. */
   subscriptionsMax: 10_000_000,
   maxChannels: 1_000_000,
   /**
@@ -108,7 +111,7 @@ export const coreDefaults = {
   /** The maximum total size of the messages in one frame between nodes. A single larger message is still sent. */
   frameBytes: 512 * 1024,
   /**
-   * The maximum number of messages in one batch to a streaming subscriber. Further messages follow immediately in the
+   * The maximum number of messages in one batch to a push connection. Further messages follow immediately in the
    * next batch.
    */
   streamBatchMax: 1000,

@@ -19,8 +19,11 @@ export interface ViewId {
 export const sameView = (a: ViewId, b: ViewId): boolean => a.ballot === b.ballot && a.proposer === b.proposer
 
 /** Compares two view ids by ballot, and then by proposer. The result is negative if `a` is older. */
-export const compareViews = (a: ViewId, b: ViewId): number =>
-  a.ballot - b.ballot || (a.proposer < b.proposer ? -1 : a.proposer > b.proposer ? 1 : 0)
+export const compareViews = (a: ViewId, b: ViewId): number => {
+  if (a.ballot !== b.ballot) return a.ballot - b.ballot
+  if (a.proposer === b.proposer) return 0
+  return a.proposer < b.proposer ? -1 : 1
+}
 
 export const viewText = (id: ViewId): string => `${id.ballot}.${id.proposer}`
 
@@ -120,7 +123,10 @@ export interface MemberState extends KnownMember {
    * group that it wants to join.
    */
   readonly isLagging: boolean
-  /** True until the cluster has all values of this node's state file. Members that start meanwhile wait for them. */
+  /**
+   * True until all last values in this node's state file have been restored to the cluster. Members that start in the
+   * meantime wait for those values before they serve clients.
+   */
   readonly isRestoring: boolean
   /**
    * The nodes that are not yet in one view with this node, but whose records this node has almost all copied. The few
@@ -137,9 +143,12 @@ export interface MemberState extends KnownMember {
 /** Says that messages of one origin were evicted up to `seq`. A subscriber whose cursor is below it receives a gap. */
 export type Floor =
   | ChannelFloor
-  /** One of `PrefixFloors`. */
+  /** A floor for all channels whose names share a prefix. See `PrefixFloors`. */
   | { readonly kind: 'prefix'; readonly prefix: string; readonly seq: number }
-  /** `OriginLog.expiredUpTo` at the sender, whose retention rules have this `RetentionRules.fingerprint`. */
+  /**
+   * A floor for all channels that are not long-lived: the sender's `OriginLog.expiredUpTo`. `fingerprint` identifies
+   * the sender's retention rules (`RetentionRules.fingerprint`), which decide what is long-lived.
+   */
   | { readonly kind: 'expired'; readonly fingerprint: string; readonly seq: number }
 
 export interface ChannelFloor {

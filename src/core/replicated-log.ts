@@ -17,7 +17,7 @@ import type { Input, Publish, Subscribe, Subscriber } from './step.js'
 export interface ReplicatedLog {
   /** The message stores of this node. The mesh has one store, and JetStream has one store for each tenant. */
   readonly stores: readonly MessageStore[]
-  /** What a state file holds. Undefined unless this node is a member of the mesh. */
+  /** The last values that the state file saves and restores. Undefined unless this node is a member of the mesh. */
   readonly durable: SavedState | undefined
   /** Why the node is not ready, or undefined if it is ready. */
   readonly unready: string | undefined
@@ -69,7 +69,10 @@ export interface LeaseSource {
   readonly announcerTerm: string | undefined
   /** While this node has an `announcerTerm`, true if it is the announcer of this tenant. */
   announces(tenant: string): boolean
-  /** Returns what is wrong with this node's copy of the leases in this tenant, if anything can be. */
+  /**
+   * Returns how complete and current this node's copy of a tenant's leases is. The mesh returns undefined, because a
+   * node that serves clients there always has all leases.
+   */
   leasesOf(tenant: string): LeaseCopy | undefined
 }
 

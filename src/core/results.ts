@@ -94,7 +94,8 @@ export class Results {
 
   /** Starts a step at this time of the monotonic clock. */
   begin(nowMs: number, { stalePauseMs, pauseBacklogMs }: CoreOptions): void {
-    if (nowMs - this.nowMs > stalePauseMs && this.#hasStepped) this.#staleBeforeMs = nowMs + pauseBacklogMs
+    const wasPaused = this.#hasStepped && nowMs - this.nowMs > stalePauseMs
+    if (wasPaused) this.#staleBeforeMs = nowMs + pauseBacklogMs
     this.#hasStepped = true
     this.nowMs = nowMs
     this.work = 0
@@ -135,9 +136,11 @@ export class Results {
   }
 
   refuse(request: Subscribe | Publish, { code, reason, limit, errors }: Refusal): void {
-    if (request.type === 'subscribe') this.emit({ type: 'refuse', subscriber: request.subscriber, code, reason, limit })
-    else
+    if (request.type === 'subscribe') {
+      this.emit({ type: 'refuse', subscriber: request.subscriber, code, reason, limit })
+    } else {
       this.published(request.publisher, { ok: false, code, reason, unknown: false, limit, ...(errors && { errors }) })
+    }
   }
 
   /** Sends a publisher its outcome. `sinceMs` is when the publish was received, for the latency histogram. */
@@ -153,7 +156,9 @@ export class Results {
     if (publisher instanceof ForwardedPublisher) {
       const { peer, id } = publisher
       this.emit({ type: 'send', to: [peer], message: { type: 'forwarded', ...id, outcome } })
-    } else this.emit({ type: 'published', publisher, outcome })
+    } else {
+      this.emit({ type: 'published', publisher, outcome })
+    }
   }
 
   /**
@@ -168,15 +173,15 @@ export class Results {
   }
 
   /**
-   * Sends one page of messages to these subscribers. For a long poll, the page is the response. For a streaming
-   * subscriber, it is the next part of the messages that the subscriber has missed.
+   * Sends one page of messages to these subscribers. For a long poll, the page is the response. For a push
+   * subscription, it is the next part of the messages that the subscriber has missed.
    */
   page(subscribers: readonly Subscriber[], delivery: Delivery, isStream = false): void {
     this.#count(subscribers, delivery, isStream)
     this.emit({ type: 'page', subscribers, delivery })
   }
 
-  /** Pushes new messages to the streaming subscribers that have caught up. */
+  /** Pushes new messages to the push subscriptions that have caught up. */
   push(subscribers: readonly Subscriber[], delivery: Delivery): void {
     this.#count(subscribers, delivery, true)
     this.emit({ type: 'push', subscribers, delivery })

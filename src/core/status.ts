@@ -38,7 +38,7 @@ export interface Status {
    * at this node.
    */
   readonly times: { readonly publish: HistogramData; readonly delivery: HistogramData }
-  /** Which kind of replicated log this node uses and, for JetStream, the state of its streams. */
+  /** Which kind of replicated log this node uses and the state of its JetStream streams, if it has any. */
   readonly log: LogStatus
   /** All observers of the cluster. If this node is an observer, it comes first. */
   readonly observers?: readonly (Omit<ObserverState, 'info'> & Partial<NodeInfo>)[]
@@ -74,7 +74,7 @@ export interface ObserverStatus {
 /** The status of the replicated log. The kind `mesh` means that the nodes replicate the log among themselves. */
 export type LogStatus = { readonly kind: 'mesh' } | StreamsStatus
 
-/** The status of a node that uses JetStream as its log, with one stream for each tenant. */
+/** The status of a node that uses JetStream as its log, with one JetStream stream for each tenant. */
 export interface StreamsStatus {
   readonly kind: 'jetstream'
   readonly state: 'connected' | 'away'
@@ -84,25 +84,25 @@ export interface StreamsStatus {
 }
 
 /**
- * The inherited fields describe the stream when it was last checked: its first and last sequence numbers, its size in
- * messages and in bytes, and its number of replicas.
+ * The inherited fields describe the JetStream stream when it was last checked: its first and last sequence numbers, its
+ * size in messages and in bytes, and its number of replicas.
  */
 export interface StreamStatus extends Pick<JetStreamDescription, 'first' | 'last' | 'messages' | 'bytes' | 'replicas'> {
   readonly tenant: string
   readonly stream: string
   /**
-   * The state of the tenant's JetStream stream at this node. `absent` means that the tenant has no stream, because
-   * nothing was published yet.
+   * The state of the tenant's JetStream stream at this node. `absent` means that the tenant has none, because nothing
+   * was published yet.
    */
   readonly state: 'opening' | 'absent' | 'loading' | 'following' | 'lost'
   /**
    * True if this node reads the JetStream stream without trouble. It is false during an interruption, such as the
-   * election of the stream's leader, and for some seconds afterwards.
+   * election of the JetStream stream's leader, and for some seconds afterwards.
    */
   readonly steady: boolean
-  /** The sequence number of the last message that this node has read from the stream. */
+  /** The sequence number of the last message that this node has read from the JetStream stream. */
   readonly committed: number
-  /** The number of messages in the stream that this node has not read yet. */
+  /** The number of messages in the JetStream stream that this node has not read yet. */
   readonly lag: number
 }
 

@@ -27,7 +27,7 @@ export interface Publish {
   readonly principal?: string | undefined
 }
 
-/** A request or stream that waits for messages. The core stores its subscription in `subscription`. */
+/** A poll or push subscription that waits for messages. The core stores its subscription in `subscription`. */
 export interface Subscriber {
   subscription?: object | undefined
   /**
@@ -80,7 +80,7 @@ export interface Membership {
 
 /**
  * Asks for the messages of some channels, starting at `from`. A long poll or a read of history gets one `page`. A
- * stream (`isStream`) gets pages until it has caught up, and then a `push` for each new message.
+ * push subscription (`isStream`) gets pages until it has caught up, and then a `push` for each new message.
  */
 export interface Subscribe {
   readonly type: 'subscribe'
@@ -151,7 +151,7 @@ export type Input =
    */
   | { readonly type: 'cancel'; readonly subscriber: Subscriber; readonly isMoved?: boolean }
   /**
-   * Asks the core to send each of these streaming subscribers an up-to-date cursor. Otherwise a subscriber on a quiet
+   * Asks the core to send each of these push subscriptions an up-to-date cursor. Otherwise a subscriber on a quiet
    * channel would keep an old cursor, which eventually expires.
    */
   | { readonly type: 'refreshCursors'; readonly subscribers: readonly Subscriber[] }
@@ -176,7 +176,7 @@ export type Input =
   | { readonly type: 'tick' }
   /**
    * The node is stopping: it accepts no new requests, finishes pending publishes, and ends the fraction `share` of its
-   * polls and streams (default: all).
+   * polls and push subscriptions (default: all).
    */
   | { readonly type: 'drain'; readonly share?: number }
   /** Replaces the information that this node shares about itself with the other nodes. */
@@ -217,8 +217,8 @@ export interface DeliveredMessage extends MessageBody {
 export type GapReason = 'evicted' | 'purged' | 'unknown_cursor' | 'log_replaced' | 'data_lost'
 
 /**
- * The response to a poll, or a batch of messages for a stream. Many subscribers may share one delivery, and its
- * encoding is cached, so a delivery must not be modified.
+ * The response to a poll, or a batch of messages for a push subscription. Many subscribers may share one delivery, and
+ * its encoding is cached, so a delivery must not be modified.
  */
 export interface Delivery {
   readonly messages: readonly DeliveredMessage[]
@@ -235,9 +235,12 @@ export type Effect =
   | { readonly type: 'send'; readonly to: readonly NodeId[]; readonly message: PeerMessage }
   /** Send one delivery to these subscribers. To get more, each must subscribe again from the delivery's cursor. */
   | { readonly type: 'page'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
-  /** Send new messages to open streams. After `refreshCursors`, the delivery has no messages and only a new cursor. */
+  /**
+   * Send new messages to push subscriptions. After `refreshCursors`, the delivery has no messages and only a new
+   * cursor.
+   */
   | { readonly type: 'push'; readonly subscribers: readonly Subscriber[]; readonly delivery: Delivery }
-  /** A streaming subscriber has caught up to this cursor, and receives new messages live from now on. */
+  /** A push subscription has caught up to this cursor, and receives new messages live from now on. */
   | {
       readonly type: 'subscribed'
       readonly subscriber: Subscriber
@@ -245,7 +248,7 @@ export type Effect =
       readonly channels: readonly string[]
     }
   /**
-   * The streaming subscriber is behind, and must read the messages that it has missed before it receives live messages.
+   * The push subscription is behind, and must read the messages that it has missed before it receives live messages.
    * The caller should replace its own list of channels with this `channels` array, which saves memory because
    * subscribers with the same channels share it.
    */

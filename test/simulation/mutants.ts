@@ -259,7 +259,7 @@ export const mutants = {
   },
   /** A restarted node replaces its former life, even if its clock was set back. */
   livingOutranks: {
-    edits: [['if (isFirstAlive !== isSecondAlive) return isFirstAlive === true', '']],
+    edits: [['if (isFirstAlive !== isSecondAlive) return isFirstAlive', '']],
     caughtBy: ['clocksback', 4, 'C7'],
   },
 
@@ -312,7 +312,7 @@ export const mutants = {
   },
   /** R8: a node that copies learns of the floors of removed channels. */
   prefixFloorsAreCopied: {
-    edits: [['isComplete ? this.#log.store.sharedFloors(origin) : []', '[] as Floor[]']],
+    edits: [['this.#log.store.sharedFloors(origin)', '[] as Floor[]']],
     caughtBy: 'floodOfChannelsSparesOthers',
   },
   /** R8: a copied prefix counts for all channels if subscribers are waiting. */
@@ -668,7 +668,7 @@ export const mutants = {
   },
   /** An origin is not forgotten while an observer may serve that has not learned of its end. */
   forgetAfterLag: {
-    edits: [['!this.#isNews(origin, nowMs) &&', '']],
+    edits: [['if (this.#isNews(origin, nowMs)) return false', '']],
     caughtBy: 'observerMissesRestart',
   },
   /** An observer drops all that it has when its source belongs to another cluster. */
@@ -935,7 +935,7 @@ export const mutants = {
 
   /** A dead origin stays for the longest age. */
   ageKeepsOrigin: {
-    edits: [['!isNeeded(origin) &&', '']],
+    edits: [['if (isNeeded(origin)) return false', '']],
     caughtBy: 'quietCursorOutlivesRestart',
   },
   /** Cursors leave out retired origins. */
@@ -1252,7 +1252,12 @@ export const mutants = {
   },
   /** A refused purge creates no channels. */
   refusedPurgeIsFree: {
-    edits: [['if (!refusal) for (const each of added)', 'for (const each of added)']],
+    edits: [
+      [
+        'if (refusal) return refusal\n      // Create',
+        'if (refusal) for (const each of added) channels.open(tenant, each.channel)\n      if (refusal) return refusal\n      // Create',
+      ],
+    ],
     caughtBy: 'markersHaveQuota',
   },
   /** A poll waits until its channels are purged. */

@@ -88,6 +88,7 @@ export abstract class ClusterLog {
     this.options = options
     this.random = random
     this.results = results
+
     const unknownOrigins = new UnknownOrigins({
       originStatus: (id, seq) => (isStreamId(id) ? 'log_replaced' : this.tombstones.originStatus(id, seq)),
       viewSince: () => this.viewSinceMs,
@@ -105,13 +106,19 @@ export abstract class ClusterLog {
     this.stores = [this.store]
     this.orderedLog = this.store.orderedLog
     this.orderedLog.clockMs = () => (this.isCaughtUp ? this.clockMs : 0)
+
     // Last values expire by the Lamport clock, which jumps forward when a node joins whose wall clock is ahead. A value
     // then seems older than the time that has passed on this machine, so its expiry is postponed by the difference.
     this.orderedLog.expiryOf = (entry) => {
-      const suspendedMs = Math.max(0, this.now.wall - now.wall - (this.now.ms - now.ms))
-      const jumpMs = Math.ceil(ageMs(entry) - (this.now.ms + suspendedMs - entry.acceptedAtMs))
+      // The monotonic clock stops while the machine is suspended, but the wall clock does not.
+      const wallUptimeMs = this.now.wall - now.wall
+      const monotonicUptimeMs = this.now.ms - now.ms
+      const suspendedMs = Math.max(0, wallUptimeMs - monotonicUptimeMs)
+      const localAgeMs = this.now.ms + suspendedMs - entry.acceptedAtMs
+      const jumpMs = Math.ceil(ageMs(entry) - localAgeMs)
       return (entry.lastValue?.untilMs ?? 0) + (jumpMs > options.clockToleranceMs ? jumpMs : 0)
     }
+
     this.tombstones = new Tombstones(this.orderedLog, options, this.store.channels.rules)
     this.followers = new Followers(this)
     this.sender = new PageSender(this)
@@ -193,6 +200,7 @@ export abstract class ClusterLog {
     // Remove the dropped records from their channels now. This node is not serving clients, and may copy the same
     // records again in its next engine step.
     store.channels.removeForgotten(false)
+
     tombstones.clear()
     this.staging.clear()
     this.receiver.transfers.clear()
@@ -212,7 +220,8 @@ export abstract class ClusterLog {
    * from observers.
    */
   fetched(from: NodeId, fetch: Fetch): void {
-    if (fetch.purpose !== 'follow' || this.followers.admits(from)) this.sender.receive(from, fetch)
+    const isAdmitted = fetch.purpose !== 'follow' || this.followers.admits(from)
+    if (isAdmitted) this.sender.receive(from, fetch)
     else this.sender.end([from])
   }
 
@@ -251,9 +260,13 @@ export abstract class ClusterLog {
 
   subscribe(request: Subscribe): void {
     const { refusal } = this
-    if (refusal) this.results.refuse(request, refusal)
-    else if (!request.subscriber.needsBarrier || !this.barrier.holds(request.subscriber, this.acknowledgedEnds))
-      this.store.subscribers.subscribe(request)
+    if (refusal) {
+      this.results.refuse(request, refusal)
+      return
+    }
+    const { subscriber } = request
+    const mustWait = subscriber.needsBarrier && this.barrier.holds(subscriber, this.acknowledgedEnds)
+    if (!mustWait) this.store.subscribers.subscribe(request)
   }
 
   cancel(subscriber: Subscriber): void {
@@ -262,15 +275,27 @@ export abstract class ClusterLog {
   }
 
   take(input: LogInput): void {
-    if (input.type === 'tick') this.tick()
-    else if (input.type === 'refreshCursors') this.store.subscribers.refreshCursors(input.subscribers)
-    else if (input.type === 'info') this.info = input.info
-    else if (input.type === 'leave') this.leave()
-    else if (input.type === 'drain') {
-      // Tell the observers that follow this node to choose another one.
-      this.followers.restart()
-      this.draining = true
-    } else this.receive(input)
+    switch (input.type) {
+      case 'tick':
+        this.tick()
+        break
+      case 'refreshCursors':
+        this.store.subscribers.refreshCursors(input.subscribers)
+        break
+      case 'info':
+        this.info = input.info
+        break
+      case 'leave':
+        this.leave()
+        break
+      case 'drain':
+        // Tell the observers that follow this node to choose another one.
+        this.followers.restart()
+        this.draining = true
+        break
+      default:
+        this.receive(input)
+    }
   }
 
   end(): void {
@@ -286,7 +311,9 @@ export abstract class ClusterLog {
    * nodes, and is listed only once.
    */
   get allObservers(): readonly ObserverState[] {
-    return [...new Map([...this.reportedObservers, ...this.followers.known].map((each) => [each.id, each])).values()]
+    const observers = [...this.reportedObservers, ...this.followers.known]
+    const byId = new Map(observers.map((observer) => [observer.id, observer]))
+    return [...byId.values()]
   }
 }
 

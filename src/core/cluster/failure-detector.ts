@@ -126,11 +126,13 @@ export class PeerState {
     this.excludedUntilMs = 0
   }
 
+  /** Leaves the peer out of proposals because it has rejected one. The time doubles with each rejection. */
   rejected(nowMs: number, leastMs: number, mostMs: number): void {
     this.busyMs = Math.min(mostMs, Math.max(leastMs, this.busyMs * 2))
     this.busyUntilMs = nowMs + this.busyMs
   }
 
+  /** Leaves the peer out of proposals because it has been unresponsive. The time doubles with each exclusion. */
   exclude(nowMs: number, leastMs: number, mostMs: number): void {
     this.excludedMs = Math.min(mostMs, Math.max(leastMs, this.excludedMs * 2))
     this.excludedUntilMs = nowMs + this.excludedMs
@@ -194,16 +196,18 @@ export class FailureDetector {
    * node.
    */
   silentMs(id: NodeId, nowMs: number): number {
-    return Math.floor(nowMs - (this.#peers.get(id)?.aliveMs ?? this.#silentSinceMs.get(id) ?? nowMs))
+    const sinceMs = this.#peers.get(id)?.aliveMs ?? this.#silentSinceMs.get(id) ?? nowMs
+    return Math.floor(nowMs - sinceMs)
   }
 
   /**
    * Starts the `--dead-node-timeout` for each node in the roster from which this node has never received a heartbeat.
    */
   noteRoster({ nodes }: Roster, nowMs: number): void {
-    for (const { id, silentMs } of nodes)
-      if (id !== this.self && !this.#peers.has(id) && !this.#silentSinceMs.has(id))
-        this.#silentSinceMs.set(id, nowMs - silentMs)
+    for (const { id, silentMs } of nodes) {
+      const isTracked = id === this.self || this.#peers.has(id) || this.#silentSinceMs.has(id)
+      if (!isTracked) this.#silentSinceMs.set(id, nowMs - silentMs)
+    }
   }
 
   /**
@@ -268,11 +272,11 @@ export class FailureDetector {
    * messages from that peer.
    */
   #countHearers(): void {
-    for (const peer of this.#peers.values())
-      if (peer.refusals > 0)
-        peer.heardByOthers = [...this.#peers.values()].some(
-          (other) => other !== peer && other.linked && other.hears(peer.id),
-        )
+    for (const peer of this.#peers.values()) {
+      if (peer.refusals === 0) continue
+      const others = [...this.#peers.values()].filter((other) => other !== peer)
+      peer.heardByOthers = others.some((other) => other.linked && other.hears(peer.id))
+    }
   }
 
   heardFrom(id: NodeId, nowMs: number): void {
@@ -325,6 +329,7 @@ export class FailureDetector {
       const owner = owners.get(peer.state.name)
       if (!owner || this.#outranks(peer, owner, nowMs)) owners.set(peer.state.name, peer)
     }
+
     const fresh: PeerState[] = []
     const replaced: PeerState[] = []
     for (const peer of this.#peers.values()) {
@@ -346,18 +351,22 @@ export class FailureDetector {
    * than its previous incarnation.
    */
   #outranks(a: PeerState, b: PeerState, nowMs: number): boolean {
-    const [isFirstAlive, isSecondAlive] = [a, b].map((peer) => this.isRunning(peer, nowMs))
-    if (isFirstAlive !== isSecondAlive) return isFirstAlive === true
+    const isFirstAlive = this.isRunning(a, nowMs)
+    const isSecondAlive = this.isRunning(b, nowMs)
+    if (isFirstAlive !== isSecondAlive) return isFirstAlive
     // If both peers are dead, the current owner of the name keeps it. Their `ready` flags mean nothing, since a crashed
     // node's last state still says that it is ready.
     if (!isFirstAlive && a.superseded !== b.superseded) return b.superseded
-    return isFirstAlive && a.state.ready !== b.state.ready ? a.state.ready : a.id > b.id
+    if (isFirstAlive && a.state.ready !== b.state.ready) return a.state.ready
+    return a.id > b.id
   }
 
+  /** Returns true if the table of peers has space for one more. If it is full, a dead peer is evicted if possible. */
   #makeSpace(nowMs: number): boolean {
     if (this.#peers.size < this.options.membersMax) return true
     for (const peer of this.#peers.values()) {
-      if (peer.linked || (!peer.superseded && nowMs - peer.aliveMs < forgetMs)) continue
+      const isObsolete = peer.superseded || nowMs - peer.aliveMs >= forgetMs
+      if (peer.linked || !isObsolete) continue
       this.#peers.delete(peer.id)
       return true
     }
@@ -401,7 +410,8 @@ export class FailureDetector {
     if (!this.isAlive(peer, nowMs)) return undefined
     let quiet: PeerState | undefined
     for (const other of this.#peers.values()) {
-      if (other === peer || !other.hears(peer.id) || !peer.hears(other.id) || !this.direct(other, nowMs)) continue
+      const reachesPeer = other !== peer && other.hears(peer.id) && peer.hears(other.id)
+      if (!reachesPeer || !this.direct(other, nowMs)) continue
       if (!this.#isQuiet(other, nowMs)) return other
       quiet ??= other
     }
@@ -422,7 +432,8 @@ export class FailureDetector {
     if (!this.direct(peer, nowMs)) return this.via(peer, nowMs)
     const quiet = this.#isQuiet(peer, nowMs)
     if (quiet) peer.quietMs = nowMs
-    if (!quiet && nowMs - peer.detouredMs > this.options.suspectTimeoutMs / 2) return undefined
+    const wasDetoured = nowMs - peer.detouredMs <= this.options.suspectTimeoutMs / 2
+    if (!quiet && !wasDetoured) return undefined
     const other = this.via(peer, nowMs)
     return other && !this.#isQuiet(other, nowMs) ? other : undefined
   }
@@ -434,12 +445,15 @@ export class FailureDetector {
   noteRoute(id: NodeId, direct: boolean, nowMs: number): void {
     const peer = this.#peers.get(id)
     if (!peer) return
-    if (direct) peer.detouredMs = Number.NEGATIVE_INFINITY
+    if (direct) {
+      peer.detouredMs = Number.NEGATIVE_INFINITY
+      return
+    }
     // A relayed message from the peer suggests that the peer is not receiving this node's direct messages, so record
     // the time. Skip this if this node has itself recently relayed messages to the peer, because the peer may then be
     // relaying only in response.
-    else if (nowMs - peer.quietMs > 2 * this.options.suspectTimeoutMs && !this.#isQuiet(peer, nowMs))
-      peer.detouredMs = nowMs
+    const hasRelayedRecently = nowMs - peer.quietMs <= 2 * this.options.suspectTimeoutMs || this.#isQuiet(peer, nowMs)
+    if (!hasRelayedRecently) peer.detouredMs = nowMs
   }
 
   /** Returns those of the given members whose route has changed since the last call. */
@@ -461,7 +475,8 @@ export class FailureDetector {
   noteOtherViews(view: readonly NodeId[], nowMs: number): void {
     for (const peer of this.#peers.values()) {
       const { state, superseded, refused, id } = peer
-      if (state.ready && !state.leaving && !superseded && !refused && !view.includes(id)) peer.otherViewMs = nowMs
+      const mayServeClients = state.ready && !state.leaving && !superseded && !refused
+      if (mayServeClients && !view.includes(id)) peer.otherViewMs = nowMs
     }
   }
 
@@ -471,14 +486,18 @@ export class FailureDetector {
    * `--dead-node-timeout` has passed.
    */
   mayLiveOutside(view: readonly NodeId[], nowMs: number): boolean {
-    for (const { superseded, refused, id } of this.#peers.values())
-      if (!superseded && !refused && !view.includes(id) && !this.isGone(id, nowMs)) return true
+    for (const { superseded, refused, id } of this.#peers.values()) {
+      const hasEnded = superseded || refused || this.isGone(id, nowMs)
+      if (!hasEnded && !view.includes(id)) return true
+    }
     return false
   }
 
   /** True if any peer other than `except` may have served clients in another view since the given time. */
   servedOtherViews(except: NodeId, sinceMs: number): boolean {
-    for (const { id, otherViewMs } of this.#peers.values()) if (id !== except && otherViewMs >= sinceMs) return true
+    for (const { id, otherViewMs } of this.#peers.values()) {
+      if (id !== except && otherViewMs >= sinceMs) return true
+    }
     return false
   }
 
@@ -488,7 +507,8 @@ export class FailureDetector {
    */
   hasBrokenLinks(nowMs: number): boolean {
     const living = this.living(nowMs)
-    return living.some((a) => !this.#hears(a, nowMs) || living.some((b) => a !== b && !a.hears(b.id)))
+    const missesAnyone = (peer: PeerState): boolean => living.some((other) => other !== peer && !peer.hears(other.id))
+    return living.some((peer) => !this.#hears(peer, nowMs) || missesAnyone(peer))
   }
 
   reachable(nowMs: number): PeerState[] {
@@ -500,9 +520,9 @@ export class FailureDetector {
    */
   connected(a: PeerState, b: PeerState, nowMs: number): boolean {
     if (a.hears(b.id) && b.hears(a.id)) return true
-    const both = (id: NodeId, hears: readonly NodeId[]) =>
+    const canRelay = (id: NodeId, hears: readonly NodeId[]) =>
       a.hears(id) && b.hears(id) && hears.includes(a.id) && hears.includes(b.id)
-    if (both(this.self, this.heard(nowMs))) return true
-    return [...this.#peers.values()].some((other) => this.isAlive(other, nowMs) && both(other.id, other.state.hears))
+    if (canRelay(this.self, this.heard(nowMs))) return true
+    return this.living(nowMs).some((other) => canRelay(other.id, other.state.hears))
   }
 }

@@ -69,7 +69,8 @@ export class Followers implements CommitListener {
    * observers follow each other in a cycle. Nor are workers, which do not announce themselves.
    */
   get known(): readonly ObserverState[] {
-    const byId = new Map([...this.#announced.values()].flat().map((observer) => [observer.id, observer]))
+    const observers = [...this.#announced.values()].flat()
+    const byId = new Map(observers.map((observer) => [observer.id, observer]))
     byId.delete(this.log.self)
     return [...byId.values()]
   }
@@ -177,11 +178,14 @@ export class Followers implements CommitListener {
   commit(run: Run, nowMs: number): void {
     if (this.#followers.size === 0) return
     const size = sizeOfRun(run)
-    if (this.#bytes > 0 && this.#bytes + size > this.log.options.frameBytes) this.#send(nowMs)
+    const isFrameFull = this.#bytes > 0 && this.#bytes + size > this.log.options.frameBytes
+    if (isFrameFull) this.#send(nowMs)
+
     const { origin, seq } = run[0]
     if (this.#runs.length === 0) this.#before = this.#position(run[0])
     this.#bytes += size
     const last = this.#runs.at(-1)
+    // Copy the payload into a string, because the record may be evicted before the frame is sent.
     const borrowed = withoutDedupKey(run[0].borrow(run))
     const block = Object.assign(borrowed, { tail: borrowed.tail.toString() })
     if (last?.origin === origin.id) last.records.push(block)
@@ -204,7 +208,10 @@ export class Followers implements CommitListener {
    */
   #position(next?: Entry): LogEnd[] {
     const { ids, committed } = this.log.orderedLog
-    return ids.map((id, slot) => [id, id === next?.origin.id ? next.seq - 1 : (committed[slot] as number)])
+    return ids.map((id, slot) => {
+      const seq = id === next?.origin.id ? next.seq - 1 : (committed[slot] as number)
+      return [id, seq]
+    })
   }
 
   flush(nowMs: number): void {

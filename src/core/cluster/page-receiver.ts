@@ -69,7 +69,8 @@ export class PageReceiver {
    * arguments.
    */
   open(peer: NodeId, purpose: Fetch['purpose'], have: readonly LogEnd[], until: readonly LogEnd[] = []): void {
-    const request: Fetch = { type: 'fetch', transfer: ++this.#opened, taken: 0, purpose, have, until }
+    this.#opened++
+    const request: Fetch = { type: 'fetch', transfer: this.#opened, taken: 0, purpose, have, until }
     const times = { openedMs: this.log.now.ms, roundTripMs: 0, askedMs: 0, currentUntilMs: 0 }
     const transfer = { request, taken: 0, isComplete: false, ...times }
     this.transfers.set(peer, transfer)
@@ -82,8 +83,9 @@ export class PageReceiver {
    */
   tick(): void {
     const { now, options } = this.log
-    for (const [peer, transfer] of this.transfers)
+    for (const [peer, transfer] of this.transfers) {
       if (now.ms >= transfer.askedMs + options.retransmitMs) this.#ask(peer, transfer)
+    }
   }
 
   #ask(peer: NodeId, transfer: IncomingTransfer): void {
@@ -100,10 +102,13 @@ export class PageReceiver {
     const { staging, options, now } = this.log
     const transfer = this.transfers.get(from)
     if (transfer?.request.transfer !== page.transfer || page.number <= transfer.taken) return 'ignored'
-    if (page.previous !== transfer.taken || !staging.add(page, from, isCommitting)) {
+    const isInSequence = page.previous === transfer.taken
+    const isStaged = isInSequence && staging.add(page, from, isCommitting)
+    if (!isStaged) {
       this.transfers.delete(from)
       return 'broken'
     }
+
     if (transfer.taken === 0) transfer.roundTripMs = now.ms - transfer.openedMs
     this.#isFar = transfer.request.purpose === 'join' && transfer.roundTripMs >= options.proposeMs
     transfer.taken = page.number
@@ -112,9 +117,10 @@ export class PageReceiver {
       ? now.ms + options.suspectTimeoutMs / 2
       : Math.min(transfer.currentUntilMs, now.ms + queueMs)
     this.#noteProgress(page.remaining, now.ms)
-    // The round trip to the sender is so long that this node would respond to every view proposal too late. Close the
-    // transfer, so that this node does not count as caught up. The next transfer measures the round trip again, in
-    // case the sender was only busy.
+
+    // If `#isFar` is set, the round trip to the sender is so long that this node would respond to every view proposal
+    // too late. Close the transfer, so that this node does not count as caught up. The next transfer measures the round
+    // trip again, in case the sender was only busy.
     if (this.#isFar && page.isComplete) this.transfers.delete(from)
     else this.#ask(from, transfer)
     return 'taken'
@@ -123,9 +129,12 @@ export class PageReceiver {
   #noteProgress(remaining: number, ms: number): void {
     const last = this.#checked
     this.#remaining = remaining
-    if (remaining === 0) this.#checked = undefined
-    else if (!last || ms - last.ms >= losingMs)
-      this.#checked = { remaining, ms, isLosing: last !== undefined && remaining >= last.remaining }
+    if (remaining === 0) {
+      this.#checked = undefined
+    } else if (!last || ms - last.ms >= losingMs) {
+      const isLosing = last !== undefined && remaining >= last.remaining
+      this.#checked = { remaining, ms, isLosing }
+    }
   }
 
   /** Resets the progress tracking, because this node has caught up. */

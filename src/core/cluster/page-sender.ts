@@ -1,10 +1,10 @@
 // Sends this node's records to the nodes that lack them: joining members, returning members, observers and workers.
 //
 // Each receiver gets one transfer of pages, which reads the log from the receiver's position and then tails the log. So
-// the sender keeps no backlog, and a view change does not disturb the transfer. Instead of evicted records, the transfer
-// carries floors, so that the receiver reports the same gaps as the sender. No page is ever sent twice: after a loss,
-// the receiver opens a new transfer from its own position (`page-receiver.ts`), and that transfer also carries the floors
-// that the broken one had yet to deliver.
+// the sender keeps no backlog, and a view change does not disturb the transfer. Instead of evicted records, the
+// transfer carries floors, so that the receiver reports the same gaps as the sender. No page is ever sent twice: after
+// a loss, the receiver opens a new transfer from its own position (`page-receiver.ts`), and that transfer also carries
+// the floors that the broken one had yet to deliver.
 
 import { type Channel, Pattern } from '../channels/channel.js'
 import type { MessageStore } from '../delivery/message-store.js'
@@ -49,8 +49,9 @@ const floorBytes = 32
 /** A transfer ends if its receiver has been silent for this many times `suspectTimeoutMs`. */
 const silences = 3
 /**
- * How many transfers in a row take over the floors of a broken one. Each searches all channels again, so on a bad link
- * the catch-up would otherwise never end. Beyond this limit, the receiver treats all channels as evicted.
+ * When a transfer breaks, the next transfer sends the floors that the broken one had not delivered. This is the maximum
+ * number of consecutive transfers that do so. Each of them searches all channels again, so without a limit, a catch-up
+ * over a bad link would never end. Beyond the limit, the receiver treats all channels as evicted.
  */
 export const resumesMax = 5
 
@@ -91,10 +92,12 @@ export class PageSender {
     const { now } = this.log
     const known = this.#transfers.get(from)
     if (known && fetch.transfer < known.number) return
+
     if (known?.number === fetch.transfer) {
+      const hasProgressed = known.acknowledge(fetch.taken, now.ms)
       // Respond to a repeated request with an empty page, from which the receiver learns whether earlier pages were
       // lost.
-      if (!known.acknowledge(fetch.taken, now.ms) && !known.isOver) this.#send(from, known, 0)
+      if (!hasProgressed && !known.isOver) this.#send(from, known, 0)
     } else if (fetch.taken === 0) {
       const transfer = new OutgoingTransfer(this.log, fetch, known)
       this.#transfers.set(from, transfer)
@@ -116,14 +119,19 @@ export class PageSender {
   flush(): void {
     const { now, options } = this.log
     for (const [peer, transfer] of this.#transfers) {
-      if (now.ms - transfer.heardMs > silences * options.suspectTimeoutMs) this.#transfers.delete(peer)
-      else if (transfer.nextMs <= now.ms)
-        this.#send(peer, transfer, Math.min(options.frameBytes, transfer.window.bytes / 2))
+      const isAbandoned = now.ms - transfer.heardMs > silences * options.suspectTimeoutMs
+      if (isAbandoned) {
+        this.#transfers.delete(peer)
+      } else if (transfer.nextMs <= now.ms) {
+        const bytesMax = Math.min(options.frameBytes, transfer.window.bytes / 2)
+        this.#send(peer, transfer, bytesMax)
+      }
     }
   }
 
   #send(peer: NodeId, transfer: OutgoingTransfer, bytesMax: number): void {
-    const page = transfer.createPage(++this.#pages, bytesMax)
+    this.#pages++
+    const page = transfer.createPage(this.#pages, bytesMax)
     this.log.send([peer], page)
     transfer.isOver = page.isComplete && transfer.purpose === 'follow'
     if (transfer.isOver) this.log.followers.add(peer, transfer.number)
@@ -158,19 +166,17 @@ class OutgoingTransfer {
   readonly window: SendWindow
   heardMs: number
   /**
-   * True once the receiving observer has caught up. The transfer's state is kept for a while, so that delayed requests do
-   * not reopen the transfer.
+   * True once the receiving observer has caught up. The transfer's state is kept for a while, so that delayed requests
+   * do not reopen the transfer.
    */
   isOver = false
   readonly #log: SenderContext
   readonly #until: ReadonlyMap<NodeId, number>
-  /**
-   * For each log, the last sequence number that this transfer has sent. `#since` holds those numbers as they
-   * were when the receiver was last fully caught up.
-   */
+  /** For each log, the last sequence number that this transfer has sent. */
   readonly #sent: Map<NodeId, number>
+  /** For each log, the value of `#sent` when the receiver was last fully caught up. Floors above it are still owed. */
   #since: ReadonlyMap<NodeId, number>
-  /** For each log, the sequence number up to which the receiver has the floors of all pages that it has taken. */
+  /** For each log, the sequence number up to which the receiver has acknowledged both the records and their floors. */
   #confirmed: ReadonlyMap<NodeId, number>
   /** How many transfers in a row have broken before this one without delivering their floors. */
   #resumes = 0
@@ -209,11 +215,15 @@ class OutgoingTransfer {
     this.#until = new Map(until)
     this.#sent = new Map(have)
     this.#since = new Map(have)
-    // Only a request for all logs can continue a broken transfer. One for selected logs would omit the others' floors.
-    if (replaced && until.length === 0 && replaced.#resumes < resumesMax) this.#resume(replaced)
+
+    // Only a request for all logs can continue a broken transfer. A transfer of selected logs would never send the
+    // floors of the other logs.
+    const isForAllLogs = until.length === 0
+    if (replaced && isForAllLogs && replaced.#resumes < resumesMax) this.#resume(replaced)
     this.#confirmed = this.#since
-    if (orderedLog.origins.some((origin) => this.#owesFloor(origin, origin.highestFloor)))
-      this.#unsearched = channels.all()
+
+    const owesFloors = orderedLog.origins.some((origin) => this.#owesFloor(origin, origin.highestFloor))
+    if (owesFloors) this.#unsearched = channels.all()
   }
 
   /**
@@ -222,9 +232,13 @@ class OutgoingTransfer {
    */
   #resume(broken: OutgoingTransfer): void {
     const rewind = ([id, seq]: LogEnd): LogEnd => {
-      // This node cannot vouch for records that the receiver got elsewhere, or that a view change may have dropped.
-      const knownUpTo = Math.min(broken.#sent.get(id) ?? 0, this.#log.store.orderedLog.get(id)?.committed ?? 0)
-      return [id, seq <= knownUpTo ? Math.min(seq, broken.#confirmed.get(id) ?? 0) : seq]
+      // Do not rewind if the receiver has records that this node has not both sent and committed. The receiver may
+      // have got those records from another node, or a view change may have dropped them here.
+      const sent = broken.#sent.get(id) ?? 0
+      const committed = this.#log.store.orderedLog.get(id)?.committed ?? 0
+      if (seq > sent || seq > committed) return [id, seq]
+      const confirmed = broken.#confirmed.get(id) ?? 0
+      return [id, Math.min(seq, confirmed)]
     }
     this.#since = new Map([...this.#since].map(rewind))
     this.#failed = broken.#failed
@@ -254,8 +268,10 @@ class OutgoingTransfer {
     return this.#sent.get(id) ?? 0
   }
 
+  /** True if the receiver must be told of a floor with this sequence number. */
   #owesFloor({ id }: OriginLog, seq: number): boolean {
-    return seq > (this.#since.get(id) ?? 0) && (this.#until.size === 0 || this.#until.has(id))
+    const isRequested = this.#until.size === 0 || this.#until.has(id)
+    return isRequested && seq > (this.#since.get(id) ?? 0)
   }
 
   /**
@@ -273,7 +289,8 @@ class OutgoingTransfer {
 
   raised(channel: Channel, origin: OriginLog, seq: number): void {
     if (this.isOver || seq <= this.#sentOf(origin) || !this.#owesFloor(origin, seq)) return
-    if (this.#raised.add(channel).size <= raisedMax) return
+    this.#raised.add(channel)
+    if (this.#raised.size <= raisedMax) return
     this.#raised.clear()
     this.#unsearched = this.#log.store.channels.all()
   }
@@ -287,6 +304,7 @@ class OutgoingTransfer {
       const hasNews = end > (this.#since.get(origin.id) ?? 0)
       return hasNews ? { origin, after, end, next: origin.next(after, end), records: [], floors: [] } : []
     })
+
     let bytes = this.#addRecords(open, bytesMax)
     const isAtEnd = open.every(({ next }) => !next)
     // Each channel's highest evicted sequence number is sent after the records, because the receiver can apply that
@@ -294,6 +312,7 @@ class OutgoingTransfer {
     if (isAtEnd) bytes += this.#addFloors(open, bytesMax - bytes)
     const isComplete = isAtEnd && !this.#unsearched && this.#raised.size === 0
     const parts = open.map((part) => this.#closePart(part, isComplete))
+
     const previous = this.#previous
     if (isComplete) this.#since = new Map(this.#sent)
     else this.#lastIncomplete = number
@@ -315,13 +334,19 @@ class OutgoingTransfer {
       const entry = earliestOf(heads)
       const part = open[heads.indexOf(entry)]
       if (!part || !entry) break
-      if (bytes > 0 && entry.time > this.#batchEndTime && this.#bytesInBatches + bytes > bytesMax / 2) {
+
+      // End a page that is at least half full before the next publish batch begins.
+      const startsBatch = entry.time > this.#batchEndTime
+      const isHalfFull = this.#bytesInBatches + bytes > bytesMax / 2
+      if (bytes > 0 && startsBatch && isHalfFull) {
         this.#bytesInBatches = 0
         return bytes
       }
       // Compute the Lamport time at which this record's publish batch ends. The time rises by one with each record of a
       // batch.
       this.#batchEndTime = Math.max(this.#batchEndTime, entry.time + entry.batchRemaining)
+
+      // Take records from this log until the next record of another log comes first.
       const { origin, end } = part
       const rival = earliestOf(heads.filter((head) => head !== entry))
       const run = entry.runWhile(bytesMax - bytes, (next) => next.seq <= end && (!rival || precedes(next, rival)))
@@ -375,12 +400,17 @@ class OutgoingTransfer {
     // Extend the range of sequence numbers that this catch-up page covers, so that it includes the evicted records just
     // after its last record. The log positions sent in the page may refer to those sequence numbers.
     const to = next ? next.seq - 1 : end
+    // Until all floors are sent, every eviction must be reported as one that may affect any channel.
     const owed = isComplete ? 0 : Math.max(origin.highestFloor, origin.expiredUpTo)
     const lost = Math.max(this.#log.lostUpTo(origin), this.#failed.get(id) ?? 0, owed)
     this.#sent.set(id, to)
     const since = this.#since.get(id) ?? 0
-    for (const floor of isComplete ? this.#log.store.sharedFloors(origin) : [])
-      if (Math.min(floor.seq, to) > since) floors.push({ ...floor, seq: Math.min(floor.seq, to) })
+    if (isComplete) {
+      for (const floor of this.#log.store.sharedFloors(origin)) {
+        const seq = Math.min(floor.seq, to)
+        if (seq > since) floors.push({ ...floor, seq })
+      }
+    }
     return { origin: id, since, after, to, time: origin.timeAt(to), lost: Math.min(lost, to), floors, records }
   }
 }
@@ -412,19 +442,22 @@ class SendWindow {
    * Processes the acknowledgement of all pages up to `number`. Returns false if all of them were acknowledged before.
    */
   acknowledge(number: number, nowMs: number): boolean {
-    const taken = this.#pages.splice(0, this.#pages.findLastIndex((page) => page.number <= number) + 1)
+    const lastIndex = this.#pages.findLastIndex((page) => page.number <= number)
+    const taken = this.#pages.splice(0, lastIndex + 1)
     const last = taken.at(-1)
     if (!last) return false
     for (const { bytes } of taken) this.#inFlight -= bytes
     const roundTripMs = nowMs - last.sentMs
     this.#shortestMs = Math.min(this.#shortestMs, roundTripMs)
+
     // Do not resize the send window when an empty catch-up page is acknowledged. Its round trip can be very short even
     // while many bytes are in flight, so the bandwidth would be overestimated.
     if (last.bytes === 0) return true
     const gain = Math.min(2, (1.5 * this.#shortestMs + queueMs) / roundTripMs)
     // Shrink the send window only if catch-up pages are queueing on the way to the receiver. Without queueing, few
     // bytes in flight mean only that there was little to send, and not that the link is slow.
-    const bytes = Math.max(gain * last.inFlight, gain >= 1 ? this.bytes : windowLimits.least)
+    const leastBytes = gain >= 1 ? this.bytes : windowLimits.least
+    const bytes = Math.max(gain * last.inFlight, leastBytes)
     this.bytes = Math.min(windowLimits.most, bytes)
     return true
   }

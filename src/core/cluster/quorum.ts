@@ -43,11 +43,13 @@ export interface Quorum {
  * Counts how many of `voters` are listed in this roster of voting nodes. A voter from a separately founded cluster does
  * not count.
  */
-const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): number =>
-  voters.filter(
-    ({ id, roster }) =>
-      nodes.some((node) => node.id === id) && (roster.founder === founder || roster.nodes.length === 0),
-  ).length
+const countVotes = ({ founder, nodes }: Roster, voters: readonly Voter[]): number => {
+  const hasVote = ({ id, roster }: Voter): boolean => {
+    const isSameCluster = roster.founder === founder || roster.nodes.length === 0
+    return isSameCluster && nodes.some((node) => node.id === id)
+  }
+  return voters.filter(hasVote).length
+}
 
 /**
  * True if the voting node comes from a different cluster than `roster`, that is, from a cluster that was founded
@@ -66,22 +68,30 @@ export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: Quorum
   // Check whether some voting node knows of a data loss that has not been reported to subscribers yet.
   const owesGap = rosters.some(({ hasLoss }) => hasLoss)
   if (quorum === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: owesGap } }
+
+  // Use the roster that gives these voters the most votes.
   const best = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
   const votes = countVotes(best, voters)
-  const known = new Map([...rosters, best].flatMap(({ nodes }) => nodes.map((node) => [node.name, node])))
-  const absent = [...known.values()].filter(({ id, name }) => !isGone(id) && voters.every((each) => each.name !== name))
+  // List the nodes of all rosters by name. `best` comes last, so that its entry wins if a name occurs twice.
+  const listed = [...rosters, best].flatMap(({ nodes }) => nodes)
+  const known = new Map(listed.map((node) => [node.name, node]))
+  const isVoter = (name: string): boolean => voters.some((voter) => voter.name === name)
+  const absent = [...known.values()].filter(({ id, name }) => !isGone(id) && !isVoter(name))
+
   // Check that these voters overlap with every earlier quorum. Having `quorum` votes guarantees an overlap. Fewer votes
   // also do if the quorum is large for the cluster, such as 2 of 2 or 3 of 4. But with fewer votes, no new node may be
   // added while another node is absent, because the absent node would keep computing quorums with the old cluster size.
   const keepsSize = absent.length === 0 || voters.every(({ name }) => known.has(name))
   const remembers = known.size === 0 || votes >= quorum || (votes + quorum > known.size && keepsSize)
   const isSafe = remembers || isHandedOver
+
   // Check whether the whole cluster is present, in which case there is nobody to wait for. `quorum` is meant to be
   // a majority, so the cluster has at most `2 * quorum - 1` nodes.
   const isComplete = voters.length >= 2 * quorum - 1
   const hasLoss = !isSafe || owesGap || voters.some((voter) => isForeignTo(best, voter))
   const nodes = [...absent, ...voters].map(({ id, name }) => ({ id, name, silentMs: silentMs(id) }))
   const awaited = isSafe || isComplete ? [] : absent
+
   // While the cluster is resized, `quorum` may be the majority of a smaller cluster. Two views could then each reach
   // their own quorum, so a view also needs a majority of all nodes.
   const lacksMajority = isResizing && !(isSafe && voters.length > absent.length)

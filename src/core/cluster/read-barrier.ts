@@ -10,7 +10,7 @@ import type { Results } from '../results.js'
 import type { Subscriber } from '../step.js'
 import type { Tombstones } from './tombstones.js'
 
-/** The longest delay of a read. While a member is stalled, nothing is committed, and reads must go on without it. */
+/** The longest delay of a read. While a member is stalled, nothing is committed, and reads must not wait forever. */
 export const barrierMs = 1000
 
 interface HeldRead {
@@ -29,7 +29,8 @@ export class ReadBarrier {
 
   /** When `release` is next due. */
   get nextMs(): number {
-    const [first] = this.reads.size > 0 ? this.reads.values() : []
+    if (this.reads.size === 0) return Number.POSITIVE_INFINITY
+    const [first] = this.reads.values()
     return first ? this.#dueMs(first) : Number.POSITIVE_INFINITY
   }
 
@@ -49,9 +50,14 @@ export class ReadBarrier {
     return subscriber.needsBarrier
   }
 
-  /** Takes the records that the source held when it answered a ping. They cover the reads from before that ping. */
+  /**
+   * Called at an observer when its source has responded to a ping that was sent at `pingedMs`. `ends` says which
+   * records the source held. Reads that arrived before the ping wait for those records. Later reads need a later ping.
+   */
   learn(pingedMs: number, ends: readonly LogEnd[]): void {
-    for (const read of this.reads.values()) if (read.sinceMs < pingedMs) read.ends ??= ends
+    for (const read of this.reads.values()) {
+      if (read.sinceMs < pingedMs) read.ends ??= ends
+    }
   }
 
   release(): void {

@@ -82,8 +82,12 @@ export class Staging {
    */
   logEnds(isCommitted = false): LogEnd[] {
     const { store, tombstones } = this.context
-    const ids = new Set([...store.orderedLog.allIds, ...tombstones.forgotten.map(([id]) => id), ...this.#staged.keys()])
-    return [...ids].map((id) => [id, this.reach(id, isCommitted ? store.orderedLog.get(id)?.committed : undefined)])
+    const forgottenIds = tombstones.forgotten.map(([id]) => id)
+    const ids = new Set([...store.orderedLog.allIds, ...forgottenIds, ...this.#staged.keys()])
+    return [...ids].map((id) => {
+      const seq = isCommitted ? store.orderedLog.get(id)?.committed : undefined
+      return [id, this.reach(id, seq)]
+    })
   }
 
   get ids(): NodeId[] {
@@ -98,7 +102,8 @@ export class Staging {
     // If last values are in use, double the limit, because they may take up as many bytes as all other retained
     // messages.
     const { options, store } = this.context
-    return this.bytes > options.retentionBytes * (store.channels.lastValues.isInUse ? 2 : 1) + windowLimits.most
+    const retainedMax = store.channels.lastValues.isInUse ? 2 * options.retentionBytes : options.retentionBytes
+    return this.bytes > retainedMax + windowLimits.most
   }
 
   /** True if every staged publish batch has arrived completely. */
@@ -112,7 +117,9 @@ export class Staging {
    * `commit` next, unless a publish batch is incomplete.
    */
   add({ parts, isComplete }: Page, sender: NodeId, isCommitting: boolean): boolean {
-    if (parts.some(({ origin, after }) => after > this.reach(origin))) return false
+    const leavesHole = parts.some(({ origin, after }) => after > this.reach(origin))
+    if (leavesHole) return false
+
     // Append the copied records straight to the log if they will be committed in this engine step. Skipping the staging
     // buffer saves a third of the work.
     const isDirect = isCommitting && this.bytes === 0 && parts.every(endsBetweenBatches)
@@ -123,20 +130,27 @@ export class Staging {
       staged.senders.add(sender)
       for (const block of blocksAfter(part.records, log.received)) this.#append(staged, log, block)
       if (staged.log.received < part.to) staged.log.skip(part.to, part.time, 0)
-      const owed = part.lost > part.since ? part.lost : 0
-      // This part supersedes each owed range of the same sender that it covers completely, even from another transfer.
-      staged.owed = staged.owed.filter(
-        (each) => each.sender !== sender || each.since < part.since || each.seq > part.to,
-      )
-      // The sender marks a catch-up page as complete only after it has reported the evictions of all channels. If such
-      // a page still reports a range of records as lost, no later page will say which channels are affected, so the
-      // loss is final.
-      if (isComplete) staged.lost = Math.max(staged.lost, owed)
-      else if (owed > 0) staged.owed.push({ sender, since: part.since, seq: owed })
-      staged.since = Math.min(staged.since, part.since)
-      for (const floor of part.floors) staged.floors.push(floor)
+      this.#addEvictions(staged, part, sender, isComplete)
     }
     return true
+  }
+
+  /** Buffers what one part of a page says about evicted records. */
+  #addEvictions(staged: Staged, part: PagePart, sender: NodeId, isComplete: boolean): void {
+    // This part supersedes each owed range of the same sender that it covers completely, even from another transfer.
+    const isSuperseded = (range: Staged['owed'][number]): boolean =>
+      range.sender === sender && range.since >= part.since && range.seq <= part.to
+    staged.owed = staged.owed.filter((range) => !isSuperseded(range))
+
+    // The sender marks a catch-up page as complete only after it has reported the evictions of all channels. If such a
+    // page still reports a range of records as lost, no later page will say which channels are affected, so the loss is
+    // final.
+    const owed = part.lost > part.since ? part.lost : 0
+    if (isComplete) staged.lost = Math.max(staged.lost, owed)
+    else if (owed > 0) staged.owed.push({ sender, since: part.since, seq: owed })
+
+    staged.since = Math.min(staged.since, part.since)
+    for (const floor of part.floors) staged.floors.push(floor)
   }
 
   /**
@@ -184,7 +198,9 @@ export class Staging {
     this.#release(staged)
     staged.log.restart(seq)
     staged.senders.clear()
-    Object.assign(staged, { from: seq, batchEnd: 0, undecided: Number.POSITIVE_INFINITY })
+    staged.from = seq
+    staged.batchEnd = 0
+    staged.undecided = Number.POSITIVE_INFINITY
   }
 
   /**
@@ -194,8 +210,9 @@ export class Staging {
    */
   dropIf(id: NodeId, isUseless: (senders: readonly NodeId[], undecided: number) => boolean): boolean {
     const staged = this.#staged.get(id)
-    if (!staged || staged.log.received === staged.from || !isUseless([...staged.senders], staged.undecided))
-      return false
+    if (!staged || staged.log.received === staged.from) return false
+    if (!isUseless([...staged.senders], staged.undecided)) return false
+
     // Discard the copied records, but keep their floors up to the end of this node's log. They still tell which
     // messages the sender has evicted there.
     const seq = this.context.tombstones.held(id)
@@ -231,7 +248,10 @@ export class Staging {
       const origin = store.orderedLog.add(id)
       const staged = this.#staged.get(id)
       const to = Math.min(seq, staged?.log.received ?? 0)
-      if (!staged || to <= staged.from || staged.from > origin.received) continue
+      if (!staged || to <= staged.from) continue
+      const leavesHole = staged.from > origin.received
+      if (leavesHole) continue
+
       this.#moveRecords(staged, origin, to)
       staged.lost = Math.max(staged.lost, staged.log.failedSeq)
       this.#release(staged, to)
@@ -250,6 +270,7 @@ export class Staging {
       if (!copy) origin.drop(held.seq)
       else if (copy.position) held.decide(copy)
     }
+
     if (to <= origin.received) return
     for (const run of toRuns(log.between(origin.received, to)))
       this.#store(origin, run[0].copy(ms, run), run[0].acceptedAtMs)
@@ -267,11 +288,15 @@ export class Staging {
       log.received > from ? [[id, log.received]] : [],
     )
     this.move(ends)
-    for (const run of toRuns(uncommitted(orderedLog.origins, new Map(ends.map(([id, to]) => [id, { to }]))))) {
+
+    const endsById = new Map(ends.map(([id, to]) => [id, { to }]))
+    for (const run of toRuns(uncommitted(orderedLog.origins, endsById))) {
       orderedLog.advance(lastOf(run))
       run[0].positionSource ??= orderedLog.cut(run[0])
       store.adopt(run)
     }
+
+    // Also commit the sequence numbers of evicted records at the end of each log.
     for (const [id, to] of ends) orderedLog.advanceTo(orderedLog.add(id), Math.min(to, orderedLog.received(id)))
     for (const staged of this.#staged.values()) this.#applyFloors(staged, 0)
   }
@@ -323,8 +348,10 @@ export const uncommitted = (
   ends: ReadonlyMap<NodeId, { readonly to: number }>,
 ): Entry[] => {
   const entries: Entry[] = []
-  for (const origin of origins)
-    for (const entry of origin.between(origin.committed, ends.get(origin.id)?.to ?? 0)) entries.push(entry)
+  for (const origin of origins) {
+    const to = ends.get(origin.id)?.to ?? 0
+    for (const entry of origin.between(origin.committed, to)) entries.push(entry)
+  }
   return entries.sort(byOrder)
 }
 
@@ -334,11 +361,13 @@ export const uncommitted = (
  */
 export function* toRuns(entries: Iterable<Entry>): Generator<Run> {
   let run: [Entry, ...Entry[]] | undefined
-  for (const entry of entries)
-    if (run && entry.positionSource && entry.continues(lastOf(run))) run.push(entry)
-    else {
-      if (run) yield run
-      run = [entry]
+  for (const entry of entries) {
+    if (run && entry.positionSource && entry.continues(lastOf(run))) {
+      run.push(entry)
+      continue
     }
+    if (run) yield run
+    run = [entry]
+  }
   if (run) yield run
 }

@@ -27,7 +27,8 @@ const originRetentions = 4
 /** The maximum number of discarded logs whose last sequence number is remembered. */
 const forgottenMax = 1024
 /**
- * The maximum number of `proxyFloors` of one log. Older ones apply to every cursor, which is by then too old anyway.
+ * The maximum number of `proxyFloors` of one log. The oldest floors beyond that are merged into `evictedUpTo`, which
+ * applies to every cursor. That does little harm, because a cursor from before those floors is very old.
  */
 const proxyFloorsMax = 8
 
@@ -85,7 +86,8 @@ export class Tombstones {
    */
   originStatus(id: NodeId, seq: number): 'known' | 'missed' | 'beyond' {
     const forgotten = this.#forgotten.get(id) ?? -1
-    return seq > forgotten ? 'beyond' : seq < forgotten ? 'missed' : 'known'
+    if (seq > forgotten) return 'beyond'
+    return seq < forgotten ? 'missed' : 'known'
   }
 
   /**
@@ -132,21 +134,23 @@ export class Tombstones {
     const dead = this.#dead(members, view, nowMs)
     const crowding = this.#crowding(dead)
     const mayForget = !members.mayLiveOutside(proposed, nowMs)
+
     // Only an empty log is certain to have been read. A cursor from a network partition can be later than the log's
     // records without having passed them, and no running node may remember that partition.
     const isRead = (origin: OriginLog): boolean => origin.received === 0 && !missed(origin)
     // True if subscribers of long-lived channels may still return with cursors that need this log.
     const isNeeded = ({ time, retirement }: OriginLog): boolean =>
       this.rules.hasLongLived && this.#ageMsOf(Math.max(time, retirement?.time ?? 0)) <= this.rules.ages[0]
-    const isOver = (origin: OriginLog): boolean =>
-      crowding.has(origin)
-        ? this.#hasLater(origin) || !missed(origin)
-        : mayForget &&
-          origin.touchedMs < atMs &&
-          !origin.oldest() &&
-          !isNeeded(origin) &&
-          !this.#isNews(origin, nowMs) &&
-          (this.#isGapRevealed(origin, nowMs) || isRead(origin))
+
+    const isOver = (origin: OriginLog): boolean => {
+      if (crowding.has(origin)) return this.#hasLater(origin) || !missed(origin)
+      if (!mayForget) return false
+      const isOldAndEmpty = origin.touchedMs < atMs && !origin.oldest()
+      if (!isOldAndEmpty) return false
+      if (isNeeded(origin)) return false
+      if (this.#isNews(origin, nowMs)) return false
+      return this.#isGapRevealed(origin, nowMs) || isRead(origin)
+    }
     return dead.filter(isOver)
   }
 
@@ -200,7 +204,8 @@ export class Tombstones {
    * clients for up to `--max-observer-lag`.
    */
   #isNews({ id }: OriginLog, nowMs: number): boolean {
-    return (this.#ends.get(id)?.later?.sinceMs ?? Number.NEGATIVE_INFINITY) > nowMs - this.options.maxObserverLagMs
+    const later = this.#ends.get(id)?.later
+    return later !== undefined && later.sinceMs > nowMs - this.options.maxObserverLagMs
   }
 
   /**
@@ -219,7 +224,8 @@ export class Tombstones {
     const named = dead.filter(({ received }) => received > 0)
     if (named.length <= most) return new Set()
     named.sort((a, b) => a.time - b.time || (a.id < b.id ? -1 : 1))
-    return new Set(named.slice(0, named.length - Math.floor(most * keptShare)))
+    const keptCount = Math.floor(most * keptShare)
+    return new Set(named.slice(0, named.length - keptCount))
   }
 
   /**
@@ -265,8 +271,9 @@ export class Tombstones {
    */
   learnEnds(known: readonly LogEnd[], ends: readonly DeadEnd[]): void {
     for (const [id] of known) this.#ends.delete(id)
-    for (const { id, seq, after } of ends)
+    for (const { id, seq, after } of ends) {
       if (this.orderedLog.received(id) <= seq) this.#ends.set(id, { seq, after: new Map(after) })
+    }
   }
 
   /**
@@ -278,8 +285,10 @@ export class Tombstones {
       if (end.later && this.orderedLog.has(end.later.member)) continue
       // Find a member that has a committed record after the dead node's log. Members are listed in the order in which
       // they learned of the death, so the first match has the earliest such record.
-      const [first] = [...end.after].filter(([member, seq]) => (this.orderedLog.get(member)?.committed ?? 0) > seq)
-      if (first) end.later = { member: first[0], seq: first[1] + 1, sinceMs: nowMs }
+      const first = [...end.after].find(([member, seq]) => (this.orderedLog.get(member)?.committed ?? 0) > seq)
+      if (!first) continue
+      const [member, seq] = first
+      end.later = { member, seq: seq + 1, sinceMs: nowMs }
     }
   }
 
@@ -297,7 +306,9 @@ export class Tombstones {
       const end = known?.seq === received ? known : { seq: received, after: new Map<NodeId, number>() }
       this.#ends.set(id, end)
       if (isRetired && end === known) continue
-      for (const member of members) if (!end.after.has(member)) end.after.set(member, this.orderedLog.received(member))
+      for (const member of members) {
+        if (!end.after.has(member)) end.after.set(member, this.orderedLog.received(member))
+      }
     }
   }
 
@@ -312,9 +323,11 @@ export class Tombstones {
     const member = seq > 0 && later && this.orderedLog.get(later.member)
     if (member) {
       member.proxyFloors.push({ forgotten: id, seq: later.seq })
-      for (const oldest of member.proxyFloors.splice(0, member.proxyFloors.length - proxyFloorsMax))
-        member.evictedUpTo = Math.max(member.evictedUpTo, oldest.seq)
+      const excess = member.proxyFloors.length - proxyFloorsMax
+      const dropped = member.proxyFloors.splice(0, excess)
+      for (const floor of dropped) member.evictedUpTo = Math.max(member.evictedUpTo, floor.seq)
     }
+
     this.#ends.delete(id)
     this.#forgotten.set(id, Math.max(seq, this.#forgotten.get(id) ?? 0))
     const [first] = this.#forgotten.keys()
