@@ -168,7 +168,7 @@ export const mutants = {
   },
   /** A view has lost nothing as long as one of its members survives. */
   survivorHoldsAll: {
-    edits: [['!state.members.some(survives) && ', '']],
+    edits: [['if (state.members.some(survives)) return false', '']],
     caughtBy: 'unsentRecordIsNoLoss',
   },
   /** A node that catches up waits for a closed link to be restored. */
@@ -207,7 +207,7 @@ export const mutants = {
   },
   /** Promise 5: a member that lags behind a greater view is not ready. */
   laggingIsUnready: {
-    edits: [['>= graceMs ? greater : undefined', '>= graceMs ? undefined : undefined']],
+    edits: [['isStuck || isGraceOver ? greater : undefined', 'undefined']],
     caughtBy: ['weak', 27, 'current'],
   },
   /** Promise 5: a member that confirms records, but ever later, is excluded. */
@@ -615,7 +615,7 @@ export const mutants = {
   },
   /** A node that joins learns the range of a holder. */
   rangesTravel: {
-    edits: [['if (dedupKey && since < number) Object.assign(copy, { since, preceding })', '']],
+    edits: [['const coversRange = dedupKey !== undefined && since < number', 'const coversRange = false']],
     caughtBy: ['producers', 1, 'key'],
   },
   /** A request waits for the previous one of its producer. */
@@ -1205,7 +1205,7 @@ export const mutants = {
   },
   /** A value that waits for its removal is not saved. */
   purgedNotSaved: {
-    edits: [['if (mesh.store.channels.purges.covering(', 'if (false && mesh.store.channels.purges.covering(']],
+    edits: [['if (isPurged) continue', '']],
     caughtBy: 'purgeLeavesStateFile',
   },
   /** An observer that starts over keeps its markers. */

@@ -37,7 +37,8 @@ export class Int32Ring {
 
   push(cell: number): void {
     if (this.length === this.#ring.length) this.#resize(Math.max(leastCapacity, 2 * this.length))
-    this.put(this.length++, cell)
+    this.put(this.length, cell)
+    this.length++
   }
 
   shift(): void {
@@ -66,10 +67,14 @@ export class Int32Ring {
     const ring = this.#ring
     const slot = this.#slot(index)
     const last = this.#slot(this.length - 1)
-    if (slot >= this.#head && (slot > last || index < this.length / 2)) {
+    const isFrontContiguous = slot >= this.#head
+    const doesBackWrap = slot > last
+    if (isFrontContiguous && (doesBackWrap || index < this.length / 2)) {
       ring.copyWithin(this.#head + 1, this.#head, slot)
       this.#head = this.#slot(1)
-    } else ring.copyWithin(slot, slot + 1, last + 1)
+    } else {
+      ring.copyWithin(slot, slot + 1, last + 1)
+    }
     this.#shorten()
   }
 
@@ -207,7 +212,11 @@ export class Arena {
         length > longMost ? this.#allocateAlone(slab, index, length) : this.#allocate(slab, index, length).bytes
       const at = slab.ats[index] ?? missing()
       if (length <= longMost) this.bytes += length
-      if (bytes !== filled) copyContent(tail, bytes, at + copyContent(head, bytes, at), from)
+      // The first payload in each buffer copies all following payloads too, as far as they fit into that buffer.
+      if (bytes !== filled) {
+        const headBytes = copyContent(head, bytes, at)
+        copyContent(tail, bytes, at + headBytes, from)
+      }
       filled = bytes
       from += length
     }
@@ -243,15 +252,19 @@ export class Arena {
     const region = slab.regions[index] ?? noRegion
     const bytes = region === ownRegion ? this.#own.get(slab.cellOf(index)) : this.#regions[region]?.bytes
     if (!bytes) throw new Error("use after free: this record's payload was released")
-    return new Piece(bytes, (slab.ats[index] ?? missing()) + skip, (slab.lengths[index] ?? missing()) - skip)
+    const at = slab.ats[index] ?? missing()
+    const length = slab.lengths[index] ?? missing()
+    return new Piece(bytes, at + skip, length - skip)
   }
 
   endStep(): void {
     if (this.#fresh.size > 0) this.#fresh = new Map()
-    for (let region = this.#freed.pop(); region && spare.length < slackRegions; region = this.#freed.pop()) {
+    let region = this.#freed.pop()
+    while (region && spare.length < slackRegions) {
       region.cells = new Int32Ring()
       region.used = 0
       spare.push(region)
+      region = this.#freed.pop()
     }
   }
 
@@ -265,6 +278,7 @@ export class Arena {
     }
     slab.regions[index] = noRegion
     slab.lengths[index] = 0
+
     const region = this.#regions[number]
     if (!region) return
     this.bytes -= length
@@ -313,15 +327,18 @@ export class Arena {
     const from = this.#leaving
     // Moving the last payload frees the region and resets `#leaving`, which ends this loop.
     for (let n = 0; n < movesMost && from && from === this.#leaving; n++) {
-      const cell = from.cells.at(this.#left++) ?? -1
+      const cell = from.cells.at(this.#left) ?? -1
+      this.#left++
       if (cell >= 0) this.#move(cell, from)
     }
   }
 
   #begin(): void {
     let emptiest: Region | undefined
-    for (const region of this.#regions)
-      if (region && region !== this.#open && region.live < (emptiest?.live ?? regionBytes)) emptiest = region
+    for (const region of this.#regions) {
+      if (!region || region === this.#open) continue
+      if (region.live < (emptiest?.live ?? regionBytes)) emptiest = region
+    }
     this.#leaving = emptiest
     this.#left = 0
   }

@@ -41,7 +41,8 @@ export const copyContent = (content: string | Piece, target: Buffer, at: number,
 
 /** Concatenates the payloads of these groups of messages into a new buffer. */
 export const joinContent = (blocks: readonly Block[]): Buffer => {
-  const content = Buffer.allocUnsafe(blocks.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0))
+  const bytes = blocks.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0)
+  const content = Buffer.allocUnsafe(bytes)
   let at = 0
   for (const { head, tail } of blocks) {
     at += copyContent(head, content, at)
@@ -82,7 +83,8 @@ export const joinMessages = (messages: readonly NewMessage[], bytesMax: number):
   messages.forEach((message, i) => {
     const next = messages[i + 1]
     bytes += sizeOf(message)
-    if (next && areAlike(message, next) && bytes + sizeOf(next) <= bytesMax) return
+    const joinsNext = next && areAlike(message, next) && bytes + sizeOf(next) <= bytesMax
+    if (joinsNext) return
     blocks.push(toBlock(messages.slice(from, i + 1)))
     from = i + 1
     bytes = 0
@@ -101,7 +103,9 @@ const splitBlock = <Kind extends Block>(block: Kind): Kind[] => {
   return columns.lengths.map((length, i) => {
     const tail = content.slice(at, at + length)
     const one: Mutable<Partial<StampedBlock>> = { ...shared, channel: columns.channels[i] ?? missing(), tail }
-    for (const field of ['number', 'seq', 'time'] as const) if (one[field] !== undefined) one[field] += i
+    if (one.number !== undefined) one.number += i
+    if (one.seq !== undefined) one.seq += i
+    if (one.time !== undefined) one.time += i
     if (i === 0 && batchRemaining !== undefined) one.batchRemaining = batchRemaining
     at += length
     return one as Kind

@@ -31,14 +31,16 @@ export class CellIndex {
   push(seq: number, cell: number): void {
     if (this.#end === this.#cells.length) this.compact()
     this.#seqs[this.#end] = seq
-    this.#cells[this.#end++] = cell
+    this.#cells[this.#end] = cell
+    this.#end++
     this.#count++
   }
 
   /** Returns the storage address of the record with this sequence number, or undefined if the record is not stored. */
   get(seq: number): number | undefined {
     const slot = this.#search(seq)
-    const cell = slot < this.#end && this.#seqs[slot] === seq ? (this.#cells[slot] ?? -1) : -1
+    if (slot >= this.#end || this.#seqs[slot] !== seq) return undefined
+    const cell = this.#cells[slot] ?? -1
     return cell < 0 ? undefined : cell
   }
 
@@ -52,7 +54,9 @@ export class CellIndex {
   delete(seq: number): void {
     this.#cells[this.#search(seq)] = -1
     this.#start = this.#skipRemoved(this.#start)
-    if (8 * (--this.#count + leastCapacity) < this.#cells.length) this.compact()
+    this.#count--
+    const isMostlyEmpty = 8 * (this.#count + leastCapacity) < this.#cells.length
+    if (isMostlyEmpty) this.compact()
   }
 
   /**
@@ -63,17 +67,21 @@ export class CellIndex {
     const capacity = 2 * this.#count + leastCapacity
     const seqs = new Float64Array(capacity)
     const cells = new Int32Array(capacity)
+
     // Usually the oldest records are removed first. The remaining records are then contiguous, and can be copied in one
     // operation.
-    let end = this.#end - this.#start === this.#count ? this.#count : 0
+    const isContiguous = this.#end - this.#start === this.#count
+    let end = isContiguous ? this.#count : 0
     seqs.set(this.#seqs.subarray(this.#start, this.#start + end))
     cells.set(this.#cells.subarray(this.#start, this.#start + end))
     for (let slot = this.#start + end; slot < this.#end; slot++) {
       const cell = this.#cells[slot] ?? -1
       if (cell < 0) continue
       seqs[end] = this.#seqs[slot] ?? missing()
-      cells[end++] = cell
+      cells[end] = cell
+      end++
     }
+
     this.#seqs = seqs
     this.#cells = cells
     this.#start = 0
@@ -87,9 +95,13 @@ export class CellIndex {
   #search(seq: number): number {
     const seqs = this.#seqs
     const last = this.#end - 1
-    if (this.#count === 0 || seq > (seqs[last] ?? missing())) return this.#end
-    let low = Math.max(this.#start, last - ((seqs[last] ?? missing()) - seq))
-    let high = Math.min(last, this.#start + seq - (seqs[this.#start] ?? missing()))
+    if (this.#count === 0) return this.#end
+    const lastSeq = seqs[last] ?? missing()
+    if (seq > lastSeq) return this.#end
+
+    const firstSeq = seqs[this.#start] ?? missing()
+    let low = Math.max(this.#start, last - (lastSeq - seq))
+    let high = Math.min(last, this.#start + (seq - firstSeq))
     if ((seqs[low] ?? missing()) >= seq) return low
     while (low < high) {
       const middle = (low + high) >> 1
@@ -107,7 +119,9 @@ export class CellIndex {
     const cells = this.#cells
     let found = from
     while (found < this.#end && (cells[found] ?? missing()) < 0) found -= cells[found] ?? missing()
-    for (let slot = from; slot < found; ) {
+
+    let slot = from
+    while (slot < found) {
       const next = slot - (cells[slot] ?? missing())
       cells[slot] = slot - found
       slot = next

@@ -67,13 +67,18 @@ const writeNumber = (number: number, from: number): number => {
   const high = Math.floor(number / 2 ** 24)
   const low = number - high * 2 ** 24
   if (high === 0) return writeDigits(low, from, countDigits(low))
-  return writeDigits(low, writeDigits(high, from, countDigits(high)), 4)
+  const afterHigh = writeDigits(high, from, countDigits(high))
+  // The 24 bits of the low part always take four digits.
+  return writeDigits(low, afterHigh, 4)
 }
 
 const countDigits = (bits: number): number => Math.ceil((32 - Math.clz32(bits | 1)) / 6)
 
 const writeDigits = (bits: number, from: number, count: number): number => {
-  for (let i = 0; i < count; i++) scratch[from + i] = digits[(bits >> (6 * (count - 1 - i))) & 63] ?? missing()
+  for (let i = 0; i < count; i++) {
+    const shift = 6 * (count - 1 - i)
+    scratch[from + i] = digits[(bits >> shift) & 63] ?? missing()
+  }
   return from + count
 }
 
@@ -103,7 +108,8 @@ const format = (
     for (let j = 0; j < origin.length; j++) scratch[at++] = origin.charCodeAt(j)
     at = writeNumber(number, at)
   }
-  return scratch.toString('latin1', 0, writeChecksum(0, at))
+  const end = writeChecksum(0, at)
+  return scratch.toString('latin1', 0, end)
 }
 
 /** Appends a checksum to the cursor that lies between these two offsets, and returns the offset after the checksum. */
@@ -130,9 +136,12 @@ export const formatId = (entry: IdSource): string => {
   const { origin, seq, positionSource } = entry
   if (origin.cachedIdSeq === seq) return origin.cachedId
   if (positionSource === undefined) return ''
-  origin.cachedId = isShared(positionSource)
-    ? format({ origins: positionSource[0] }, positionSource, entry.time, positionSource[0].indexOf(origin.id), seq)
-    : formatPosition(positionSource)
+  if (isShared(positionSource)) {
+    const origins = positionSource[0]
+    origin.cachedId = format({ origins }, positionSource, entry.time, origins.indexOf(origin.id), seq)
+  } else {
+    origin.cachedId = formatPosition(positionSource)
+  }
   origin.cachedIdSeq = seq
   return origin.cachedId
 }
@@ -146,16 +155,22 @@ export const formatIds = (run: Run): string[] => {
   if (run.length === 1 || !isShared(positionSource)) return run.map(formatId)
   const [origins] = positionSource
   const ids = new Array<string>(run.length)
-  for (let done = 0; done < run.length; ) {
+  let done = 0
+  while (done < run.length) {
+    // Format one id in full. It stays at the start of `scratch`.
     const id = format({ origins }, positionSource, time + done, origins.indexOf(origin.id), seq + done)
     const { length } = id
+
+    // Derive further ids behind it, until a last digit would overflow or `scratch` is full.
     const untilOverflow = digits.length - Math.max((time + done) % digits.length, (seq + done) % digits.length)
     const count = Math.min(run.length - done, untilOverflow, Math.floor(scratch.length / length))
     const timeAt = id.indexOf('.', version.length) - 1
     const seqAt = id.indexOf('.', id.indexOf(`.${origin.id}`) + 1) - 1
     for (let i = 1; i < count; i++) writeNextId(i * length, length, timeAt, seqAt)
+
     const text = scratch.toString('latin1', 0, count * length)
-    for (let i = 0; i < count; i++) ids[done++] = text.slice(i * length, (i + 1) * length)
+    for (let i = 0; i < count; i++) ids[done + i] = text.slice(i * length, (i + 1) * length)
+    done += count
   }
   return ids
 }
@@ -173,7 +188,8 @@ const writeNextId = (from: number, length: number, timeAt: number, seqAt: number
 }
 
 const raiseDigit = (at: number): void => {
-  scratch[at] = digits[(values[scratch[at] as number] as number) + 1] ?? missing()
+  const value = values[scratch[at] as number] as number
+  scratch[at] = digits[value + 1] ?? missing()
 }
 
 /**
@@ -183,13 +199,9 @@ const raiseDigit = (at: number): void => {
 export const idBefore = (entry: Entry, distance: number): string => {
   const { position, origin, seq } = entry
   if (!position || distance === 0) return formatId(entry)
-  return format(
-    position,
-    position.seqs,
-    Math.max(0, position.time - distance),
-    position.origins.indexOf(origin.id),
-    seq - distance,
-  )
+  const time = Math.max(0, position.time - distance)
+  const slot = position.origins.indexOf(origin.id)
+  return format(position, position.seqs, time, slot, seq - distance)
 }
 
 const tilde = 0x7e
@@ -209,10 +221,16 @@ class CursorParser {
     const { text, at: from } = this
     let at = from
     let number = 0
-    for (let value = valueAt(text, at); value >= 0; value = valueAt(text, ++at)) number = number * 64 + value
+    let value = valueAt(text, at)
+    while (value >= 0) {
+      number = number * 64 + value
+      at++
+      value = valueAt(text, at)
+    }
     this.at = at
     const length = at - from
-    if (length < 1 || (length > 1 && text.charCodeAt(from) === nought)) return undefined
+    const hasLeadingZero = length > 1 && text.charCodeAt(from) === nought
+    if (length < 1 || hasLeadingZero) return undefined
     return number <= Number.MAX_SAFE_INTEGER ? number : undefined
   }
 }
@@ -249,7 +267,8 @@ export const withReported = (cursor: string, reported?: Position, lastOrigin?: N
 export const identifyMessage = (id: string): string => {
   if (!id.includes(reportedMark)) return id
   const position = id.slice(0, id.indexOf(reportedMark))
-  // Append the origin if its log was discarded and the position lacks it, because two origins can use the same time.
+  // The position does not name the message's origin if that origin's log was discarded. Append the origin in that case,
+  // because messages from two origins can have the same Lamport time, and would otherwise look identical.
   const origin = parseCursor(id, Number.POSITIVE_INFINITY)?.lastOrigin ?? ''
   return position.includes(origin) ? position : position + origin
 }
@@ -263,7 +282,9 @@ export const parseCursor = (text: string, originsMax: number, known: readonly No
   const [cursor, reported, ...rest] = text.split(reportedMark, 4).map((part) => parsePosition(part, originsMax, known))
   const lastOrigin = rest[0]?.origins[0]
   const floorsHash = rest[0]?.time
-  if (!cursor || !reported || rest.length > (lastOrigin || floorsHash ? 1 : 0)) return undefined
+  // A third part is valid only if it carries something, and a fourth part never is.
+  const restMax = lastOrigin || floorsHash ? 1 : 0
+  if (!cursor || !reported || rest.length > restMax) return undefined
   return { ...cursor, reported, ...(lastOrigin && { lastOrigin }), ...(floorsHash && { floorsHash }) }
 }
 
@@ -273,6 +294,7 @@ const parsePosition = (text: string, originsMax: number, known: readonly NodeId[
   const parser = new CursorParser(text)
   const time = parser.number()
   if (time === undefined) return undefined
+
   // Preallocate one element per known node, because most cursors list exactly those nodes. Pushing to an empty array
   // would make V8 reserve 17 slots.
   const origins = new Array<NodeId>(known.length)
@@ -288,17 +310,22 @@ const parsePosition = (text: string, originsMax: number, known: readonly NodeId[
     const origin = originAt(text, from, known[count])
     parser.at = from + idLength
     const seq = parser.number()
-    if (text.charCodeAt(at) !== point || !origin || seq === undefined || previous >= origin || count === originsMax)
-      return undefined
+    if (text.charCodeAt(at) !== point || !origin || seq === undefined) return undefined
+    const isAscending = previous < origin
+    if (!isAscending || count === originsMax) return undefined
+
     origins[count] = origin
     seqs[count] = seq
     marks[count] = mark
     previous = origin
     isKnown &&= origin === known[count]
   }
+
   if (parser.at > end || !hasChecksum(text, end)) return undefined
   if (isKnown && count === known.length) return { time, origins: known, seqs, marks }
-  for (const list of [origins, seqs, marks]) list.length = count
+  origins.length = count
+  seqs.length = count
+  marks.length = count
   return { time, origins, seqs, marks }
 }
 

@@ -10,4 +10,6 @@ const kept: object[] = []
  * Keeps these instances alive for the lifetime of the process, so that V8 does not discard the shapes (hidden classes)
  * of their classes.
  */
-export const keepShapes = (...instances: object[]): void => void kept.push(...instances)
+export const keepShapes = (...instances: object[]): void => {
+  kept.push(...instances)
+}

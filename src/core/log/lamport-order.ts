@@ -17,11 +17,17 @@ export const precedes = (a: Entry, b: Entry): boolean =>
 /** Returns the record that comes first in the total order. Callers pass the next record of each log, if it has one. */
 export const earliestOf = (heads: readonly (Entry | undefined)[]): Entry | undefined => {
   let earliest: Entry | undefined
-  for (const head of heads) if (head && (!earliest || precedes(head, earliest))) earliest = head
+  for (const head of heads) {
+    if (!head) continue
+    if (!earliest || precedes(head, earliest)) earliest = head
+  }
   return earliest
 }
 
-export const byOrder = (a: Entry, b: Entry): number => (precedes(a, b) ? -1 : a.is(b) ? 0 : 1)
+export const byOrder = (a: Entry, b: Entry): number => {
+  if (precedes(a, b)) return -1
+  return a.is(b) ? 0 : 1
+}
 
 /**
  * Returns the position in the total order at which subscribers see a record. A copy of a last value has the position of
@@ -29,8 +35,11 @@ export const byOrder = (a: Entry, b: Entry): number => (precedes(a, b) ? -1 : a.
  */
 export const orderPositionOf = (entry: Entry): OrderPosition => entry.lastValue?.original ?? entry
 
-export const compareOrderPositions = (a: OrderPosition, b: OrderPosition): number =>
-  a.time - b.time || Number(a.origin.id > b.origin.id) - Number(a.origin.id < b.origin.id)
+export const compareOrderPositions = (a: OrderPosition, b: OrderPosition): number => {
+  if (a.time !== b.time) return a.time - b.time
+  if (a.origin.id === b.origin.id) return 0
+  return a.origin.id < b.origin.id ? -1 : 1
+}
 
 /**
  * Compares two records by the order in which subscribers see them. If both are copies of one message that a channel
@@ -91,6 +100,7 @@ export class Lamport {
     return first
   }
 
+  /** Advances the Lamport clock to the time of a received record, so that later records are ordered after it. */
   witness(time: number): void {
     if (time > this.#time) this.#time = time
   }

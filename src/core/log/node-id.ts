@@ -28,8 +28,8 @@ export const makeNodeId = (wallMs: number, random: () => number): NodeId =>
   (digits(wallMs, 8) + digits(Math.floor(random() * 2 ** 36), 6)) as NodeId
 
 /**
- * The first character of every stream id, which distinguishes it from node ids. A node id begins with a timestamp,
- * which will not start with this character before the year 2248.
+ * The first character of the id of every JetStream stream, which distinguishes it from node ids. A node id begins with
+ * a timestamp, which will not start with this character before the year 2248.
  */
 const streamMark = 'z'
 
@@ -45,9 +45,16 @@ export const isStreamId = (id: NodeId): boolean => id.startsWith(streamMark)
 export const parseNodeId = (text: unknown): NodeId | undefined =>
   typeof text === 'string' && form.test(text) ? (text as NodeId) : undefined
 
-/** Returns when the node with this id started, or the stream was created, in milliseconds by its own wall clock. */
-export const startTimeOf = (id: NodeId): number =>
-  [...id.slice(isStreamId(id) ? 1 : 0, 8)].reduce((ms, digit) => ms * 64 + alphabet.indexOf(digit), 0)
+/**
+ * Returns when the node with this id started, or the JetStream stream was created, in milliseconds by its own wall
+ * clock.
+ */
+export const startTimeOf = (id: NodeId): number => {
+  const timeDigits = id.slice(isStreamId(id) ? 1 : 0, 8)
+  let ms = 0
+  for (const digit of timeDigits) ms = ms * 64 + alphabet.indexOf(digit)
+  return ms
+}
 
 /** True if both lists hold the same ids in the same order. */
 export const sameIds = (a: readonly NodeId[], b: readonly NodeId[] | undefined): boolean =>

@@ -36,7 +36,10 @@ export class OrderedLog {
   expiryOf = (entry: Entry): number => entry.lastValue?.untilMs ?? 0
   readonly records = new RecordStore()
   readonly #byId = new Map<NodeId, OriginLog>()
-  /** The retirements, with slots instead of ids. Each one comes after those of the origins that its `after` names. */
+  /**
+   * The retirements, with slots instead of ids, newest first. A retirement's `after` may name an origin that was
+   * retired later, and in this order `withRetired` has already filled in that origin's sequence number.
+   */
   #retirements: readonly (SlotSeq & { readonly after: readonly SlotSeq[] })[] = []
   /**
    * The position data of the most recently committed record. If the next record comes from the same origin node, it
@@ -85,8 +88,10 @@ export class OrderedLog {
 
   remove(id: NodeId): void {
     const origin = this.#byId.get(id)
-    if (origin) origin.slot = -1
-    if (this.#byId.delete(id)) this.arrange()
+    if (!origin) return
+    origin.slot = -1
+    this.#byId.delete(id)
+    this.arrange()
   }
 
   /** Assigns the slots anew. Must be called after an origin's `retirement` or `isRetired` has changed. */
@@ -97,6 +102,7 @@ export class OrderedLog {
     this.origins.forEach((origin, slot) => {
       origin.slot = slot
     })
+
     const toSlot = ([id, seq]: LogEnd): SlotSeq => ({ slot: this.get(id)?.slot ?? -1, seq })
     this.#retirements = this.origins
       .flatMap(({ retirement }) => retirement ?? [])
@@ -106,15 +112,17 @@ export class OrderedLog {
   }
 
   /**
-   * Completes a position, given as a sequence number for each slot: the result also covers the logs of the retired
-   * origins that the position implies. It is `seqs` itself if no origin has been retired.
+   * Adds the retired origins to a position, which is given as one sequence number for each slot. A retired origin's log
+   * counts as read if the position has passed a record that follows that whole log (see `Retirement.after`). Returns
+   * `seqs` itself if no origin has been retired.
    */
   withRetired(seqs: readonly number[]): readonly number[] {
     if (this.#retirements.length === 0) return seqs
     const all = this.committed.slice().fill(0)
     for (let slot = 0; slot < seqs.length; slot++) all[slot] = seqs[slot] as number
-    for (const { slot, seq, after } of this.#retirements)
+    for (const { slot, seq, after } of this.#retirements) {
       if (isPassed(after, all)) all[slot] = Math.max(seq, all[slot] as number)
+    }
     return all
   }
 
@@ -122,8 +130,10 @@ export class OrderedLog {
   withoutRetired(seqs: readonly number[]): readonly number[] {
     if (this.#retirements.length === 0) return seqs
     const listed = seqs.slice()
-    for (const { slot, seq, after } of this.#retirements)
-      if (slot >= this.ids.length && seqs[slot] === seq && isPassed(after, seqs)) listed[slot] = 0
+    for (const { slot, seq, after } of this.#retirements) {
+      const isRetired = slot >= this.ids.length
+      if (isRetired && seqs[slot] === seq && isPassed(after, seqs)) listed[slot] = 0
+    }
     return listed
   }
 
@@ -214,11 +224,10 @@ export class OrderedLog {
    */
   positionSourceOf(entry: Entry): PositionSource {
     if (this.lastTime !== entry.time) return this.position()
-    if (this.#shared?.origin !== entry.origin)
-      this.#shared = {
-        origin: entry.origin,
-        positions: sharePosition(this.ids, this.committed.slice(0, this.ids.length)),
-      }
+    if (this.#shared?.origin !== entry.origin) {
+      const seqs = this.committed.slice(0, this.ids.length)
+      this.#shared = { origin: entry.origin, positions: sharePosition(this.ids, seqs) }
+    }
     return this.#shared.positions
   }
 
@@ -227,11 +236,12 @@ export class OrderedLog {
    * the position names the last committed record that does not sort after `entry`.
    */
   cut(entry: Entry): Position {
-    const seqs = this.origins.map((origin) =>
-      origin === entry.origin
-        ? entry.seq
-        : Math.min(origin.committed, origin.upTo(entry.time - (origin.id < entry.origin.id ? 0 : 1))),
-    )
+    const seqs = this.origins.map((origin) => {
+      if (origin === entry.origin) return entry.seq
+      // Records with the same Lamport time are ordered by the ids of their origins.
+      const latestTime = origin.id < entry.origin.id ? entry.time : entry.time - 1
+      return Math.min(origin.committed, origin.upTo(latestTime))
+    })
     return { time: entry.time, origins: this.ids, seqs: seqs.slice(0, this.ids.length) }
   }
 }
@@ -244,7 +254,10 @@ interface SlotSeq {
   readonly seq: number
 }
 
+/** True if the position `seqs` is beyond any of the sequence numbers in `after`. */
 const isPassed = (after: readonly SlotSeq[], seqs: readonly number[]): boolean => {
-  for (const { slot, seq } of after) if (slot >= 0 && (seqs[slot] as number) > seq) return true
+  for (const { slot, seq } of after) {
+    if (slot >= 0 && (seqs[slot] as number) > seq) return true
+  }
   return false
 }

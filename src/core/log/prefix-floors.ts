@@ -33,21 +33,25 @@ export class PrefixFloors {
   }
 
   /**
-   * The floors, for a node that copies this log. A prefix that ends within a character is shortened, to be valid text.
+   * All floors, in the form in which they are sent to a node that is catching up. Merging may have cut a prefix in the
+   * middle of a UTF-16 surrogate pair. That half character is removed, because it could not be encoded as UTF-8.
    */
   get all(): { readonly prefix: string; readonly seq: number }[] {
     return this.#floors.map(({ prefix, seq }) => ({ prefix: prefix.replace(/[\ud800-\udbff]$/, ''), seq }))
   }
 
-  /** Like `add`, for one of the floors that `all` has returned at another node. */
+  /** Like `add`, but takes a prefix that already includes the tenant, as `all` returns it. */
   addPrefix(prefix: string, seq: number, evictedUpTo: number): void {
     const floors = this.#floors
     this.highest = Math.max(this.highest, seq)
     const index = floors.findLastIndex((floor) => floor.prefix < prefix) + 1
     this.#replace(index, 0, { prefix, seq })
+
     const outdated = floors.findIndex((floor) => floor.seq <= evictedUpTo)
     if (outdated >= 0) this.#replace(outdated, 1)
     if (floors.length <= prefixFloorsMax) return
+
+    // Merge the two neighbours that have the longest common prefix.
     const second = floors.reduce((best, floor) => (floor.common >= best.common ? floor : best))
     const first = floors.indexOf(second) - 1
     const merged = {
@@ -60,8 +64,11 @@ export class PrefixFloors {
   #replace(index: number, count: number, ...added: { prefix: string; seq: number }[]): void {
     const floors = this.#floors
     floors.splice(index, count, ...added.map(({ prefix, seq }) => ({ prefix, seq, common: 0 })))
-    for (const [i, floor] of floors.slice(index, index + 2).entries())
-      floor.common = countCommon(floor.prefix, floors[index + i - 1]?.prefix ?? '')
+    // Only the new floor and its successor have a new predecessor.
+    for (let i = index; i < Math.min(index + 2, floors.length); i++) {
+      const floor = floors[i] ?? missing()
+      floor.common = countCommon(floor.prefix, floors[i - 1]?.prefix ?? '')
+    }
   }
 
   /**
@@ -71,8 +78,11 @@ export class PrefixFloors {
   of(tenant: string, name: string, isPrefix: boolean): number {
     const key = keyOf(tenant, name)
     let highest = 0
-    for (const { prefix, seq } of this.#floors)
-      if (seq > highest && (key.startsWith(prefix) || (isPrefix && prefix.startsWith(key)))) highest = seq
+    for (const { prefix, seq } of this.#floors) {
+      if (seq <= highest) continue
+      const applies = key.startsWith(prefix) || (isPrefix && prefix.startsWith(key))
+      if (applies) highest = seq
+    }
     return highest
   }
 }

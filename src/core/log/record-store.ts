@@ -117,9 +117,11 @@ export class Slab {
 
   /** Reserves a free row of this record table, and returns the row's index. */
   take(): number {
-    return this.#free[--this.#freeCount] ?? missing()
+    this.#freeCount--
+    return this.#free[this.#freeCount] ?? missing()
   }
 
+  /** Clears a row, and returns it to the free rows. */
   give(index: number): void {
     this.origins[index] = undefined
     this.seqs[index] = 0
@@ -131,7 +133,8 @@ export class Slab {
     this.held[index] = 0
     if (this.attributes) this.attributes[index] = undefined
     if (this.lastValue) this.lastValue[index] = undefined
-    this.#free[this.#freeCount++] = index
+    this.#free[this.#freeCount] = index
+    this.#freeCount++
   }
 }
 
@@ -210,8 +213,9 @@ export class RecordStore {
     slab.give(indexOf(cell))
     if (!slab.isEmpty) return
     this.#withSpace.splice(this.#withSpace.indexOf(slab), 1)
-    if (this.#spare.length < spareMost) this.#spare.push(slab)
-    else {
+    if (this.#spare.length < spareMost) {
+      this.#spare.push(slab)
+    } else {
       this.#slabs[slab.number] = undefined
       this.#numbers.push(slab.number)
     }
@@ -570,7 +574,9 @@ export class Entry {
    */
   runWhile(bytesMax: number, accepts: (next: Entry) => boolean = () => true): Run {
     const run: [Entry, ...Entry[]] = [this]
-    for (let last: Entry = this, bytes = this.size; ; ) {
+    let last: Entry = this
+    let bytes = this.size
+    for (;;) {
       const next = this.origin.at(last.seq + 1)
       if (!next || bytes + next.size > bytesMax || !next.continues(last) || !accepts(next)) return run
       run.push(next)
@@ -592,6 +598,7 @@ export class Entry {
       record.tail = new Piece(tail.bytes, tail.at, bytes)
       record.columns = { channels: run.map((each) => each.channel), lengths }
     }
+
     if (this.publisher !== '') record.publisher = this.publisher
     if (dedupKey) record.dedupKey = dedupKey
     if (dedupKey && dedupKey.digest === undefined) record.number = this.number
@@ -611,7 +618,11 @@ export class Entry {
     copy.ageMs = Math.max(0, Math.floor(nowMs - this.acceptedAtMs))
     const { positionSource, dedupKey, since, preceding, number } = this
     if (positionSource !== undefined) copy.position = positionSource
-    if (dedupKey && since < number) Object.assign(copy, { since, preceding })
+    const coversRange = dedupKey !== undefined && since < number
+    if (coversRange) {
+      copy.since = since
+      copy.preceding = preceding
+    }
     return copy
   }
 }
@@ -646,7 +657,10 @@ export class OriginLog {
   evictedUpTo = 0
   /** Like `evictedUpTo`, but not for long-lived channels (see `RetentionRules`). It stays 0 without such channels. */
   expiredUpTo = 0
-  /** Records up to this sequence number are older than `--retention-seconds`. JetStream reads may skip them. */
+  /**
+   * Records up to this sequence number are older than `--retention-seconds`. A read of history from the JetStream
+   * stream may skip them.
+   */
   agedUpTo = 0
   /**
    * Floors that replace the discarded log of the dead node `forgotten`. `seq` is the first record of this log that was
@@ -750,14 +764,17 @@ export class OriginLog {
       this.#cells.push(seq + i, entry.cell)
       entries[i] = entry
     }
+
     const first = entries[0] ?? missing()
     first.batchRemaining = block.batchRemaining ?? 0
     first.since = block.since ?? number
     first.preceding = block.preceding ?? 0
     if (block.lastValue) first.lastValue = block.lastValue
+
     this.received = seq + entries.length - 1
     this.time = time + entries.length - 1
     this.touchedMs = first.acceptedAtMs
+
     try {
       if (tail.length > 0) this.records.arena.hold(entries, tail, head)
     } catch (error) {
@@ -779,7 +796,9 @@ export class OriginLog {
   /** Returns the floor for all channels, as it applies to a cursor that names these origins. */
   floorFor(named: readonly NodeId[] = []): number {
     let floor = this.evictedUpTo
-    for (const { forgotten, seq } of this.proxyFloors) if (seq > floor && !named.includes(forgotten)) floor = seq
+    for (const { forgotten, seq } of this.proxyFloors) {
+      if (seq > floor && !named.includes(forgotten)) floor = seq
+    }
     return floor
   }
 
@@ -788,8 +807,9 @@ export class OriginLog {
    * it is complete, so no later record has been delivered.
    */
   get completeUpTo(): number {
-    for (const { seq, batchRemaining } of this.between(this.committed))
+    for (const { seq, batchRemaining } of this.between(this.committed)) {
       if (seq + batchRemaining > this.received) return seq - 1
+    }
     return this.received
   }
 
@@ -822,7 +842,9 @@ export class OriginLog {
    * moved back if it has already passed this record.
    */
   keep(seq: number): void {
-    for (let i = 0; i < this.#oldest.length; i++) if (seq < (this.#oldest[i] ?? 1)) this.#oldest[i] = seq
+    for (let i = 0; i < this.#oldest.length; i++) {
+      if (seq < (this.#oldest[i] ?? 1)) this.#oldest[i] = seq
+    }
     if (seq < this.#oldestRecent) this.#oldestRecent = seq
   }
 
@@ -838,8 +860,10 @@ export class OriginLog {
 
   /**
    * Returns the oldest record of this log that the retention limits may evict: one that a channel retains and that is
-   * not pinned. `search` is an index into `RetentionRules.ages`. Each search continues where it last stopped, so it
-   * never returns a record again for which `passes` has been true.
+   * not pinned. Records for which `passes` returns true are skipped.
+   *
+   * There is one search for each age limit, and `search` is its index in `RetentionRules.ages`. Each search continues
+   * where it last stopped, so a record that it has skipped once is not examined again.
    */
   oldest(search = 0, passes?: (entry: Entry) => boolean): Entry | undefined {
     const from = this.#oldest[search] ?? 1
@@ -858,7 +882,8 @@ export class OriginLog {
   upTo(time: number): number {
     if (this.time <= time) return this.received
     let found = 0
-    for (let high = this.received; found < high; ) {
+    let high = this.received
+    while (found < high) {
       const middle = Math.floor((found + high) / 2)
       const entry = this.next(middle, high)
       if (entry && entry.time <= time) found = entry.seq

@@ -115,8 +115,13 @@ export class CatchUp {
   /** Decides whether this node lags behind another view, and opens and closes transfers accordingly. */
   check(): void {
     const { viewChange, receiver, staging, detector, isCaughtUp, self } = this.mesh
-    for (const peer of isCaughtUp ? detector.all() : [])
-      if (peer.linked && peer.state.ready && !isMate(peer, viewChange.view, self)) this.#apart.add(peer)
+    if (isCaughtUp) {
+      for (const peer of detector.all()) {
+        const servesSeparately = peer.linked && peer.state.ready && !isMate(peer, viewChange.view, self)
+        if (servesSeparately) this.#apart.add(peer)
+      }
+    }
+
     const outsiders = this.#outsiders
     const leader = this.#chooseLeader(outsiders)
     if (viewChange.isBusyWithout(leader)) return
@@ -127,11 +132,15 @@ export class CatchUp {
       staging.drop()
       receiver.transfers.clear()
     }
+
+    // Copy from the chosen sources. Close all other transfers, and drop what was copied from nodes that are gone.
     const sources = leader ? [leader] : this.#chooseSources(outsiders)
     const isWanted = (id: NodeId): boolean => sources.some((peer) => peer.id === id)
     const isGone = (id: NodeId): boolean => !isWanted(id) && !outsiders.includes(detector.get(id) as PeerState)
     for (const id of staging.ids) this.#dropIf(id, (senders) => senders.some(isGone))
-    for (const id of receiver.transfers.keys()) if (!isWanted(id)) receiver.transfers.delete(id)
+    for (const id of receiver.transfers.keys()) {
+      if (!isWanted(id)) receiver.transfers.delete(id)
+    }
     for (const peer of sources) this.#copyFrom(peer)
   }
 
@@ -145,6 +154,7 @@ export class CatchUp {
   detectLoss(): boolean {
     const { detector, tombstones, viewChange, options, now, self } = this.mesh
     if (this.#apart.size === 0 || this.leader || options.quorum > 1) return false
+
     const mayRun = ({ id, superseded, refused }: PeerState): boolean =>
       !superseded && !refused && !detector.isGone(id, now.ms)
     const running = viewChange.hasSteppedOut ? detector.reachable(now.ms) : [...detector.all()].filter(mayRun)
@@ -153,9 +163,11 @@ export class CatchUp {
       running.some(({ state }) => state.have.some(([id, end]) => id === origin && end >= seq))
     // Every member of a view holds what that view has acknowledged, so one surviving member is enough.
     const survives = (member: NodeId): boolean => member === self || running.some(({ id }) => id === member)
-    const lost = [...this.#apart].filter(
-      ({ id, state }) => !state.members.some(survives) && (id === this.#unfinished || !state.have.every(isHeld)),
-    )
+
+    const lost = [...this.#apart].filter(({ id, state }) => {
+      if (state.members.some(survives)) return false
+      return id === this.#unfinished || !state.have.every(isHeld)
+    })
     for (const peer of lost) this.#apart.delete(peer)
     return lost.length > 0
   }
@@ -172,18 +184,30 @@ export class CatchUp {
     const ready = outsiders.filter(({ state }) => state.ready && mayLead(state))
     ready.sort((a, b) => this.#countSide(b) - this.#countSide(a))
     const isRival = ({ state }: PeerState): boolean => !state.members.includes(leader?.id ?? self)
+
     // Keep copying from the same node, unless a separate group of nodes, from another side of a network partition, has
     // more members than that node's view.
     if (leader && ready.includes(leader))
       return ready.find((peer) => isRival(peer) && this.#countSide(peer) > this.#countSide(leader)) ?? leader
-    if (leader || !isCaughtUp) return ready[0] ?? (leader && this.#awaits(leader) ? leader : undefined)
+
+    // A node that has lost its leader, or is still joining, copies from the largest view.
+    if (leader || !isCaughtUp) {
+      if (ready[0]) return ready[0]
+      return leader && this.#awaits(leader) ? leader : undefined
+    }
+
     const greater = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
-    this.#lesserSinceMs = greater && (this.#lesserSinceMs ?? now.ms)
+    if (!greater) {
+      this.#lesserSinceMs = undefined
+      return undefined
+    }
+    this.#lesserSinceMs ??= now.ms
     // Normally a node that discovers a better view waits for a grace period before it leaves its own view to catch up.
     // Do not wait if this node is not serving clients, or if it can commit nothing because its fellow members have
     // formed a view without it.
-    const isStuck = !serves || (greater !== undefined && viewChange.view.members.includes(greater.id))
-    return isStuck || now.ms - (this.#lesserSinceMs ?? now.ms) >= graceMs ? greater : undefined
+    const isStuck = !serves || viewChange.view.members.includes(greater.id)
+    const isGraceOver = now.ms - this.#lesserSinceMs >= graceMs
+    return isStuck || isGraceOver ? greater : undefined
   }
 
   /**
@@ -192,15 +216,17 @@ export class CatchUp {
    */
   #awaits(leader: PeerState): boolean {
     const { isCaughtUp, viewChange, detector, options, now } = this.mesh
-    if (!leader.state.ready || !detector.isRunning(leader, now.ms, leaderSilences * options.suspectTimeoutMs))
-      return false
+    const mayReturn =
+      leader.state.ready && detector.isRunning(leader, now.ms, leaderSilences * options.suspectTimeoutMs)
+    if (!mayReturn) return false
     // A node that was started without `--join` cannot discard the records that it has copied in order to join a
     // cluster. If it went on alone with that partial copy, it would have to report a gap, and after reconnecting, every
     // subscriber of the cluster would receive that gap.
     if (isCaughtUp && viewChange.view.id.ballot === 0) return true
     // Wait for a silent leader while its link is open, because its heartbeats may be queued behind a large message.
     // Also wait a moment for a closed link to be restored, because going on alone would cause a gap.
-    return leader.linked ? !detector.isAlive(leader, now.ms) : now.ms - leader.heardMs < options.suspectTimeoutMs
+    if (leader.linked) return !detector.isAlive(leader, now.ms)
+    return now.ms - leader.heardMs < options.suspectTimeoutMs
   }
 
   /** Returns how many live nodes are ready in the same view as this peer. */
@@ -213,12 +239,14 @@ export class CatchUp {
   #isGreater(peer: PeerState): boolean {
     const { detector, viewChange, staging, self, now } = this.mesh
     const mates = detector.living(now.ms).filter((each) => isMate(each, viewChange.view, self))
+    const moreNodes = this.#countSide(peer) - (mates.length + 1)
+    if (moreNodes !== 0) return moreNodes > 0
+
     const theirs = new Map(peer.state.have)
-    const lead = [...new Set([...theirs.keys(), ...this.mesh.orderedLog.allIds])].reduce(
-      (sum, id) => sum + (theirs.get(id) ?? 0) - staging.reach(id),
-      0,
-    )
-    return (this.#countSide(peer) - (mates.length + 1) || lead) > 0
+    const ids = new Set([...theirs.keys(), ...this.mesh.orderedLog.allIds])
+    let moreRecords = 0
+    for (const id of ids) moreRecords += (theirs.get(id) ?? 0) - staging.reach(id)
+    return moreRecords > 0
   }
 
   /**
@@ -227,10 +255,14 @@ export class CatchUp {
    */
   #chooseSources(outsiders: readonly PeerState[]): PeerState[] {
     const { transfers } = this.mesh.receiver
+    // Within a view, prefer a node from which a transfer is already running.
     const runningFirst = outsiders.toSorted((a, b) => Number(transfers.has(b.id)) - Number(transfers.has(a.id)))
     const firstOf = ({ state: { view } }: PeerState): PeerState | undefined =>
       runningFirst.find(({ state }) => state.ready && sameView(state.view, view))
-    return outsiders.filter((peer) => (firstOf(peer) ?? (this.#lackOf(peer).length > 0 && peer)) === peer)
+    return outsiders.filter((peer) => {
+      const first = firstOf(peer)
+      return first ? first === peer : this.#lackOf(peer).length > 0
+    })
   }
 
   /**
@@ -243,9 +275,12 @@ export class CatchUp {
     const until = peer.state.ready ? [] : this.#lackOf(peer)
     // The buffer for copied records can fill up if two groups of nodes keep failing to merge into one view. In that
     // case, empty the buffer and start copying again.
-    if (peer.state.ready && staging.isFull) for (const id of staging.ids) this.#dropIf(id, () => true)
-    if (!this.#isRunning(peer.id, 'join', until))
-      receiver.open(peer.id, 'join', staging.logEnds(this.leader !== undefined), until)
+    if (peer.state.ready && staging.isFull) {
+      for (const id of staging.ids) this.#dropIf(id, () => true)
+    }
+    if (this.#isRunning(peer.id, 'join', until)) return
+    const isLagging = this.leader !== undefined
+    receiver.open(peer.id, 'join', staging.logEnds(isLagging), until)
   }
 
   /**
@@ -254,7 +289,10 @@ export class CatchUp {
    */
   #isRunning(peer: NodeId, purpose: 'join' | 'sync', until: readonly LogEnd[]): boolean {
     const request = this.mesh.receiver.transfers.get(peer)?.request
-    if (request?.purpose !== purpose || (request.until.length === 0) !== (until.length === 0)) return false
+    if (request?.purpose !== purpose) return false
+    const copiesAllLogs = request.until.length === 0
+    const wantsAllLogs = until.length === 0
+    if (copiesAllLogs !== wantsAllLogs) return false
     const ends = new Map(request.until)
     return until.every(([id, seq]) => seq <= (ends.get(id) ?? 0))
   }
@@ -277,10 +315,15 @@ export class CatchUp {
     const isCommitting = from === leader?.id && viewChange.isCopying
     const result = receiver.take(from, page, isCommitting)
     if (result === 'broken') this.check()
-    if (result === 'taken') this.#unfinished = page.remaining > 0 ? from : undefined
-    if (result !== 'taken' || !isCommitting || !staging.hasWholeBatches) return
+    if (result !== 'taken') return
+    this.#unfinished = page.remaining > 0 ? from : undefined
+    if (!isCommitting || !staging.hasWholeBatches) return
+
     staging.commit()
     for (const { time } of orderedLog.origins) lamport.witness(time)
+
+    // If the leader's view shares no member with the view from which the earlier records came, no single view is known
+    // to have committed all copied records.
     const { members } = leader.state
     const isRelated = this.#committedBy?.some((id) => members.includes(id)) ?? true
     this.#committedBy = isRelated ? members : []
@@ -293,6 +336,8 @@ export class CatchUp {
   target(sync: Sync, decisions: readonly Decision[]): boolean {
     const { lamport, staging, tombstones, receiver, now } = this.mesh
     for (const [id] of sync.target) tombstones.revive(id, now.ms)
+
+    // Determine which records are missing, and from which member to request them.
     const wants = new Map<NodeId, { have: LogEnd[]; until: LogEnd[] }>()
     for (const decision of decisions) {
       const { id, to, decided, decider, holder } = decision
@@ -304,19 +349,23 @@ export class CatchUp {
       const { have = [], until = [] } = wants.get(peer) ?? {}
       wants.set(peer, { have: [...have, [id, after]], until: [...until, [id, to]] })
     }
-    for (const [peer, { have, until }] of wants)
+    for (const [peer, { have, until }] of wants) {
       if (!this.#isRunning(peer, 'sync', until)) receiver.open(peer, 'sync', have, until)
+    }
+
     // Having all records is not enough: also wait until each transfer has reported what each channel has
     // evicted, which it does after sending the records.
     const isOwed = [...receiver.transfers.values()].some(
       ({ request, isComplete }) => request.purpose === 'sync' && !isComplete,
     )
     if (wants.size > 0 || isOwed) return false
+
     staging.move(sync.target)
     // Advance the Lamport clock past these records now, even though the view may never be installed. If the other
     // nodes fail, this node is left alone with the records, and its new records must sort after them.
     lamport.witness(sync.time)
-    this.#heldTarget ||= sync.members.length > 1 && sync.target.some(([, seq]) => seq > 0)
+    const hasRecords = sync.target.some(([, seq]) => seq > 0)
+    if (sync.members.length > 1 && hasRecords) this.#heldTarget = true
     return true
   }
 
@@ -329,8 +378,12 @@ export class CatchUp {
     const { orderedLog, staging, tombstones } = this.mesh
     const origin = orderedLog.get(id)
     let held = tombstones.held(id)
-    for (const entry of ours ? [] : (origin?.between(origin.committed, decided) ?? []))
-      if (!entry.positionSource) held = Math.min(held, entry.seq - 1)
+    if (origin && !ours) {
+      for (const entry of origin.between(origin.committed, decided)) {
+        if (!entry.positionSource) held = Math.min(held, entry.seq - 1)
+      }
+    }
+
     // Discard copied records whose sender is not in the new view. The log positions that the sender gave them may refer
     // to messages that no member of the new view has.
     const isForeign = (senders: readonly NodeId[]): boolean => senders.some((sender) => !members.includes(sender))
@@ -344,7 +397,9 @@ export class CatchUp {
    */
   begin(members: readonly NodeId[]): void {
     const { transfers } = this.mesh.receiver
-    for (const [id, { request }] of transfers) if (request.purpose === 'sync') transfers.delete(id)
+    for (const [id, { request }] of transfers) {
+      if (request.purpose === 'sync') transfers.delete(id)
+    }
     // Drop copied records that none of the new members has committed. Skip this if the view contains only this node,
     // which then keeps the copied records and continues fetching.
     if (members.length > 1) this.dropOrphans(members)
@@ -358,7 +413,10 @@ export class CatchUp {
     const { receiver } = this.mesh
     this.leader = undefined
     for (const id of members) receiver.transfers.delete(id)
-    for (const peer of this.#apart) if (peer.state.members.some((id) => members.includes(id))) this.#apart.delete(peer)
+    for (const peer of this.#apart) {
+      const hasMerged = peer.state.members.some((id) => members.includes(id))
+      if (hasMerged) this.#apart.delete(peer)
+    }
     receiver.done()
   }
 

@@ -1,8 +1,9 @@
 // Decides what a member writes to its state file (`--state-file`), and how it restores that file after a restart.
 //
-// The durable state consists of the last values, which include bans and revocations. Each is saved as a copy that names
-// its order position, like the copy of a value whose origin has died. A member restores a value by appending that copy
-// to its own log, so the latest value of a channel wins, whichever node restores it and when. The README of
+// The durable state consists of the last values, which include bans and revocations. Each value is saved as a copy that
+// records the position of its original in the total order, like the copies that are made when a value's origin has
+// died. A member restores a value by appending that copy to its own log. Copies are compared by the positions of their
+// originals, so the latest value of a channel wins, no matter which node restores it, or when. The README of
 // `core/channels/` has the rules.
 
 import { NodeError, type Refusal } from '../../shared/errors.js'
@@ -11,6 +12,7 @@ import { copyOf, costOf } from '../channels/last-values.js'
 import type { SavedState, SavedValue, SaveTime, Slices } from '../channels/saved-state.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
+import type { NodeId } from '../log/node-id.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { OwnLog } from './replication.js'
 
@@ -34,7 +36,8 @@ type DurableContext = MemberContext & {
 export class DurableState implements SavedState {
   /**
    * The values from the file that remain to be restored. They are in reverse order, so that `restore` can cheaply take
-   * the next slice from the end. A value is removed once the cluster has committed it or a later one.
+   * the next slice from the end. A value is removed once the cluster has committed that value, or a later value of the
+   * same channel.
    */
   #pending: SavedValue[] = []
   #saved: SaveTime = { clockMs: 0, wallMs: 0 }
@@ -67,8 +70,10 @@ export class DurableState implements SavedState {
   }
 
   /**
-   * How far the cluster's clock has jumped since the last save, as it does if the first node to start has a clock that
-   * is ahead. The real duration of the stop comes from the wall clock, unless that has gone back.
+   * How much further the cluster's clock has advanced since the last save than real time has, or 0 if the difference is
+   * within the tolerance. Such a jump happens if the first node to start has a wall clock that is ahead. Restored
+   * values would then expire too early. Real time is measured by the wall clock. If that has gone back, no jump is
+   * assumed.
    */
   get #jumpMs(): number {
     const { clocks, options } = this.mesh
@@ -78,11 +83,13 @@ export class DurableState implements SavedState {
   }
 
   /**
-   * Why a node that has caught up cannot serve yet. It waits for the files of all members, because its own may be stale
-   * or missing. A node that has begun to serve does not stop for a member that starts later.
+   * The refusal for clients while state files are still being restored, or undefined once this node may serve. The node
+   * waits until all members have restored their files, because its own file may be stale or missing. Once it has begun
+   * to serve, it does not stop again for a member that starts later.
    */
   get refusal(): Refusal | undefined {
-    this.#hasServed ||= this.#hasQuorum && this.#restorer === undefined && !this.#hasUncommittedCopies
+    if (this.#hasServed) return undefined
+    this.#hasServed = this.#hasQuorum && this.#restorer === undefined && !this.#hasUncommittedCopies
     return this.#hasServed ? undefined : restoring
   }
 
@@ -93,7 +100,8 @@ export class DurableState implements SavedState {
   /** The oldest member that is restoring. Members take turns, so that no value is appended twice. */
   get #restorer(): string | undefined {
     const { viewChange, detector, self } = this.mesh
-    return viewChange.view.members.find((id) => (id === self ? this : detector.get(id)?.state)?.isRestoring)
+    const isRestoring = (id: NodeId) => (id === self ? this.isRestoring : detector.get(id)?.state.isRestoring)
+    return viewChange.view.members.find(isRestoring)
   }
 
   get #hasUncommittedCopies(): boolean {
@@ -114,22 +122,30 @@ export class DurableState implements SavedState {
       const { tenant, channel, lastValue } = value
       // New values must be ordered after the restored ones, even if the wall clock has gone back.
       lamport.witness(lastValue.original.time)
-      // The value may have been deleted just after the last save, and the cluster remembers a deletion only for
-      // `lastsMs`. Normally the value has expired by then, too, but not if it was accepted with a longer age.
+
+      // The value may have been deleted just after the last save. The cluster remembers a deletion only for `lastsMs`,
+      // so after a longer stop, restoring the value could undo its deletion. Normally the value has expired by then,
+      // too. It has not if it was accepted under a rule with a longer age.
       const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
       const isTooOld = lastsMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs
       if (isTooOld && !isOwn) throw new NodeError('bad_option', tooOld(channel))
+
       // A file can have far more expired values than fit into memory, so skip those that had expired by the last save.
       // The writer held all remaining values in memory at that moment, so they fit, even if the clock has gone back.
       const isLive = !isTooOld && lastValue.untilMs > saved.clockMs
       const key = `${tenant}\0${channel}`
       const earlier = latest.get(key)
-      bytes += (isLive ? sizeOf(value) : 0) - (earlier ? sizeOf(earlier) : 0)
-      // The writer may have been over the limit itself, because a merge of partitions keeps all values.
-      if (bytes > (options.maxMemory || bytes) && !isOwn) throw new NodeError('bad_option', tooLarge)
+      if (isLive) bytes += sizeOf(value)
+      if (earlier) bytes -= sizeOf(earlier)
+
+      // A file that was written with the same options is accepted even if it exceeds the limit. Its writer may have
+      // exceeded the limit too, because all values are kept when a network partition heals.
+      const isTooLarge = options.maxMemory !== 0 && bytes > options.maxMemory
+      if (isTooLarge && !isOwn) throw new NodeError('bad_option', tooLarge)
       if (isLive) latest.set(key, value)
       else latest.delete(key)
     }
+
     lamport.advanceClock(Math.floor(lamport.time / ticksPerMs), now.ms)
     this.#pending = [...latest.values()].reverse()
     this.#saved = saved
@@ -143,17 +159,22 @@ export class DurableState implements SavedState {
   restore(): void {
     const { store, own, orderedLog, options, gossip, self } = this.mesh
     if (this.#restorer !== self || this.#hasUncommittedCopies) return
+
+    // Remove the next slice from `#pending`, and put back the values that the cluster still lacks.
     const jumpMs = this.#jumpMs
     const clockMs = orderedLog.clockMs() - jumpMs
     const isWanted = (value: SavedValue): boolean =>
       value.lastValue.untilMs > clockMs && store.channels.lastValues.lacks(value, value.lastValue.original)
     const wanted = this.#pending.splice(-sliceValues).filter(isWanted)
     this.#pending.push(...wanted)
+
     let bytes = 0
     for (const { seq: _seq, time, ...copy } of wanted.reverse()) {
+      // Postpone the value's expiry by any jump of the clock, and shorten its TTL by the time since it was saved.
       const stoppedMs = Math.max(0, Math.floor(clockMs - time / ticksPerMs))
       if (jumpMs > 0) copy.lastValue = { ...copy.lastValue, untilMs: copy.lastValue.untilMs + jumpMs }
-      bytes += own.appendCopy(copy.ttlMs ? { ...copy, ttlMs: Math.max(0, copy.ttlMs - stoppedMs) } : copy)
+      const aged = copy.ttlMs ? { ...copy, ttlMs: Math.max(0, copy.ttlMs - stoppedMs) } : copy
+      bytes += own.appendCopy(aged)
       if (bytes >= options.frameBytes) break
     }
     if (!this.isRestoring) gossip.touch()
@@ -176,9 +197,14 @@ export class DurableState implements SavedState {
     let bytes = 0
     for (const { value } of channels) {
       if (!value) continue
-      if (mesh.store.channels.purges.covering(value.tenant, value.channel, orderPositionOf(value).time)) continue
+      const marker = mesh.store.channels.purges.covering(value.tenant, value.channel, orderPositionOf(value).time)
+      const isPurged = marker !== undefined
+      if (isPurged) continue
+
+      // A slice is encoded like the records of a log, so it needs rising sequence numbers and Lamport times.
       const seq = slice.length + 1
-      slice.push({ ...copyOf(value, mesh.orderedLog, mesh.now.ms), seq, time: mesh.lamport.at(mesh.now.ms) + seq })
+      const time = mesh.lamport.at(mesh.now.ms) + seq
+      slice.push({ ...copyOf(value, mesh.orderedLog, mesh.now.ms), seq, time })
       bytes += value.size
       if (seq < sliceValues && bytes < mesh.options.frameBytes) continue
       yield slice
@@ -190,9 +216,12 @@ export class DurableState implements SavedState {
 }
 
 function* channelsWithValues(origins: readonly OriginLog[]): Generator<Channel> {
-  for (const origin of origins)
-    for (const seq of [...origin.lastValueSeqs])
+  for (const origin of origins) {
+    // The engine runs steps while this generator is paused, so a value may be gone when its turn comes.
+    for (const seq of [...origin.lastValueSeqs]) {
       if (origin.lastValueSeqs.has(seq)) yield origin.at(seq)?.channelRef as Channel
+    }
+  }
 }
 
 const sizeOf = ({ channel, attributes, head, tail }: SavedValue): number =>

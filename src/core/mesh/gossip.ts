@@ -33,6 +33,7 @@ export class Gossip {
   #sentHears = ''
   #sentProgress = ''
   #news = true
+  /** The number of heartbeats that were sent on schedule, and not early because of a change. */
   #count = 0
 
   constructor(private readonly mesh: GossipContext) {}
@@ -62,12 +63,18 @@ export class Gossip {
     const { fresh, replaced } = detector.learn(heartbeat, now.ms)
     for (const { state, id } of fresh) results.emit({ type: 'dial', peer: id, address: state.address })
     for (const { state, id } of replaced) results.emit({ type: 'forget', peer: id, address: state.address })
+
     // Use only the state that the sender reports about itself. The states that it passes on for other nodes may
     // describe processes that have already exited.
     const own = heartbeat.states.find(({ id }) => id === from)
-    if (own) clocks.heard(own)
-    if (own && own.name === options.name && own.id !== self && !own.leaving) this.mesh.resolveDuplicateName(own)
-    if (fresh.length > 0 || detector.heard(now.ms).join() !== this.#sentHears) this.touch()
+    if (own) {
+      clocks.heard(own)
+      const isDuplicate = own.name === options.name && own.id !== self && !own.leaving
+      if (isDuplicate) this.mesh.resolveDuplicateName(own)
+    }
+
+    const hasNews = fresh.length > 0 || detector.heard(now.ms).join() !== this.#sentHears
+    if (hasNews) this.touch()
   }
 
   /** Sends a heartbeat if one is due, and returns whether it did. */
@@ -77,10 +84,14 @@ export class Gossip {
     const hears = detector.heard(now.ms)
     this.#sentHears = hears.join()
     this.#sentMs = now.ms
-    const whole = this.#news || ++this.#count % wholeEvery === 0 || detector.hasBrokenLinks(now.ms)
+
+    if (!this.#news) this.#count++
+    const isWhole = this.#news || this.#count % wholeEvery === 0 || detector.hasBrokenLinks(now.ms)
     this.#news = false
-    const own = memberState(this.mesh, hears, ++this.#counter)
-    const message: Heartbeat = { type: 'heartbeat', states: whole ? [own, ...detector.gossip(now.ms)] : [own] }
+
+    this.#counter++
+    const own = memberState(this.mesh, hears, this.#counter)
+    const message: Heartbeat = { type: 'heartbeat', states: isWhole ? [own, ...detector.gossip(now.ms)] : [own] }
     if (detector.links.length > 0) results.emit({ type: 'send', to: detector.links, message })
     return true
   }
@@ -173,10 +184,13 @@ export class Clocks {
   }
 
   /**
-   * This machine's wall clock, unless most live nodes have a later one: then the latest time that most have reached.
+   * This machine's wall-clock time, corrected if that clock is behind. If a majority of the live nodes has a later
+   * time, the result is the latest time that a majority has reached.
    */
   get checkedWallMs(): number {
-    const behindMs = -medianOf([0, ...this.#differences.map((aheadMs) => -aheadMs)])
+    // Negating twice makes `medianOf` choose the lower of two middle values.
+    const negated = this.#differences.map((aheadMs) => -aheadMs)
+    const behindMs = -medianOf([0, ...negated])
     return this.mesh.now.wall + Math.max(0, behindMs)
   }
 

@@ -27,6 +27,7 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   const before = orderedLog.position()
   checkTarget(mesh, sync)
   for (const id of members) orderedLog.add(id)
+
   // On a joining node, first discard the logs of dead nodes that the members have discarded since this node copied
   // them. Message ids list all logs, so this node's ids would otherwise differ from the members' ids.
   if (!mesh.isCaughtUp) forget(mesh, sync, sync.target)
@@ -36,6 +37,7 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // Message ids leave out retired logs. So that all nodes compute the same ids, apply the retirements of earlier views
   // before committing the remaining records, and those of this view afterwards.
   tombstones.retire(sync.retired.filter(({ time }) => time < sync.time))
+
   // Drop the records that a node accepted while it was partitioned from the majority. `passEnds` skips their sequence
   // numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped records, so
   // skipping them earlier would give other messages different ids on different nodes.
@@ -46,6 +48,8 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   own.passed(mesh.origin.committed)
   mesh.staging.finish()
   catchUp.installed(members)
+
+  // Apply what the members have agreed on about the logs of dead and returned nodes.
   for (const [id, seq] of sync.returned) {
     const origin = tombstones.returned(id, seq)
     if (origin) store.channels.forget(origin, seq)
@@ -54,6 +58,8 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   tombstones.begin(members)
   tombstones.retire(sync.retired)
   store.raiseHorizon(sync.horizon, before, sync.lossHorizon)
+
+  // Start the new view.
   lamport.witness(Math.max(sync.time, sync.horizon))
   lamport.advanceClock(sync.time / ticksPerMs, now.ms)
   own.uncommittedBytes = 0
@@ -61,6 +67,7 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   store.subscribers.wake(before)
 }
 
+/** Discards the dead nodes' logs that `sync.forget` lists, except the logs in `except`. */
 const forget = ({ tombstones, store }: InstallContext, sync: Sync, except: readonly LogEnd[] = []): void => {
   for (const [id, seq] of sync.forget) {
     const isKept = sync.members.includes(id) || except.some(([kept]) => kept === id)
@@ -76,8 +83,13 @@ const forget = ({ tombstones, store }: InstallContext, sync: Sync, except: reado
  */
 const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision): Decision => {
   const { id, decided, to } = decision
-  const end = Math.min(to, Math.max(closed.find(({ origin }) => origin === id)?.seq ?? to, decided))
-  for (const { origin, seq } of orderedLog.get(id)?.between(end, to) ?? []) origin.drop(seq)
+  const closedAt = closed.find(({ origin }) => origin === id)?.seq ?? to
+  // A record that some member has committed is never dropped.
+  const end = Math.min(to, Math.max(closedAt, decided))
+  const origin = orderedLog.get(id)
+  if (origin) {
+    for (const { seq } of origin.between(end, to)) origin.drop(seq)
+  }
   return { ...decision, to: end }
 }
 
@@ -90,7 +102,8 @@ const checkTarget = ({ orderedLog, results }: InstallContext, sync: Sync): void 
   const forgotten = new Set(sync.forget.map(([id]) => id))
   for (const { id, committed, received } of orderedLog.origins) {
     const to = target.get(id) ?? 0
-    if (committed > to || (received < to && !forgotten.has(id)))
+    const lacksRecords = received < to && !forgotten.has(id)
+    if (committed > to || lacksRecords)
       results.stopBroken(`I2: ${id} committed ${committed}, target ${to}, held ${received}`)
   }
 }
@@ -115,30 +128,39 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
   }
   const commit = (entry: Entry, logs = decisions): void => {
     const inOrder = orderedLog.inOrder(entry)
-    if (inOrder) for (const { id, to } of logs) passHoles(orderedLog, id, to, entry.time)
+    if (inOrder) {
+      for (const { id, to } of logs) passHoles(orderedLog, id, to, entry.time)
+    }
     orderedLog.advance(entry)
     entry.positionSource = inOrder ? orderedLog.positionSourceOf(entry) : orderedLog.cut(entry)
     confirm(entry, store.commit([entry]))
   }
   const decided = entries.filter(({ positionSource }) => positionSource !== undefined)
-  // While committing the records left over from the previous view, skip over missing (evicted) records only in the logs
-  // of that view's members. A message id contains the position in every log, so skipping in other logs would give a
-  // message a different id here than at the member that committed it first.
+
+  // Pass 1. While committing the records left over from the previous view, skip over missing (evicted) records only in
+  // the logs of that view's members. A message id contains the position in every log, so skipping in other logs would
+  // give a message a different id here than at the member that committed it first.
   const ofMembers = decisions.filter(({ wasMember }) => wasMember)
   for (const entry of entries.filter(isOurs)) commit(entry, ofMembers)
+
+  // Pass 2.
   for (const run of toRuns(decided)) {
     orderedLog.advance(lastOf(run))
     store.adopt(run)
     for (const entry of run) confirm(entry, undefined)
   }
-  // Skip the sequence numbers of records that other nodes committed and evicted before this node could copy them. The
-  // ids of the records that are committed next must come after those numbers.
+
+  // Pass 3. First skip the sequence numbers of records that other nodes committed and evicted before this node could
+  // copy them. The ids of the records that are committed next must come after those numbers.
   for (const { id, to, decided } of decisions)
     passHoles(orderedLog, id, Math.min(to, decided), Number.POSITIVE_INFINITY)
-  for (const entry of entries) if (entry.positionSource === undefined) commit(entry)
+  for (const entry of entries) {
+    if (entry.positionSource === undefined) commit(entry)
+  }
   passEnds(orderedLog, decisions)
 }
 
+/** Marks each log as committed up to the end that the view requires, including evicted and dropped records. */
 const passEnds = (orderedLog: OrderedLog, decisions: readonly Decision[]): void => {
   for (const { id, to } of decisions) {
     const origin = orderedLog.get(id)
@@ -154,6 +176,7 @@ const passHoles = (orderedLog: OrderedLog, id: NodeId, to: number, time: number)
   const origin = orderedLog.get(id)
   if (origin === undefined) return
   const end = Math.min(to, origin.received)
-  const seq = (origin.next(origin.committed, end)?.seq ?? end + 1) - 1
+  const next = origin.next(origin.committed, end)
+  const seq = next ? next.seq - 1 : end
   if (seq > origin.committed && origin.timeAt(seq) <= time) orderedLog.advanceTo(origin, seq)
 }

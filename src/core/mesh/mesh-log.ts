@@ -59,6 +59,9 @@ const restoreMs = 1
  */
 const stalledMs = 500
 
+/** Does nothing at run time. A call in the `default` of a `switch` makes the compiler check that no case is missing. */
+const ignoreUnknown = (_value: never): void => {}
+
 /**
  * The state of one cluster member. Its components access each other through this object, which is their
  * `MemberContext`.
@@ -163,8 +166,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
    */
   get currentMs(): number {
     const { viewChange, detector, options, now, self } = this
-    const others = viewChange.view.members.filter((id) => id !== self).map((id) => detector.get(id)?.aliveMs ?? 0)
-    return viewChange.busy ? Number.NEGATIVE_INFINITY : Math.min(now.ms, ...others) - 2 * options.heartbeatMs
+    if (viewChange.busy) return Number.NEGATIVE_INFINITY
+    const others = viewChange.view.members.filter((id) => id !== self)
+    const lastSeenMs = others.map((id) => detector.get(id)?.aliveMs ?? 0)
+    return Math.min(now.ms, ...lastSeenMs) - 2 * options.heartbeatMs
   }
 
   protected get acknowledgedEnds(): readonly LogEnd[] {
@@ -187,13 +192,14 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     if (this.now.ms < this.#startedMs + this.options.bootstrapMs) return undefined
     const isWaiting = (origin: OriginLog): boolean =>
       (origin.at(origin.committed + 1)?.acceptedAtMs ?? this.now.ms) < this.now.ms - stalledMs
-    return view.members[0] === this.self && !frozen && !this.orderedLog.origins.some(isWaiting)
-      ? viewText(view.id)
-      : undefined
+    if (view.members[0] !== this.self || frozen) return undefined
+    const isCommitting = !this.orderedLog.origins.some(isWaiting)
+    return isCommitting ? viewText(view.id) : undefined
   }
 
   memberHeartbeat(): MemberHeartbeat {
-    return { member: this.self, counter: ++this.#heartbeatCounters }
+    this.#heartbeatCounters++
+    return { member: this.self, counter: this.#heartbeatCounters }
   }
 
   get clockMs(): number {
@@ -275,7 +281,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         // Events of the type `log` come from NATS JetStream, which a mesh does not use.
         break
       default:
-        input satisfies never
+        ignoreUnknown(input)
     }
   }
 
@@ -292,8 +298,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     } else if (message.to === self) {
       detector.noteRoute(message.from, false, now.ms)
       this.#take(message.from, message.message)
-    } else if (message.from === from && detector.get(message.to)?.linked)
+    } else if (message.from === from && detector.get(message.to)?.linked) {
       results.emit({ type: 'send', to: [message.to], message })
+    }
   }
 
   #take(from: NodeId, message: Direct): void {
@@ -336,7 +343,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         this.#takeLeave(from, message.promised)
         break
       default:
-        message satisfies never
+        ignoreUnknown(message)
     }
   }
 
@@ -384,11 +391,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   #work(): void {
     const { ms } = this.now
     // With every heartbeat, also tell the members how far this node holds each log, in case the last report was lost.
-    if (this.gossip.tick()) this.replication.replicator.touch()
+    const hasSentHeartbeat = this.gossip.tick()
+    if (hasSentHeartbeat) this.replication.replicator.touch()
     if (ms >= this.#nextCheckMs) this.#check(ms)
     // Commit if `expire` has appended a publish that was waiting for its producer's previous request. In a single-node
     // cluster, no acknowledgement from a peer would arrive to trigger that commit.
-    if (this.publishing.expire(ms)) this.replication.commit()
+    const hasResumed = this.publishing.expire(ms)
+    if (hasResumed) this.replication.commit()
     if (this.#mayRestore) this.#restore()
     this.replication.flush()
     this.receiver.tick()
@@ -405,20 +414,30 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.#checkedMs = nowMs
     const { detector, replication, viewChange } = this
     const { replicator } = replication
+
+    // Update what is known about the other nodes.
     for (const id of detector.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
     detector.noteOtherViews(viewChange.view.members, nowMs)
     this.#checkDepartures(nowMs)
     this.tombstones.findLaterRecords(nowMs)
+
+    // Find the members that are slow to acknowledge records.
     const late = replication.findLate(nowMs - this.options.suspectTimeoutMs / 2)
-    for (const peer of detector.all()) if (late.includes(peer.id)) peer.lateMs = nowMs
+    for (const peer of detector.all()) {
+      if (late.includes(peer.id)) peer.lateMs = nowMs
+    }
     viewChange.stalled(replicator.stalled(nowMs, this.options.suspectTimeoutMs))
+
+    // Advance catch-up, the view change and readiness.
     this.catchUp.check()
     this.gossip.checkProgress()
     if (this.catchUp.detectLoss()) viewChange.announceLoss()
     viewChange.tick()
     if (!viewChange.hasSteppedOut) replication.resend()
-    if (this.readiness.check()) this.#found()
+    const hasFounded = this.readiness.check()
+    if (hasFounded) this.#found()
     this.clocks.check()
+
     if (!this.serves || viewChange.busy) return
     this.own.carryValues()
     replication.commit()
@@ -439,8 +458,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   #checkDepartures(nowMs: number): void {
     const { detector, results } = this
     detector.noteRoster(this.viewChange.roster, nowMs)
-    for (const { info } of [this, ...detector.living(nowMs).map(({ state }) => state)])
-      detector.remove(info.removed, nowMs)
+    const living = detector.living(nowMs)
+    detector.remove(this.info.removed, nowMs)
+    for (const { state } of living) detector.remove(state.info.removed, nowMs)
+
     for (const peer of detector.all()) {
       const { id, state, reported } = peer
       if (reported === 'forgotten' || detector.isAlive(peer, nowMs)) continue
@@ -448,11 +469,13 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       const why = peer.refused || peer.superseded ? 'its process ended unexpectedly' : 'it is silent'
       if (reported === 'alive' && !state.leaving && state.name !== this.options.name)
         results.report('member_lost', { name: state.name, reason: why })
+
       // Stop dialling a node only if an operator has removed it, or if it left cleanly more than `--dead-node-timeout`
       // ago. A silent node is dialled indefinitely, so that even a long network partition heals. A node that has left
       // is dialled for a while, because it may restart when the nodes in its `--join` are gone, and would then found a
       // second cluster.
-      if (!peer.isRemoved && !(state.leaving && nowMs - peer.aliveMs >= this.options.deadNodeTimeoutMs)) continue
+      const hasLeftLongAgo = state.leaving && nowMs - peer.aliveMs >= this.options.deadNodeTimeoutMs
+      if (!peer.isRemoved && !hasLeftLongAgo) continue
       peer.reported = 'forgotten'
       results.emit({ type: 'forget', peer: id, address: state.address })
     }
@@ -495,15 +518,19 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.followers.restart()
     // Reset the link to each excluded member that still has records in flight, which discards those records. Otherwise
     // a slow member would have to read all of them before it reached the heartbeat that says that it has been excluded.
-    for (const peer of this.replication.replicator.unconfirmed)
-      if (!view.members.includes(peer) && !this.detector.get(peer)?.state.leaving)
-        this.results.emit({ type: 'reconnect', peer })
+    for (const peer of this.replication.replicator.unconfirmed) {
+      const isExcluded = !view.members.includes(peer) && !this.detector.get(peer)?.state.leaving
+      if (isExcluded) this.results.emit({ type: 'reconnect', peer })
+    }
+
     install(this, sync, decisions)
     this.clocks.installed()
     this.isCaughtUp ||= sync.ready
+
     const members = view.members.map((id) => this.#nameOf(id))
     this.results.report('view_installed', { view: viewText(view.id), members })
     if (sync.roster.hasLoss) this.results.report('memory_lost', { effect: 'every subscriber receives a gap' })
+
     this.readiness.checkService()
     this.publishing.release()
     this.replication.commit()
@@ -529,13 +556,19 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.results.emit({ type: 'stop', reason, isBroken: false })
   }
 
+  get #state(): LogState['state'] {
+    if (this.draining) return 'draining'
+    if (!this.serves) return 'joining'
+    return this.viewChange.frozen ? 'frozen' : 'ready'
+  }
+
   status(now: Now): LogState {
-    const { draining, viewChange, publishing, allObservers } = this
+    const { viewChange, publishing, allObservers } = this
     const { refusals } = this.readiness.dialled
     const { aheadSeconds } = this.clocks
     const { id, members } = viewChange.view
     return {
-      state: draining ? 'draining' : !this.serves ? 'joining' : viewChange.frozen ? 'frozen' : 'ready',
+      state: this.#state,
       view: { id: viewText(id), members: members.map((member) => this.#nameOf(member)) },
       members: this.#memberStatuses(now.ms),
       ...(refusals.length > 0 && { refusals }),
@@ -577,20 +610,23 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     )
     const unheard = unheardBy(self, detector.heard(nowMs))
     const own = { ...knownMember(self, this.options), ...ownStatus, ready, ...info, unheard }
+
     // Also list the voting nodes from which this node has never received a heartbeat, such as a node that crashed
     // before this node started. Operators need to see such a node in order to remove it.
     const all: MemberStatus[] = [own, ...statuses]
     const absent = { ...ownStatus, self: false, state: 'suspect', ready: false, in_view: false } as const
-    for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes])
-      if (!detector.isGone(id, nowMs) && all.every((known) => known.name !== name))
-        all.push({ id, name, address: '', url: '', ...absent })
+    for (const { id, name } of [...this.readiness.awaited, ...viewChange.roster.nodes]) {
+      const isListed = all.some((known) => known.name === name)
+      if (!isListed && !detector.isGone(id, nowMs)) all.push({ id, name, address: '', url: '', ...absent })
+    }
     return all.sort(byName)
   }
 
   #stateOf(peer: PeerState, nowMs: number): MemberStatus['state'] {
     if (this.detector.isAlive(peer, nowMs))
       return sameView(peer.state.view, this.viewChange.view.id) ? 'alive' : 'partitioned'
-    return peer.state.leaving ? 'left' : peer.refused ? 'down' : 'suspect'
+    if (peer.state.leaving) return 'left'
+    return peer.refused ? 'down' : 'suspect'
   }
 
   /**

@@ -27,9 +27,11 @@ import {
  * True if this peer is still an active member of `view`, together with the node `self`. That is no longer the case once
  * the peer leaves the view to catch up, or installs a later view without `self`.
  */
-export const isMate = ({ id, state }: PeerState, view: View, self: NodeId): boolean =>
-  view.members.includes(id) &&
-  (compareViews(state.view, view.id) < 0 || (!state.isLagging && state.members.includes(self)))
+export const isMate = ({ id, state }: PeerState, view: View, self: NodeId): boolean => {
+  if (!view.members.includes(id)) return false
+  const isStateOutdated = compareViews(state.view, view.id) < 0
+  return isStateOutdated || (!state.isLagging && state.members.includes(self))
+}
 
 /**
  * Chooses the members of the next view: the nodes that can all reach each other. Nodes from outside the view are chosen
@@ -49,16 +51,22 @@ export class TargetView {
     const reachable = this.members.reachable(nowMs).filter((peer) => peer.mayJoin(nowMs))
     reachable.sort((a, b) => (a.id < b.id ? -1 : 1))
     const mates = reachable.filter((peer) => isMate(peer, view, self))
+
+    // Find the groups of outside nodes that are nearly caught up with this view, and this view with them.
     const ours = [{ id: self, currentWith }, ...mates.map(({ state }) => state)]
-    const near = groupSides(reachable.filter((peer) => !mates.includes(peer))).filter((side) => {
+    const outsiders = reachable.filter((peer) => !mates.includes(peer))
+    const near = groupSides(outsiders).filter((side) => {
       const theirs = side.map(({ state }) => state)
       return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)
     })
+
     // Admit only one outside group of nodes per view change, because two such groups have not copied each other's
     // records. Nodes that have never been in a view are exempt, because they have no records of their own.
     const hasRecords = (side: readonly PeerState[]): boolean => side.some(({ state }) => state.view.ballot > 0)
     const first = near.find(hasRecords)
     const guests = near.filter((side) => !isServing || side === first || !hasRecords(side)).flat()
+
+    // Go through the candidates from oldest to newest, and take each one that can reach all those taken before.
     const chosen: PeerState[] = []
     for (const peer of reachable) {
       if (!mates.includes(peer) && !guests.includes(peer)) continue
@@ -128,7 +136,8 @@ export class Proposal {
 
   /** The members that have not yet responded to the current phase of the proposal. */
   get silent(): NodeId[] {
-    return this.members.filter((id) => !(this.sync ? this.synced.has(id) : this.states.has(id)))
+    const responded = this.sync ? this.synced : this.states
+    return this.members.filter((id) => !responded.has(id))
   }
 
   /**
@@ -139,7 +148,8 @@ export class Proposal {
     if (nowMs - this.startedMs > proposalLimitMs(options)) return this.silent
     const { proposeMs, suspectTimeoutMs } = options
     const waitedMs = nowMs - this.movedMs
-    if (waitedMs <= (this.sync ? 3 * proposeMs : proposeMs)) return []
+    const timeoutMs = this.sync ? 3 * proposeMs : proposeMs
+    if (waitedMs <= timeoutMs) return []
     return this.silent.filter((id) => waitedMs > suspectTimeoutMs || !isLivingMember(id))
   }
 
@@ -149,7 +159,8 @@ export class Proposal {
    * took to collect the members' states serves as the estimate of one round trip.
    */
   isCopySlow(nowMs: number, { proposeMs }: CoreOptions): boolean {
-    return nowMs > this.concludedMs + proposeMs / 2 + 4 * (this.concludedMs - this.startedMs)
+    const roundTripMs = this.concludedMs - this.startedMs
+    return nowMs > this.concludedMs + proposeMs / 2 + 4 * roundTripMs
   }
 
   /**
@@ -159,21 +170,9 @@ export class Proposal {
   conclude(self: NodeId, ends: readonly DeadEnd[], roster: Roster): Sync {
     const states = [...this.states.values()]
     const time = Math.max(...states.map((state) => state.time))
-    // Picks the member that holds the highest sequence number of a log. On a tie, this node is preferred.
-    const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest =>
-      !known || seq > known.seq || (seq === known.seq && by === self) ? { seq, by } : known
-    const logs = new Map<NodeId, TargetLog>()
-    for (const [id, { have, committed }] of this.states) {
-      have.forEach(([origin, seq], i) => {
-        const log = logs.get(origin)
-        logs.set(origin, {
-          origin,
-          held: further(log?.held, seq, id),
-          committed: further(log?.committed, committed[i] ?? missing(), id),
-        })
-      })
-    }
+    const logs = this.#collectLogs(self)
     const forgotten = this.#forgotten()
+
     // Select the logs that all members must hold: each member's own log, and the log of each dead node. A dead node's
     // log is left out if some member has already discarded that whole log.
     const wanted = [...logs.values()]
@@ -182,6 +181,8 @@ export class Proposal {
     const target = wanted.map(({ origin, held }): LogEnd => [origin, held.seq])
     const isInTarget = ([id]: LogEnd): boolean => wanted.some(({ origin }) => origin === id)
     const done = this.#agreed(target, ({ expired }) => expired.map(([id]) => id))
+    const isDone = ([id]: LogEnd): boolean => done.some(([gone]) => gone === id)
+
     this.sync = {
       type: 'sync',
       id: this.id,
@@ -198,13 +199,34 @@ export class Proposal {
       // cursor that is older than the horizon gets a gap event, so all subscribers learn of the loss.
       horizon: Math.max(this.#horizon(done), roster.hasLoss ? time + 1 : 0),
       lossHorizon: roster.hasLoss ? time + 1 : Math.max(...states.map(({ lossHorizon }) => lossHorizon)),
-      returned: [...forgotten].filter((end) => isInTarget(end) && !done.some(([gone]) => gone === end[0])),
+      returned: [...forgotten].filter((end) => isInTarget(end) && !isDone(end)),
       ends,
       retired: this.#retired(target, time),
       closed: roster.nodes.length > 0 ? this.#closed(wanted) : [],
       roster,
     }
     return this.sync
+  }
+
+  /** Finds, for each log, the member that holds the most of it, and the member that has committed the most of it. */
+  #collectLogs(self: NodeId): Map<NodeId, TargetLog> {
+    // On a tie, this node is preferred.
+    const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest => {
+      if (!known || seq > known.seq) return { seq, by }
+      return seq === known.seq && by === self ? { seq, by } : known
+    }
+    const logs = new Map<NodeId, TargetLog>()
+    for (const [id, { have, committed }] of this.states) {
+      have.forEach(([origin, seq], i) => {
+        const log = logs.get(origin)
+        logs.set(origin, {
+          origin,
+          held: further(log?.held, seq, id),
+          committed: further(log?.committed, committed[i] ?? missing(), id),
+        })
+      })
+    }
+    return logs
   }
 
   /**
@@ -237,17 +259,18 @@ export class Proposal {
    */
   #closed(logs: readonly TargetLog[]): ClosedLog[] {
     const states = [...this.states.values()]
-    const latest = states.reduce((a, b) =>
-      (compareViews(b.accepted, a.accepted) || compareViews(b.view, a.view)) > 0 ? b : a,
-    )
+    const latest = states.reduce((a, b) => {
+      const order = compareViews(b.accepted, a.accepted) || compareViews(b.view, a.view)
+      return order > 0 ? b : a
+    })
     return logs.flatMap(({ origin, held, committed }) => {
       const isMember = this.members.includes(origin)
       const before = latest.closed.find((each) => each.origin === origin)
       if (before) {
         const end = Math.max(before.seq, committed.seq)
         const holders = states.filter(({ have }) => have.some(([id, seq]) => id === origin && seq > end))
-        if (holders.every(({ view }) => compareViews(view, before.view) <= 0))
-          return isMember ? { ...before, view: this.id } : before
+        const staysClosed = holders.every(({ view }) => compareViews(view, before.view) <= 0)
+        if (staysClosed) return isMember ? { ...before, view: this.id } : before
       }
       return isMember ? [] : { origin, seq: held.seq, view: latest.accepted }
     })
@@ -259,8 +282,9 @@ export class Proposal {
    */
   #forgotten(): Map<NodeId, number> {
     const greatest = new Map<NodeId, number>()
-    for (const { forgotten } of this.states.values())
+    for (const { forgotten } of this.states.values()) {
       for (const [id, seq] of forgotten) greatest.set(id, Math.max(seq, greatest.get(id) ?? 0))
+    }
     return greatest
   }
 
@@ -277,7 +301,8 @@ export class Proposal {
     return target.filter(([origin]) => {
       const all = states.filter(({ knows }) => knows.has(origin))
       const ready = all.filter((state) => state.ready)
-      const isAgreed = (ready.length > 0 ? ready : all).every(({ votes }) => votes.has(origin))
+      const voters = ready.length > 0 ? ready : all
+      const isAgreed = voters.every(({ votes }) => votes.has(origin))
       return isAgreed && !this.members.includes(origin)
     })
   }
@@ -287,13 +312,18 @@ export class Proposal {
     const agreed = new Map(this.#agreed(target, ({ retired }) => retired.map(({ id }) => id)))
     const all = [...this.states.values()].flatMap(({ retired }) => retired)
     const added = all.filter(({ id, seq }) => agreed.get(id) === seq).map((each) => ({ ...each, time }))
-    return [...new Map([...added, ...all.filter((each) => each.time > 0)].map((each) => [each.id, each])).values()]
+    // An earlier agreement has a time above 0. It comes last, so that it wins over a new entry for the same node.
+    const earlier = all.filter((each) => each.time > 0)
+    const byId = new Map([...added, ...earlier].map((each) => [each.id, each]))
+    return [...byId.values()]
   }
 
+  /** Returns the new `Sync.horizon`, given the logs that this view change discards. */
   #horizon(done: readonly LogEnd[]): number {
     const ids = new Set(done.map(([id]) => id))
     const states = [...this.states.values()]
-    const times = states.flatMap(({ expired }) => expired.filter(([id]) => ids.has(id)).map(([, time]) => time))
+    const discarded = states.flatMap(({ expired }) => expired).filter(([id]) => ids.has(id))
+    const times = discarded.map(([, time]) => time)
     return Math.max(...states.map(({ horizon }) => horizon), ...times)
   }
 }
@@ -310,7 +340,9 @@ const groupSides = (peers: readonly PeerState[]): PeerState[][] => {
   const sides = new Map<string, PeerState[]>()
   for (const peer of peers) {
     const key = peer.state.isLagging ? peer.id : viewText(peer.state.view)
-    sides.set(key, [...(sides.get(key) ?? []), peer])
+    const side = sides.get(key) ?? []
+    side.push(peer)
+    sides.set(key, side)
   }
   return [...sides.values()]
 }

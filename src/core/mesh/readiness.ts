@@ -62,17 +62,27 @@ export class Readiness {
    * the other nodes of its cluster refuse its connections.
    */
   checkService(): void {
-    const { viewChange, options, isCaughtUp, notCaughtUp, catchUp } = this.mesh
+    const { viewChange, options } = this.mesh
     const { length } = viewChange.view.members
     const members = Math.min(length, viewChange.tooFew ?? length)
-    this.#hadPeer ||= length > 1
+    if (length > 1) this.#hadPeer = true
     const lack = members < options.quorum ? this.#explainLack(members) : undefined
     if (!lack) this.awaited = []
+    this.mesh.setUnavailable(this.#chooseRefusal(lack))
+  }
+
+  /** Returns the most informative reason to refuse clients, if there is any. `lack` is set if the quorum is missing. */
+  #chooseRefusal(lack: Refusal | undefined): Refusal | undefined {
+    const { viewChange, isCaughtUp, notCaughtUp, catchUp } = this.mesh
+    if (isCaughtUp && this.#isRefused) return notCaughtUp
+
+    const isCopying = catchUp.leader !== undefined && this.awaited.length === 0
+    if (lack && !isCopying) return lack
+
     // A node that has left its view to catch up serves no clients until it is in a new view, even if the node from
     // which it was copying is gone.
-    const outside = viewChange.hasSteppedOut ? (isCaughtUp ? lagging : notCaughtUp) : undefined
-    const isCopying = catchUp.leader !== undefined && this.awaited.length === 0
-    this.mesh.setUnavailable(isCaughtUp && this.#isRefused ? notCaughtUp : isCopying ? outside : (lack ?? outside))
+    if (!viewChange.hasSteppedOut) return undefined
+    return isCaughtUp ? lagging : notCaughtUp
   }
 
   /**
@@ -103,6 +113,8 @@ export class Readiness {
       this.mesh.isCaughtUp = true
       return true
     }
+
+    // This node has caught up once it shares a view with a ready member.
     const { view } = viewChange
     this.mesh.isCaughtUp = detector
       .living(now.ms)

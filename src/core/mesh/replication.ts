@@ -54,17 +54,18 @@ export class OwnLog implements PublishLog {
   }
 
   append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack']): void {
-    const { origin } = this.mesh
+    const { origin, orderedLog, options } = this.mesh
     const count = publish.fresh.length
     publish.firstSeq = origin.received + 1
-    const { orderedLog, options } = this.mesh
     const complete = completeDedupKeys(orderedLog.seen(), Math.ceil(options.retentionMs))
     for (const block of blocks) {
       const dedupKey = complete(block.dedupKey)
       for (const entry of this.#stamp(block)) entry.dedupKey = dedupKey
     }
+
     const first = count > 1 ? origin.at(publish.firstSeq) : undefined
     if (first) first.batchRemaining = count - 1
+
     // Acknowledge `ack: 'local'` immediately, unless `--quorum` is set. With that option, a node that turns out to be
     // partitioned from the majority drops the messages that only it holds, so the publish must wait for the other
     // members.
@@ -75,7 +76,8 @@ export class OwnLog implements PublishLog {
   #stamp(block: Block): Run {
     const { origin, lamport, store, results } = this.mesh
     const { nowMs } = results
-    const run = origin.append(block, origin.received + 1, lamport.stamp(nowMs, countOf(block)), nowMs, store.channels)
+    const time = lamport.stamp(nowMs, countOf(block))
+    const run = origin.append(block, origin.received + 1, time, nowMs, store.channels)
     for (const entry of run) {
       const { channelRef: channel } = entry
       if (channel instanceof Channel && channel.isLastValue && !block.lastValue)
@@ -93,10 +95,14 @@ export class OwnLog implements PublishLog {
   carryValues(): void {
     const { origin, viewChange, tombstones, detector, lamport, options, store, now } = this.mesh
     const { members } = viewChange.view
-    const carrier = members[Math.floor(lamport.clockMs(now.ms) / carryTurnMs) % members.length]
-    if (carrier !== origin.id || origin.committed < this.#carriedSeq || store.channels.lastValues.count === 0) return
+    const turn = Math.floor(lamport.clockMs(now.ms) / carryTurnMs)
+    const isOwnTurn = members[turn % members.length] === origin.id
+    const hasUncommittedCopies = origin.committed < this.#carriedSeq
+    if (!isOwnTurn || hasUncommittedCopies || store.channels.lastValues.count === 0) return
+
+    const dueLogs = tombstones.due(detector, members, members, now.ms)
     let bytes = 0
-    for (const copy of copyValues(tombstones.due(detector, members, members, now.ms), store.orderedLog, now.ms)) {
+    for (const copy of copyValues(dueLogs, store.orderedLog, now.ms)) {
       bytes += this.appendCopy(copy)
       this.#carriedSeq = origin.received
       if (bytes >= options.frameBytes) return
@@ -141,8 +147,7 @@ export class OwnLog implements PublishLog {
    */
   passed(seq: number): void {
     const { pending } = this
-    for (let { first } = pending; first && first.lastSeq <= seq; first = pending.first)
-      pending.settle(first, first.outcome(1))
+    while (pending.first && pending.first.lastSeq <= seq) pending.settle(pending.first, pending.first.outcome(1))
   }
 }
 
@@ -194,11 +199,14 @@ export class Replication {
       results.hangup(from, fault)
       return
     }
+
     for (const block of blocksAfter(batch.records, origin.received)) {
       if (block.seq !== origin.received + 1) break
-      own.uncommittedBytes += sizeOfRun(origin.append(block, block.seq, block.time, now.ms, store.channels))
+      const run = origin.append(block, block.seq, block.time, now.ms, store.channels)
+      own.uncommittedBytes += sizeOfRun(run)
       lamport.witness(origin.time)
     }
+
     // Schedule an acknowledgement even if this node already had all of these records. The sender probably repeated them
     // because the previous acknowledgement was lost.
     if (batch.records.length > 0) this.replicator.touch()
@@ -209,24 +217,29 @@ export class Replication {
   #count(from: NodeId, ackVector: readonly number[], nowMs: number): void {
     const { orderedLog, origin } = this.mesh
     this.#matrixClock.note(from, ackVector)
-    if (!this.#matrixClock.applyAckVectors((id) => orderedLog.received(id))) return
+    const hasAdvanced = this.#matrixClock.applyAckVectors((id) => orderedLog.received(id))
+    if (!hasAdvanced) return
     this.replicator.confirm(from, this.#matrixClock.of(from, origin.id), nowMs)
   }
 
+  /** Returns how a batch violates the protocol, or undefined if it is valid. */
   #fault(origin: OriginLog, { first, ackVector, records }: RecordBatch, nowMs: number): string | undefined {
     const own = this.mesh.origin
     if (ackVector.length !== this.#origins.length) return 'an ack vector whose length differs from the size of the view'
-    if ((ackVector[this.#matrixClock.indexOf(own.id)] ?? missing()) > own.received)
-      return 'an acknowledgement of more messages than were ever sent'
+    const acknowledged = ackVector[this.#matrixClock.indexOf(own.id)] ?? missing()
+    if (acknowledged > own.received) return 'an acknowledgement of more messages than were ever sent'
+
     let seq = first - 1
     let time = 0
     for (const block of records) {
       if (block.seq !== seq + 1) return 'records with a hole'
       seq = lastSeqOf(block)
       const firstNewTime = block.time + Math.max(0, origin.received + 1 - block.seq)
-      if (block.time <= time || (seq > origin.received && firstNewTime <= origin.time)) return 'records out of order'
+      const isBeforeLogEnd = seq > origin.received && firstNewTime <= origin.time
+      if (block.time <= time || isBeforeLogEnd) return 'records out of order'
       time = lastTimeOf(block)
     }
+
     const { lamport } = this.mesh
     // Accept the records' timestamp if it is plausible by the cluster's clock, or else by the wall clock of any node.
     // The first messages of a new cluster can arrive before this node knows the cluster's clock.
@@ -245,7 +258,10 @@ export class Replication {
     // Copy the log position from before these commits only if subscribers are waiting. Nothing else needs it, and the
     // copy takes time.
     const before = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
-    for (; next; next = this.#next()) this.#commitRun(next)
+    while (next) {
+      this.#commitRun(next)
+      next = this.#next()
+    }
     if (before) store.subscribers.wake(before, true)
   }
 
@@ -259,8 +275,11 @@ export class Replication {
     const first = earliestOf(heads)
     if (!first || !this.#mayCommit(first)) return undefined
     if (first.seq === first.origin.received) return [first]
+
+    // The run must end before the next record of any other log.
     const rival = earliestOf(heads.filter((head) => head !== first))
-    return this.mesh.store.runAt(first, rival && ((next) => precedes(next, rival)))
+    const precedesRival = rival && ((next: Entry) => precedes(next, rival))
+    return this.mesh.store.runAt(first, precedesRival)
   }
 
   /**
@@ -298,8 +317,10 @@ export class Replication {
    * Returns the other members that have not yet acknowledged a record which this node has held since before `beforeMs`.
    */
   findLate(beforeMs: number): NodeId[] {
-    const isLate = (id: NodeId, origin: OriginLog): boolean =>
-      (origin.at(this.#matrixClock.of(id, origin.id) + 1)?.acceptedAtMs ?? beforeMs) < beforeMs
+    const isLate = (id: NodeId, origin: OriginLog): boolean => {
+      const unacknowledged = origin.at(this.#matrixClock.of(id, origin.id) + 1)
+      return unacknowledged !== undefined && unacknowledged.acceptedAtMs < beforeMs
+    }
     const others = this.#matrixClock.members.filter((id) => id !== this.mesh.self)
     return others.filter((id) => this.#origins.some((origin) => isLate(id, origin)))
   }
@@ -373,12 +394,16 @@ class MatrixClock {
     // In a view with a single member, there are no acknowledgements to wait for.
     if (this.members.length === 1) return true
     const k = this.indexOf(origin)
-    for (let j = 0; j < this.members.length; j++)
-      if (j !== this.#me && (this.#ackVectors[j]?.[k] ?? missing()) < seq) return false
+    for (let j = 0; j < this.members.length; j++) {
+      if (j === this.#me) continue
+      const acknowledged = this.#ackVectors[j]?.[k] ?? missing()
+      if (acknowledged < seq) return false
+    }
     return true
   }
 }
 
+/** Raises each entry of `ackVector` to the same entry of `by`. Returns true if any entry has changed. */
 const raise = (ackVector: number[], by: readonly number[]): boolean => {
   let raised = false
   for (let k = 0; k < ackVector.length; k++) {

@@ -146,6 +146,7 @@ export class Replicator {
     }
   }
 
+  /** Groups the members by the last record that was sent to them. */
   #groups(): Map<number, ReplicationProgress[]> {
     const groups = new Map<number, ReplicationProgress[]>()
     for (const member of this.#members) {
@@ -156,6 +157,7 @@ export class Replicator {
     return groups
   }
 
+  /** Returns the records for one frame, starting at the sequence number `first`. */
   #records(first: number): StampedBlock[] {
     const records: StampedBlock[] = []
     const end = first + recordsMax
@@ -247,16 +249,19 @@ export class Replicator {
   stalled(nowMs: number, longMs: number): NodeId[] {
     const ahead = this.#members.filter((member) => !this.#isOld(member, nowMs - longMs / 2)).length
     const isHalfAhead = 2 * (ahead + 1) >= this.view.members.length
-    const isStalled = (member: ReplicationProgress): boolean =>
-      member.confirmed < member.sent &&
-      (nowMs - member.stillMs >= longMs ||
-        (isHalfAhead && nowMs - member.excusedMs >= longMs && this.#isOld(member, nowMs - longMs)))
+    const isStalled = (member: ReplicationProgress): boolean => {
+      if (member.confirmed >= member.sent) return false
+      const hasNoProgress = nowMs - member.stillMs >= longMs
+      const isLagging = nowMs - member.excusedMs >= longMs && this.#isOld(member, nowMs - longMs)
+      return hasNoProgress || (isHalfAhead && isLagging)
+    }
     return this.#members.filter(isStalled).map(({ peer }) => peer)
   }
 
   /** True if the oldest record that this member has not acknowledged was accepted before `beforeMs`. */
   #isOld({ confirmed }: ReplicationProgress, beforeMs: number): boolean {
-    return (this.origin.at(confirmed + 1)?.acceptedAtMs ?? beforeMs) < beforeMs
+    const unacknowledged = this.origin.at(confirmed + 1)
+    return unacknowledged !== undefined && unacknowledged.acceptedAtMs < beforeMs
   }
 
   /**
@@ -264,7 +269,10 @@ export class Replicator {
    * acknowledgements during the pause.
    */
   resetTimers(nowMs: number): void {
-    for (const member of this.#members) Object.assign(member, { stillMs: nowMs, excusedMs: nowMs })
+    for (const member of this.#members) {
+      member.stillMs = nowMs
+      member.excusedMs = nowMs
+    }
   }
 
   lag(peer: NodeId): number {

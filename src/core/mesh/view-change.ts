@@ -40,6 +40,10 @@ const dividedMs = 400
 /** The minimum time between installing a view and proposing the next. */
 const holdMs = 400
 const resendMs = 60
+/** The minimum time before a new proposal, after a member has rejected the last one. */
+const retryAfterNackMs = 100
+/** The minimum time before a new proposal, after a member has not responded to the last one in time. */
+const retryAfterTimeoutMs = 20
 /**
  * Normally the oldest node proposes a new view. The other nodes wait this long for each node that is older than they
  * are, and then propose it themselves.
@@ -215,18 +219,22 @@ export class ViewChange {
     // A node that was partitioned or paused needs a new view even if the list of members is unchanged. It may have
     // missed messages, and only a view change makes it fetch them.
     const wasAway = this.pausedTooLong || this.tooFew !== undefined
-    if (!differs && !divided && !wasAway && !(want[0] === mesh.self && this.#mayForget())) {
+    const isOldest = want[0] === mesh.self
+    const needsNewView = differs || divided || wasAway || (isOldest && this.#mayForget())
+    if (!needsNewView) {
       this.#differsSinceMs = undefined
       this.#attempts = 0
       return
     }
+
     this.#differsSinceMs ??= this.#nowMs
     const delayMs = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : debounceMs
     // A node normally delays its view proposal, so that older members propose first. Skip the delay if this node was
     // paused or disconnected and the list of members is unchanged, because then no other node knows that a new view is
     // needed.
     const rank = wasAway && !differs ? 0 : this.#rankAmong(want)
-    const timeoutMs = (differs ? delayMs : dividedMs + this.#changeMs) + rank * rankMs * (1 + this.#attempts)
+    const settleMs = differs ? delayMs : dividedMs + this.#changeMs
+    const timeoutMs = settleMs + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
     if (mayPropose && this.#nowMs - this.#differsSinceMs >= timeoutMs) this.#propose(want)
   }
@@ -268,6 +276,7 @@ export class ViewChange {
       this.tooFew = Math.min(members.length, mesh.options.quorum - 1)
       return
     }
+
     this.#attempts++
     this.#ballot = Math.max(this.#ballot, this.promised.ballot, this.view.id.ballot) + 1
     const id = { ballot: this.#ballot, proposer: mesh.self }
@@ -298,9 +307,9 @@ export class ViewChange {
       return (known?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
     const peers = [...detector.all()].filter(({ id, superseded }) => !superseded && !detector.isGone(id, this.#nowMs))
-    const quorums = [this.mesh, ...peers.map(({ state }) => state)].flatMap(
-      ({ info }) => info.settings[quorumSetting] ?? [],
-    )
+    const infos = [this.mesh.info, ...peers.map(({ state }) => state.info)]
+    const quorums = infos.flatMap((info) => info.settings[quorumSetting] ?? [])
+
     return assessQuorum([{ id: self, name: options.name, view: view.id, roster }, ...others], {
       quorum: options.quorum,
       isHandedOver: view.members.length >= options.quorum && view.members.every(staysInView),
@@ -330,15 +339,22 @@ export class ViewChange {
   onPropose(from: NodeId, id: ViewId, members: readonly NodeId[]): void {
     if (from !== id.proposer || !members.includes(this.mesh.self) || !members.includes(from)) return
     if (this.mesh.detector.get(from)?.superseded) return
+
+    const isOutsideViewChange = !this.frozen || this.isCopying
     // Reject the proposed view if this node has announced that it is leaving, or if `#rejects` finds another reason.
     // When other nodes compute a quorum, they assume that a leaving node never joins another view.
-    if (this.isOut || ((!this.frozen || this.isCopying) && this.#rejects(from, members))) {
+    if (this.isOut || (isOutsideViewChange && this.#rejects(from, members))) {
       this.mesh.send([from], { type: 'nack', id, ballot: 0 })
       return
     }
+
     const order = compareViews(id, this.promised)
-    if (order < 0) this.mesh.send([from], { type: 'nack', id, ballot: this.promised.ballot })
-    if (order < 0 || (order === 0 && (!this.frozen || this.isCopying))) return
+    if (order < 0) {
+      this.mesh.send([from], { type: 'nack', id, ballot: this.promised.ballot })
+      return
+    }
+    // Ignore a repeated proposal for a view change that this node has already finished or abandoned.
+    if (order === 0 && isOutsideViewChange) return
     if (order > 0) this.#promise(id, members)
     if (!this.#sync) this.mesh.send([from], this.#describe(id, members))
   }
@@ -358,18 +374,16 @@ export class ViewChange {
     if (leader) return !members.includes(leader.id) || !currentWith.includes(leader.id)
     const peer = this.mesh.detector.get(from)
     if (peer && this.#nowMs < peer.excludedUntilMs && this.tooFew === undefined) return true
+
     const isJoining = !peer?.state.ready && !this.view.members.includes(from)
     const recentMs = Math.max(this.#nowMs - this.mesh.options.suspectTimeoutMs, peer?.lateMs ?? this.#nowMs)
     return this.view.members.some((id) => {
       const member = this.mesh.detector.get(id)
-      const isLate = member !== undefined && member.lateMs > recentMs
-      return (
-        ((id < from && !isLate) || (isJoining && member?.state.ready)) &&
-        !members.includes(id) &&
-        member?.mayJoin(this.#nowMs) &&
-        isMate(member, this.view, this.mesh.self) &&
-        this.mesh.detector.direct(member, this.#nowMs)
-      )
+      if (!member || members.includes(id)) return false
+      const isLate = member.lateMs > recentMs
+      const outranksProposer = (id < from && !isLate) || (isJoining && member.state.ready)
+      if (!outranksProposer || !member.mayJoin(this.#nowMs)) return false
+      return isMate(member, this.view, this.mesh.self) && this.mesh.detector.direct(member, this.#nowMs)
     })
   }
 
@@ -378,7 +392,7 @@ export class ViewChange {
     if (!proposal || !sameView(proposal.id, id) || !proposal.members.includes(from)) return
     this.#ballot = Math.max(this.#ballot, ballot)
     if (ballot < id.ballot) this.mesh.detector.get(from)?.rejected(this.#nowMs, excludeLeastMs, excludeMostMs)
-    this.#abandon(100)
+    this.#abandon(retryAfterNackMs)
   }
 
   onState(from: NodeId, state: State): void {
@@ -387,6 +401,7 @@ export class ViewChange {
     proposal.states.set(from, state)
     proposal.movedMs = this.#nowMs
     if (proposal.silent.length > 0) return
+
     const { self, tombstones, isCaughtUp, options } = this.mesh
     const { roster, awaited } = this.quorumWith(proposal.members, proposal.states)
     // Abandon the proposal if the members' responses show that there is no quorum after all. Unlike gossip, the
@@ -396,6 +411,7 @@ export class ViewChange {
       this.#abandon(holdMs)
       return
     }
+
     const hasLoss = roster.hasLoss || proposal.hasOrphans
     const sync = proposal.conclude(self, isCaughtUp ? tombstones.deadEnds : [], { ...roster, hasLoss })
     proposal.sentMs = this.#nowMs
@@ -430,7 +446,7 @@ export class ViewChange {
   #progress(): void {
     const sync = this.#sync
     if (!sync) return
-    this.#synced ||= this.mesh.catchUp.target(sync, this.#decisions)
+    if (!this.#synced) this.#synced = this.mesh.catchUp.target(sync, this.#decisions)
     if (!this.#synced) return
     this.#accepted = { accepted: sync.id, closed: sync.closed, roster: sync.roster }
     if (sync.id.proposer === this.mesh.self) this.onSynced(this.mesh.self, sync.id)
@@ -454,6 +470,7 @@ export class ViewChange {
   onInstall(from: NodeId, id: ViewId): void {
     const sync = this.#sync
     if (!sync || !this.#synced || !sameView(id, sync.id) || !sync.members.includes(from)) return
+
     this.view = { id: sync.id, members: sync.members }
     this.frozen = false
     this.hasSteppedOut = false
@@ -461,6 +478,7 @@ export class ViewChange {
     this.tooFew = undefined
     const closed = sync.closed.filter(({ origin }) => !sync.members.includes(origin))
     this.#accepted = { accepted: id, closed, roster: { ...sync.roster, hasLoss: false } }
+
     this.#proposal = undefined
     this.#sync = undefined
     this.#installedMs = this.#nowMs
@@ -468,10 +486,12 @@ export class ViewChange {
     this.#differsSinceMs = undefined
     this.#attempts = 0
     this.installs++
+
     for (const id of sync.members) this.mesh.detector.get(id)?.readmit()
     this.mesh.install(sync, this.#decisions)
   }
 
+  /** Abandons this node's proposal if members are overdue. Otherwise repeats its last message to the silent members. */
   #drive(proposal: Proposal): void {
     const { options, detector, serves } = this.mesh
     const isLivingMember = (id: NodeId): boolean =>
@@ -483,14 +503,15 @@ export class ViewChange {
     const isSlow = serves && guests.length > 0 && proposal.isCopySlow(this.#nowMs, options)
     const overdue = isSlow ? guests : proposal.overdue(this.#nowMs, options, isLivingMember)
     if (overdue.length > 0) {
-      for (const id of overdue)
-        detector
-          .get(id)
-          ?.exclude(this.#nowMs, excludeLeastMs, serves && guests.includes(id) ? excludeMostMs : excludeLeastMs)
+      for (const id of overdue) {
+        const mostMs = serves && guests.includes(id) ? excludeMostMs : excludeLeastMs
+        detector.get(id)?.exclude(this.#nowMs, excludeLeastMs, mostMs)
+      }
       this.mesh.results.report('view_abandoned', { view: proposal.id.ballot, silent: overdue })
-      this.#abandon(20)
+      this.#abandon(retryAfterTimeoutMs)
       return
     }
+
     this.fetched()
     if (this.#nowMs - proposal.sentMs < resendMs) return
     proposal.sentMs = this.#nowMs

@@ -40,8 +40,11 @@ export class FollowedLog {
   begin(following: Following): boolean {
     const { orderedLog, tombstones, store, staging } = this.log
     const { committed, lost, forgotten, horizon, time, deadEnds } = following
-    if (committed.some(([id, seq]) => staging.reach(id) < seq)) return false
+    const lacksRecords = committed.some(([id, seq]) => staging.reach(id) < seq)
+    if (lacksRecords) return false
+
     const before = orderedLog.position()
+    // Moving up to sequence number 0 moves no records. It only creates each log that this observer does not have yet.
     staging.move(committed.map(([id]) => [id, 0]))
     staging.commit()
     staging.finish()
@@ -49,11 +52,14 @@ export class FollowedLog {
       const origin = orderedLog.add(id)
       store.skip(origin, [], Math.min(lost[i] ?? missing(), origin.committed))
     })
+
+    // Adopt what the members have decided about the logs of dead nodes.
     const named = new Set(committed.map(([id]) => id))
     for (const [id, seq] of forgotten) this.#forget(id, seq, named.has(id))
     tombstones.learnEnds(committed, deadEnds)
     tombstones.retire(following.retired)
     store.raiseHorizon(horizon, before, following.lossHorizon)
+
     orderedLog.passTime(time)
     store.subscribers.wake(before)
     return true
@@ -65,7 +71,8 @@ export class FollowedLog {
    */
   #forget(id: NodeId, seq: number, isNamed: boolean): void {
     const { orderedLog, tombstones, store } = this.log
-    if ((orderedLog.get(id)?.forgotten ?? 0) >= seq && orderedLog.has(id)) return
+    const known = orderedLog.get(id)
+    if (known && known.forgotten >= seq) return
     const isKept = isNamed || orderedLog.received(id) > seq
     const origin = isKept ? tombstones.returned(id, seq) : tombstones.forget(id, seq)
     if (origin) store.channels.forget(origin, isKept ? seq : undefined)
@@ -77,14 +84,17 @@ export class FollowedLog {
    */
   take({ before, runs }: Committed, nowMs: number): boolean {
     const { orderedLog, tombstones, store } = this.log
-    if (before.some(([id, seq]) => tombstones.held(id) < seq) || !runs.every(({ origin }) => orderedLog.has(origin)))
-      return false
+    const lacksRecords = before.some(([id, seq]) => tombstones.held(id) < seq)
+    const lacksLogs = runs.some(({ origin }) => !orderedLog.has(origin))
+    if (lacksRecords || lacksLogs) return false
     if (runs.length === 0) return true
+
     const ids = before.map(([id]) => id)
     const seqs = before.map(([, seq]) => seq)
     const isSame = this.#isAt(before, runs[0]?.records[0]?.time ?? 0)
     if (store.subscribers.waiting > 0) this.#unwoken ??= { before: orderedLog.position(), isInOrder: true }
-    if (this.#unwoken) this.#unwoken.isInOrder &&= isSame
+    if (this.#unwoken && !isSame) this.#unwoken.isInOrder = false
+
     for (const { origin: id, records } of runs) {
       const origin = orderedLog.add(id)
       const slot = ids.indexOf(id)
@@ -118,11 +128,12 @@ export class FollowedLog {
   #commit(origin: OriginLog, block: StampedBlock, position: PositionSource | undefined, nowMs: number): void {
     const { orderedLog, store } = this.log
     let first: Entry | undefined = origin.append(block, block.seq, block.time, nowMs, store.channels)[0]
-    for (; first; first = origin.next(origin.committed)) {
+    while (first) {
       const run = store.runAt(first)
       orderedLog.commit(run, position)
       if (block.tail.length === 0) store.adopt(run)
       else store.commit(run)
+      first = origin.next(origin.committed)
     }
   }
 }

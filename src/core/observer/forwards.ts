@@ -91,8 +91,18 @@ export class Forwards {
   /** Forwards the publish of one of this observer's own clients. */
   append({ publisher, messages, ack, minReplicas, principal }: Publish): void {
     const { self, results } = this.observer
-    const plain = { type: 'forward', observer: self, number: ++this.#number, ageMs: 0, ack, minReplicas } as const
-    this.#add({ ...plain, messages: messages.map(detachBlock), more: false }, publisher, results.nowMs, principal)
+    this.#number++
+    const forward: Forward = {
+      type: 'forward',
+      observer: self,
+      number: this.#number,
+      ageMs: 0,
+      ack,
+      minReplicas,
+      messages: messages.map(detachBlock),
+      more: false,
+    }
+    this.#add(forward, publisher, results.nowMs, principal)
   }
 
   /** Forwards a publish that came from a downstream observer, which follows this observer. */
@@ -101,7 +111,8 @@ export class Forwards {
     // Drop a publish that has already passed through this observer. That happens when observers follow each other in a
     // cycle.
     if (observer === this.observer.self || this.#pending.has(nameOf(forward))) return
-    this.#add(forward, new ForwardedPublisher(from, { observer, number }), this.observer.results.nowMs - ageMs)
+    const publisher = new ForwardedPublisher(from, { observer, number })
+    this.#add(forward, publisher, this.observer.results.nowMs - ageMs)
   }
 
   #add(forward: Forward, publisher: Publisher, sinceMs: number, principal?: string): void {
@@ -134,15 +145,18 @@ export class Forwards {
 
   /** Sends the publishes that no node has accepted yet to the node that this observer has just started following. */
   sendWaiting(): void {
-    for (const pending of this.#pending.values()) if (!pending.sentTo) this.#send(pending)
+    for (const pending of this.#pending.values()) {
+      if (!pending.sentTo) this.#send(pending)
+    }
   }
 
   /**
    * Fails the publishes that were sent to this peer with `outcome_unknown`, because the peer will no longer respond.
    */
   lost(peer: NodeId): void {
-    for (const [name, pending] of this.#pending)
+    for (const [name, pending] of this.#pending) {
       if (pending.sentTo === peer && !pending.outcome) this.#end(name, pending, inDoubt)
+    }
   }
 
   /**
@@ -153,13 +167,20 @@ export class Forwards {
     const pending = this.#pending.get(nameOf(forwarded))
     if (pending?.sentTo !== from) return
     const { outcome } = forwarded
-    if (!outcome.ok && !outcome.unknown && (outcome.code === 'not_ready' || outcome.code === 'draining')) {
+
+    // If the node was not serving and has certainly not stored the messages, another node may be tried.
+    const mayResend = !outcome.ok && !outcome.unknown && (outcome.code === 'not_ready' || outcome.code === 'draining')
+    if (mayResend) {
       pending.sentTo = undefined
       if (this.observer.source.id !== from) this.#send(pending)
       return
     }
-    if (outcome.ok && pending.forward.messages[0]?.tenant !== occupancyTenant)
-      this.observer.results.counters.published += outcome.duplicates.filter((each) => !each).length
+
+    const isOccupancy = pending.forward.messages[0]?.tenant === occupancyTenant
+    if (outcome.ok && !isOccupancy) {
+      const newMessages = outcome.duplicates.filter((isDuplicate) => !isDuplicate)
+      this.observer.results.counters.published += newMessages.length
+    }
     pending.outcome = outcome
     this.#settle(nameOf(forwarded), pending)
   }
@@ -182,12 +203,11 @@ export class Forwards {
 
   #hasCommitted(ids: readonly string[]): boolean {
     const { orderedLog, tombstones, options } = this.observer
+    const reached = (origin: NodeId): number => orderedLog.get(origin)?.committed ?? tombstones.forgottenOf(origin)
     return ids.every((id) => {
       const cursor = parseCursor(id, options.cursorOriginsMax, orderedLog.ids)
-      const reached = (origin: NodeId): number => orderedLog.get(origin)?.committed ?? tombstones.forgottenOf(origin)
-      return (
-        cursor === undefined || cursor.origins.every((origin, i) => reached(origin) >= (cursor.seqs[i] ?? missing()))
-      )
+      if (cursor === undefined) return true
+      return cursor.origins.every((origin, i) => reached(origin) >= (cursor.seqs[i] ?? missing()))
     })
   }
 
@@ -200,7 +220,8 @@ export class Forwards {
   /** Ends the publishes that have reached their time limit without an outcome. */
   expire(nowMs: number): void {
     const fromMs = nowMs - this.observer.options.publishTimeoutMs
-    for (const [name, pending] of this.#pending)
+    for (const [name, pending] of this.#pending) {
       if (pending.sinceMs <= fromMs) this.#end(name, pending, pending.sentTo ? inDoubt : notSent)
+    }
   }
 }

@@ -149,7 +149,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
 
   /**
    * When to ping the followed node next. The interval is at most a tenth of `--max-observer-lag`, because each observer
-   * in a chain adds up to one interval to the measured lag. A read needs a ping in a later millisecond than its own.
+   * in a chain adds up to one interval to the measured lag.
+   *
+   * A read that waits at the `ReadBarrier` needs a ping that is sent after the read has arrived. Ping times are whole
+   * milliseconds, so that ping is due in the next millisecond.
    */
   get #nextPingMs(): number {
     const askMs = Math.floor(this.barrier.latestMs) + 1
@@ -195,7 +198,8 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   }
 
   #checkLag(): void {
-    this.setUnavailable(this.isCaughtUp && this.behindMs > this.options.maxObserverLagMs ? behind : undefined)
+    const isTooFarBehind = this.isCaughtUp && this.behindMs > this.options.maxObserverLagMs
+    this.setUnavailable(isTooFarBehind ? behind : undefined)
   }
 
   /**
@@ -210,9 +214,12 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
 
   #ponged(from: NodeId, { sentMs, behindMs, isFollowed, rank, have }: Pong): void {
     const { source } = this
-    if (from === source.id) this.barrier.learn(sentMs, have)
-    if (from === source.id && source.isComplete && isFollowed) this.#reached(sentMs, behindMs)
-    if (source.rank(from, rank, this.now.ms)) this.#leaveSource()
+    if (from === source.id) {
+      this.barrier.learn(sentMs, have)
+      if (source.isComplete && isFollowed) this.#reached(sentMs, behindMs)
+    }
+    const isBetterThanSource = source.rank(from, rank, this.now.ms)
+    if (isBetterThanSource) this.#leaveSource()
   }
 
   publish(publish: Publish): void {
@@ -231,12 +238,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     if (type !== 'committed' && type !== 'forwarded') this.#commitCollected()
     switch (input.type) {
       case 'received':
-        if (input.message.type === 'pong') this.#ponged(input.from, input.message)
-        else if (input.message.type === 'forwarded') this.forwards.decided(input.from, input.message)
-        else if (input.from === this.source.id) this.#hear(input.from, input.message)
-        if (input.message.type === 'fetch' && input.message.purpose === 'follow')
-          this.fetched(input.from, input.message)
-        if (isOfObserver(input.message)) this.followers.receive(input.from, input.message)
+        this.#dispatch(input.from, input.message)
         break
       case 'receiving':
         if (input.from === this.source.id) this.source.sends(this.now.ms)
@@ -259,6 +261,17 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
       default:
       // All other input types concern only members or JetStream, so an observer ignores them.
     }
+  }
+
+  #dispatch(from: NodeId, message: PeerMessage): void {
+    // These messages come from the nodes that this observer follows or could follow.
+    if (message.type === 'pong') this.#ponged(from, message)
+    else if (message.type === 'forwarded') this.forwards.decided(from, message)
+    else if (from === this.source.id) this.#hear(from, message)
+
+    // These messages come from observers that follow this observer.
+    if (message.type === 'fetch' && message.purpose === 'follow') this.fetched(from, message)
+    if (isOfObserver(message)) this.followers.receive(from, message)
   }
 
   /** Handles a message from the node that this observer follows. */
@@ -319,6 +332,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     else if (ms >= this.#nextPingMs) this.#ping(this.source.id ? [this.source.id] : [])
   }
 
+  /** Reports this observer and its followers to the source, and pings all nodes that this observer could follow. */
   #present(): void {
     this.#presentMs = this.now.ms
     const observers = this.options.isWorker ? [] : [this.#ownState, ...this.followers.known]
@@ -350,6 +364,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
       this.#follow()
       return
     }
+
     this.receiver.transfers.clear()
     this.receiver.done()
     const isNews = this.source.hear(following.memberHeartbeat, ms)
@@ -382,8 +397,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
 
   #collect(message: Committed): void {
     const collected = this.#collected
-    for (const { records } of message.runs)
+    for (const { records } of message.runs) {
       for (const block of records) collected.records += lastSeqOf(block) - block.seq + 1
+    }
     collected.commits.push(message)
     if (collected.records >= collectedMax) this.#commitCollected()
   }
@@ -392,7 +408,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     const { commits } = this.#collected
     if (commits.length === 0) return
     this.#collected = { commits: [], records: 0 }
-    for (const message of commits) if (this.source.isComplete) this.#commit(message)
+    for (const message of commits) {
+      // A commit that cannot be applied starts a new transfer and resets `isComplete`. The rest is then skipped.
+      if (this.source.isComplete) this.#commit(message)
+    }
     this.log.wake()
     this.forwards.committed()
   }
@@ -400,13 +419,16 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   #commit(message: Committed): void {
     const { ms } = this.now
     const isNews = this.source.hear(message.memberHeartbeat, ms)
-    if (!this.log.take(message, ms)) this.#follow()
+    const isApplied = this.log.take(message, ms)
+    if (!isApplied) this.#follow()
     else if (isNews) this.followers.pass(message)
   }
 
   #choose(): void {
     const { ms } = this.now
-    if (this.source.id || !this.source.choose(ms)) return
+    if (this.source.id) return
+    const chosen = this.source.choose(ms)
+    if (!chosen) return
     this.staging.drop()
     this.#follow()
     this.#present()
@@ -429,6 +451,11 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     this.forwards.expire(Number.POSITIVE_INFINITY)
   }
 
+  get #state(): LogState['state'] {
+    if (this.draining) return 'draining'
+    return this.serves ? 'ready' : 'joining'
+  }
+
   status(now: Now): LogState {
     const { self, options, store, forwards, viewMembers, source, staging, serves: ready, refusals } = this
     const own = { ...knownMember(self, options), ...ownStatus, ready, in_view: false, ...this.info }
@@ -437,7 +464,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     const member = { ...ownStatus, self: false, ready: true, state, heard_ms: behindMs } as const
     const others = viewMembers.map((known) => ({ ...known, ...member }))
     return {
-      state: this.draining ? 'draining' : ready ? 'ready' : 'joining',
+      state: this.#state,
       view: { id: '', members: viewMembers.map(({ name }) => name) },
       members: [own, ...others].sort(byName),
       observer: {
@@ -485,7 +512,8 @@ class FollowedSource {
 
   get nextMs(): number {
     if (this.id) return this.#heardMs + this.context.options.suspectTimeoutMs
-    return Math.min(...[...this.candidates.values()].map(({ avoidUntilMs }) => avoidUntilMs))
+    const availableMs = [...this.candidates.values()].map(({ avoidUntilMs }) => avoidUntilMs)
+    return Math.min(...availableMs)
   }
 
   linked(peer: NodeId): void {
@@ -503,13 +531,18 @@ class FollowedSource {
     if (!candidate) return false
     const { wasBetter } = candidate
     const isBetter = source !== undefined && source !== candidate && source.rank > 0 && rank > source.rank
-    Object.assign(candidate, { rank, rankedMs: nowMs, wasBetter: isBetter })
+    candidate.rank = rank
+    candidate.rankedMs = nowMs
+    candidate.wasBetter = isBetter
     return wasBetter && isBetter
   }
 
   leave(nowMs: number): void {
     const candidate = this.id && this.candidates.get(this.id)
-    if (candidate) Object.assign(candidate, { avoidUntilMs: nowMs + avoidMs, rank: 0 })
+    if (candidate) {
+      candidate.avoidUntilMs = nowMs + avoidMs
+      candidate.rank = 0
+    }
     this.id = undefined
     this.isComplete = false
   }
@@ -522,7 +555,8 @@ class FollowedSource {
     const able = [...this.candidates].filter(([, { avoidUntilMs }]) => avoidUntilMs <= nowMs)
     const top = Math.max(...able.map(([, candidate]) => rankOf(candidate)))
     const best = able.filter(([, candidate]) => rankOf(candidate) === top)
-    this.id = best[Math.floor(random() * best.length)]?.[0]
+    const chosen = best[Math.floor(random() * best.length)]
+    this.id = chosen?.[0]
     this.#heardMs = nowMs
     return this.id
   }
@@ -542,6 +576,7 @@ class FollowedSource {
   hear(memberHeartbeat: MemberHeartbeat, nowMs: number): boolean {
     const { member, counter } = memberHeartbeat
     if (counter <= (this.#heartbeatCounters.get(member) ?? 0)) return false
+    // Reinsert the member, so that the map stays ordered from least to most recently seen.
     this.#heartbeatCounters.delete(member)
     this.#heartbeatCounters.set(member, counter)
     const [oldest] = this.#heartbeatCounters.keys()
