@@ -65,17 +65,21 @@ class ResponseRelay extends Duplex {
    */
   #relay(response: ServerResponse, chunk: string | Buffer): boolean {
     if (response.headersSent) return response.write(chunk, 'latin1')
+
     const end = chunk.indexOf('\r\n\r\n')
     const { status, headers } = parseHead(chunk.slice(0, end).toString('latin1'))
     // Turn off chunked encoding if the client has sent `Connection: close`, as the node does on its own port. Vite's
     // development proxy sends that header, and would not tell the browser when a chunked response is cut off.
     if (!response.shouldKeepAlive) response.useChunkedEncodingByDefault = false
     response.writeHead(status, headers)
+
     const body = chunk.slice(end + 4)
-    if (status === 200 && !headers.includes('Content-Length')) {
+    const isOpenEnded = status === 200 && !headers.includes('Content-Length')
+    if (isOpenEnded) {
       response.flushHeaders()
       return response.write(body, 'latin1')
     }
+
     this.response = undefined
     // Write a small response only after all waiting requests have been read. Alternating between reading and writing
     // costs a quarter more CPU time.
@@ -137,15 +141,31 @@ const servePort = (port: HttpServer): Serve => {
    * The `ResponseRelay` objects of each connection to the program's server. Only pipelined requests need more than one.
    */
   const relaysBySocket = new WeakMap<Socket, Set<ResponseRelay>>()
+
+  /** Returns a relay that writes to this response: an idle relay of the same connection, or else a new one. */
   const openRelay = (socket: Socket, response: ServerResponse): ResponseRelay => {
     const relays = relaysBySocket.get(socket) ?? new Set()
-    for (const relay of relays) if (relay.isIdle) return Object.assign(relay, { response })
-    if (!relaysBySocket.has(socket)) socket.once('close', () => relays.forEach((each) => void each.destroy()))
-    const relay = Object.assign(new ResponseRelay(), { response })
-    relaysBySocket.set(socket, relays.add(relay.once('close', () => relays.delete(relay))))
+    for (const relay of relays) {
+      if (!relay.isIdle) continue
+      relay.response = response
+      return relay
+    }
+
+    if (!relaysBySocket.has(socket)) {
+      relaysBySocket.set(socket, relays)
+      socket.once('close', () => {
+        for (const each of relays) each.destroy()
+      })
+    }
+
+    const relay = new ResponseRelay()
+    relay.response = response
+    relay.once('close', () => relays.delete(relay))
+    relays.add(relay)
     relay.protocol = port.adopt(relay as Duplex as Socket, addressOf(socket))
     return relay
   }
+
   return (incoming, output, rest) => {
     const { socket, headers } = incoming
     // Add the headers that a proxy would add. When a request has `Via`, the node does not reveal the addresses of other
@@ -186,13 +206,23 @@ interface UpgradeChoice {
 const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
   const mounts = new Map<string, Serve>()
   /** Returns the longest prefix that matches. Of two nested prefixes, the longer one sorts last. */
-  const prefixOf = (url = '') => url && [...mounts.keys()].sort().findLast((each) => url.startsWith(`${each}/`))
+  const prefixOf = (url = ''): string | undefined => {
+    if (url === '') return undefined
+    const prefixes = [...mounts.keys()].sort()
+    return prefixes.findLast((each) => url.startsWith(`${each}/`))
+  }
+
   // Decline unwanted upgrades in advance where Node.js allows it. Node.js 26 consumes the body of an upgrade request,
   // so `ignoreUpgrade` could not replay it.
   const shouldUpgrade = server.shouldUpgradeCallback?.bind(server)
-  if (shouldUpgrade)
-    server.shouldUpgradeCallback = (incoming) =>
-      (prefixOf(incoming.url) ? isWebSocket(incoming) : server.listenerCount('upgrade') > 1) && shouldUpgrade(incoming)
+  if (shouldUpgrade) {
+    server.shouldUpgradeCallback = (incoming) => {
+      // The node adds one `upgrade` listener itself, so any further listener belongs to the program.
+      const isWanted = prefixOf(incoming.url) ? isWebSocket(incoming) : server.listenerCount('upgrade') > 1
+      return isWanted && shouldUpgrade(incoming)
+    }
+  }
+
   /**
    * Serves a request with an `Upgrade` header as an ordinary HTTP request, as node:http does when a server has no
    * `upgrade` listener.
@@ -206,6 +236,7 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
   server.on('upgrade', (incoming, socket, rest) => {
     if (server.listenerCount('upgrade') === 1) ignoreUpgrade(incoming, socket as Socket, rest)
   })
+
   // Track the node's open responses, so that they can be ended when the embedding application closes its HTTP server.
   // Otherwise `close` would wait forever for subscribers, which never disconnect by themselves.
   const outputs = new Map<Socket, Socket | ServerResponse>()
@@ -213,15 +244,20 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
   const close = server.close.bind(server)
   server.close = (callback) => {
     wasClosed = true
-    for (const [socket, output] of outputs) if (!output.writableEnded) socket.destroy()
+    for (const [socket, output] of outputs) {
+      if (!output.writableEnded) socket.destroy()
+    }
     return close(callback)
   }
+
+  // Divert the requests for the node before any listener of the program sees them.
   const emit: (event: string, ...given: unknown[]) => boolean = server.emit.bind(server)
   server.emit = (event: string, ...given: unknown[]): boolean => {
     const [incoming, output, rest] = given as [IncomingMessage, ServerResponse | Socket, Buffer?]
     const url = requestEvents.has(event) ? (incoming.url ?? '') : ''
     const prefix = prefixOf(url)
     if (!prefix) return emit(event, ...given)
+
     const { socket } = incoming
     if (!outputs.has(socket)) socket.once('close', () => outputs.delete(socket))
     outputs.set(socket, output)
@@ -229,9 +265,15 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
     // connections. The node enforces its own timeouts.
     if (socket.timeout) socket.setTimeout(0)
     if (event === 'checkContinue') (output as ServerResponse).writeContinue()
-    if (wasClosed && !server.listening) socket.destroy()
-    else if (rest && !isWebSocket(incoming)) ignoreUpgrade(incoming, socket, rest)
-    else mounts.get(prefix)?.(Object.assign(incoming, { url: url.slice(prefix.length) }), output, rest)
+
+    if (wasClosed && !server.listening) {
+      socket.destroy()
+    } else if (rest && !isWebSocket(incoming)) {
+      ignoreUpgrade(incoming, socket, rest)
+    } else {
+      incoming.url = url.slice(prefix.length)
+      mounts.get(prefix)?.(incoming, output, rest)
+    }
     return true
   }
   return mounts

@@ -67,6 +67,9 @@ export interface PublishCommand extends Omit<Publish, 'type' | 'publisher' | 'pr
 const isUnrecognized = (error: unknown): error is ErrorWithHeaders =>
   error instanceof ErrorWithHeaders && error.code === 'unauthorized' && !error.identity && error.message !== hasExpired
 
+/** The number of channels that the log of per-user events names for one gap. */
+const reportedChannelsMax = 3
+
 /** The channels and room memberships that a subscriber has been granted. */
 export type Authorized = Pick<Subscribe, 'channels' | 'memberships'>
 
@@ -100,8 +103,9 @@ export abstract class BaseRequest implements ResultHandler {
 
   /** Records in the log of per-user events that this client was sent a gap for these channels. */
   reportGap({ reason }: NonNullable<Delivery['gap']>, channels: readonly string[]): void {
-    const names = channels.slice(0, 3).map(plainName).join(', ') + (channels.length > 3 ? ' or others' : '')
-    this.context.counters.events.add('gap', `${reason}: ${names}`, this.concerned)
+    const names = channels.slice(0, reportedChannelsMax).map(plainName).join(', ')
+    const others = channels.length > reportedChannelsMax ? ' or others' : ''
+    this.context.counters.events.add('gap', `${reason}: ${names}${others}`, this.concerned)
   }
 
   /** Who is charged for this request's CPU time: the user that its token names, or else the client's address. */
@@ -120,7 +124,8 @@ export abstract class BaseRequest implements ResultHandler {
 
   /** Charges the connection's further input to this client. */
   assignConnection(): void {
-    this.connection.charges.assign(this.principal, this.identity !== anonymous || !this.context.authenticator)
+    const isAuthenticated = this.identity !== anonymous || !this.context.authenticator
+    this.connection.charges.assign(this.principal, isAuthenticated)
   }
 
   /** Runs `work` immediately and returns true, or returns false if the node is busy and the work must be queued. */
@@ -146,7 +151,9 @@ export abstract class BaseRequest implements ResultHandler {
       const identity = authenticator.admit({ permission, tenant, headers, address, clientAddress, path, query, known })
       if (identity instanceof Promise)
         return identity.then(
-          (admitted) => void Object.assign(this, { identity: admitted }),
+          (admitted) => {
+            this.identity = admitted
+          },
           (error) => this.deny(permission, error),
         )
       this.identity = identity
@@ -180,6 +187,7 @@ export abstract class BaseRequest implements ResultHandler {
       if (pushConnection.hasMember && JSON.stringify(identity.info) !== JSON.stringify(this.identity.info))
         throw new NodeError('forbidden', 'this token has a different info claim: open a new connection with it')
       checkAccess(identity, pushConnection.primary ?? { channels: [] })
+
       this.identity = identity
       if (!identity.isSelfContained) this.headers = headers
       this.reportAccess(permission)
@@ -199,8 +207,10 @@ export abstract class BaseRequest implements ResultHandler {
     const caller = { permission: 'subscribe', tenant, headers, address, clientAddress } as const
     try {
       const grant = await this.context.authenticator?.admit(caller)
-      // A login session is not self-contained, and only a connection's session is checked again.
-      if (grant && (grant.user !== this.identity.user || !grant.isSelfContained))
+      if (!grant) return undefined
+      // Refuse a login session, which is not self-contained. Its permissions can change at any time, but the node
+      // checks only the session of a whole connection again, and not that of a single subscription.
+      if (grant.user !== this.identity.user || !grant.isSelfContained)
         throw new NodeError('forbidden', "a subscription token must be a token with the sub of the connection's user")
       return grant
     } catch (error) {
@@ -224,6 +234,8 @@ export abstract class BaseRequest implements ResultHandler {
       this.deny('subscribe', error, wanted)
     }
     if (channels.length === 0) refuse('channels must name at least one channel')
+
+    // Joining a presence room causes a publish, so each join counts towards the publish rate limit.
     const { options, node, publishRate } = this.context
     const joins = memberships && options.publishRate > 0 ? node.countJoins(this.tenant, memberships) : 0
     if (joins > 0) publishRate.charge(joins, this)
@@ -264,8 +276,13 @@ export abstract class BaseRequest implements ResultHandler {
     // `flatMap` and a Set would cost several times as much as the permission check itself.
     const only = messages.length === 1 ? messages[0] : undefined
     const names = only ? namesIn(only.channel) : messages.flatMap(({ channel }) => namesIn(channel))
-    const members = kindOf(messages[0]?.tenant ?? '') === 'leases' ? names.map(splitPresenceName) : undefined
-    const channels = only && !members ? names : [...new Set(members?.map(([room]) => room) ?? names)]
+
+    // The channel name of a presence update combines the room with the member. The permission applies to the room.
+    const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
+    const members = isPresence ? names.map(splitPresenceName) : undefined
+    const targets = members?.map(([room]) => room) ?? names
+    const channels = only && !isPresence ? targets : [...new Set(targets)]
+
     try {
       for (const [, member] of members ?? []) checkUser(this.identity, member)
       for (const channel of channels) this.identity.checkPublish?.(channel)
@@ -282,7 +299,9 @@ export abstract class BaseRequest implements ResultHandler {
    */
   deny(action: Permission, error: unknown, channels?: readonly string[]): never {
     this.reportAccess(action, channels, error)
-    if (!this.context.node.health?.hasAuthMismatch || action === 'admin' || !isUnrecognized(error)) throw error
+    const mayPassElsewhere = this.context.node.health?.hasAuthMismatch && action !== 'admin' && isUnrecognized(error)
+    if (!mayPassElsewhere) throw error
+
     // If a publish has the header `X-Carillon-Redirect`, which the shipped nginx.conf sets, the error response tells
     // nginx to redirect it internally to another node. nginx needs this help, because it has no active health checks
     // and cannot tell from a status code that a publish is safe to retry.
@@ -296,7 +315,8 @@ export abstract class BaseRequest implements ResultHandler {
    * Logs one access decision. The action `connected` means that a client lost its permissions while it was connected.
    */
   reportAccess(action: Permission | 'connected', channels?: readonly string[], error?: unknown): void {
-    const identity = (error instanceof ErrorWithHeaders && error.identity) || this.identity
+    const refusedIdentity = error instanceof ErrorWithHeaders ? error.identity : undefined
+    const identity = refusedIdentity ?? this.identity
     const detail = {
       allowed: error === undefined,
       action,

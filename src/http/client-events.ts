@@ -33,11 +33,14 @@ export class ClientEvents {
     // If an event repeats the user's last event, only increase its count, because refusing a request must cost less
     // than serving it.
     const last = this.#byUser.get(user)?.at(-1)
-    if (last?.type === type && last.reason === reason && last.address === address && last.tenant === tenant) {
+    const isRepeat = last?.type === type && last.reason === reason && last.address === address && last.tenant === tenant
+    if (isRepeat) {
       last.count++
       last.wallMs = Date.now()
       return
     }
+
+    // Append the event. It replaces an earlier event of the same kind, and takes over that event's count.
     const key = shorten(user)
     const event = { type, reason: shorten(reason), address: shorten(address), tenant: shorten(tenant) }
     const earlier = this.#byUser.get(key) ?? []
@@ -51,14 +54,14 @@ export class ClientEvents {
    * may have come from that user.
    */
   of(user: string, tenant: string | undefined): readonly Omit<ClientEvent, 'node'>[] {
+    const concernsTenant = (event: LoggedEvent): boolean =>
+      tenant === undefined || event.tenant === '' || event.tenant === tenant
     return [...new Set([shorten(user), ''])].flatMap((user) =>
-      (this.#byUser.peek(user) ?? [])
-        .filter((event) => event.tenant === '' || event.tenant === (tenant ?? event.tenant))
-        .map(({ wallMs, ...event }) => ({
-          time: new Date(wallMs).toISOString(),
-          ...(user && { user }),
-          ...event,
-        })),
+      (this.#byUser.peek(user) ?? []).filter(concernsTenant).map(({ wallMs, ...event }) => ({
+        time: new Date(wallMs).toISOString(),
+        ...(user && { user }),
+        ...event,
+      })),
     )
   }
 }

@@ -24,6 +24,7 @@ interface Listing {
   readonly withoutLoads: string
   /** The response for clients that may not learn the nodes' addresses. */
   readonly hidden: string
+  /** How many more connections may be sent this list ahead of their next ping. See `earlyListsMax`. */
   earlyListsLeft: number
 }
 
@@ -42,6 +43,7 @@ export class Directory {
    */
   at(nowMs = performance.now()): Listing {
     if (this.#listing && nowMs - this.#listing.builtMs < this.options.pushCheckMs) return this.#listing
+
     const status = this.status()
     const { ready, members, observers = [] } = status
     const list = { ready, cluster: this.options.clusterIds[0], members, observers, ...identify(status) }
@@ -66,7 +68,9 @@ export class Directory {
   isShownTo(request: HttpRequest, query = new URLSearchParams(request.query)): boolean {
     const { headers, context } = request
     if (isForwarded(headers)) return false
-    return !context.authenticator || this.at().urls.includes(sameUrl(query.get('server') ?? ''))
+    if (!context.authenticator) return true
+    const knownUrl = sameUrl(query.get('server') ?? '')
+    return this.at().urls.includes(knownUrl)
   }
 
   /**
@@ -79,7 +83,9 @@ export class Directory {
     const intervalMs = Number(query.get('ping'))
     if (!(intervalMs > 0)) return undefined
     const isShown = this.isShownTo(request, query)
-    if (!isShown && !(Number(query.get('known')) > 1)) return undefined
+    const knowsOtherServers = Number(query.get('known')) > 1
+    if (!isShown && !knowsOtherServers) return undefined
+
     // Subtract one check period (`pushCheckMs`) from the ping interval. Pings are sent only during the periodic check
     // of all push connections, so they could otherwise be up to one period late.
     return new DirectoryWatch(isShown ? this : undefined, intervalMs - this.options.pushCheckMs, send)
@@ -108,7 +114,11 @@ export class DirectoryWatch {
   /** Returns true if a ping or the list of nodes should be sent now. A changed list is sent ahead of schedule. */
   check(nowMs: number): boolean {
     const listing = this.directory?.at(nowMs)
-    if (listing && listing.withoutLoads !== this.#sent && listing.earlyListsLeft-- > 0) this.#dueMs = 0
+    const hasChanged = listing !== undefined && listing.withoutLoads !== this.#sent
+    if (hasChanged && listing.earlyListsLeft > 0) {
+      listing.earlyListsLeft--
+      this.#dueMs = 0
+    }
     return nowMs >= this.#dueMs
   }
 
@@ -133,6 +143,7 @@ export class DirectoryWatch {
 /** The JSON properties that clients may see in the list of nodes, with or without the loads. */
 const publicFields = ['ready', 'cluster', 'observers', 'members', 'url', 'state', 'weight']
 
+/** Normalizes a node's URL for comparison. */
 const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
 
 /**

@@ -17,7 +17,8 @@ const headersOf = (code: Code, retryAfterSeconds = 1): readonly string[] => {
   const { status, retry } = errorRowOf(code)
   if (status === 426) return ['Upgrade', 'websocket']
   if (status === 401) return ['WWW-Authenticate', 'Bearer realm="carillon"']
-  return retry && (status === 429 || status === 503) ? ['Retry-After', String(retryAfterSeconds)] : []
+  const isTemporary = status === 429 || status === 503
+  return retry && isTemporary ? ['Retry-After', String(retryAfterSeconds)] : []
 }
 
 /** Throws NodeError if the node takes no requests, because it is still joining its cluster or is stopping. */
@@ -104,8 +105,8 @@ export const shedding = createErrorResponse(
 )
 
 /**
- * How the shedding of a throttled address is counted. It is not an overload, or any client could make the node raise an
- * alert and send new clients elsewhere.
+ * The refusal under which the metrics count a shed request of a throttled address. If it counted as overload, any
+ * client could make the node raise an alert and send new clients elsewhere.
  */
 export const throttling: ErrorResponse = { ...shedding, limit: 'throttled' }
 

@@ -71,13 +71,18 @@ const parseHead = (text: string, context: Context, generation: number): KnownHea
   const { options, router, allowedHosts } = context
   const lines = text.slice(0, -headEnd.length).split('\r\n')
   const [, url = '', tenant = ''] = requestLine.exec(lines.shift() ?? '') ?? []
-  if (url === '' || url.length > options.maxUrlBytes || tenant.length > options.channelBytes) return undefined
-  const headers = lines.length > options.headersMax ? undefined : parseHeaders(lines, isFit)
+  if (url === '') return undefined
+  if (url.length > options.maxUrlBytes || tenant.length > options.channelBytes) return undefined
+  if (lines.length > options.headersMax) return undefined
+
+  const headers = parseHeaders(lines, isFit)
   if (headers?.host === undefined || headers['content-type'] === undefined) return undefined
   if (headers['content-length'] === undefined || !allowedHosts.isAllowed(headers.host)) return undefined
+
   const length = Number(headers['content-length'])
   const target = router.find(url)
   if (!target?.route.bodyLimit || length > options[target.route.bodyLimit]) return undefined
+
   return {
     method: 'POST',
     url,
@@ -134,7 +139,9 @@ export class FastPath {
     const text = this.#textAt(bytes, at, size)
     const lines = text.slice(0, -headEnd.length).split('\r\n')
     const url = upgradeLine.exec(lines.shift() ?? '')?.[1]
-    if (url === undefined || url.length > maxUrlBytes || lines.length > headersMax) return undefined
+    if (url === undefined) return undefined
+    if (url.length > maxUrlBytes || lines.length > headersMax) return undefined
+
     const headers = parseHeaders(lines, isFitForUpgrade)
     if (!headers?.host || !headers.connection || !headers.upgrade) return undefined
     return { method: 'GET', url, headers, isHttp10: false, isLast: true, length: 0, size: text.length }

@@ -219,7 +219,8 @@ export const httpDefaults = {
    */
   connectBytes: 64 * 1024,
   /**
-   * The maximum size in bytes of the message that begins with a successful connect command. It suffices for
+   * The maximum size in bytes of a Centrifugo client's first message, once the connect command at its start has
+   * succeeded. centrifuge-js sends all its subscriptions in that message. The default suffices for
    * `subscriptionsPerConnection` subscribe commands, each with the longest channel, token and cursor.
    */
   reconnectBytes: 8 * 2 ** 20,
@@ -227,11 +228,19 @@ export const httpDefaults = {
   subscriptionTokenBytes: 1400,
   /** How long a Centrifugo client waits for the error if the token of its connect command is refused. */
   refusedTokenMs: 1000,
-  /** The most messages that a Centrifugo client can recover. One that has missed more is told `recovered: false`. */
+  /**
+   * The most messages that a Centrifugo client can recover. A client that has missed more is told `recovered: false`.
+   */
   recoveryMessages: 1000,
-  /** The same limit in bytes. The reply is one WebSocket message, which some SDKs limit to 1 MiB. */
+  /**
+   * The most bytes that a Centrifugo client can recover. The reply is one WebSocket message, which some SDKs limit to 1
+   * MiB.
+   */
   recoveryBytes: 512 * 1024,
-  /** How long a Centrifugo client has to subscribe again once it has read that request. Then it must reconnect. */
+  /**
+   * When the node tells a Centrifugo client to subscribe again, the client has this long to do so, counted from when it
+   * has read that instruction. After this time, the node makes the client reconnect.
+   */
   resubscribeMs: 5000,
   /** The maximum number of fragments of one WebSocket message. A message with more closes the socket with code 1008. */
   fragmentsMax: 4096,

@@ -87,7 +87,9 @@ export abstract class LongPoll<Wanted extends Asked> {
   get hasNoPosition(): boolean {
     const from = this.#parts[0]?.wanted.from
     const hasCursor = typeof from === 'object' && 'cursor' in from
-    return this.terms.lenientMs !== undefined && !(hasCursor && parseCursor(from.cursor, coreDefaults.cursorOriginsMax))
+    const isOfTryton = this.terms.lenientMs !== undefined
+    if (!isOfTryton) return false
+    return !hasCursor || !parseCursor(from.cursor, coreDefaults.cursorOriginsMax)
   }
 
   get subscriptions(): readonly Authorized[] {
@@ -101,6 +103,7 @@ export abstract class LongPoll<Wanted extends Asked> {
       if (part.isOpen) this.#poll(part, this.#untilMs === 0 ? 0 : waitMs)
       if (this.#due.length > 0 && performance.now() > sliceEndMs) break
     }
+
     if (this.#due.length > 0) this.#schedule()
     // Replace the now empty list of pending subscriptions with a shared empty array. Thousands of polls wait for a long
     // time, and the garbage collector would have to copy an array for each.
@@ -124,11 +127,14 @@ export abstract class LongPoll<Wanted extends Asked> {
     const { request, terms } = this
     try {
       part.authorized ??= this.authorize(part.wanted)
-      if (terms.waitMs > 0) part.occupied ??= request.occupy(part.authorized.channels, part === this.#parts[0])
+      // Only the first subscription counts the user as online, so that each poll counts as one connection.
+      const isFirst = part === this.#parts[0]
+      if (terms.waitMs > 0) part.occupied ??= request.occupy(part.authorized.channels, isFirst)
     } catch (error) {
       this.#finish(part, request.toRefusal(error))
       return
     }
+
     part.hasWaited = false
     request.context.node.step({
       type: 'subscribe',
@@ -160,7 +166,9 @@ export abstract class LongPoll<Wanted extends Asked> {
     part.isSettled = true
     this.#unsettled--
     if ('gap' in result) this.request.reportGap(result.gap, part.authorized?.channels ?? [])
-    this.#vacate(part, !('status' in result) || result.status === 503)
+    const willPollAgain = !('status' in result) || result.status === 503
+    this.#vacate(part, willPollAgain)
+
     const isFull = this.take(part.wanted, result)
     if (!isFull && this.#unsettled > 0) this.stopWaiting()
     else {
@@ -245,8 +253,9 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
   ) {
     const { from } = wanted
     this.from = from
-    // A poll that waits at a cursor gets each message as soon as it is committed.
-    const isTailing = lenientMs !== undefined || (waitMs > 0 && typeof from === 'object' && 'cursor' in from)
+    // A poll that waits at a cursor gets each message as soon as it is committed, so it needs no read barrier.
+    const hasCursor = typeof from === 'object' && 'cursor' in from
+    const isTailing = lenientMs !== undefined || (waitMs > 0 && hasCursor)
     this.needsBarrier = from !== 'now' && !isTailing
     this.principal = poll.request.memoryPrincipal
   }
@@ -265,7 +274,8 @@ class PollPart<Wanted extends Asked> implements ResultHandler {
    * result is still queued for delivery, as happens when a message has many subscribers.
    */
   get isOpen(): boolean {
-    return !this.isSettled && !(this.hasWaited && this.#subscription === undefined)
+    const hasResult = this.hasWaited && this.#subscription === undefined
+    return !this.isSettled && !hasResult
   }
 
   settle(effect: Effect): void {

@@ -17,7 +17,8 @@ const plain = /^[ -~]+$/
 /** True if the text has 1 to `bytesMax` bytes, and no control characters. */
 export const fits = (text: string, bytesMax: number): boolean => {
   if (text === '' || text.length > bytesMax) return false
-  return plain.test(text) || (Buffer.byteLength(text) <= bytesMax && !forbidden.test(text))
+  if (plain.test(text)) return true
+  return Buffer.byteLength(text) <= bytesMax && !forbidden.test(text)
 }
 
 /** Maximum length of names, in bytes. */
@@ -46,8 +47,10 @@ export const checkUser = (user: string): string =>
 const integers = { min: Number.MIN_SAFE_INTEGER, max: Number.MAX_SAFE_INTEGER }
 
 /** Reads a user id. Like the claim `sub`, it may be a string or an integer. */
-export const readUser = (reader: JsonReader): string =>
-  checkUser(reader.kind === 'number' ? String(readInteger(reader, 'user', integers)) : readString(reader, 'user'))
+export const readUser = (reader: JsonReader): string => {
+  const user = reader.kind === 'number' ? String(readInteger(reader, 'user', integers)) : readString(reader, 'user')
+  return checkUser(user)
+}
 
 export const checkKey = (key: string, { keyBytes }: NameLimits): string => {
   if (fits(key, keyBytes)) return key

@@ -56,6 +56,10 @@ const manyChannelsAdvice = 'To subscribe to many channels, send them to POST /{t
 
 const tooLarge = (message: string): NodeError => new NodeError('headers_too_large', message)
 
+/** True if this item of `rawHeaders`, in which names and values alternate, is the name of a `Host` header. */
+const isHostName = (text: string, index: number): boolean =>
+  index % 2 === 0 && text.length === 4 && text.toLowerCase() === 'host'
+
 /** Returns an error for a request that node:http has accepted, but that exceeds our limits or is ambiguous. */
 export const findFault = (
   request: IncomingMessage,
@@ -71,7 +75,7 @@ export const findFault = (
     return new NodeError('bad_request', 'Transfer-Encoding must be chunked')
   // Require exactly one `Host` header. Otherwise a proxy and this node could disagree about which host the request is
   // for (RFC 9112, section 3.2).
-  const hosts = rawHeaders.filter((text, i) => i % 2 === 0 && text.length === 4 && text.toLowerCase() === 'host').length
+  const hosts = rawHeaders.filter(isHostName).length
   if (hosts === 0 && httpVersion === '1.1') return new NodeError('bad_request', 'the Host header is missing')
   return hosts > 1 ? new NodeError('bad_request', 'there are two Host headers') : undefined
 }
@@ -107,9 +111,13 @@ export const emptyLinesMax = 10_000
  * end.
  */
 const pieceLength = (bytes: Buffer): number => {
-  for (let line = 0; line < bytes.length; line = bytes.indexOf(lineFeed, line) + 1 || bytes.length) {
+  let line = 0
+  while (line < bytes.length) {
     if (bytes[line] === lineFeed) return line + 1
     if (bytes[line] === carriageReturn) return Math.min(bytes.length, line + 2)
+    const lineEnd = bytes.indexOf(lineFeed, line)
+    if (lineEnd < 0) break
+    line = lineEnd + 1
   }
   return bytes.length
 }
@@ -147,8 +155,12 @@ export class RequestParser extends Duplex {
   feed(bytes: Buffer, at: number, size: number): number {
     const limit = Math.min(size, at + pieceMax)
     const end = at + pieceLength(bytes.subarray(at, limit))
-    if (end < limit && ++this.#emptyLines > emptyLinesMax)
-      this.fault = new NodeError('too_large', 'the body has too many empty lines: send it with Content-Length')
+    const endsAtEmptyLine = end < limit
+    if (endsAtEmptyLine) {
+      this.#emptyLines++
+      if (this.#emptyLines > emptyLinesMax)
+        this.fault = new NodeError('too_large', 'the body has too many empty lines: send it with Content-Length')
+    }
     this.emit('data', bytes.subarray(at, end))
     return end
   }

@@ -51,6 +51,9 @@ const unreadableHead: RequestHead = {
 
 const noBytes = Buffer.alloc(0)
 
+/** Captures the path in the request line at the start of an unparsed head. */
+const requestPath = /^[A-Z]+ ([^ ?]+)[ ?]/
+
 const timedOut = createErrorResponse('timeout', 'the request did not arrive in time')
 const incomplete = createErrorResponse('bad_request', notHttp)
 
@@ -70,12 +73,14 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   #lastHead: KnownHead | undefined
   /** The client that was authenticated with `#lastHead`. If the head repeats, its token need not be verified again. */
   #lastIdentity: Identity | undefined
+  /** The refusal that `#lastHead` got because its token had expired, if any. See `HttpRequest.expiry`. */
   #lastExpiry: ErrorResponse | undefined
   /**
    * When the current timeout began: when the connection opened, a request began, or the last response was sent. The
    * time is rounded to an integer, because V8 would allocate a heap object for a fractional number.
    */
   #sinceMs = Math.ceil(performance.now())
+  /** True until the connection's first request has been queued or has begun to be parsed. */
   #isNew = true
   /** The load-shedding priority that the next request on this connection will get. See `HttpRequest.priority`. */
   #priority: HttpRequest['priority']
@@ -149,21 +154,29 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     if (this.#parser) return this.#parse(this.#parser, bytes, at, size)
     if (this.request) return this.#receive(this.request, bytes, at, size)
     if (this.#isNew && this.#queueSubscriber(bytes, at, size)) return at
+
     const { fastPath } = this.context
     const last = this.#lastHead
     const head = fastPath.headAt(bytes, at, size, last)
     if (!head) return this.#beginToParse(bytes, at, size)
+
     const request = this.#open(head, true)
-    const end = at + head.size + head.length
+    const bodyStart = at + head.size
+    const end = bodyStart + head.length
     if (end > size) this.#sinceMs = Math.ceil(performance.now())
-    if (this.#throttle(request)) return at + head.size
-    if (head === last) request.expiry = this.#lastExpiry
-    request.begin(head.target, head === last ? this.#lastIdentity : undefined)
+    if (this.#throttle(request)) return bodyStart
+
+    // A head that repeats the previous one has the same token, so the result of checking that token is reused.
+    const isRepeated = head === last
+    if (isRepeated) request.expiry = this.#lastExpiry
+    request.begin(head.target, isRepeated ? this.#lastIdentity : undefined)
     this.#lastHead = head
     this.#lastIdentity = request.identity
     this.#lastExpiry = request.expiry
-    request.receive(bytes, at + head.size, Math.min(end, size))
-    return Math.min(end, size)
+
+    const receivedEnd = Math.min(end, size)
+    request.receive(bytes, bodyStart, receivedEnd)
+    return receivedEnd
   }
 
   /**
@@ -175,16 +188,22 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     const { connection } = this
     const { router, workQueue, options } = this.context.requests
     if (workQueue.isThrottledTurn) return false
+
     const text = bytes.toString('latin1', at, Math.min(size, at + options.maxHeaderBytes))
-    const permission = router.findBelowTenant(/^[A-Z]+ ([^ ?]+)[ ?]/.exec(text)?.[1] ?? '')?.permission
+    const path = requestPath.exec(text)?.[1] ?? ''
+    const permission = router.findBelowTenant(path)?.permission
+    const isSubscriber = permission === 'subscribe' || permission === 'connect'
     const account = connection.charges.isOfProxy ? this.#guessAccount(text) : ''
-    if (permission !== 'subscribe' && permission !== 'connect' && !workQueue.ledger.isThrottled(account)) return false
+    if (!isSubscriber && !workQueue.ledger.isThrottled(account)) return false
+
     this.#isNew = false
     connection.pause()
     connection.charges.report('subscriber_queued')
     const resume = (): void => connection.resumeNow()
-    const serve = () =>
-      workQueue.ledger.isThrottled(account) ? workQueue.deferThrottled(resume, account, this) : resume()
+    const serve = (): void => {
+      if (workQueue.ledger.isThrottled(account)) workQueue.deferThrottled(resume, account, this)
+      else resume()
+    }
     // Wait one event-loop iteration before queueing the request. Only by then can the node see that the client has
     // already disconnected, and avoid serving it.
     setImmediate(() => workQueue.deferConnection(serve, this))
@@ -195,9 +214,11 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    * Finds the forwarded address in an unparsed head. The head may be incomplete, so nobody is charged on this basis.
    */
   #guessAccount(text: string): string {
-    const forwarded = text.split('\r\n\r\n', 1)[0]?.match(/(?<=\nx-forwarded-for:).*/gi) ?? undefined
+    const [head] = text.split('\r\n\r\n', 1)
+    const forwarded = head?.match(/(?<=\nx-forwarded-for:).*/gi) ?? undefined
     const origin = { address: this.connection.address, headers: { 'x-forwarded-for': forwarded } }
-    return anonymousAccount(addressKey(this.context.requests.trustedProxies.clientOf(origin)))
+    const clientAddress = this.context.requests.trustedProxies.clientOf(origin)
+    return anonymousAccount(addressKey(clientAddress))
   }
 
   get isAbandoned(): boolean {
@@ -218,16 +239,23 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   /**
    * Makes a request wait for its turn and returns true, if its head shows that it comes from a throttled client. A
    * proxy shares its connections among clients, so `Connection` could not know that earlier.
+   *
+   * `begin` is given for a request from an embedding program, whose input never passes through `Connection`. It starts
+   * the request when its turn has come.
    */
   #throttle(request: HttpRequest, begin?: () => void): boolean {
     const { connection } = this
     const { workQueue } = request.context
-    if (!(connection.charges.isOfProxy || begin) || !connection.charges.isThrottled || workQueue.isThrottledTurn)
-      return false
+    const isThrottledByConnection = !connection.charges.isOfProxy && !begin
+    if (isThrottledByConnection) return false
+    if (!connection.charges.isThrottled || workQueue.isThrottledTurn) return false
+
     // A request that is refused anyway does not wait.
-    if (request.priority === 'shed' || connection.limit || !connection.holdHeap(chargedHeadBytes(request.head)))
-      return false
-    // The body is read afterwards, unless there is none.
+    if (request.priority === 'shed' || connection.limit) return false
+    const fitsMemory = connection.holdHeap(chargedHeadBytes(request.head))
+    if (!fitsMemory) return false
+
+    // The connection passes on the body once it has resumed. A request without a body is completed here instead.
     const beginLate = (): void => {
       request.begin()
       if (request.missingBytes === 0) request.receive(noBytes, 0, 0)
@@ -238,6 +266,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
       else connection.charges.meter(begin ?? beginLate)
       connection.resume()
     }
+
     connection.pause()
     const shedding = { isAbandoned: false, shed: () => resume('shed') }
     workQueue.deferThrottled(() => resume(request.priority), connection.charges.account, shedding)
@@ -254,11 +283,16 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     const request = this.#open({ ...toRequestHead(incoming), isHttp10: true, isLast: false }, false)
     const fault = findFault(incoming, request.context.options)
     this.#sinceMs = Math.ceil(performance.now())
+
+    const end = (): void => {
+      request.missingBytes = 0
+      request.receive(noBytes, 0, 0)
+    }
     const begin = (): void => {
       if (fault) request.breakOff(toErrorResponse(fault))
       else request.begin()
       if (request.missingBytes > 0) incoming.on('data', (bytes: Buffer) => request.receive(bytes, 0, bytes.length))
-      const end = (): void => Object.assign(request, { missingBytes: 0 }).receive(noBytes, 0, 0)
+
       if (request.head.length === 0) end()
       else if (request.head.length === Number.POSITIVE_INFINITY) incoming.on('end', end)
     }
@@ -270,6 +304,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     let start = at
     while (start < size && (bytes[start] === carriageReturn || bytes[start] === lineFeed)) start++
     if (start > at) return start
+
     this.#isNew = false
     this.#sinceMs = Math.ceil(performance.now())
     const upgrade = this.context.fastPath.upgradeAt(bytes, at, size)
@@ -278,6 +313,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
       if (!this.#throttle(request)) request.begin()
       return at + upgrade.size
     }
+
     this.#parser = new RequestParser(this.context.parserServer)
     return this.#parse(this.#parser, bytes, at, size)
   }
@@ -353,9 +389,11 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
    */
   inputEnded(): void {
     const { request, connection } = this
-    if (request ? request.missingBytes > 0 : this.#parser) this.#breakOff(incomplete)
+    const isIncomplete = request ? request.missingBytes > 0 : this.#parser !== undefined
+    const isWaiting = request?.waiter !== undefined && !request.answered
+    if (isIncomplete) this.#breakOff(incomplete)
     else if (request?.poll && connection.hasInput) request.poll.stopWaiting()
-    else if (!request || (request.waiter && !request.answered)) connection.close()
+    else if (!request || isWaiting) connection.close()
   }
 
   expire(): void {

@@ -176,28 +176,37 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       // the error response. Keeping it open would mean holding the headers until the body has arrived.
       const limit = this.connection.limit
       this.#isLast = !hasCapacity || limit !== undefined
+
       const target = known ?? this.#route()
       if (!target) return
       const { route, tenant } = target
       this.#target = target
       this.tenant = tenant
+
+      // A connection above a limit may still use the routes of the node itself, such as health checks.
       if (limit && tenant !== '') throw new NodeError('overloaded', 'too many connections', { limit })
       if (!hasCapacity) this.refuse(requestMemoryFull)
       else if (this.priority === 'shed') this.shed()
       else if (this.expiry) this.refuse(this.expiry)
       if (this.answered) return
       if (target.query !== '') this.#checkCluster(target)
+
       // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
       if (route.permission) this.#admit(route.permission, target, before)
       this.assignConnection()
+
       const bodyLimit = this.#bodyLimit
-      if (!bodyLimit) this.#handleIfDue()
-      else if (!known) {
+      if (!bodyLimit) {
+        this.#handleIfDue()
+        return
+      }
+      // If the route is `known`, the fast path has already checked the headers that describe the body.
+      if (!known) {
         if (this.head.size > 0) this.context.counters.slowPath++
         checkPayload(this.head, this.context.options[bodyLimit])
         if (this.headers.expect && !this.head.isHttp10) this.connection.socket.write('HTTP/1.1 100 Continue\r\n\r\n')
       }
-      if (bodyLimit) this.connection.charges.report('head_accepted')
+      this.connection.charges.report('head_accepted')
     } catch (error) {
       this.fail(error)
     }
@@ -210,16 +219,25 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   #route(): RouteMatch<Route> | undefined {
     const { router, cors, allowedHosts } = this.context
     const { method, url, headers, isHttp10 } = this.head
-    if (headers.expect !== undefined && !isHttp10 && !/\b100-continue\b/i.test(headers.expect))
+    const expectation = isHttp10 ? undefined : headers.expect
+    if (expectation !== undefined && !/\b100-continue\b/i.test(expectation))
       throw new NodeError('expectation_failed', 'only 100-continue can be expected')
-    if (method === 'OPTIONS' && url === '*') return void this.respond(204, cors.preflight(allMethods, headers), '')
+    if (method === 'OPTIONS' && url === '*') {
+      this.respond(204, cors.preflight(allMethods, headers), '')
+      return undefined
+    }
+
     const target = router.find(url)
     if (!target) throw new NodeError('not_found', router.describeUnknown(url))
     if (target.tenant !== '') allowedHosts.check(headers.host)
     const { methods } = target.route
     if (methods.includes(method)) return target
+
     const allow = [...methods, 'OPTIONS'].join(', ')
-    if (method === 'OPTIONS') return void this.respond(204, cors.preflight(allow, headers), '')
+    if (method === 'OPTIONS') {
+      this.respond(204, cors.preflight(allow, headers), '')
+      return undefined
+    }
     throw new ErrorWithHeaders('method_not_allowed', `this path takes ${allow}`, ['Allow', allow])
   }
 
@@ -245,14 +263,17 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       this.identity = before
       return
     }
+
     // Accept a ticket (a short-lived credential) in the query only for requests without a body. Only those need one,
     // because browsers cannot set headers for an EventSource or a WebSocket.
     const pending = this.authenticate(permission, { path: route.path, query: this.#bodyLimit ? undefined : query })
     if (!pending) return
+
     this.#isAuthenticating = true
     const admitted = (): void => {
       this.#isAuthenticating = false
-      // After the response, a proxy may already be using the connection for another client.
+      // Do not assign the connection to this user if the request already has its response. A proxy may by now be using
+      // the connection for another client.
       if (this.answered) return
       this.assignConnection()
       this.#handleIfDue()
@@ -294,17 +315,26 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       this.#finishIfDue(performance.now())
       return
     }
+
     // Nearly always the body arrives in one piece. It is then parsed in the read buffer, without a copy.
     const isWhole = this.missingBytes === 0 && !this.#body && end - from <= options[bodyLimit]
-    if (isWhole && !this.#isAuthenticating && this.tryNow(() => this.#handle(bytes, from, end))) return
-    if (!this.#body && this.#isSheddable && this.context.workQueue.rejects(this.principal)) {
+    if (isWhole && !this.#isAuthenticating) {
+      const wasHandled = this.tryNow(() => this.#handle(bytes, from, end))
+      if (wasHandled) return
+    }
+
+    // Shed the request before its body is buffered, if it would wait too long in the work queue anyway.
+    const mayShed = !this.#body && this.#isSheddable
+    if (mayShed && this.context.workQueue.rejects(this.principal)) {
       this.shed(options.shedding.holdMs)
       return
     }
+
+    const isTooSmallToCharge = isWhole && end - from <= freeBodyBytes
     try {
       this.#body ??= new RequestBody(
         Math.min(this.head.length, options[bodyLimit]),
-        isWhole && end - from <= freeBodyBytes ? undefined : inbound.openAccount(this, this.fail.bind(this)),
+        isTooSmallToCharge ? undefined : inbound.openAccount(this, this.fail.bind(this)),
       )
       this.#body.add(bytes.subarray(from, end))
       this.#handleIfDue()
@@ -315,13 +345,16 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
 
   /** Calls the route's handler once the client is authenticated and the whole body has arrived. */
   #handleIfDue(): void {
-    if (this.#isAuthenticating || (this.#bodyLimit && this.missingBytes > 0)) return
+    if (this.#isAuthenticating) return
+    if (this.#bodyLimit && this.missingBytes > 0) return
+
     const bytes = this.#body?.bytes ?? noBody
     const handle = (): void => {
       this.#handle(bytes, 0, bytes.length)
       this.#dropBody()
     }
-    if (!this.tryNow(handle)) this.context.workQueue.defer(handle, this.principal, this.#isSheddable ? this : undefined)
+    if (this.tryNow(handle)) return
+    this.context.workQueue.defer(handle, this.principal, this.#isSheddable ? this : undefined)
   }
 
   /**
@@ -331,11 +364,9 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
    */
   get #isSheddable(): boolean {
     const permission = this.#target?.route.permission
-    return (
-      permission === 'publish' ||
-      permission === 'occupancy' ||
-      ((permission === 'subscribe' || permission === 'connect') && this.priority !== 'connected')
-    )
+    if (permission === 'publish' || permission === 'occupancy') return true
+    const isSubscriber = permission === 'subscribe' || permission === 'connect'
+    return isSubscriber && this.priority !== 'connected'
   }
 
   get isAbandoned(): boolean {
@@ -347,7 +378,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
    * 429 in its place. That is for proxies that retry every 503 at another node, which would multiply the load.
    */
   shed(holdMs = 0): void {
-    this.refuse(this.headers['x-carillon-shed-status'] === '429' ? { ...shedding, status: 429 } : shedding, holdMs)
+    const wants429 = this.headers['x-carillon-shed-status'] === '429'
+    this.refuse(wants429 ? { ...shedding, status: 429 } : shedding, holdMs)
   }
 
   #handle(bytes: Buffer, from: number, end: number): void {
@@ -389,10 +421,10 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   /** Sends an error response, after `holdMs` at the earliest. */
   refuse(refusal: ErrorResponse, holdMs = 0): void {
     if (this.answered) return
-    const { counters, publishRate, node } = this.context
+    const { counters, node } = this.context
     if (refusal.message === hasExpired) this.expiry = refusal
 
-    const { charges, address } = this.connection
+    const { charges } = this.connection
     if (refusal.limit === 'queue_delay') charges.report('shed')
     else if (!node.serves) charges.report('not_serving')
     counters.refuse(charges.toCounted(refusal), this.concerned)
@@ -402,18 +434,29 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       this.connection.breakOff(own)
       return
     }
+
     // Close the connection after a 503 if this node is full, or if its auth configuration differs from that of most
     // nodes. Behind a TCP load balancer, a client can reach another node only by reconnecting.
     const { hasAuthMismatch = false, isFull = false } = node.health ?? {}
-    this.#isLast ||= refusal.status === 503 && (hasAuthMismatch || isFull)
+    const isUnfit = hasAuthMismatch || isFull
+    if (refusal.status === 503 && isUnfit) this.#isLast = true
+
     const reply = this.#buildResponse(refusal.status, [...json, ...refusal.headers], refusal.body)
-    // A user is known only after its request has been read, so a throttled user is slowed by delaying the refusal.
-    const isDelayed = charges.isThrottled && !charges.isAnonymous && refusal.status < 500
-    const pauseMs = holdMs || (isDelayed ? this.context.options.shedding.holdMs : publishRate.pauseMs(refusal, address))
+    const pauseMs = holdMs || this.#chooseDelayMs(refusal)
     this.abandon()
     this.reply = reply
     if (pauseMs > 0) setTimeout(() => this.write(performance.now()), pauseMs).unref()
     else this.context.writeBatch.add(this, performance.now())
+  }
+
+  /** Returns how long a refusal is held back, in order to slow down a client that retries immediately. */
+  #chooseDelayMs(refusal: ErrorResponse): number {
+    const { charges, address } = this.connection
+    // The node learns the user only by reading the request, so it cannot make a throttled user's input wait. It delays
+    // the refusal instead.
+    const isThrottledUser = charges.isThrottled && !charges.isAnonymous
+    if (isThrottledUser && refusal.status < 500) return this.context.options.shedding.holdMs
+    return this.context.publishRate.pauseMs(refusal, address)
   }
 
   /**
@@ -448,7 +491,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
    */
   get #mustClose(): boolean {
     const { node, connections } = this.context
-    return this.head.isLast || node.draining || isUnready(node) || connections.isClosing || this.connection.isLeaving
+    if (this.head.isLast || this.connection.isLeaving) return true
+    return node.draining || connections.isClosing || isUnready(node)
   }
 
   /**
@@ -490,10 +534,16 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   #sent(nowMs: number): void {
     const { connection } = this
     this.#isSent = true
-    if (!this.#isLast && !this.context.connections.isClosing) this.#finishIfDue(nowMs)
+    const staysOpen = !this.#isLast && !this.context.connections.isClosing
+    if (staysOpen) {
+      this.#finishIfDue(nowMs)
+      return
+    }
+
     // Close gracefully and keep reading for a while if the client may still send data, which would otherwise cause a
     // TCP reset. Only a client that has itself asked to close is known to send nothing more.
-    else if (!this.head.isLast || this.missingBytes > 0 || connection.hasInput) connection.end()
+    const maySendMore = !this.head.isLast || this.missingBytes > 0 || connection.hasInput
+    if (maySendMore) connection.end()
     else connection.close()
   }
 

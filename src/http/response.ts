@@ -106,7 +106,8 @@ export class Responses {
     shared.text ??= this.ok(shared.body)
     // When a second subscriber needs the same response, flatten the string: V8 keeps a concatenated string as a tree of
     // pieces, and would otherwise walk that tree for every socket write.
-    if (++shared.subscribers === 2 && typeof shared.text === 'string')
+    shared.subscribers++
+    if (shared.subscribers === 2 && typeof shared.text === 'string')
       shared.text = Buffer.from(shared.text, 'latin1').toString('latin1')
     return shared.text
   }

@@ -87,7 +87,8 @@ export class Router<Route extends Routable> {
   findBelowTenant(path: string): Route | undefined {
     const end = path.startsWith('/') ? path.indexOf('/', 1) : -1
     if (end < 0) return undefined
-    return this.#ofTenants.get(path.slice(end)) ?? this.routes.find(({ alias }) => alias?.test(path))
+    const exact = this.#ofTenants.get(path.slice(end))
+    return exact ?? this.routes.find(({ alias }) => alias?.test(path))
   }
 
   /**
@@ -97,6 +98,7 @@ export class Router<Route extends Routable> {
   describeUnknown(url: string): string {
     const name = split(url).path.split('/').filter(Boolean).at(-1)
     const meant = [...this.#ofTenants.keys()].find((path) => path.endsWith(`/${name}`))
-    return `there is nothing at this path${meant ? `; use /main${meant}, where main is the tenant` : ''}`
+    const advice = meant ? `; use /main${meant}, where main is the tenant` : ''
+    return `there is nothing at this path${advice}`
   }
 }

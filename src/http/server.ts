@@ -92,6 +92,7 @@ export class HttpServer {
     const trustedProxies = new TrustedProxies(options)
     const cors = new Cors(options.corsOrigins, node, !privateCounters)
     this.connections = new Connections(options, counters, workQueue, trustedProxies, authenticator !== undefined)
+
     const context: RequestContext = {
       node,
       options,
@@ -115,11 +116,14 @@ export class HttpServer {
       fastPath: new FastPath(context),
       parserServer: createParserServer(options),
     }
+
     if (tls) this.#handshakes = new Handshakes(tls, context)
     this.#server = createServer(socketOptions(options), (socket) => this.#accept(socket, this.#handshakes))
     // Accepting fails when the process has no free file descriptors. Log that, and keep serving the existing
     // connections.
-    this.#server.on('error', (error) => this.#server.listening && counters.internalError(error))
+    this.#server.on('error', (error) => {
+      if (this.#server.listening) counters.internalError(error)
+    })
     authenticator?.watch?.(() => this.#confirmClients())
   }
 
@@ -129,8 +133,10 @@ export class HttpServer {
     const server = this.#server
     const [host = '', ...others] = addresses
     await once(server.listen({ ...ownPort, ...wanted, host }), 'listening')
-    this.usesInternals =
-      !options.standardSockets && !this.#handshakes && acceptBufferedSockets(server, options.keepAliveTimeoutMs)
+
+    const mayUseInternals = !options.standardSockets && !this.#handshakes
+    this.usesInternals = mayUseInternals && acceptBufferedSockets(server, options.keepAliveTimeoutMs)
+
     const { port } = server.address() as AddressInfo
     this.#otherServers = await listenToo(server, others, { ...wanted, port }, socketOptions(options))
     return port
@@ -165,15 +171,27 @@ export class HttpServer {
     const { connections, context } = this
     context.workQueue.accepted()
     this.#fitBacklog()
+
     // A socket has no remote address if its client has already closed the connection.
-    if (remoteAddress === undefined) return void socket.destroy()
+    if (remoteAddress === undefined) {
+      socket.destroy()
+      return undefined
+    }
+
     this.#timer ??= setInterval(() => this.#check(performance.now()), context.options.checkMs).unref()
     const address = plainAddress(remoteAddress)
     const limit = connections.admit(address)
     if (limit) connections.addExcess(socket, address, limit)
     if (!handshakes) return this.#open(socket, address, limit)
-    const secured = (secure: Socket): void => void this.#open(secure, address, limit)
-    handshakes.add({ socket, address, secured, abandoned: () => limit ?? connections.release(address) })
+
+    const secured = (secure: Socket): void => {
+      this.#open(secure, address, limit)
+    }
+    const abandoned = (): void => {
+      // `admit` has counted the connection only if it was within the limits.
+      if (!limit) connections.release(address)
+    }
+    handshakes.add({ socket, address, secured, abandoned })
     return undefined
   }
 
@@ -184,9 +202,11 @@ export class HttpServer {
   #fitBacklog(): void {
     const { workQueue, options } = this.context
     const elapsedMs = performance.now() - this.#accepts.sinceMs
-    const count = ++this.#accepts.count
+    this.#accepts.count++
     if (elapsedMs < floodBacklog.ms || options.standardSockets) return
-    const short = Math.max(floodBacklog.min, Math.round((count * floodBacklog.ms) / elapsedMs))
+
+    const acceptedPerPeriod = Math.round((this.#accepts.count * floodBacklog.ms) / elapsedMs)
+    const short = Math.max(floodBacklog.min, acceptedPerPeriod)
     const backlog = workQueue.isFlooded ? Math.min(short, ownPort.backlog) : ownPort.backlog
     for (const server of [this.#server, ...this.#otherServers]) setBacklog(server, backlog)
     this.#accepts = { count: 0, sinceMs: performance.now() }
@@ -278,14 +298,16 @@ export class HttpServer {
    */
   get subscribers(): number {
     const ms = performance.now()
-    if (ms - (this.#pollCounts.at(-1)?.ms ?? -recountMs) >= recountMs)
-      this.#pollCounts = [
-        ...this.#pollCounts.filter((each) => ms - each.ms < peakMs),
-        { ms, count: this.#polling().length },
-      ]
-    return this.pushRegistry.openCount + Math.max(0, ...this.#pollCounts.map(({ count }) => count))
+    const countedMs = this.#pollCounts.at(-1)?.ms ?? -recountMs
+    if (ms - countedMs >= recountMs) {
+      this.#pollCounts = this.#pollCounts.filter((each) => ms - each.ms < peakMs)
+      this.#pollCounts.push({ ms, count: this.#polling().length })
+    }
+    const peakPolls = Math.max(0, ...this.#pollCounts.map(({ count }) => count))
+    return this.pushRegistry.openCount + peakPolls
   }
 
+  /** Returns the connections on which a client is long polling, and forgets those that no longer speak HTTP. */
   #polling(): readonly HttpProtocol[] {
     const nowMs = performance.now()
     const speaksHttp = (each: HttpProtocol): boolean => !each.connection.ended && each.connection.protocol === each
@@ -301,13 +323,20 @@ export class HttpServer {
     if (streams + polls === 0) return
     const leaving = [...pickOldest([...this.pushRegistry.connections], streams), ...pickOldest(this.#polling(), polls)]
     if (leaving.length === 0) return
+
     // Also close the idle keep-alive connections of browsers. A disconnected browser would otherwise reuse one, such as
     // that of its last publish, and a TCP load balancer could not send it to another node.
-    for (const { protocol } of this.connections) if (protocol instanceof HttpProtocol) protocol.closeIfSpare()
+    for (const { protocol } of this.connections) {
+      if (protocol instanceof HttpProtocol) protocol.closeIfSpare()
+    }
+
     for (const subscriber of leaving) {
       subscriber.move()
       this.moved++
-      if (subscriber instanceof HttpProtocol) for (const recent of this.#pollCounts) recent.count--
+      // Remove a moved poll from the recent counts, so that the reported load drops immediately.
+      if (subscriber instanceof HttpProtocol) {
+        for (const recent of this.#pollCounts) recent.count--
+      }
     }
   }
 

@@ -13,7 +13,9 @@ const parseHostName = (host: string): string => host.replace(/:\d*$/, '').toLowe
  */
 const isSafeHost = (host: string): boolean => {
   const name = parseHostName(host)
-  return isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0 || !name.includes('.') || privateNames.test(name)
+  const withoutBrackets = name.replace(/^\[(.*)\]$/, '$1')
+  const isAddress = isIP(withoutBrackets) !== 0
+  return isAddress || !name.includes('.') || privateNames.test(name)
 }
 
 const hostOf = (url: string): string => (URL.canParse(url) ? parseHostName(new URL(url).host) : '')
@@ -54,8 +56,8 @@ export class AllowedHosts {
    */
   isAllowed(host = ''): boolean {
     const { corsOrigins } = this.options
-    if (this.hasAccessControl) return true
-    return this.isSafe(host) || corsOrigins.some((origin) => origin === '*' || hostOf(origin) === parseHostName(host))
+    if (this.hasAccessControl || this.isSafe(host)) return true
+    return corsOrigins.some((origin) => origin === '*' || hostOf(origin) === parseHostName(host))
   }
 
   /** Throws NodeError `wrong_host` if a request to publish or subscribe has a `Host` that is not allowed. */

@@ -33,11 +33,14 @@ export class TrustedProxies {
     const own = bareAddress(address)
     const forwarded = headers['x-forwarded-for']
     if (forwarded === undefined || !this.has(own)) return own
+
     const hops = String(forwarded).split(',').map(bareAddress)
     const { proxyHops } = this.options
     // If the list has fewer entries than there are proxies, the client has bypassed the outermost proxy, and the first
     // entry is its address.
     if (proxyHops > 0) return (hops.at(-proxyHops) ?? hops[0]) || own
+
+    // Otherwise the client is the last address in the list that is not a trusted proxy.
     let client = own
     for (let hop = hops.pop(); hop; hop = hops.pop()) {
       client = hop
@@ -54,9 +57,11 @@ export class TrustedProxies {
 export const addressKey = (address: string): string => {
   if (!address.includes(':') || !isIPv6(address)) return address
   const [head = '', tail] = address.split('::')
-  const groups = head === '' ? [] : head.split(':')
-  const missing = tail === undefined ? 0 : 8 - groups.length - (tail === '' ? 0 : tail.split(':').length)
-  const all = [...groups, ...new Array<string>(missing).fill('0'), ...(tail ? tail.split(':') : [])]
+  const leading = head ? head.split(':') : []
+  const trailing = tail ? tail.split(':') : []
+  // An address has eight groups of 16 bits, and `::` stands for those that are zero.
+  const omitted = tail === undefined ? 0 : 8 - leading.length - trailing.length
+  const all = [...leading, ...new Array<string>(omitted).fill('0'), ...trailing]
   return all.slice(0, 4).join(':')
 }
 

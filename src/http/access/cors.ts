@@ -73,13 +73,16 @@ const common: readonly string[] = [...own, ...tracingHeaders]
 const known = new Set(common.map((name) => name.toLowerCase()))
 const cachedSeconds = '600'
 
+/** Matches a valid name of a header (RFC 9110, section 5.1). */
+const headerName = /^[\w!#$%&'*+.^`|~-]+$/
+
 /**
  * Returns the headers that a page may send: the common ones, and any other that its preflight asks for. That is safe,
  * because the node ignores unknown headers.
  */
 const allowedHeaders = (wanted = ''): string => {
   const names = wanted.split(',').map((name) => name.trim())
-  const others = names.filter((name) => /^[\w!#$%&'*+.^`|~-]+$/.test(name) && !known.has(name.toLowerCase()))
+  const others = names.filter((name) => headerName.test(name) && !known.has(name.toLowerCase()))
   return [...common, ...others].join(', ')
 }
 
@@ -140,8 +143,9 @@ export class Cors {
   /** True for the origins of `--cors-origin`, and for the pages that the cluster's own nodes serve. */
   allows(origin: string): boolean {
     const origins = this.#origins
-    const isListed = origins.has('*') || origins.has(origin) || origins.has(`${origin.replace(/:\d+$/, '')}:*`)
-    return isListed || this.#isNode(origin)
+    if (origins.has('*') || origins.has(origin)) return true
+    const withAnyPort = `${origin.replace(/:\d+$/, '')}:*`
+    return origins.has(withAnyPort) || this.#isNode(origin)
   }
 
   /**
@@ -183,7 +187,8 @@ export class Cors {
    * problem, because CORS errors appear only in the user's browser.
    */
   #report(origin: string, asking: IncomingHttpHeaders): void {
-    if (this.#reported.size >= reportedMax || this.#reported.has(origin) || isSameOrigin(origin, asking, true)) return
+    if (this.#reported.size >= reportedMax || this.#reported.has(origin)) return
+    if (isSameOrigin(origin, asking, true)) return
     this.#reported.add(origin)
     const advice =
       origin === 'null'

@@ -37,10 +37,12 @@ export class Inbound {
         throw new NodeError('overloaded', `too many request bodies are being received; ${shareHint}`, {
           limit: 'inbound_bytes',
         })
+
       quota.add(group, bytes - held, principal)
       held = bytes
       if (bytes > 0) quota.holdings.hold(principal, stop)
       else quota.holdings.release(principal, stop)
+
       for (const stopOther of quota.takeBack()) stopOther(new NodeError(displaced.code, displaced.reason, displaced))
     }
   }
@@ -50,7 +52,9 @@ export class Inbound {
     const { maxBatchBytes, maxHeaderBytes } = this.options
     // Always let a sender buffer one request of the largest allowed size, even if that exceeds its fair share of the
     // memory.
-    if (quota.used + bytes <= quota.max && quota.usedBy(group) + bytes <= maxBatchBytes + maxHeaderBytes) return true
+    const fitsTotal = quota.used + bytes <= quota.max
+    const isWithinOneRequest = quota.usedBy(group) + bytes <= maxBatchBytes + maxHeaderBytes
+    if (fitsTotal && isWithinOneRequest) return true
     return quota.admits(group, bytes, principal)
   }
 }

@@ -79,6 +79,7 @@ export class Connection implements Sheddable {
    * route such as a health check.
    */
   exceededLimit: Limit | undefined
+  /** The input that has been received, but not yet passed to the handler. */
   #held: Buffer | undefined
   #pauses = 0
   #isInputEnded = false
@@ -95,7 +96,8 @@ export class Connection implements Sheddable {
     createProtocol: (connection: Connection) => ConnectionHandler,
   ) {
     const connectionMs = 'encrypted' in socket ? unmeasuredMs.tlsConnection : unmeasuredMs.connection
-    this.charges = new Charges(this, all, all.proxies.has(address) ? (socket.remotePort ?? 0) : undefined, connectionMs)
+    const proxyPort = all.proxies.has(address) ? (socket.remotePort ?? 0) : undefined
+    this.charges = new Charges(this, all, proxyPort, connectionMs)
     this.protocol = createProtocol(this)
   }
 
@@ -120,22 +122,23 @@ export class Connection implements Sheddable {
       else this.#read(bytes, size, true)
     })
     // A throttled client that sends one byte at a time must not make the node read thousands of times while it waits.
-    if (this.#heldBytes >= heldMax || (held && this.#isThrottled)) this.socket.pause()
+    const keepsSendingWhileThrottled = held !== undefined && this.#isThrottled
+    if (this.#heldBytes >= heldMax || keepsSendingWhileThrottled) this.socket.pause()
   }
 
-  /** Runs work on `size` bytes of input, and charges its time and the input that is left waiting. */
+  /** Runs `work`, which handles `size` bytes of input. Charges its time, and the memory of the input that it leaves. */
   #meter(size: number, work: () => void): void {
     this.charges.meter(work, size)
     if (!this.holdHeap(this.#heapBytes)) this.shed(requestMemoryFull)
   }
 
+  /** Passes input to the handler until it must wait. `isShared` is true if the caller will reuse the buffer. */
   #read(bytes: Buffer, size: number, isShared: boolean): void {
-    const { workQueue } = this.all
     let at = 0
     while (at < size && !this.ended) {
       if (!this.protocol.request) this.charges.beginRequest()
       const isBlocked = this.#pauses > 0 || this.protocol.isBusy || this.socket.writableNeedDrain
-      if (isBlocked || (at > 0 && workQueue.isTurnOver()) || (this.#isThrottled && !workQueue.isThrottledTurn)) {
+      if (isBlocked || this.#mustYield(at)) {
         const rest = bytes.subarray(at, size)
         this.#held = isShared ? Buffer.from(rest) : rest
         if (!isBlocked) this.proceed()
@@ -146,21 +149,33 @@ export class Connection implements Sheddable {
     if (this.all.isClosing && this.protocol.isIdle) this.end()
   }
 
-  /**
-   * True if the input belongs to a throttled client. Once a proxy has its response, it may send the request of another
-   * client, which must not wait behind the rest of the body. A request without a valid token may be refused at any
-   * moment, so its body never waits either. Its head has waited instead.
-   */
+  /** True if the input from index `at` on must wait in the work queue, so that other clients go first. */
+  #mustYield(at: number): boolean {
+    const { workQueue } = this.all
+    if (at > 0 && workQueue.isTurnOver()) return true
+    return this.#isThrottled && !workQueue.isThrottledTurn
+  }
+
+  /** True if the next input belongs to a throttled client, and must wait for the turn of throttled clients. */
   get #isThrottled(): boolean {
     const { charges } = this
+    if (!charges.isThrottled) return false
     const request = charges.isOfProxy ? this.protocol.request : undefined
-    return charges.isThrottled && !(request?.answered || (charges.isAnonymous && request?.missingBytes))
+    if (!request) return true
+
+    // Once a proxy has its response, it may send the request of another client, which must not wait behind the rest of
+    // the throttled client's body. A request without a valid token may get its response at any moment, so its body
+    // does not wait either. The head of such a request has already waited.
+    const isAnonymousBody = charges.isAnonymous && request.missingBytes > 0
+    return !request.answered && !isAnonymousBody
   }
 
   /** Schedules the waiting input to be handled. A handler calls this when it may be able to take input again. */
   proceed(): void {
-    if (this.#isScheduled || !(this.#held || this.#isInputEnded)) return
+    const hasWork = this.hasInput || this.#isInputEnded
+    if (this.#isScheduled || !hasWork) return
     this.#isScheduled = true
+
     const { workQueue } = this.all
     const { isAnonymous, account, principal } = this.charges
     const read = (): void => {
@@ -177,7 +192,8 @@ export class Connection implements Sheddable {
     if (held) this.#meter(held.length, () => this.#read(held, held.length, false))
     if (this.ended) return
     if (this.#heldBytes < heldMax) this.socket.resume()
-    if (this.#isInputEnded && (!this.hasInput || this.protocol.isBusy)) this.protocol.inputEnded()
+    if (!this.#isInputEnded) return
+    if (!this.hasInput || this.protocol.isBusy) this.protocol.inputEnded()
   }
 
   /** Closes the connection under overload, without the cost of reading its request and responding. */
@@ -193,8 +209,9 @@ export class Connection implements Sheddable {
    */
   get limit(): Limit | undefined {
     const { isOfProxy, account } = this.charges
-    const isOver = isOfProxy && this.all.forwarded.usedBy(account) > this.all.options.maxConnectionsPerAddress
-    return isOver ? 'connections_per_address' : this.exceededLimit
+    const isOverAddressLimit =
+      isOfProxy && this.all.forwarded.usedBy(account) > this.all.options.maxConnectionsPerAddress
+    return isOverAddressLimit ? 'connections_per_address' : this.exceededLimit
   }
 
   get #heldBytes(): number {
@@ -274,7 +291,9 @@ export class Connection implements Sheddable {
   }
 
   isLate(nowMs: number): boolean {
-    return !this.ended && nowMs >= (this.#readByMs ?? this.protocol.deadlineMs ?? Number.POSITIVE_INFINITY)
+    if (this.ended) return false
+    const deadlineMs = this.#readByMs ?? this.protocol.deadlineMs ?? Number.POSITIVE_INFINITY
+    return nowMs >= deadlineMs
   }
 
   /**
@@ -306,8 +325,10 @@ export class Connection implements Sheddable {
     this.abandon()
     const { socket } = this
     const timer = setTimeout(() => this.all.linger(socket, ''), passOnMs).unref()
-    socket.once('end', () => socket.destroySoon()).once('close', () => clearTimeout(timer))
-    socket.resume().write(plain(last), 'latin1')
+    socket.once('end', () => socket.destroySoon())
+    socket.once('close', () => clearTimeout(timer))
+    socket.resume()
+    socket.write(plain(last), 'latin1')
   }
 
   /**
@@ -329,6 +350,7 @@ export class Connection implements Sheddable {
     this.socket.destroy()
   }
 
+  /** Disconnects a client that reads its responses too slowly. */
   #cut(): void {
     this.all.counters.cutOff('slow_subscriber', this.address)
     if (this.protocol.request)
@@ -438,14 +460,18 @@ export class Connections {
 
   /**
    * Keeps a socket that exceeds a connection limit open for one request, which may be a health check. If there are too
-   * many such sockets, the oldest is closed, so that idle clients cannot lock out health checks. That counts as a
-   * refusal, or a flood of silent connections would appear in no metric.
+   * many such sockets, the oldest is closed, so that idle clients cannot lock out health checks. The closed socket
+   * counts as a refusal. Otherwise a flood of silent connections would appear in no metric.
    */
   addExcess(socket: Socket, address: string, limit: Limit): void {
-    const excess = this.#excess.add(socket.once('close', () => excess.delete(socket)))
-    const [oldest = socket] = excess
+    const excess = this.#excess
+    excess.add(socket)
+    socket.once('close', () => excess.delete(socket))
     if (excess.size <= this.options.excessMax) return
-    excess.delete(oldest.destroy())
+
+    const [oldest = socket] = excess
+    oldest.destroy()
+    excess.delete(oldest)
     this.counters.refuse(createErrorResponse('overloaded', 'too many connections', { limit }), { address, tenant: '' })
   }
 
@@ -473,7 +499,8 @@ export class Connections {
       clearTimeout(timer)
       this.#lingering.delete(socket)
     })
-    socket.resume().end(plain(last), 'latin1')
+    socket.resume()
+    socket.end(plain(last), 'latin1')
     if (this.#lingering.size < this.options.lingerMax) this.#lingering.add(socket)
     else socket.destroySoon()
   }
@@ -483,13 +510,17 @@ export class Connections {
    * moment.
    */
   check(nowMs: number): void {
-    for (const connection of this) if (connection.isLate(nowMs)) this.workQueue.defer(() => connection.expire())
+    for (const connection of this) {
+      if (connection.isLate(nowMs)) this.workQueue.defer(() => connection.expire())
+    }
   }
 
   /** Closes idle connections now, and every other one after its response. Resolves when no connection is left. */
   close(): Promise<void> {
     this.isClosing = true
-    for (const connection of this) if (connection.protocol.isIdle && !connection.ended) connection.destroy()
+    for (const connection of this) {
+      if (connection.protocol.isIdle && !connection.ended) connection.destroy()
+    }
     return new Promise((resolve) => {
       if (this.size === 0) resolve()
       else this.#onEmpty = resolve

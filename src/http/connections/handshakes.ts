@@ -72,8 +72,11 @@ export class Handshakes {
       counters.cutOff('tls', address)
       socket.destroy()
     }, options.headerTimeoutMs).unref()
+
+    // An entry with the same addresses and ports belongs to an earlier connection, which must have closed.
     this.#open.get(name)?.abandoned()
     this.#open.set(name, handshake)
+
     // Allow the client to close only its sending side (TCP half-open) once the TLS handshake is complete, and no
     // earlier. Otherwise a client that disconnects during the handshake would count against the connection limit until
     // the timeout.
@@ -85,9 +88,13 @@ export class Handshakes {
       handshake.abandoned()
       if (!this.#free.has(socket)) workQueue.charge(anonymousAccount(addressKey(address)), unmeasuredMs.tlsConnection)
     })
+
     socket.once('readable', () => {
       // `readable` without data means that the client has closed the connection without sending anything.
-      if (socket.readableLength === 0) return void socket.destroy()
+      if (socket.readableLength === 0) {
+        socket.destroy()
+        return
+      }
       clearTimeout(timer)
       this.#enqueue({ socket, address, queuedMs: performance.now() })
     })
@@ -131,19 +138,29 @@ export class Handshakes {
     const { options, workQueue } = this.context
     const { targetMs, delayMaxMs } = options.shedding
     const everyMs = Math.max(handshakePace.everyMs, 2 * this.#costMs)
-    const count = Math.min(handshakePace.turnMax, Math.max(1, Math.floor((nowMs - this.#scheduledMs) / everyMs)))
+    const earned = Math.floor((nowMs - this.#scheduledMs) / everyMs)
+    const count = Math.min(handshakePace.turnMax, Math.max(1, earned))
+
     let started = 0
-    // Accepting goes first. Otherwise the backlog would build up in the kernel, where addresses cannot take turns.
+    // Start no handshake while the port is busy accepting connections. Otherwise the backlog would build up in the
+    // kernel's accept queue, where addresses cannot take turns.
     while (started < count && this.#waiting.length > 0 && !workQueue.isAccepting) {
       const { queuedMs, address } = this.#waiting.first ?? missing()
-      const isLifo = nowMs - queuedMs >= targetMs && nowMs - queuedMs < delayMaxMs
+      const waitedMs = nowMs - queuedMs
+      const isLifo = waitedMs >= targetMs && waitedMs < delayMaxMs
       const isThrottled = workQueue.ledger.isThrottled(anonymousAccount(addressKey(address)))
-      if (this.#start(this.#waiting.take(isLifo) ?? missing(), isThrottled)) started++
-      // Shed only one connection of a throttled address in each turn. It would reconnect faster than the port accepts.
-      else if (isThrottled) break
+      const waiting = this.#waiting.take(isLifo) ?? missing()
+      if (this.#start(waiting, isThrottled)) {
+        started++
+      } else if (isThrottled) {
+        // Shed only one connection of a throttled address in each turn. If many were shed together, that client would
+        // reconnect faster than the port can accept.
+        break
+      }
     }
+
     if (this.#waiting.length > 0) setImmediate(this.#next)
-    // node:tls does the work of a handshake in the next tick.
+    // Measure the cost in the next tick, because node:tls does the work of a handshake only then.
     process.nextTick(() => {
       this.#scheduledMs = performance.now()
       if (started > 0) this.#costMs = (this.#scheduledMs - nowMs) / started
@@ -155,6 +172,7 @@ export class Handshakes {
     if (socket.destroyed) return false
     const isInTime = performance.now() - queuedMs < this.context.options.shedding.delayMaxMs
     if (isInTime) return this.#server.emit('connection', socket)
+
     this.context.counters.refuse(isThrottled ? throttling : shedding, { address, tenant: '' })
     if (isFree('shed', { isAnonymous: true, isThrottled })) this.#free.add(socket)
     socket.destroy()

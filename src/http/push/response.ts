@@ -81,7 +81,7 @@ export class PushResponse implements ConnectionTransport, SubscriptionTransport,
   checkClient(): void {
     const { presenceTimeoutMs, heartbeatIntervalMs } = this.request.context.options
     const isDue = performance.now() - this.#sinceMs + heartbeatIntervalMs >= 2 * presenceTimeoutMs
-    if (this.pushConnection.probedMs === undefined || !isDue) return
+    if (!this.pushConnection.hasMember || !isDue) return
     this.end(createErrorResponse('timeout', 'the SSE connection of a room member is closed periodically: reconnect'))
   }
 

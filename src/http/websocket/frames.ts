@@ -20,7 +20,16 @@ import { MessagePreview, maskBytes } from './preview.js'
 const wholeText = 0x81
 const wholeBinary = 0x82
 const wholePong = 0x8a
+/** The bits of the first header byte that mark the last frame of a message, and a control frame such as a ping. */
+const finalBit = 0x80
+const controlBit = 0x08
+
+/** The second header byte has a bit that marks a masked frame, and the payload's length if that is up to `shortMax`. */
+const maskBit = 0x80
 const shortMax = 125
+/** In place of a length, these values say that the length follows in 2 bytes (up to `mediumMax`) or in 8 bytes. */
+const mediumMark = 126
+const longMark = 127
 const mediumMax = 0xffff
 
 /**
@@ -29,9 +38,9 @@ const mediumMax = 0xffff
 export const encodeFrameHead = (bytes: number, isBinary = false): string => {
   const first = isBinary ? wholeBinary : wholeText
   if (bytes <= shortMax) return String.fromCharCode(first, bytes)
-  if (bytes <= mediumMax) return String.fromCharCode(first, 126, bytes >> 8, bytes & 0xff)
+  if (bytes <= mediumMax) return String.fromCharCode(first, mediumMark, bytes >> 8, bytes & 0xff)
   const head = Buffer.alloc(10)
-  head.set([first, 127])
+  head.set([first, longMark])
   head.writeBigUInt64BE(BigInt(bytes), 2)
   return head.toString('latin1')
 }
@@ -144,6 +153,7 @@ export class FrameReader implements ConnectionHandler {
   #payloadBytes = 0
   /** The number of buffers in which the `ws` library holds the incomplete message. */
   #keptParts = 0
+  /** Reports the buffered bytes to the client's memory quota. See `Inbound.openAccount`. */
   #hold: ((bytes: number) => void) | undefined
   /** The size in bytes of the received WebSocket message that is queued for processing, or 0 if none is queued. */
   #waitingBytes = 0
@@ -188,10 +198,12 @@ export class FrameReader implements ConnectionHandler {
     const link = new WebSocketLink(this.request)
     this.#link = link
     this.server.handleUpgrade(upgrade, link, Buffer.alloc(0), (ws) => {
-      link.ws = ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary))
+      link.ws = ws
+      ws.on('message', (data, isBinary) => this.#pass(data as Buffer, isBinary))
       // Stop sending messages to the subscriber if the `ws` library reports an error. The library has then already sent
       // a close frame, which must be the last frame on the socket.
-      ws.on('error', () => this.listener.pushConnection.close()).on('pong', () => this.listener.ponged())
+      ws.on('error', () => this.listener.pushConnection.close())
+      ws.on('pong', () => this.listener.ponged())
     })
     return link
   }
@@ -203,15 +215,21 @@ export class FrameReader implements ConnectionHandler {
   #readPlain(input: Buffer): number | undefined {
     const [first, second = 0] = input
     const isMessage = first === wholeText || first === wholeBinary
-    const isMedium = isMessage && second === 0xfe
-    const start = isMedium ? 8 : 6
-    const length = isMedium && input.length >= start ? input.readUInt16BE(2) : second - 0x80
+    if (!isMessage && first !== wholePong) return undefined
+
+    // The payload starts after the header and the masking key. The length is negative if the frame is not masked.
+    const isMedium = isMessage && second === (maskBit | mediumMark)
+    const maskStart = isMedium ? 4 : 2
+    const start = maskStart + maskBytes
+    const length = isMedium && input.length >= start ? input.readUInt16BE(2) : second - maskBit
     const { maxBytes = this.request.context.options.frameBytes, previewBytes = maxBytes } = this.listener
     const lengthMax = Math.min(isMedium ? mediumMax : shortMax, previewBytes)
-    if ((!isMessage && first !== wholePong) || length < 0 || length > lengthMax) return undefined
+    if (length < 0 || length > lengthMax) return undefined
     if (start + length > input.length) return undefined
+
     const data = Buffer.allocUnsafe(length)
-    for (let i = 0; i < length; i++) data[i] = (input[start + i] as number) ^ (input[start - 4 + (i & 3)] as number)
+    for (let i = 0; i < length; i++) data[i] = (input[start + i] as number) ^ (input[maskStart + (i & 3)] as number)
+
     if (first === wholePong) this.listener.ponged()
     else if (first === wholeBinary || isUtf8(data)) this.#pass(data, first === wholeBinary)
     else return undefined
@@ -230,9 +248,11 @@ export class FrameReader implements ConnectionHandler {
    * unconsumed byte.
    */
   #feed(bytes: Buffer, at: number, size: number): number {
+    // Collect the frame's header until its length is known.
     let end = at
     while (this.#missing === undefined && end < size) {
-      this.#head.push(bytes[end++] ?? missing())
+      this.#head.push(bytes[end] ?? missing())
+      end++
       this.#missing = parseRemainingLength(this.#head)
       this.#payloadBytes += Math.max(0, (this.#missing ?? 0) - maskBytes)
     }
@@ -241,7 +261,10 @@ export class FrameReader implements ConnectionHandler {
       this.#stop(new NodeError('too_large', `a message is at most ${maxBytes} bytes`))
       return size
     }
-    const taken = Math.min(this.#missing ?? 0, size - end, previewBytes - (this.#preview?.text.length ?? 0))
+
+    // Take as much of the frame as has arrived, but stop where the listener wants its preview.
+    const untilPreview = previewBytes - (this.#preview?.text.length ?? 0)
+    const taken = Math.min(this.#missing ?? 0, size - end, untilPreview)
     if (Number.isFinite(previewBytes) && !this.#isControl) {
       this.#preview ??= new MessagePreview()
       this.#preview.add(bytes.subarray(end, end + taken), taken === this.#missing)
@@ -249,18 +272,25 @@ export class FrameReader implements ConnectionHandler {
     end += taken
     if (this.#missing !== undefined) this.#missing -= taken
     if (this.#missing === 0) this.#endFrame()
-    const isComplete = !this.#isFragmented && this.#head.length === 0
-    if (isComplete) this.#payloadBytes = 0
-    this.#keptBytes = isComplete ? 0 : this.#keptBytes + end - at
-    this.#keptParts = isComplete ? 0 : this.#keptParts + 1
-    this.#deadlineMs = isComplete ? undefined : (this.#deadlineMs ?? this.#timeLimit())
-    if (isComplete) this.#preview = undefined
+
+    const isMessageComplete = !this.#isFragmented && this.#head.length === 0
+    if (isMessageComplete) {
+      this.#endMessage()
+    } else {
+      this.#keptBytes += end - at
+      this.#keptParts++
+      this.#deadlineMs ??= this.#timeLimit()
+    }
+
     this.#openLink().emit('data', Buffer.from(bytes.subarray(at, end)))
     if (this.#preview?.text.length === previewBytes) void this.#showPreview(this.#preview)
     return end
   }
 
-  /** If the listener refuses the message, the connection stays paused until the client's deadline. */
+  /**
+   * Shows the start of a long message to the listener. If the listener refuses the message, the connection stays paused
+   * until the client's deadline.
+   */
   async #showPreview({ text }: MessagePreview): Promise<void> {
     const { connection } = this.request
     connection.pause()
@@ -271,24 +301,34 @@ export class FrameReader implements ConnectionHandler {
   }
 
   get #isControl(): boolean {
-    return ((this.#head[0] ?? 0) & 0x08) !== 0
+    return ((this.#head[0] ?? 0) & controlBit) !== 0
   }
 
   #endFrame(): void {
     const [first = 0] = this.#head
-    if (!this.#isControl) this.#isFragmented = (first & 0x80) === 0
+    if (!this.#isControl) this.#isFragmented = (first & finalBit) === 0
     this.#head = []
     this.#missing = undefined
+  }
+
+  #endMessage(): void {
+    this.#payloadBytes = 0
+    this.#keptBytes = 0
+    this.#keptParts = 0
+    this.#deadlineMs = undefined
+    this.#preview = undefined
   }
 
   #timeLimit(): number {
     return performance.now() + this.request.context.options.bodyTimeoutMs
   }
 
+  /** Passes a complete message to the listener: immediately if the node has time, or else through the work queue. */
   #pass(data: Buffer, isBinary: boolean): void {
     const { request } = this
     const { connection, context } = request
     if (request.tryNow(() => this.#handle(data, isBinary, false))) return
+
     this.#waitingBytes = Math.max(1, data.length)
     connection.pause()
     const pass = (isLate = false): void => {
@@ -312,6 +352,7 @@ export class FrameReader implements ConnectionHandler {
     void pending.then(() => this.#finish())
   }
 
+  /** Resumes reading after the listener has handled a message asynchronously. */
   #finish(): void {
     if (this.#busyBytes === undefined) return
     this.#busyBytes = undefined
@@ -319,22 +360,29 @@ export class FrameReader implements ConnectionHandler {
     this.request.connection.resume()
   }
 
-  /** Releases the charged memory. Later charges go to the client's identity at that time, such as its user. */
+  /**
+   * Releases the charged memory. The next charge opens a new account under the client's identity at that time. So a
+   * client that has just authenticated is charged as its user from then on, and no longer as its address.
+   */
   closeAccount(): void {
     this.#hold?.(0)
     this.#hold = undefined
   }
 
   /**
-   * Charges the client's memory quota for a message that is incomplete, queued, or being handled. The listener passes
-   * the bytes of a response that it is building, in place of those of the previous call. That charge ends when the
-   * listener has handled the current message.
+   * Charges the client's memory quota for a message that is incomplete, queued, or being handled.
+   *
+   * While the listener builds a large response, it passes the response's current size as `responseBytes`. Each call
+   * replaces the previous size, and the charge ends when the listener has handled the current message.
    */
   charge(responseBytes = 0): void {
     const { request } = this
     const busyBytes = Math.max(0, (this.#busyBytes ?? 0) + responseBytes - freeBusyBytes)
-    const bytes = this.#keptBytes + this.#waitingBytes + busyBytes + 2 * (this.#preview?.text.length ?? 0)
-    if (request.connection.ended || (bytes === 0 && !this.#hold)) return
+    const previewBytes = 2 * (this.#preview?.text.length ?? 0)
+    const bytes = this.#keptBytes + this.#waitingBytes + busyBytes + previewBytes
+    if (request.connection.ended) return
+    if (bytes === 0 && !this.#hold) return
+
     try {
       this.#hold ??= request.context.inbound.openAccount(request, (error) => this.#stop(error))
       this.#hold(bytes)
@@ -385,9 +433,11 @@ export class FrameReader implements ConnectionHandler {
 const parseRemainingLength = (head: readonly number[]): number | undefined => {
   const [, second] = head
   if (second === undefined) return undefined
-  const short = second & 0x7f
-  const lengthBytes = short === 127 ? 8 : short === 126 ? 2 : 0
+  const short = second & ~maskBit
+  let lengthBytes = 0
+  if (short === mediumMark) lengthBytes = 2
+  else if (short === longMark) lengthBytes = 8
   if (head.length < 2 + lengthBytes) return undefined
   const length = lengthBytes === 0 ? short : head.slice(2).reduce((sum, byte) => sum * 256 + byte)
-  return length + (second & 0x80 ? maskBytes : 0)
+  return length + (second & maskBit ? maskBytes : 0)
 }

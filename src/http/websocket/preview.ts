@@ -6,17 +6,23 @@ export const maskBytes = 4
 export class MessagePreview {
   /** One character for each byte. */
   text = ''
+  /** The masking key of the current frame, as far as it has arrived. */
   #mask: number[] = []
+  /** How many bytes of the current frame's payload have been unmasked. */
   #offset = 0
 
   /** Adds the next bytes that follow the length field of the current frame. */
   add(part: Buffer, endsFrame: boolean): void {
     const start = maskBytes - this.#mask.length
     this.#mask.push(...part.subarray(0, start))
+
     const payload = Buffer.from(part.subarray(start))
-    for (let i = 0; i < payload.length; i++)
-      payload[i] = (payload[i] as number) ^ (this.#mask[this.#offset++ % maskBytes] as number)
+    for (let i = 0; i < payload.length; i++) {
+      payload[i] = (payload[i] as number) ^ (this.#mask[this.#offset % maskBytes] as number)
+      this.#offset++
+    }
     this.text += payload.toString('latin1')
+
     if (!endsFrame) return
     this.#mask = []
     this.#offset = 0

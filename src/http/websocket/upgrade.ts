@@ -32,7 +32,8 @@ export const createFrameParser = ({ frameBytes, fragmentsMax }: HttpOptions): We
  */
 export const asksForWebSocket = ({ headers }: HttpRequest): boolean => {
   const protocols = (headers.upgrade ?? '').toLowerCase().split(/[\t ]*,[\t ]*/)
-  if (!/\bupgrade\b/i.test(headers.connection ?? '') || !protocols.includes('websocket')) return false
+  const asksForUpgrade = /\bupgrade\b/i.test(headers.connection ?? '')
+  if (!asksForUpgrade || !protocols.includes('websocket')) return false
   return protocols.length === 1 || headers['sec-websocket-key'] !== undefined
 }
 
