@@ -147,6 +147,7 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
       if (this.#hasStableSession) throw new NodeError('unauthorized', 'the permissions of the session have changed')
       return
     }
+
     if (request.identity.sessionText === sessionText) this.#hasStableSession = true
     else await this.subscriptions?.authorize()
   }
@@ -174,14 +175,16 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
       const message = 'too many publishes are in flight on this WebSocket'
       throw new NodeError('too_many_requests', message, { limit: 'pipeline' })
     }
+
     this.#publishing++
     context.counters.requests++
     const request = new SocketPublish(this.request, identity, (result) => {
       this.#publishing--
-      this.pushConnection.wasRefused ||= typeof result !== 'string' && result.code === 'not_ready'
+      if (typeof result !== 'string' && result.code === 'not_ready') this.pushConnection.wasRefused = true
       done(result)
       this.#whenPublished?.()
     })
+
     try {
       const pending = request.authenticate('publish', { known: identity })
       if (pending) pending.then(() => send(request)).catch((error) => request.failPublish(error, bytes))

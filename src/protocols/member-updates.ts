@@ -44,21 +44,29 @@ export const toMemberUpdate = (
     key,
   } = item
   const { options, user } = source
+
   if (member === undefined || !isPresenceName(room))
     return refuse('state and leave need member, and a channel that begins with presence:')
-  if (item.message || item.channels || item.ttl || (state && leave))
+  const hasFieldsOfMessage = item.message || item.channels || item.ttl
+  if (hasFieldsOfMessage || (state && leave))
     refuse('give one of state, leave and message; state and leave allow neither channels nor ttl')
   if (leave && presenceSession === undefined)
     refuse('leave needs the presence_session with which the member has subscribed')
   checkMember(member, presenceSession, options)
+
   // Normalize the JSON of the presence member's state by parsing and serializing it. The room's member list, which
   // contains the state, later goes through the same round trip, and its text must not change then.
   const tail = state === undefined ? 'left' : toByteString(JSON.stringify(JSON.parse(state)))
   if (tail.length > options.infoBytes) refuse(`state must be a JSON object of at most ${options.infoBytes} bytes`)
+
   // A presence update with a `state_version` repeats a state that the member has sent before. Mark it as a `copy`
   // rather than an `update`, so that it cannot overwrite a newer state of the member.
-  const [kind, prefix] = version === undefined ? (['update', ''] as const) : (['copy', `${version} `] as const)
-  const channel = joinPresenceName(room, member, leave ? (presenceSession ?? '') : '', leave ? 'left' : kind)
+  const kind = version === undefined ? 'update' : 'copy'
+  const prefix = version === undefined ? '' : `${version} `
+  const channel = leave
+    ? joinPresenceName(room, member, presenceSession ?? '', 'left')
+    : joinPresenceName(room, member, '', kind)
+
   const ttl = (2 * options.presenceTimeoutMs) / 1000
   const record = { channel, key, message: { head: '', tail: prefix + tail, ownId: undefined }, ttl }
   return toNewMessage(record, { options, user, tenant: leaseTenantOf(source.tenant) }, defaults)

@@ -50,9 +50,11 @@ export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayloa
   if (reader.kind !== 'object') wrongType(reader, 'message must be an object')
   const { at: start } = reader
   let ownId: string | undefined
+  /** Where the message's own `message_id` field begins and ends, if it has one. */
   let cut: readonly [from: number, to: number] | undefined
-  reader.open()
   let members = 0
+
+  reader.open()
   for (; reader.nextMember(); members++) {
     if (!reader.keyIs('message_id')) {
       reader.skip()
@@ -63,8 +65,12 @@ export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayloa
     ownId = readOwnId(reader)
     cut = [from, reader.at]
   }
+
   const end = reader.at
   if (end - start > bytesMax) throw new NodeError('too_large', `a message is at most ${bytesMax} bytes`)
+
+  // Subscribers get the message's id between `head` and `tail`. An empty `head` means that the id is added as the first
+  // field, followed by a comma. An empty object must not get that comma, so it has a `head` of its own.
   if (!cut) return { head: members > 0 ? '' : '{"message_id":', tail: reader.piece(start + 1, end), ownId }
   const head = `${reader.own(start, cut[0])}"message_id":`
   return { head, tail: reader.piece(cut[1], end), ownId }
@@ -110,12 +116,12 @@ const literalMax = { key: 16, user: 64 }
  * Shortens an idempotency key or user id for storage: a long value is replaced by its hash. The hash is prefixed with a
  * control character, which real values cannot contain, so that it never collides with an unhashed value.
  */
-const shorten = (name: string, lengthMax: number): string =>
-  detachString(
-    name.length <= lengthMax && /^[ -~]+$/.test(name)
-      ? name
-      : `\u0001${hash('sha256', name, 'base64url').slice(0, 15)}`,
-  )
+const shorten = (name: string, lengthMax: number): string => {
+  const isShortAscii = name.length <= lengthMax && /^[ -~]+$/.test(name)
+  if (isShortAscii) return detachString(name)
+  const digest = hash('sha256', name, 'base64url').slice(0, 15)
+  return detachString(`\u0001${digest}`)
+}
 
 /**
  * Returns a user id in the form that is stored with the user's messages. The id is hashed only if it is not a valid
@@ -133,16 +139,14 @@ export const createDedupKey = (
   key: string,
   digest?: number,
   ackedBelow?: number,
-): DedupKey => ({
+): DedupKey => {
   // Deduplication keys are normally scoped to the user. The exception is a producer id (`digest` is undefined) from a
   // token without `sub`. Such a token's user name is derived from its permissions, so it can change on renewal, and a
   // retry would then be stored twice. Omitting the user is safe, because a producer id cannot be guessed.
-  user:
-    user === undefined || (digest === undefined && user.startsWith('no-sub:')) ? '' : shorten(user, literalMax.user),
-  key: shorten(key, literalMax.key),
-  digest,
-  ackedBelow,
-})
+  const isProducerWithoutSub = digest === undefined && user?.startsWith('no-sub:')
+  const scope = user === undefined || isProducerWithoutSub ? '' : shorten(user, literalMax.user)
+  return { user: scope, key: shorten(key, literalMax.key), digest, ackedBelow }
+}
 
 /**
  * Matches an idempotency key of the form `carillon:<producer id>:<sequence number>`. The client libraries return such a
@@ -196,22 +200,29 @@ export const toNewMessage = (item: PublishItem, source: DedupKeySource, defaults
   const { message, key, traceparent, ttl } = item
   const channel = kindOf(source.tenant) === 'leases' ? item.channel : resolveChannel(item)
   if (channel === undefined || message === undefined) return refuse('channel and message are required')
+
   const { tenant, options, sender, publisher } = source
   const { producer } = defaults
   const { head, tail, ownId } = message
   const newMessage: Mutable<NewMessage> = { tenant, channel, head, tail }
   if (publisher) newMessage.publisher = publisher
+
+  // A retry is recognized by the message's idempotency key, or else by its producer's id and sequence number.
   const givenKey = producer ? key : (key ?? ownId)
   if (givenKey !== undefined) {
     const [, id, number] = producerKey.exec(checkKey(givenKey, options)) ?? []
-    newMessage.dedupKey = id
-      ? createDedupKey(source, id)
-      : createDedupKey(source, givenKey, computeDigest(channel, message))
-    if (id) newMessage.number = Number(number)
+    if (id) {
+      newMessage.dedupKey = createDedupKey(source, id)
+      newMessage.number = Number(number)
+    } else {
+      newMessage.dedupKey = createDedupKey(source, givenKey, computeDigest(channel, message))
+    }
   } else if (producer) {
     newMessage.dedupKey = producer.dedupKey
-    newMessage.number = producer.number++
+    newMessage.number = producer.number
+    producer.number++
   }
+
   const trace = traceparent ?? defaults.traceparent
   if (trace !== undefined) newMessage.attributes = detachString(`,"traceparent":"${trace}"${sender ?? ''}`)
   else if (sender !== undefined) newMessage.attributes = sender

@@ -83,11 +83,12 @@ const encodeMember = (id: string, given: string | undefined, { identity, context
   const { infoBytes } = context.options
   if (given !== undefined && identity.info === undefined && !isUnnamed(identity))
     throw new NodeError('forbidden', 'with a token, info must be in the info claim of that token')
+
   const text = identity.info === undefined ? given : JSON.stringify(identity.info)
   if (text === undefined) return toByteString(JSON.stringify({ id }))
   const info = Buffer.byteLength(text) <= infoBytes ? parseJson(text) : undefined
-  if (typeof info !== 'object' || info === null || Array.isArray(info))
-    refuse(`info must be a JSON object of at most ${infoBytes} bytes`)
+  const isObject = typeof info === 'object' && info !== null && !Array.isArray(info)
+  if (!isObject) refuse(`info must be a JSON object of at most ${infoBytes} bytes`)
   return toByteString(JSON.stringify({ id, info }))
 }
 
@@ -95,10 +96,12 @@ const createMemberships = (
   request: BaseRequest,
   { channels = [], member, presence_session: presenceSession, info }: Interest,
 ): readonly Membership[] | undefined => {
-  if (member === undefined)
-    return (info ?? presenceSession) === undefined
-      ? undefined
-      : refuse(`${info ? 'info' : 'presence_session'} needs member`)
+  if (member === undefined) {
+    if (info === undefined && presenceSession === undefined) return undefined
+    const given = info ? 'info' : 'presence_session'
+    return refuse(`${given} needs member`)
+  }
+
   checkMember(member, presenceSession, request.context.options)
   const entry = encodeMember(member, info, request)
   const rooms = channels.filter(isPresenceName)
@@ -112,17 +115,18 @@ const createMemberships = (
  */
 export const authorize = (request: BaseRequest, interest: Interest): Authorized => {
   const memberships = createMemberships(request, interest)
-  return {
-    channels: request.authorizeChannels(resolveNames(interest, request.context.options), memberships, interest.grant),
-    memberships,
-  }
+  const names = resolveNames(interest, request.context.options)
+  const channels = request.authorizeChannels(names, memberships, interest.grant)
+  return { channels, memberships }
 }
 
 /**
  * Limits a long poll's waiting time, so that the poll ends no later than when the client's token or session expires.
  */
-export const waitWithin = (waitMs: number, { untilMs, waitMaxMs = waitMs }: Identity): number =>
-  Math.min(waitMs, waitMaxMs, untilMs === undefined ? waitMs : Math.max(0, untilMs - performance.now()))
+export const waitWithin = (waitMs: number, { untilMs, waitMaxMs = waitMs }: Identity): number => {
+  const validForMs = untilMs === undefined ? Number.POSITIVE_INFINITY : Math.max(0, untilMs - performance.now())
+  return Math.min(waitMs, waitMaxMs, validForMs)
+}
 
 /** Matches printable ASCII without quotes or backslashes, which needs no escaping in a JSON string. */
 const unescaped = /^[ !#-[\]-~]*$/

@@ -112,8 +112,9 @@ export class Allowance {
     if (wanted.fault) throw wanted.fault
     if (names.length > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
     const isFull = this.#subscriptions >= options.subscriptionsPerConnection
-    if (isFull || this.#channels + names.length + patterns.length > options.channelsPerConnection)
-      throw tooMany(options)
+    const totalChannels = this.#channels + names.length + patterns.length
+    if (isFull || totalChannels > options.channelsPerConnection) throw tooMany(options)
+
     const channels = [...new Set(names.map((name) => checkChannel(name, options)))]
     const authorized = authorize(this.request, { ...wanted, channels })
     this.#subscriptions++

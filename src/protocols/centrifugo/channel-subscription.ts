@@ -19,21 +19,26 @@ const rejectUnrecovered = 2
 const lost = 'lost'
 
 export class ChannelSubscription extends Subscription {
+  /** The position that the client was last sent. See `ClientPosition`. */
   #epoch = ''
   #offset = 0
-  /** When the position must be renewed. */
+  /** When the client must be told to subscribe again, so that it gets a fresh position. */
   #renewMs = 0
   /** Once the client has been told to subscribe again: its exact cursor, or `lost` after a gap. */
   #resumesAt: string | undefined
   /** The fields of the subscribe reply that concern recovery, until that reply is written. */
   #recovery: object | undefined
+  /** True if the client must subscribe again right after the subscribe reply. See the function `needsConfirmation`. */
   #needsConfirmation = false
 
   constructor(
     owner: SubscriptionOwner,
     channel: string,
     private readonly retention: Retention,
-    /** The age at which a position is renewed. A client may then stay away for the whole age of its channel. */
+    /**
+     * The age at which the client's position is renewed. With a position that is this fresh, a client can be offline
+     * for as long as the channel retains messages, and still recover.
+     */
     private readonly positionAgeMs: number,
   ) {
     super(owner, channel)
@@ -42,27 +47,34 @@ export class ChannelSubscription extends Subscription {
   async start(authorized: Authorized, params: Params, earlier: unknown): Promise<void> {
     const { pushSubscription } = this
     if (!params.recover) return pushSubscription.follow(authorized, 'now')
-    // Count the client before the recovery, in the same turn in which its earlier subscription has ended.
+
+    // Count the client in the channel's occupancy now, and not after the recovery. If this subscription replaces an
+    // earlier one, the occupancy would otherwise drop while the recovery reads.
     pushSubscription.occupied = this.owner.request.occupy(authorized.channels, false)
+
     const { context, concerned } = this.owner.request
     const { epoch = '', offset = 0, flag = 0 } = params
-    const missed = await runReads(
-      this.owner,
-      this.channel,
+    const reads =
       earlier instanceof ChannelSubscription
         ? resume({ epoch, offset }, earlier.#sent, context.options)
-        : recover({ epoch, offset }, context.options),
-    )
-    if (!missed) context.counters.events.add('gap', `not recovered: ${this.channel}`, concerned)
-    if (!missed && flag & rejectUnrecovered) throw new NodeError('bad_cursor', 'unrecoverable position')
-    // On a channel that retains only its newest message, that message may have replaced the client's last one.
-    const backlog =
-      missed ??
-      (this.retention.isState ? await runReads(this.owner, this.channel, readBacklog('last', context.options)) : missed)
+        : recover({ epoch, offset }, context.options)
+    const missed = await runReads(this.owner, this.channel, reads)
+
+    let backlog = missed
+    if (!missed) {
+      context.counters.events.add('gap', `not recovered: ${this.channel}`, concerned)
+      if (flag & rejectUnrecovered) throw new NodeError('bad_cursor', 'unrecoverable position')
+      // On a last-value channel, the recovery fails if a newer value has replaced the client's last message. The client
+      // then gets the current value.
+      if (this.retention.isState)
+        backlog = await runReads(this.owner, this.channel, readBacklog('last', context.options))
+    }
+
     await this.owner.inTurn(() => {
       // The subscription's token may have expired or been revoked during the reads.
       if (pushSubscription.isClosed) return
       if (backlog?.messages.length) this.owner.checkBacklog()
+
       const publications = backlog?.messages.map(toPublication) ?? []
       this.counts.delivered += publications.length
       this.#epoch = backlog?.epoch ?? ''
@@ -89,11 +101,13 @@ export class ChannelSubscription extends Subscription {
 
   answer(delivery: Delivery): Output {
     if (this.#resumesAt !== undefined) {
-      // `PushSubscription` counts these messages as delivered, and so will the subscription that replaces this one.
+      // The client has been told to subscribe again, so these messages are not sent. Cancel their count in the metrics,
+      // which `PushSubscription` is about to add. They are counted when the next subscription delivers them.
       this.counts.delivered -= delivery.messages.length
       return ''
     }
     if (delivery.gap) return this.#resubscribe(lost, 'insufficient state')
+
     const { encoder, pushRegistry } = this.owner
     const { frames, offset } = encoder.publications.of(delivery)
     this.#offset = offset
@@ -103,14 +117,16 @@ export class ChannelSubscription extends Subscription {
 
   /** The protocol has no heartbeat with a position. Only a new subscribe reply can bring the client a fresh cursor. */
   heartbeat(cursor: string): Output {
-    const isCurrent = this.#resumesAt !== undefined || (this.#offset === 0 && this.#epoch === cursor)
-    return isCurrent || this.owner.pushRegistry.nowMs < this.#renewMs
-      ? ''
-      : this.#resubscribe(cursor, 'position renewal')
+    const isRenewing = this.#resumesAt !== undefined
+    const hasThisCursor = this.#offset === 0 && this.#epoch === cursor
+    const isFresh = this.owner.pushRegistry.nowMs < this.#renewMs
+    if (isRenewing || hasThisCursor || isFresh) return ''
+    return this.#resubscribe(cursor, 'position renewal')
   }
 
   /**
-   * The subscription stays open but silent until it is replaced, so the client still counts in the channel's occupancy.
+   * Tells the client to subscribe again. This subscription stays open but silent until it is replaced, so that the
+   * client still counts in the channel's occupancy.
    */
   #resubscribe(cursor: string, reason: string): Output {
     this.#resumesAt = cursor

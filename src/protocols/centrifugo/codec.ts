@@ -1,5 +1,5 @@
-// The commands and replies of Centrifugo's client protocol, and their JSON encoding. `protobuf.ts` has the other one.
-// The names of all fields are those of the protocol (`client.proto` in the repository centrifugal/protocol).
+// The commands and replies of Centrifugo's client protocol, and their JSON encoding. `protobuf.ts` has the binary
+// encoding. The names of all fields are those of the protocol (`client.proto` in the repository centrifugal/protocol).
 import type { HttpOptions } from '../../http/limits.js'
 import { Fields, isNull, readInteger, readString, wrongType } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
@@ -77,7 +77,8 @@ const commandFields = new Fields<Command, undefined>({
 const lineFeed = 0x0a
 
 const encodeJson = (value: unknown): string => {
-  // The SDKs split a frame at line feeds. In valid JSON, those can only be white space.
+  // Replace the line breaks in a payload by spaces, because the SDKs split a frame at line feeds. That does not change
+  // the payload's meaning: in valid JSON, a line break can only be white space.
   if (value instanceof Buffer) return value.toString('latin1').replace(/[\n\r]/g, ' ')
   if (Array.isArray(value)) return `[${value.map(encodeJson)}]`
   if (typeof value !== 'object' || value === null) return toByteString(JSON.stringify(value))
@@ -85,14 +86,16 @@ const encodeJson = (value: unknown): string => {
   return `{${given.map(([name, each]) => `${encodeJson(name)}:${encodeJson(each)}`)}}`
 }
 
-/** One JSON object on each line. */
+/** The JSON encoding, in which a WebSocket message has one command or reply on each line. */
 export const jsonCodec: Codec = {
   isBinary: false,
   *decode(data, options) {
-    for (let at = 0, end = 0; at < data.length; at = end + 1) {
-      end = data.indexOf(lineFeed, at)
-      if (end < 0) end = data.length
+    let at = 0
+    while (at < data.length) {
+      const lineEnd = data.indexOf(lineFeed, at)
+      const end = lineEnd < 0 ? data.length : lineEnd
       yield commandFields.readBody(new JsonReader(data, options, at, end), undefined)
+      at = end + 1
     }
   },
   encode: encodeJson,

@@ -46,9 +46,11 @@ const translations: { readonly [code in Code]?: readonly [error: number, close: 
   moved: [errorCodes.internal, closeCodes.forceReconnect],
 }
 
-const translate = ({ code, status }: ErrorResponse): readonly [error: number, close: number] =>
-  translations[code] ??
-  (status >= 500 ? [errorCodes.internal, closeCodes.serverError] : [errorCodes.badRequest, closeCodes.badRequest])
+const translate = ({ code, status }: ErrorResponse): readonly [error: number, close: number] => {
+  const known = translations[code]
+  if (known) return known
+  return status >= 500 ? [errorCodes.internal, closeCodes.serverError] : [errorCodes.badRequest, closeCodes.badRequest]
+}
 
 export const closeCodeOf = (refusal: ErrorResponse): number => translate(refusal)[1]
 

@@ -29,8 +29,10 @@ export const cachedListBytes = 2 ** 23
 const toPayload = ({ head, id, tail }: DeliveredMessage): Buffer =>
   Buffer.from(head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`, 'latin1')
 
+/** Converts a message to the protocol's `Publication`. */
 export const toPublication = (message: DeliveredMessage) => {
   const { id, late, attributes } = message
+  // `attributes` is a fragment of a JSON object that begins with a comma.
   const { sender, traceparent } = attributes
     ? JSON.parse(`{${Buffer.from(attributes.slice(1), 'latin1')}}`)
     : noAttributes
@@ -59,6 +61,9 @@ export class Encoder {
     const pushes = messages.map((message) => ({ push: { channel: message.channel, pub: toPublication(message) } }))
     return { frames: this.encode(pushes), offset: pushes.at(-1)?.push.pub.offset ?? 0 }
   })
+  /**
+   * The latest result of `encodeChanges` and its arguments. All subscribers of a room need the same result in a row.
+   */
   #changes: { readonly key: readonly unknown[]; readonly frames: Output } | undefined
   readonly #lists = new LRUCache<string, MemberList>({ maxSize: cachedListBytes })
 
@@ -85,12 +90,13 @@ export class Encoder {
   encodeChanges(channel: string, before: ReadonlyMap<string, Member>, after: ReadonlyMap<string, Member>): Output {
     const key = [channel, before, after]
     if (this.#changes?.key.every((each, i) => each === key[i])) return this.#changes.frames
+
+    /** Returns a push of this type for each of `members` that is not among `others`. */
     const toPushes = (type: string, members: typeof before, others: typeof before) =>
       [...members].flatMap(([id, info]) => (others.has(id) ? [] : { push: { channel, [type]: { info } } }))
-    this.#changes = {
-      key,
-      frames: this.encode([...toPushes('leave', before, after), ...toPushes('join', after, before)]),
-    }
+    const leaves = toPushes('leave', before, after)
+    const joins = toPushes('join', after, before)
+    this.#changes = { key, frames: this.encode([...leaves, ...joins]) }
     return this.#changes.frames
   }
 }

@@ -50,13 +50,16 @@ const { root } = protobuf.parse(schema, { keepCase: true })
 const commandType = root.lookupType('Command')
 const replyType = root.lookupType('Reply')
 
-/** Each message follows its length, which is a varint. */
+/** The Protobuf encoding, in which each command or reply is preceded by its length as a varint. */
 export const protobufCodec: Codec = {
   isBinary: true,
   *decode(data) {
     const reader = protobuf.Reader.create(data)
     try {
-      while (reader.pos < reader.len) yield commandType.toObject(commandType.decode(reader.bytes()), { longs: Number })
+      while (reader.pos < reader.len) {
+        const command = commandType.decode(reader.bytes())
+        yield commandType.toObject(command, { longs: Number })
+      }
     } catch {
       refuse('the frame is not a list of length-delimited Protobuf commands')
     }

@@ -36,6 +36,7 @@ const readPage = (owner: SubscriptionOwner, channel: string, read: Read): Promis
       else if (effect.type === 'refuse' && effect.code === 'bad_cursor') resolve(undefined)
       else if (effect.type === 'refuse') reject(new NodeError(effect.code, effect.reason, effect))
     }
+
     const subscriber = { needsBarrier, principal, settle }
     const page = { tenant, channels: [channel], from, limit, bytes }
     const poll = (): void =>
@@ -51,11 +52,14 @@ const readPage = (owner: SubscriptionOwner, channel: string, read: Read): Promis
 export const readHistory = async (owner: SubscriptionOwner, channel: string, params: Params): Promise<object> => {
   const { options } = owner.request.context
   const { limit = 0, reverse, since } = params
-  if (!reverse || since || limit < 1 || isPresenceName(channel))
+  const asksForNewest = reverse && !since && limit >= 1
+  if (!asksForNewest || isPresenceName(channel))
     refuseUnavailable('history has only the newest messages of a channel: set reverse and a limit, and omit since')
-  const backlog =
-    limit <= options.recoveryMessages && (await runReads(owner, channel, readBacklog(`last:${limit}`, options)))
+
+  const isWithinLimit = limit <= options.recoveryMessages
+  const backlog = isWithinLimit ? await runReads(owner, channel, readBacklog(`last:${limit}`, options)) : undefined
   if (!backlog) throw new NodeError('too_large', 'the history is too large, or partly evicted: lower the limit')
+
   return await owner.inTurn(() => {
     owner.checkBacklog()
     const publications = backlog.messages.slice(-limit).reverse().map(toPublication)

@@ -49,16 +49,20 @@ export const computeOffset = (id: string): number =>
 const shortSearches = [8, 64]
 
 /**
- * Searches the newest `count` messages for the one with this offset, and returns its id. The message that was evicted
- * last counts, too: its client has missed nothing but retained messages.
+ * Searches the newest `count` messages for the message with this offset, and returns its id. The search includes the
+ * most recently evicted message, because a client that has received it has missed only messages that are still
+ * retained.
  */
 function* findId(offset: number, count: number, needsBarrier: boolean): Reads<string | undefined> {
   let page = yield { from: { last: count }, needsBarrier }
-  for (let left = count; page; page = yield { from: { cursor: page.cursor } }) {
-    const ids = [...(page.evictedId ? [page.evictedId] : []), ...page.messages.map(({ id }) => id)]
+  let left = count
+  while (page) {
+    const ids = page.messages.map(({ id }) => id)
+    if (page.evictedId) ids.unshift(page.evictedId)
     const found = ids.findLast((id) => computeOffset(id) === offset)
     left -= page.messages.length
     if (found || !page.more || left <= 0) return found
+    page = yield { from: { cursor: page.cursor } }
   }
   return undefined
 }
@@ -70,7 +74,8 @@ function* resolve({ epoch, offset }: ClientPosition, { recoveryMessages }: Recov
     const id = yield* findId(offset, count, false)
     if (id) return id
   }
-  // The client may come from a node that committed its last message sooner than this one, so wait for the barrier.
+  // The client may come from a node that has already committed a message which this node has not committed yet. So the
+  // last search waits for the read barrier, after which this node has every acknowledged message.
   return yield* findId(offset, recoveryMessages + 1, true)
 }
 
@@ -79,7 +84,8 @@ export function* readBacklog(start: string, limits: RecoveryLimits): Reads<Backl
   const messages: DeliveredMessage[] = []
   const from = parseFrom(start)
   let heldBytes = 0
-  let page = yield { from, needsBarrier: typeof from === 'string' || !('cursor' in from) }
+  const hasCursor = typeof from === 'object' && 'cursor' in from
+  let page = yield { from, needsBarrier: !hasCursor }
   for (; page && !page.gap; page = yield { from: { cursor: page.cursor }, heldBytes }) {
     const { cursor, more } = page
     messages.push(...page.messages)
@@ -87,8 +93,11 @@ export function* readBacklog(start: string, limits: RecoveryLimits): Reads<Backl
       heldBytes += id.length + head.length + tail.length + attributes.length
     if (messages.length > limits.recoveryMessages || heldBytes > limits.recoveryBytes) break
     if (more) continue
-    // A node that has just started postpones the gap for a cursor of another cluster. That is no recovery either.
-    if (parseCursor(cursor, Number.POSITIVE_INFINITY)?.marks.includes(originMarks.gapPending)) break
+
+    // If the cursor comes from another cluster, a node that has just started does not report a gap yet, but marks the
+    // cursor. Messages may be missing in that case too, so the recovery fails.
+    const isGapPending = parseCursor(cursor, Number.POSITIVE_INFINITY)?.marks.includes(originMarks.gapPending)
+    if (isGapPending) break
     return { epoch: messages.length > 0 ? start : cursor, messages, cursor }
   }
   return undefined
@@ -107,8 +116,9 @@ export interface SentPosition extends ClientPosition {
 }
 
 /**
- * Like `recover`, for a subscribe command that replaces a subscription on the same connection. A client at another
- * position than `sent` has discarded a reply, or has yet to process messages that a recovery would repeat.
+ * Like `recover`, for a subscribe command that replaces a subscription on the same connection. The recovery fails
+ * unless the client is at the position that the earlier subscription has `sent` last. A client at any other position
+ * has discarded a reply, or has yet to process messages that a recovery would repeat.
  */
 export function* resume(
   position: ClientPosition,
@@ -118,14 +128,16 @@ export function* resume(
   const { epoch, offset, cursor } = sent
   if (position.epoch !== epoch || position.offset !== offset) return undefined
   if (cursor === undefined) return yield* recover(position, limits)
-  // Later messages follow as pushes. In the reply, they would need another confirmation, forever on a busy channel.
+
+  // Only check that the cursor is still valid, and let the messages after it follow as pushes. A reply with messages
+  // would make the client subscribe yet again (see `needsConfirmation`), which would never end on a busy channel.
   const page = yield { from: { cursor } }
   return page && !page.gap ? { epoch: cursor, messages: [], cursor } : undefined
 }
 
 /**
- * True if no push may follow the reply to this recovery until the client has subscribed again from the reply's
- * position. An SDK may discard a late reply, and still take the offset of a push. That offset would hide what the reply
- * has said.
+ * True if the client must confirm the reply to this recovery, by subscribing again from the reply's position, before it
+ * gets any push. That is the case if the reply has messages or reports a loss. An SDK may discard a reply that arrives
+ * late, and still remember the offset of a later push. It would then never learn of those messages or of that loss.
  */
 export const needsConfirmation = (missed: Backlog | undefined): boolean => !missed || missed.messages.length > 0

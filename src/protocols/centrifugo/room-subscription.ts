@@ -14,7 +14,7 @@ const emptyRoom: MemberList = { count: 0, members: nobody }
 
 export class RoomSubscription extends Subscription {
   #list = emptyRoom
-  /** The members in the latest list that had more than a count. */
+  /** The members in the latest list that named them. The list of a very large room has only their number. */
   #known: NonNullable<MemberList['members']> = nobody
   #wantsChanges = false
 
@@ -24,7 +24,7 @@ export class RoomSubscription extends Subscription {
     return Promise.resolve()
   }
 
-  /** The room's members. A client that has just joined is among them, although the room's next list is still due. */
+  /** The room's members. A client that has just joined is included, even if the room's latest list lacks it. */
   get list(): MemberList {
     const { count, members } = this.#list
     const [own] = this.pushSubscription.memberships ?? []
@@ -35,19 +35,26 @@ export class RoomSubscription extends Subscription {
 
   started(): void {}
 
-  /** Confirms the subscription once it has the current list, whose members are not announced as joins. */
+  /**
+   * Replies to the subscribe command once the room's current list has arrived. Joins are pushed only after the reply,
+   * so the members who were already in the room are not announced as joins.
+   */
   caughtUp(): void {
     this.reply({ result: {} })
   }
 
-  /** Every list is complete, so a gap matters only if no list follows it. The room is then empty. */
+  /**
+   * Turns the room's newest member list into joins and leaves. Each list replaces all earlier lists, so a gap before it
+   * does not matter. A gap without a list means that the room is empty.
+   */
   answer({ messages }: Delivery): Output {
     const { encoder } = this.owner
     const message = messages.at(-1)
     const before = this.#known
     this.#list = message ? encoder.parseList(message) : emptyRoom
     this.#known = this.#list.members ?? before
-    return this.#wantsChanges && !this.confirm ? encoder.encodeChanges(this.channel, before, this.#known) : ''
+    const hasReplied = this.confirm === undefined
+    return this.#wantsChanges && hasReplied ? encoder.encodeChanges(this.channel, before, this.#known) : ''
   }
 
   heartbeat(): Output {

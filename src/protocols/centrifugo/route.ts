@@ -21,6 +21,7 @@ export const centrifugoRoute = (pushRegistry: PushRegistry, retention: Retention
     binary ??= import('./protobuf.js').then(({ protobufCodec }) => new Encoder(protobufCodec))
     return await binary
   }
+
   const { frameBytes, reconnectBytes } = pushRegistry.options
   const parser = createFrameParser({ ...pushRegistry.options, frameBytes: Math.max(frameBytes, reconnectBytes) })
   const context: CentrifugoContext = {
@@ -29,6 +30,7 @@ export const centrifugoRoute = (pushRegistry: PushRegistry, retention: Retention
     retention,
     loadEncoder,
   }
+
   const handle = (request: HttpRequest): void => {
     checkUpgrade(request)
     pushRegistry.checkCapacity(request)

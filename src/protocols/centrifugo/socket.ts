@@ -44,8 +44,10 @@ export const refreshLimits = { share: 0.75, earlyMs: 30_000, maxSeconds: 7 * 86_
 const describeExpiry = (identity: Identity | undefined): object => {
   const { share, earlyMs, maxSeconds } = refreshLimits
   const leftMs = (identity?.untilMs ?? Number.POSITIVE_INFINITY) - performance.now()
-  const seconds = Math.floor(Math.max(leftMs * share, leftMs - earlyMs) / 1000)
-  return Number.isFinite(leftMs) ? { expires: true, ttl: Math.max(1, Math.min(seconds, maxSeconds)) } : {}
+  if (!Number.isFinite(leftMs)) return {}
+  const refreshInMs = Math.max(leftMs * share, leftMs - earlyMs)
+  const seconds = Math.min(Math.floor(refreshInMs / 1000), maxSeconds)
+  return { expires: true, ttl: Math.max(1, seconds) }
 }
 
 const onlyOwnChannel = "with a Tryton session, only the user's own channel"
@@ -53,7 +55,8 @@ const onlyOwnChannel = "with a Tryton session, only the user's own channel"
 const notResubscribed = createErrorResponse('moved', 'reconnect to renew a subscription')
 
 /**
- * A command's handler replies itself, or throws NodeError for an error reply. The next command waits for its promise.
+ * The result of a command's handler. The handler writes the reply itself, or throws NodeError for an error reply. If it
+ * returns a promise, the next command waits for that promise.
  */
 type Handled = Promise<void> | void
 
@@ -61,15 +64,18 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   protected override readonly subscriptions = new SubscriptionSet<string>(this.pushConnection)
   /** Set before the first command is parsed. */
   declare encoder: Encoder
-  /** The deadline for a successful connect command. Undefined after it. */
+  /** The deadline by which the client's connect command must have succeeded. Undefined once it has succeeded. */
   deadlineMs: number | undefined
   /**
-   * `refused` follows an error reply to connect. The SDK then closes the socket, and its other commands are ignored.
+   * The progress of the client's connect command. If that command is `refused`, all further commands are ignored until
+   * the SDK closes the socket.
    */
   #state: 'new' | 'connecting' | 'refused' | 'connected' = 'new'
+  /** The random id of this connection, which the protocol calls `client`. */
   #client = ''
-  /** The channels to which the client has been told to subscribe again, and the timer for that. */
+  /** The channels to which the client has been told to subscribe again, and has not done so yet. */
   readonly #renewing = new Set<string>()
+  /** The timer that disconnects the client if it does not subscribe to those channels in time. See `#takePong`. */
   #timer: NodeJS.Timeout | undefined
   /** The number of pings without a pong. */
   #pings = 0
@@ -97,7 +103,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     return this.#state === 'new' ? this.request.context.options.connectBytes : undefined
   }
 
-  /** centrifuge-js sends all its subscriptions with the connect command, which must succeed before they are read. */
+  /**
+   * Executes the connect command at the start of a long first message, and resolves with true if it succeeds.
+   * centrifuge-js sends all its subscriptions in that message, so it may be large. The node reads the rest only after
+   * the client has authenticated.
+   */
   async preview(start: Buffer): Promise<boolean> {
     try {
       this.encoder ??= await this.context.loadEncoder(this.request)
@@ -122,13 +132,19 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     try {
       this.encoder ??= await this.context.loadEncoder(this.request)
       const commands = this.encoder.codec.decode(data, this.request.context.options)
+      // Skip the connect command if `preview` has already executed it.
       if (this.#hasPreviewed) commands.next()
       this.#hasPreviewed = false
-      const next = (): Promise<boolean> | false => {
+
+      /** Handles the next command. The result is false if the message has no more commands. */
+      const handleNext = (): Promise<boolean> | false => {
         const { value } = commands.next()
         return value ? this.#handle(value, isLate).then(() => true) : false
       }
-      while (this.#state !== 'refused' && (await this.inTurn(next)));
+      while (this.#state !== 'refused') {
+        const hadCommand = await this.inTurn(handleNext)
+        if (!hadCommand) break
+      }
     } catch (error) {
       this.overrun(error)
     }
@@ -168,19 +184,32 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   async #handle(command: Command, isLate: boolean): Promise<void> {
     const { id = 0 } = command
     const method = methods.find((name) => command[name])
-    if ((this.#state === 'new') !== (method === 'connect')) refuse('the first command, and no other, must be connect')
+    const isFirst = this.#state === 'new'
+    const isConnect = method === 'connect'
+    if (isFirst !== isConnect) refuse('the first command, and no other, must be connect')
+
     // A command without an id expects no reply. It is a pong, or a message for an application's handler.
-    if (id === 0) return method ? refuse(`${method} needs an id`) : this.#takePong()
-    // A token is kept like a request's header, so it has the same limit.
+    if (id === 0) {
+      if (method) refuse(`${method} needs an id`)
+      this.#takePong()
+      return
+    }
+
+    // The node stores the connection's token as a request header, so the size limit of headers applies to it.
     const { maxHeaderBytes } = this.request.context.options
     const { token = '' } = command.connect ?? command.refresh ?? {}
     if (Buffer.byteLength(token) > maxHeaderBytes) refuse(`a token is at most ${maxHeaderBytes} bytes`)
-    if (isLate && method === 'connect') return this.end(shedding)
-    // An SDK has no limit on its publishes in flight, and does not retry. An unsubscribe may publish a leave.
-    const pipeline = method === 'publish' || method === 'unsubscribe' ? this.awaitPipeline() : undefined
+    if (isLate && isConnect) return this.end(shedding)
+
+    // If too many publishes are in flight, wait instead of refusing the command, because an SDK neither limits its
+    // publishes nor retries them. This includes an unsubscribe, which publishes a leave if the client is in a room.
+    const mayPublish = method === 'publish' || method === 'unsubscribe'
+    const pipeline = mayPublish ? this.awaitPipeline() : undefined
     if (pipeline) await pipeline
-    if (this.mustCheckSession && (method === 'subscribe' || method === 'publish' || method === 'history'))
-      await this.checkSession()
+
+    const needsPermission = method === 'subscribe' || method === 'publish' || method === 'history'
+    if (needsPermission && this.mustCheckSession) await this.checkSession()
+
     try {
       if (isLate && method === 'publish') this.#refuse(id, shedding)
       else if (method) await this.#run(method, id, command[method] as Params)
@@ -199,10 +228,16 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     if (method === 'publish') return this.#publish(id, channel, params)
     if (method === 'history') return this.#history(id, channel, params)
     if (method === 'unsubscribe') return this.#unsubscribe(id, channel)
+    return this.#presence(method, id, channel)
+  }
+
+  /** Replies with the members of a room, or with their number. The client must be subscribed to the room. */
+  #presence(method: 'presence' | 'presence_stats', id: number, channel: string): Handled {
     const room = this.subscriptions.get(channel)?.transport
     if (!(room instanceof RoomSubscription) || room.pushSubscription.isClosed)
       return refuseUnavailable('presence needs a subscription to a channel that begins with presence:')
     this.checkBacklog()
+
     const { count, members } = room.list
     if (method === 'presence_stats') this.#write({ id, presence_stats: { num_clients: count, num_users: count } })
     else if (members) this.#write({ id, presence: { presence: Object.fromEntries(members) } })
@@ -224,17 +259,20 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       const refusal = request.toRefusal(error)
       this.#state = 'refused'
       if (refusal.code !== 'unauthorized') this.end(refusal)
-      // centrifuge-python has no backoff after a socket that has opened, so only a late reply slows it down.
+      // Delay the error for a refused token. centrifuge-python reconnects without a backoff if its socket had opened,
+      // so only a late reply slows it down.
       else if (token) setTimeout(() => this.#refuse(id, refusal), pushRegistry.options.refusedTokenMs).unref()
       else this.end(refusal, closeCodes.invalidToken)
       return
     }
+
     this.#state = 'connected'
     this.deadlineMs = undefined
     this.#client = randomUUID()
     request.dropHead()
     this.reader.closeAccount()
-    // Some SDKs give up on a connection without pings, even if it carries messages.
+
+    // Send pings at regular intervals, even while messages flow. Some SDKs give up on a connection without pings.
     pushConnection.probedMs = pushRegistry.nowMs
     const ping = Math.ceil(pushRegistry.options.heartbeatIntervalMs / 1000)
     this.#write({ id, connect: { ...this.#describeSession(), ping, pong: true } })
@@ -245,9 +283,11 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       await this.request.readmit('connect', token || undefined, this.pushConnection)
     } catch (error) {
       const refusal = this.request.toRefusal(error)
-      // An SDK disconnects for good after a permanent error reply. A reconnect lets it start over with its new token.
+      // For a permanent error, close the connection with a code that makes the SDK reconnect with its new token. After
+      // an error reply, the SDK would disconnect for good.
       if (!toReplyError(refusal).temporary) return this.end(refusal, closeCodes.expired)
-      // After a temporary error, an SDK retries too late or never. So reply with what remains of the current token.
+      // For a temporary error, reply as if the refresh had succeeded, with the remaining lifetime of the current token.
+      // After an error reply, the SDK would retry too late or never.
       this.countRefusal(refusal)
     }
     this.#write({ id, refresh: this.#describeSession() })
@@ -276,7 +316,9 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       this.countRefusal(refusal)
     }
     this.#write({ id, sub_refresh: describeExpiry(subscription?.grant) })
-    if (refusal && !toReplyError(refusal).temporary && !subscription?.isClosed) subscription?.end(refusal)
+
+    if (!refusal || toReplyError(refusal).temporary) return
+    if (subscription && !subscription.isClosed) subscription.end(refusal)
   }
 
   #admitSubscription(token: string): Promise<Identity | undefined> {
@@ -290,24 +332,23 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   async #subscribe(id: number, channel: string, params: Params): Promise<void> {
     const { request, subscriptions } = this
     if (params.type || params.tf?.length) refuseUnavailable('map subscriptions, shared polls and filters')
+
     let grant: Identity | undefined
     try {
       if (params.token) grant = await this.#admitSubscription(params.token)
     } catch (error) {
-      // The earlier subscription ends, but keeps its position for an attempt with another token.
+      // Close an earlier subscription to this channel, but do not remove it. It remembers the client's position, which
+      // is needed if the client tries again with another token.
       subscriptions.get(channel)?.close()
       throw error
     } finally {
       this.#renewing.delete(channel)
     }
     if (this.pushConnection.isClosed) return
+
     const earlier = subscriptions.get(channel)?.transport
     const isRoom = isPresenceName(checkChannel(channel, request.context.options))
-    const retention = this.context.retention.of(request.tenant, channel)
-    const positionAgeMs = Math.floor(Math.min(retention.ageMs, this.context.retention.usual.ageMs) / 2)
-    const subscription = isRoom
-      ? new RoomSubscription(this, channel)
-      : new ChannelSubscription(this, channel, retention, positionAgeMs)
+    const subscription = isRoom ? new RoomSubscription(this, channel) : this.#createChannelSubscription(channel)
     const wanted = {
       ...(isRoom && chooseMembership(grant ?? request.identity, channel, this.#client)),
       channels: [channel],
@@ -315,10 +356,12 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     }
     const { subscription: pushSubscription, authorized } = subscriptions.open(channel, wanted, subscription)
     subscription.pushSubscription = pushSubscription
+    // A Tryton session adds the user's own channel to every subscription, but a subscription here has only one channel.
     if (String(authorized.channels) !== channel) {
       subscriptions.remove(channel)
       refuseUnavailable(onlyOwnChannel)
     }
+
     await new Promise<void>((resolve) => {
       subscription.confirm = (outcome) => {
         resolve()
@@ -330,7 +373,17 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     })
   }
 
-  /** The token of a current subscription to the channel also grants its history. */
+  #createChannelSubscription(channel: string): ChannelSubscription {
+    const rules = this.context.retention
+    const retention = rules.of(this.request.tenant, channel)
+    const positionAgeMs = Math.floor(Math.min(retention.ageMs, rules.usual.ageMs) / 2)
+    return new ChannelSubscription(this, channel, retention, positionAgeMs)
+  }
+
+  /**
+   * Replies with the newest messages of a channel. If the client is subscribed to that channel with a subscription
+   * token, the permissions of that token apply.
+   */
   async #history(id: number, channel: string, params: Params): Promise<void> {
     const { request } = this
     const subscription = this.subscriptions.get(channel)
@@ -342,7 +395,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
 
   /** Ends a subscription. A member of a room leaves it immediately, without the grace period of a lost connection. */
   #unsubscribe(id: number, channel: string): void {
-    const { memberships: [membership] = [], grant } = this.subscriptions.get(channel) ?? {}
+    const subscription = this.subscriptions.get(channel)
+    const membership = subscription?.memberships?.[0]
     this.#remove(channel)
     if (membership) {
       const leave = {
@@ -351,14 +405,16 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
         presence_session: membership.presenceSession,
         leave: true,
       } as const
-      this.#send(0, (source) => toMemberUpdate(leave, source, {}), ignore, grant)
+      this.#send(0, (source) => toMemberUpdate(leave, source, {}), ignore, subscription?.grant)
     }
     this.#write({ id, unsubscribe: {} })
   }
 
   /**
-   * A subscription that is to be renewed keeps its slot, and with it the cursor from which the client will resume. Some
-   * SDKs, such as centrifuge-dart 0.16, subscribe again only on a new connection, so such a client is disconnected.
+   * Tells the client that a subscription has ended. With the code `insufficient`, the client is expected to subscribe
+   * again, so the subscription is not removed: it has the cursor from which the client will resume. Some SDKs, such as
+   * centrifuge-dart 0.16, subscribe again only on a new connection. `#takePong` therefore disconnects a client that
+   * does not subscribe again in time.
    */
   pushUnsubscribe(channel: string, code: number, reason: string): void {
     this.#write({ push: { channel, unsubscribe: { code, reason } } })
@@ -369,18 +425,21 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   }
 
   /**
-   * A client's time to subscribe again begins with the pong which shows that it has processed the request. Before that
-   * it may just be slow, and centrifuge-python repeats messages if it reconnects while a handler is running.
+   * Handles a pong, and starts the time limit for a client that has been told to subscribe again. A ping follows that
+   * instruction, so the pong shows that the client has processed it. Until then the client may just be slow, and must
+   * not be disconnected: centrifuge-python repeats messages if it reconnects while a handler is running.
    */
   #takePong(): void {
     this.#pings = Math.max(0, this.#pings - 1)
     clearTimeout(this.#timer)
-    const check = () =>
-      this.#pings > 0 ||
-      this.#renewing.size === 0 ||
-      this.pushConnection.isClosed ||
-      this.pushConnection.end(notResubscribed)
-    if (this.#renewing.size > 0) this.#timer = setTimeout(check, this.pushRegistry.options.resubscribeMs).unref()
+    if (this.#renewing.size === 0) return
+
+    const check = (): void => {
+      // If a later ping is still unanswered, its pong will start the time limit again.
+      const isOverdue = this.#pings === 0 && this.#renewing.size > 0
+      if (isOverdue && !this.pushConnection.isClosed) this.pushConnection.end(notResubscribed)
+    }
+    this.#timer = setTimeout(check, this.pushRegistry.options.resubscribeMs).unref()
   }
 
   #remove(channel: string): void {
@@ -396,9 +455,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       reader.end()
       return toNewMessage({ channel: checkChannel(channel, source.options), message }, source)
     }
-    this.#send(data.length, toMessage, (result) =>
-      typeof result === 'string' ? this.#write({ id, publish: {} }) : this.#refuse(id, result),
-    )
+    this.#send(data.length, toMessage, (result) => {
+      if (typeof result === 'string') this.#write({ id, publish: {} })
+      else this.#refuse(id, result)
+    })
   }
 
   #send(
@@ -425,7 +485,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
       return
     }
     this.countRefusal(why)
-    // An SDK ignores the meaning of a close code that has no reason.
+    // Always give a reason, because an SDK ignores the meaning of a close code that comes without one.
     this.close(code ?? closeCodeOf(why), why.message || why.code)
   }
 

@@ -1,6 +1,6 @@
-// What the two kinds of subscription share: one to the messages of a channel, and one to the members of a presence
-// room. Each is the transport of a `PushSubscription`, so backpressure and slow clients are handled as on the native
-// transports.
+// The base class of `ChannelSubscription`, for the messages of a channel, and `RoomSubscription`, for the members of a
+// presence room. Each is the transport of a `PushSubscription`, so backpressure and slow clients are handled as on the
+// native transports.
 import type { Delivery } from '../../core/step.js'
 import type { Authorized } from '../../http/base-request.js'
 import type { ErrorResponse } from '../../http/errors.js'
@@ -22,7 +22,10 @@ export interface SubscriptionOwner {
   readonly counts: TransportCounts
   readonly encoder: Encoder
   readonly pushConnection: PushConnection
-  /** Runs `work` when it is the client's turn and it has read its replies. Never settles if the socket closes first. */
+  /**
+   * Runs `work` when the work queue gives the client a turn, and the client has read its earlier replies. The promise
+   * never settles if the socket closes first.
+   */
   inTurn<Result>(work: () => Result | Promise<Result>): Promise<Result>
   /** Throws NodeError if the client's user has left too much unread, on all of its connections together. */
   checkBacklog(): void
@@ -57,15 +60,18 @@ export abstract class Subscription implements SubscriptionTransport, Format {
   abstract caughtUp(): void
 
   end(refusal: ErrorResponse): void {
-    // An SDK would subscribe again on the same connection, where a node that is stopping or not ready cannot serve it.
+    // Close the whole connection if the node is stopping or not ready, so that the client can reach another node. If
+    // only the subscription ended, an SDK would subscribe again on the same connection.
     if (refusal.code === 'draining' || refusal.code === 'not_ready') this.owner.pushConnection.end(refusal)
     else if (this.confirm) this.reply(refusal)
     else {
-      // After `insufficient`, the SDK subscribes again. An expired token is refused then, so it fetches another.
+      // The code `insufficient` makes the SDK subscribe again. That also helps if the subscription's token has expired:
+      // the new subscribe command is refused, and the SDK then fetches another token.
       const { temporary, message } = toReplyError(refusal)
       const mayReturn = temporary || refusal.code === 'unauthorized'
+      const code = mayReturn ? unsubscribeCodes.insufficient : unsubscribeCodes.server
       this.pushSubscription.close()
-      this.owner.pushUnsubscribe(this.channel, unsubscribeCodes[mayReturn ? 'insufficient' : 'server'], message)
+      this.owner.pushUnsubscribe(this.channel, code, message)
     }
   }
 

@@ -17,22 +17,30 @@ export const compactHead = (
   previous: Previous | undefined,
 ): string | undefined => {
   const { id, channel, channels, head } = message
-  if (channel !== previous?.channel || channels || head !== '' || id.length !== previous.id.length) return undefined
+  if (channel !== previous?.channel || id.length !== previous.id.length) return undefined
+  // A compact frame has no place for a list of channels, or for a `message_id` in the middle of the payload.
+  if (channels || head !== '') return undefined
+
+  // An id consists of parts that are separated by dots. Keep the dots, and keep each part only from its first character
+  // that differs from the previous id. That works only if both ids have their dots in the same places.
   let changes = ''
   let differs = false
   for (let i = 0; i < id.length; i++) {
     const code = id.charCodeAt(i)
     const before = previous.id.charCodeAt(i)
-    if ((code === dot) !== (before === dot)) return undefined
-    differs = code !== dot && (differs || code !== before)
-    if (differs || code === dot) changes += id[i]
+    const isDot = code === dot
+    const wasDot = before === dot
+    if (isDot !== wasDot) return undefined
+    if (isDot) differs = false
+    else if (code !== before) differs = true
+    if (differs || isDot) changes += id[i]
   }
   return `${subscription} ${changes} `
 }
 
 /**
- * Does the same for the messages of one subscription in the response to a poll. That response stays JSON, so the name
- * of a compact frame's first property says what the start of the frame says on a push connection.
+ * Returns the compact start of each message of one subscription in the response to a poll, or undefined where a message
+ * needs a plain frame. That response must stay JSON, so the result of `compactHead` becomes the name of a property.
  */
 export const compactPollHeads = (subscription: number, messages: readonly DeliveredMessage[]): (string | undefined)[] =>
   messages.map((message, i) => {

@@ -105,10 +105,14 @@ class InProcessRequest extends HttpRequest {
 const openSocket = (server: HttpServer, context: RequestContext, effect: Connect, tell: Tell): Io => {
   const { io, url } = effect
   const connection = connectionTo(server, (bytes) =>
-    queueMicrotask(() => tell({ type: 'frames', io, texts: bytes.toString().split(separator).slice(0, -1) })),
+    queueMicrotask(() => {
+      const texts = bytes.toString().split(separator).slice(0, -1)
+      tell({ type: 'frames', io, texts })
+    }),
   )
   const request = new InProcessRequest(context, connection, effect, tell)
   request.tenant = context.router.find(new URL(url).pathname)?.tenant ?? ''
+
   const transport: ConnectionTransport = {
     counts: { open: 0, delivered: 0 },
     end: () => queueMicrotask(() => tell({ type: 'failed', io, failure: { reason: 'the stream ended' } })),
@@ -116,6 +120,7 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
   // The connection is not added to the registry, because it counts in neither the quota nor the metrics.
   const pushConnection = new PushConnection(server.pushRegistry, request, transport)
   const subscriptions = new Subscriptions(pushConnection, frames)
+
   const take = (text: string): void => {
     const { type, subscription } = JSON.parse(text)
     const reader = new JsonReader(Buffer.from(text), context.options)
@@ -126,8 +131,9 @@ const openSocket = (server: HttpServer, context: RequestContext, effect: Connect
       pushConnection.write(frames.one('error', subscription, request.toRefusal(error).body))
     }
   }
+
   setImmediate(tell, { type: 'opened', io })
-  return { send: (text) => void setImmediate(take, text), abort: () => pushConnection.close() }
+  return { send: (text) => setImmediate(take, text), abort: () => pushConnection.close() }
 }
 
 /**

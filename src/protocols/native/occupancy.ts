@@ -53,6 +53,7 @@ export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
       request.deny('occupancy', error, channels)
     }
     if (authenticator) request.reportAccess('occupancy', channels)
+
     const untracked = channels.find((channel) => !node.occupancy?.tracks(channel))
     if (untracked)
       refuse(`"${untracked}" is not tracked: start all nodes with a --track-channels pattern that covers it`)
@@ -66,12 +67,16 @@ export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
     const { channels = [], users = [] } = queryFields.readBody(body, context.options)
     if (channels.length + users.length > occupancyLimits.names) refuse(tooMany)
     const table = authorize(request, channels, users.length > 0)
+
+    // A count of 0 is reported only if the table is known to be complete. Otherwise a subscriber may be missing from
+    // it.
     const isCertain = table.isCertain(clock.now().ms) && !context.node.health?.hasTrackingMismatch
     const lookUp = (scope: Scope, names: readonly string[], format: (count: number) => unknown): object =>
       Object.fromEntries(
         names.map((name) => {
           const count = table.count(scope, name)
-          return [name, count || (count === 0 && isCertain) ? format(count) : 'unknown']
+          const isKnown = count !== undefined && (count > 0 || isCertain)
+          return [name, isKnown ? format(count) : 'unknown']
         }),
       )
     respond(request, {
@@ -85,7 +90,9 @@ export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
     const { kind, pattern = '*', cursor, timeout } = watchFields.readBody(body, options)
     if (kind !== 'channels' && kind !== 'users') return refuse('kind must be "channels" or "users"')
     const table = authorize(request, kind === 'channels' ? [pattern] : [], kind === 'users')
-    const waitMs = Math.min(timeout === undefined ? options.pollTimeoutMs : timeout * 1000, options.longPollTimeoutMs)
+
+    const wantedMs = timeout === undefined ? options.pollTimeoutMs : timeout * 1000
+    const waitMs = Math.min(wantedMs, options.longPollTimeoutMs)
     const untilMs = clock.now().ms + waitWithin(waitMs, request.identity)
     new Watch(request, table, `${kind}:${request.tenant}`, pattern, parseWatchCursor(cursor), untilMs).check()
   }
@@ -97,7 +104,7 @@ export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
   ]
 }
 
-/** All that a node needs to know about a watcher. */
+/** The state of a watcher. The client sends it with each poll, so any node can continue the watch. */
 interface WatchCursor {
   /** The `OccupancyTable.version` of the last response, or 0 before the first. */
   readonly version: number
@@ -113,6 +120,7 @@ const parseWatchCursor = (text = ''): WatchCursor => {
   const [version = 0, next = bucketCount, ...pairs] = parts.map((part) => Number.parseInt(part, 36))
   if (next >= bucketCount || !parts.every((part) => /^[0-9a-z]{1,12}$/.test(part)))
     throw new NodeError('bad_cursor', 'the cursor is invalid: send the one from the last response, unchanged')
+
   const digests = new Int32Array(bucketCount)
   for (let i = 0; i < pairs.length; i += 2) digests[pairs[i] ?? 0] = pairs[i + 1] ?? 0
   return { version, next, digests }
@@ -147,7 +155,8 @@ class Watch {
     const { request, table, cursor } = this
     const { ms } = clock.now()
     const isDue = ms >= this.untilMs
-    // Wait while this node lags behind the watcher's previous node, because it would undo that node's changes.
+    // Wait while this node's table is older than the table of the node that the watcher has polled before. A response
+    // from the older table would undo changes that the watcher has already received.
     const mayCompare = table.isCurrent(ms) && (isDue || table.version >= cursor.version)
     try {
       checkReady(request.context.node)
@@ -157,29 +166,38 @@ class Watch {
       request.fail(error)
     }
     if (request.answered) return
+
+    // Continue an unfinished pass over the buckets immediately. Otherwise wait for changes.
+    const isMidPass = mayCompare && cursor.next > 0
     const again = (): void => request.context.workQueue.defer(() => this.check(), request.principal)
-    this.#timer = setTimeout(again, mayCompare && cursor.next > 0 ? 0 : occupancyLimits.checkMs)
+    this.#timer = setTimeout(again, isMidPass ? 0 : occupancyLimits.checkMs)
   }
 
+  /** Compares the table's buckets with the cursor, for one turn of work, and responds if there is something to say. */
   #compare(nowMs: number, isDue: boolean): void {
     const { request, table, scope, pattern, cursor } = this
     const complete = table.isSettled(nowMs) && !request.context.node.health?.hasTrackingMismatch
     const buckets: object[] = []
     table.work = 0
     if (cursor.next === 0) this.#revisions = { previous: this.#revisions.current, current: table.revision }
+
     do {
       const id = cursor.next
       cursor.next = (id + 1) % bucketCount
+      // An odd digest marks a bucket that was last sent in an incomplete response. See `WatchCursor.digests`.
       const wasComplete = (cursor.digests[id] ?? 0) % 2 === 0
       if (wasComplete && table.isUnchanged(scope, id, this.#revisions.previous)) continue
+
       const digest = table.digest(scope, id, pattern)
       const marked = complete ? digest : digest + 1
       if (cursor.digests[id] === digest || cursor.digests[id] === marked) continue
       cursor.digests[id] = marked
       buckets.push({ id, ...table.list(scope, id, pattern) })
     } while (cursor.next > 0 && table.work < occupancyLimits.workPerTurn)
+
     const more = cursor.next > 0
-    if (buckets.length > 0 || (!more && (isDue || this.#isCatchingUp)))
+    const mustRespond = !more && (isDue || this.#isCatchingUp)
+    if (buckets.length > 0 || mustRespond)
       respond(request, { buckets, complete, more, cursor: formatWatchCursor({ ...cursor, version: table.version }) })
   }
 }

@@ -18,7 +18,7 @@ export const pollFields = new Fields({
   limit: (reader: JsonReader, { pollLimitMax }: HttpOptions) =>
     readInteger(reader, 'limit', { min: 1, max: pollLimitMax }),
   timeout: (reader: JsonReader) => readSeconds(reader, 'timeout'),
-  // This is a field, because a query would take the poll off the fast path.
+  // `compact` is a field of the body and not of the URL's query, because the fast path does not parse such queries.
   compact: (reader: JsonReader) => readInteger(reader, 'compact', { min: 0, max: 1 }),
   ...interestReaders,
 })
@@ -59,7 +59,8 @@ class CompactPollOfMany extends PollOfMany {
 
   override add(builder: RopeBuilder, before: string, payload: string, after: string): void {
     // Of all frames, only messages have a payload.
-    super.add(builder, (payload && this.#heads.pop()) || before, payload, after)
+    const compactHead = payload === '' ? undefined : this.#heads.pop()
+    super.add(builder, compactHead ?? before, payload, after)
   }
 }
 
@@ -69,15 +70,17 @@ export const poll: Route['handle'] = (request, body) => {
   const { pollLimit, pollLimitMax, pollTimeoutMs, longPollTimeoutMs, presenceTimeoutMs } = context.options
   const fields = pollFields.readBody(body, context.options)
   const { cursor, subscriptions, limit = Math.min(pollLimit, pollLimitMax), timeout, compact } = fields
+
   const seconds = timeout ?? preferredWait(headers.prefer) ?? pollTimeoutMs / 1000
   // Shorten the long poll's wait if the client has joined a presence room. The client is listed as present for as long
   // as its poll is open, so a long wait would hide a lost network connection.
   const isMember = fields.member !== undefined || subscriptions?.some(({ member }) => member !== undefined)
   const waitMaxMs = isMember ? Math.min(longPollTimeoutMs, presenceTimeoutMs / 2) : longPollTimeoutMs
   const waitMs = waitWithin(Math.min(Math.round(seconds * 1000), waitMaxMs), identity)
+
   if (subscriptions) {
-    if (fields.channels || fields.patterns || fields.member !== undefined || cursor)
-      refuse('give either subscriptions, or channels and cursor')
+    const hasSingleSubscription = fields.channels || fields.patterns || fields.member !== undefined || cursor
+    if (hasSingleSubscription) refuse('give either subscriptions, or channels and cursor')
     const Poll = compact ? CompactPollOfMany : PollOfMany
     new Poll(request, subscriptions, { limit, waitMs, bytes: context.options.pageBytes }).begin()
     return

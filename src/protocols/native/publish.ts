@@ -35,9 +35,8 @@ type BatchItem = (PublishItem & MemberFields) | NodeError
 const toMessage = (item: BatchItem, source: DedupKeySource, defaults: Defaults): NewMessage => {
   if (item instanceof NodeError) throw item
   if (item.state_version !== undefined && item.state === undefined) refuse('state_version needs state')
-  return (item.state ?? item.leave) === undefined
-    ? toNewMessage(item, source, defaults)
-    : toMemberUpdate(item, source, defaults)
+  const isMemberUpdate = item.state !== undefined || item.leave !== undefined
+  return isMemberUpdate ? toMemberUpdate(item, source, defaults) : toNewMessage(item, source, defaults)
 }
 
 const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchItem[] => {
@@ -64,7 +63,9 @@ const findErrors = (items: readonly BatchItem[], source: DedupKeySource, { ident
   items.flatMap((item, index) => {
     try {
       const { tenant, channel } = toMessage(item, source, {})
-      if (kindOf(tenant) !== 'leases') for (const name of namesIn(channel)) identity.checkPublish?.(name)
+      if (kindOf(tenant) !== 'leases') {
+        for (const name of namesIn(channel)) identity.checkPublish?.(name)
+      }
       return []
     } catch (error) {
       if (!(error instanceof NodeError)) throw error
@@ -101,7 +102,8 @@ export const publishFields = new Fields({
 const publishedMany: PublishFormat = ({ ids, replicas, duplicates }) => {
   const known = `"message_ids":["${ids.join('","')}"],"replicas":${replicas}`
   if (!duplicates.includes(true)) return `{${known}}`
-  return `{${known},"duplicates":[${duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))}]}`
+  const indexes = duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))
+  return `{${known},"duplicates":[${indexes}]}`
 }
 
 /**
@@ -120,6 +122,7 @@ export const publish = (
   const key = headerKey(headers)
   if (item.ack === 'local' && (item.min_replicas ?? 1) > 1)
     refuse('ack "local" waits for one replica only: leave out ack or min_replicas')
+
   const parsed = { request, item, source, defaults, key }
   if (item.messages) publishBatch(parsed, item.messages)
   else publishOne(parsed)
@@ -136,7 +139,9 @@ interface ParsedPublish {
 
 const createProducer = (item: ParsedPublish['item'], source: DedupKeySource): Defaults['producer'] => {
   const { producer, sequence: number = 0, acked_below: ackedBelow = number } = item
-  if ((producer === undefined) !== (item.sequence === undefined)) refuse('give both producer and sequence, or neither')
+  const hasProducer = producer !== undefined
+  const hasSequence = item.sequence !== undefined
+  if (hasProducer !== hasSequence) refuse('give both producer and sequence, or neither')
   if (ackedBelow > number) refuse('acked_below must not be greater than sequence')
   return producer ? { dedupKey: createDedupKey(source, producer, undefined, ackedBelow), number } : undefined
 }
@@ -148,13 +153,20 @@ const publishOne = (parsed: ParsedPublish): void => {
   send(parsed, [toMessage(item, source, defaults)], publishedOne)
 }
 
+/** Returns the number of channels of a message in a batch. A message that could not be parsed counts as one. */
+const countChannels = (item: BatchItem): number => {
+  const listed = 'channels' in item ? item.channels : undefined
+  return Math.max(1, listed?.length ?? 0)
+}
+
 const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void => {
   const { request, item, source, defaults, key } = parsed
-  if ((item.channel ?? item.channels ?? item.message ?? item.state ?? item.leave ?? item.key) !== undefined)
-    refuse('give either messages, or channel and message')
+  const fieldOfOneMessage = item.channel ?? item.channels ?? item.message ?? item.state ?? item.leave ?? item.key
+  if (fieldOfOneMessage !== undefined) refuse('give either messages, or channel and message')
   if (item.ttl !== undefined) refuse('ttl is for one message: set it on each item of messages')
   if (key !== undefined)
     throw new NodeError('bad_key', 'an Idempotency-Key is for one message: give each item of messages its own key')
+
   const { messagesPerRequest } = source.options
   try {
     const messages = items.map((each) => toMessage(each, source, defaults))
@@ -166,9 +178,9 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
   } catch (error) {
     // Count the batch's channels before looking for its invalid messages, and skip the search if there are too many
     // channels. The client must split such a batch anyway, and the search could take half a million permission checks.
-    const names = items.reduce((sum, each) => sum + (('channels' in each && each.channels?.length) || 1), 0)
-    if (error instanceof NodeError && !error.limit && names <= messagesPerRequest)
-      error.errors = findErrors(items, source, request)
+    const names = items.reduce((sum, each) => sum + countChannels(each), 0)
+    const isAboutContent = error instanceof NodeError && !error.limit
+    if (isAboutContent && names <= messagesPerRequest) error.errors = findErrors(items, source, request)
     throw error
   }
 }

@@ -22,6 +22,10 @@ const decodeQueryValue = (part: string): string => decoded(part.replaceAll('+', 
  */
 const isLastEventId = (name: string): boolean => /^(?:evs_)?last[-_]?event[-_]?id$/i.test(name)
 
+/** True for the parameters that may be given only once. */
+const isSingleValued = (name: string) =>
+  name === 'from' || name === 'member' || name === 'presence_session' || name === 'info'
+
 /**
  * Parses a query of the form
  * `channel=a&channel=b&pattern=c*&member=ann&presence_session=x&info={}&from=now|earliest|last|id`. A parameter with
@@ -32,6 +36,7 @@ export const readQuery = (query: string, options: HttpOptions): SubscriptionQuer
   const patterns: string[] = []
   const once: { from?: string; member?: string; presence_session?: string; info?: string } = {}
   let lastEventId = ''
+
   for (const pair of query.split('&')) {
     const [name = '', ...rest] = pair.split('=')
     const value = rest.join('=')
@@ -39,7 +44,7 @@ export const readQuery = (query: string, options: HttpOptions): SubscriptionQuer
       channels.add(checkChannel(decodeQueryValue(value), options))
       if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
     } else if (name === 'pattern') patterns.push(decodeQueryValue(value))
-    else if (name === 'from' || name === 'member' || name === 'presence_session' || name === 'info') {
+    else if (isSingleValued(name)) {
       if (once[name] !== undefined) refuse(`${name} is given twice`)
       once[name] = decodeQueryValue(value)
     } else if (value !== '' && isLastEventId(name)) {
@@ -48,6 +53,7 @@ export const readQuery = (query: string, options: HttpOptions): SubscriptionQuer
       lastEventId = decodeQueryValue(value)
     }
   }
+
   const from = lastEventId || once.from
   return {
     ...once,

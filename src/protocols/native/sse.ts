@@ -10,6 +10,7 @@ import type { HttpRequest, Route } from '../../http/request.js'
 import { headerList, LastResult } from '../../http/response.js'
 import { parseFrom } from '../../http/start-position.js'
 import { Fields, refuse } from '../../json/fields.js'
+import type { JsonReader } from '../../json/reader.js'
 import { framed, type Output, RopeBuilder } from '../../runtime/rope.js'
 import { authorize, endText, headText } from '../subscribing.js'
 import { readQuery } from './query.js'
@@ -137,8 +138,8 @@ const isEventSource = ({ head, headers }: HttpRequest): boolean =>
  */
 const formatRefusal: Route['formatRefusal'] = (request, refusal) => {
   const triesNextNode = promisesToResume(request) && refusal.limit !== 'queue_delay'
-  const isHidden = refusal.status === 429 || (refusal.status === 503 && !triesNextNode)
-  if (!isHidden || !isEventSource(request)) return undefined
+  const hidesStatus = refusal.status === 429 || (refusal.status === 503 && !triesNextNode)
+  if (!hidesStatus || !isEventSource(request)) return undefined
   const format = formatFor(request)
   return framed(formatOpenEndedHead(request, format), format.end(refusal, request.context.options))
 }
@@ -151,33 +152,41 @@ export const eventsFields = new Fields({ subscriptions: readSubscriptions })
  */
 export const eventsRoute = (pushRegistry: PushRegistry, directory: Directory): Route => {
   const counts = pushRegistry.countsOf('sse')
+
+  /** Opens a connection with one subscription, which the query string names. */
+  const openByQuery = (request: HttpRequest): void => {
+    const wanted = readQuery(request.query, pushRegistry.options)
+    const authorized = authorize(request, wanted)
+    const lastId = request.headers['last-event-id']
+    const from = typeof lastId === 'string' && lastId !== '' ? parseFrom(lastId) : wanted.from
+
+    const response = new PushResponse(request, pushRegistry, formatFor(request), counts)
+    response.resumes = isEventSource(request) || promisesToResume(request)
+    response.pushConnection.startPrimary(response, authorized, from)
+  }
+
+  /** Opens a connection with the numbered subscriptions that the body lists. */
+  const openByBody = (request: HttpRequest, body: JsonReader): void => {
+    const { subscriptions: all = refuse('subscriptions is needed') } = eventsFields.readBody(body, pushRegistry.options)
+
+    const format = formatFor(request)
+    const response = new PushResponse(request, pushRegistry, format, counts)
+    response.resumes = promisesToResume(request)
+    response.begin('')
+    response.pushConnection.watchNodes(directory, format.frames)
+    const subscriptions = new Subscriptions(response.pushConnection, format.frames.negotiate(request))
+    request.dropHead()
+
+    // Start the subscriptions one at a time, letting other clients' work run in between, because each subscription may
+    // have many retained messages to read.
+    for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.principal)
+  }
+
   const handle: Route['handle'] = (request, body) => {
     const { method } = request.head
-    const format = formatFor(request)
     if (method === 'HEAD') request.respond(200, eventHeaders, '')
-    else if (method === 'GET') {
-      const wanted = readQuery(request.query, pushRegistry.options)
-      const authorized = authorize(request, wanted)
-      const lastId = request.headers['last-event-id']
-      const from = typeof lastId === 'string' && lastId !== '' ? parseFrom(lastId) : wanted.from
-      const response = new PushResponse(request, pushRegistry, format, counts)
-      response.resumes = isEventSource(request) || promisesToResume(request)
-      response.pushConnection.startPrimary(response, authorized, from)
-    } else {
-      const { subscriptions: all = refuse('subscriptions is needed') } = eventsFields.readBody(
-        body,
-        pushRegistry.options,
-      )
-      const response = new PushResponse(request, pushRegistry, format, counts)
-      response.resumes = promisesToResume(request)
-      response.begin('')
-      response.pushConnection.watchNodes(directory, format.frames)
-      const subscriptions = new Subscriptions(response.pushConnection, format.frames.negotiate(request))
-      request.dropHead()
-      // Start the subscriptions one at a time, letting other clients' work run in between, because each subscription
-      // may have many retained messages to read.
-      for (const wanted of all) request.context.workQueue.defer(() => subscriptions.add(wanted), request.principal)
-    }
+    else if (method === 'GET') openByQuery(request)
+    else openByBody(request, body)
   }
   const methods = ['GET', 'HEAD', 'POST']
   return {

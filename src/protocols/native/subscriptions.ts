@@ -21,8 +21,9 @@ import { endText, headText, interestReaders } from '../subscribing.js'
 import { Allowance, type Requested, SubscriptionSet, tooMany } from '../subscription-set.js'
 import { compactHead, type Previous } from './compact.js'
 
-// Reads the position from which a subscription starts: a cursor, or a keyword such as `earliest`. `null` means `now`.
-
+/**
+ * Reads the position from which a subscription starts: a cursor, or a keyword such as `earliest`. `null` means `now`.
+ */
 export const readFrom = (reader: JsonReader): From => {
   if (isNull(reader)) return 'now'
   if (reader.kind !== 'string') throw new NodeError('bad_cursor', 'cursor must be a string')
@@ -69,9 +70,12 @@ const cachedMax = 64
  */
 export class Frames {
   #delivery: Delivery | undefined
-  /** The last message of that delivery, without its payload, if the frames are compact. */
+  /** The channel and id of the last message of `#delivery`. Set only if the frames are compact. */
   #last: Previous | undefined
-  /** The frames by the id of the previous message that they refer to, if any, and by subscription number. */
+  /**
+   * The encodings of `#delivery`. They differ by the subscription's number and, for compact frames, by the id of the
+   * previous message, to which they refer.
+   */
   #cached: {
     readonly previousId: string | undefined
     readonly subscription: number | undefined
@@ -84,7 +88,7 @@ export class Frames {
     private readonly isCompact = false,
   ) {}
 
-  /** Returns the encoder that a client has asked for in its query: this one, or its twin for compact frames. */
+  /** Returns the encoder for compact frames if the client's query has `compact=1`, and otherwise this encoder. */
   negotiate({ query }: HttpRequest): Frames {
     this.#compact ??= new Frames(this.framing, true)
     return query.split('&').includes('compact=1') ? this.#compact : this
@@ -104,15 +108,17 @@ export class Frames {
     let previous: Previous | undefined
     return {
       answer: (delivery, at) => {
-        // Subscribers whose previous message was on this channel nearly always had the same one. All others share the
-        // frames that refer to no message, so a broadcast has two encodings.
+        // Refer to the subscriber's previous message only if it was on the same channel. Nearly all such subscribers
+        // have the same previous message, and all other subscribers share the frames that refer to no message. So a
+        // broadcast normally needs only two encodings.
         const isUseful = previous && previous.channel === delivery.messages[0]?.channel
         const body = this.#encodeDelivery(subscription, delivery, at, isUseful ? previous : undefined)
         previous = this.#last
         return body
       },
       heartbeat: (cursor) => {
-        // An id may be a slice of a long string, which an idle subscription must not keep in memory.
+        // Forget the previous message. Its id may be a slice of a long string, which an idle subscription would
+        // otherwise keep in memory.
         previous = undefined
         return this.one('heartbeat', subscription, encodeJson({ cursor }))
       },
@@ -126,12 +132,16 @@ export class Frames {
       this.#last = last && { channel: last.channel, id: last.id }
       this.#cached = []
     }
+
     const previousId = previous?.id
-    for (const each of this.#cached)
+    for (const each of this.#cached) {
       if (each.subscription === subscription && each.previousId === previousId) return each.body
+    }
+
     const builder = new RopeBuilder()
     addAnswer(this.framing, builder, subscription, delivery, at, this.isCompact && { previous })
     const body = this.framing.wrap(builder.end())
+    // A gap frame has the subscriber's own cursor, so it cannot be shared.
     if (!delivery.gap && this.#cached.length < cachedMax) this.#cached.push({ subscription, previousId, body })
     return body
   }
@@ -178,7 +188,7 @@ export class Subscriptions extends SubscriptionSet<number> {
     const { request } = this.pushConnection
     this.remove(subscription)
     request.context.counters.refuse(refusal, request.concerned)
-    this.pushConnection.wasRefused ||= refusal.code === 'not_ready'
+    if (refusal.code === 'not_ready') this.pushConnection.wasRefused = true
     this.pushConnection.write(this.frames.one('error', subscription, refusal.body))
   }
 }
@@ -282,6 +292,7 @@ const addAnswer = (
     const members = { ...gap, cursor: messages.length > 0 ? at : cursor }
     addFrame(framing, builder, frameStart('gap', subscription), encodeJson(members))
   }
+
   const start = frameStart('message', subscription)
   for (const message of messages) {
     const head = compact && compactHead(subscription, message, compact.previous)

@@ -112,8 +112,8 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
     try {
       this.pushRegistry.add(this.pushConnection)
       this.pushConnection.watchNodes(directory, frames)
-      if (query.channels?.length || query.patterns || query.member !== undefined)
-        this.pushConnection.startPrimary(this, authorize(this.request, query), query.from)
+      const hasSubscription = query.channels?.length || query.patterns || query.member !== undefined
+      if (hasSubscription) this.pushConnection.startPrimary(this, authorize(this.request, query), query.from)
     } catch (error) {
       this.end(toErrorResponse(error))
     }
@@ -142,6 +142,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
       return
     }
     this.ponged()
+
     const fields: FrameFields = {}
     try {
       requestFields.readBody(this.#read(data), undefined, fields)
@@ -153,12 +154,15 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
       this.#endWith(this.request.toRefusal(error), fields.id, errorTable.bad_request.close)
       return
     }
+
     if (isLate && fields.type === 'publish') {
       this.#refuse(shedding, fields.id)
       return
     }
-    if (!this.mustCheckSession || (fields.type !== 'subscribe' && fields.type !== 'publish')) this.#handle(fields, data)
-    else void this.#handleWithCurrentSession(fields, data)
+
+    const needsPermission = fields.type === 'subscribe' || fields.type === 'publish'
+    if (needsPermission && this.mustCheckSession) void this.#handleWithCurrentSession(fields, data)
+    else this.#handle(fields, data)
   }
 
   #handle(fields: FrameFields, data: Buffer): void {

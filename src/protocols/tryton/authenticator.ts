@@ -77,6 +77,7 @@ export class TrytondAuthenticator implements Authenticator {
     if (!credentials || database.includes('/')) throw this.#unauthorized(caller)
     if (permission !== 'subscribe' && permission !== 'connect')
       throw new NodeError('forbidden', 'a trytond session may only subscribe')
+
     const question = { database, credentials, address: caller.clientAddress, host: headers.host }
     const key = createCacheKey(question)
     const known = this.#verdicts.get(key)
@@ -134,9 +135,12 @@ export class TrytondAuthenticator implements Authenticator {
    * trytond the proxy's address instead of the client's, so trytond may refuse a valid session.
    */
   #adviseOnProxy({ address, clientAddress, headers }: AuthRequest): void {
-    const named = bareAddress(String(headers['x-forwarded-for'] ?? address).replace(/.*,/, ''))
+    const lastHop = String(headers['x-forwarded-for'] ?? address).replace(/.*,/, '')
+    const named = bareAddress(lastHop)
     const isBelieved = clientAddress !== bareAddress(address) || named === clientAddress
-    if (isBelieved || this.#reportedProxies.has(address) || this.#reportedProxies.size >= reportedProxiesMax) return
+    if (isBelieved) return
+    if (this.#reportedProxies.has(address) || this.#reportedProxies.size >= reportedProxiesMax) return
+
     this.#reportedProxies.add(address)
     const advice = 'if this is your proxy, name it with --trust-proxy, or trytond may refuse its clients'
     this.report({ event: 'proxy_not_trusted', detail: { address, advice } })

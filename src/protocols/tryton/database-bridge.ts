@@ -17,7 +17,7 @@ export const databaseBridgeDefaults = {
   connectMs: 10_000,
   /** The interval between the queries that check whether the PostgreSQL connection is alive. */
   checkMs: 10_000,
-  /** The interval between the test notifications, which prove that the connection receives those of other sessions. */
+  /** The interval between test notifications, which prove that the connection receives what other sessions send. */
   probeMs: 60_000,
   /** How long PostgreSQL may take to respond to a query, or to deliver a test notification. */
   answerMs: 10_000,
@@ -134,18 +134,23 @@ export class DatabaseBridge {
       const client = await this.#createClient(socket)
       if (socket !== this.#socket) return
       await client.connect()
-      // Probe first, because behind a pooler the other statements would change the sessions of other applications.
+
+      // Send a test notification before any other statement. The test fails behind a pooler that shares sessions, where
+      // the later statements would change the sessions of other applications.
       await this.#query(client, `LISTEN "${probeChannel}"`)
       await this.#probe(client, socket)
       if (socket !== this.#socket) return
+
       await this.#query(client, disableIdleTimeout)
       await this.#query(client, `LISTEN "${channel}"`)
       if (socket !== this.#socket) return
+
       const check = () => this.#query(client, 'SELECT 1').catch((error) => this.#reconnect(socket, messageOf(error)))
       this.#timer = setInterval(check, this.#dependencies.options.checkMs)
       // Keep listening if a later probe cannot be sent, as when the server has no free connection.
       const probe = () => this.#probe(client, socket).catch(() => {})
       this.#probeTimer = setInterval(probe, this.#dependencies.options.probeMs)
+
       this.#state = 'listening'
       this.#failures = 0
       this.#dependencies.report({ event: 'tryton_listening', detail: { database: this.database } })
@@ -156,22 +161,26 @@ export class DatabaseBridge {
 
   /**
    * Sends a notification from a new connection, and reconnects unless `listener` receives it. Queries alone also
-   * succeed behind a pooler in transaction mode, and on a server that is no longer the primary. Rejects if it cannot
-   * send.
+   * succeed behind a pooler in transaction mode, and on a server that is no longer the primary. Rejects if the
+   * notification cannot be sent.
    */
   async #probe(listener: pg.Client, socket: Socket): Promise<void> {
     const id = randomUUID()
     const sender = await this.#createClient(new Socket().unref())
     let onNotification = (_: pg.Notification): void => {}
     const arrival = new Promise<boolean>((resolve) => {
-      onNotification = ({ payload }) => payload === id && resolve(true)
+      onNotification = ({ payload }) => {
+        if (payload === id) resolve(true)
+      }
     })
     listener.on('notification', onNotification)
+
     try {
       await sender.connect()
       await sender.query(`NOTIFY "${probeChannel}", '${id}'`)
       const timeout = sleep(this.#dependencies.options.answerMs, false, { ref: false })
-      if (!(await Promise.race([arrival, timeout]))) this.#reconnect(socket, probeLost)
+      const hasArrived = await Promise.race([arrival, timeout])
+      if (!hasArrived) this.#reconnect(socket, probeLost)
     } finally {
       listener.off('notification', onNotification)
       void sender.end()
@@ -216,11 +225,13 @@ export class DatabaseBridge {
   #receive(payload: string): void {
     this.#received++
     try {
-      this.#queue.add(detachBlock(readNewMessage(Buffer.from(payload), this.database, this.#dependencies.http)))
+      const message = readNewMessage(Buffer.from(payload), this.database, this.#dependencies.http)
+      this.#queue.add(detachBlock(message))
     } catch (error) {
       if (!(error instanceof NodeError)) throw error
       // Log only the first invalid notification, because any user of the database could flood the log with them.
-      if (this.#refused++ > 0) return
+      this.#refused++
+      if (this.#refused > 1) return
       this.#dependencies.report({ event: 'tryton_refused', detail: { database: this.database, reason: error.message } })
     }
   }
@@ -232,8 +243,9 @@ export class DatabaseBridge {
   #reconnect(socket: Socket, why: string): void {
     if (socket !== this.#socket) return
     this.#hangUp()
-    const { first, max } = this.#dependencies.options.reconnectMs
-    // Log an outage once, and again if it turns out to need the operator, as when a pooler starts after the node.
+
+    // Log an outage only once. Log it again if the cause changes to a lost test notification, because the operator must
+    // then fix the setup. That happens, for example, when an unsuitable pooler starts after the node.
     const isNews = this.#failures === 0 || (why === probeLost && this.#lastLoss !== why)
     this.#state = 'waiting'
     this.#lastLoss = why
@@ -241,8 +253,12 @@ export class DatabaseBridge {
     if (isNews) {
       this.#dependencies.report({ event: 'tryton_lost', detail: { database: this.database, reason: why } })
     }
-    const ms = Math.min(max, first * 2 ** this.#failures++)
-    this.#timer = setTimeout(() => void this.#connect(), ms * (0.5 + this.#dependencies.random() / 2))
+
+    const { first, max } = this.#dependencies.options.reconnectMs
+    const backoffMs = Math.min(max, first * 2 ** this.#failures)
+    const jitter = 0.5 + this.#dependencies.random() / 2
+    this.#failures++
+    this.#timer = setTimeout(() => void this.#connect(), backoffMs * jitter)
   }
 }
 

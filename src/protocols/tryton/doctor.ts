@@ -110,9 +110,11 @@ const checkProxies = async (ask: SendProbe, url: string, path: string): Promise<
   const { location } = await ask(path, '{}')
   if (marked === null || location === null)
     return [warning('Cannot detect num_proxies. Set it to the number of proxies, under [web] in trytond.conf.')]
+
   const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(marked)?.[1] ?? 0)
   if (count === 0)
     return [failure('Set num_proxies = 1 under [web] in trytond.conf, so that trytond sees client addresses.')]
+
   const own = new URL(location, url)
   const given = new URL(url)
   const scheme = new Array(count).fill(given.protocol.slice(0, -1)).join(', ')
@@ -162,10 +164,13 @@ export const examineTryton = async (flags: TrytonFlags): Promise<readonly Doctor
   const ask = askAt(flags.tryton, flags.timeout * 1000)
   const server = await findServer(ask)
   if (!server) return [await explainNoTrytond(ask, flags.tryton)]
+
   const database = `/${encodeURIComponent(flags.database)}`
   const bus = await checkBus(ask, `${database}/bus`)
   const found = [ok(`trytond ${server.version} is reachable.`), await checkDatabase(ask, server, flags), bus]
   if (bus.state === 'ok') found.push(await checkAccess(ask, `${database}/bus`))
+
+  // The desktop clients of older versions request the bus with a double slash.
   if (!namesBus(server)) return [...found, await checkBus(ask, `${database}//bus`)]
   found.push(...(await checkProxies(ask, flags.tryton, database + server.calls)))
   const login = 'This version needs allow_subscribe = True under [bus] in trytond.conf, which cannot be checked.'

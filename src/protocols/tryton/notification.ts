@@ -23,6 +23,9 @@ export const toNotificationMessages = (
     body: body ?? null,
     priority,
   })
-  const content = [body ? `${title}\n${body}` : title]
-  return user ? messages.set(`notification:${user}`, { type: 'user-notification', count: 1, content }) : messages
+  if (user) {
+    const content = [body ? `${title}\n${body}` : title]
+    messages.set(`notification:${user}`, { type: 'user-notification', count: 1, content })
+  }
+  return messages
 }

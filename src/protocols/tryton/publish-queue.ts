@@ -100,7 +100,8 @@ export class PublishQueue implements ResultHandler {
 
   #retry(): void {
     const { first, max } = this.dependencies.options.retryMs
-    const ms = Math.min(max, first * 2 ** this.#failures++)
+    const ms = Math.min(max, first * 2 ** this.#failures)
+    this.#failures++
     this.#timer = setTimeout(() => {
       this.#timer = undefined
       this.#publish()
@@ -108,7 +109,10 @@ export class PublishQueue implements ResultHandler {
   }
 
   #publish(): void {
-    if (this.#closed || this.#inProgress > 0 || this.#timer || this.dependencies.node.draining) return
+    const isStopping = this.#closed || this.dependencies.node.draining
+    const isWaiting = this.#inProgress > 0 || this.#timer !== undefined
+    if (isStopping || isWaiting) return
+
     this.#expire()
     const messages = this.#waiting.slice(0, this.#batch).map(({ message }) => message)
     if (messages.length === 0) return

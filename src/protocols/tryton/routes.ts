@@ -79,12 +79,13 @@ export const notify: Route['handle'] = (request, body) => {
   const { title, body: text = 'null', priority = 1, user, client, min_replicas: minReplicas = 1 } = fields
   if (title === undefined) return refuse('title is needed')
   if (client === undefined && user === undefined) return refuse('user or client is required')
+
   const channel = checkChannel(client === undefined ? `user:${user}` : `client:${client}`, source.options)
   const tail = `"type":"notification","title":${title},"body":${text},"priority":${priority}}`
   const message = { head: '', tail, ownId: undefined }
-  const newMessage = toNewMessage({ channel, message, key: headerKey(request.headers) }, source, {
-    traceparent: parseTraceparent(request.headers.traceparent),
-  })
+  const key = headerKey(request.headers)
+  const traceparent = parseTraceparent(request.headers.traceparent)
+  const newMessage = toNewMessage({ channel, message, key }, source, { traceparent })
   request.publish({ messages: [newMessage], ack: 'all', minReplicas, format: publishedOne })
 }
 

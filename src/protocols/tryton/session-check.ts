@@ -15,8 +15,11 @@ const refusalPage = /<title>40[03] [^<]*<\/title>\s*<h1>[^<]*<\/h1>\s*<p>/i
  * checks the session first, so an "unknown method" error (403, or 400 from version 8) proves that the session is valid.
  * The body must be empty or come from trytond, so that a proxy's error page is not mistaken for that error.
  */
-const provesSession = ({ status, body }: TrytondAnswer): boolean =>
-  (status === 403 || status === 400) && (body === '' || body === '{}' || refusalPage.test(body))
+const provesSession = ({ status, body }: TrytondAnswer): boolean => {
+  if (status !== 403 && status !== 400) return false
+  const isEmpty = body === '' || body === '{}'
+  return isEmpty || refusalPage.test(body)
+}
 
 const entities = new Map([
   ['&#34;', '"'],
@@ -47,6 +50,7 @@ const nameBytes = 63
 const lacksDatabase = ({ body }: TrytondAnswer, database: string): boolean => {
   const error = errorIn(body)
   const [, named = ''] = /database "(.*?)" (?:does not exist|is not currently accepting)/i.exec(error) ?? []
+  // A character takes up to 4 bytes, so a truncated name may be a little shorter than the maximum.
   const isCut = Buffer.byteLength(named) > nameBytes - 4 && database.startsWith(named)
   return named === database || isCut || /relation "ir_\w+" does not exist/.test(error)
 }
@@ -56,7 +60,8 @@ const lacksDatabase = ({ body }: TrytondAnswer, database: string): boolean => {
  */
 const listsOthers = ({ status, body }: TrytondAnswer, database: string): boolean => {
   const { result } = (parseJson(body) ?? {}) as { readonly result?: unknown }
-  return status === 200 && Array.isArray(result) && result.length > 0 && !result.includes(database)
+  if (status !== 200 || !Array.isArray(result)) return false
+  return result.length > 0 && !result.includes(database)
 }
 
 const isWrongPath = ({ status }: TrytondAnswer): boolean => status === 404 || status === 405
@@ -86,6 +91,7 @@ export class SessionCheck {
       const listed = await this.#ask((path) => this.trytond.askDatabases(host, path, signal))
       if (listsOthers(listed, database)) return 'invalid'
     }
+
     const answer = await this.#ask((path) => this.trytond.ask(question, path, signal))
     if (answer.status === 401) return 'invalid'
     if (provesSession(answer)) {
@@ -96,10 +102,14 @@ export class SessionCheck {
       this.#databases.add(database)
       return 'valid'
     }
+
     if (lacksDatabase(answer, database) || (await this.#isMissing(database, signal))) return 'invalid'
     throw new Error(`trytond responded with ${answer.status}, which says nothing about a session`)
   }
 
+  /**
+   * Makes a call with the path prefix that worked last, and tries the other prefix if trytond does not know that path.
+   */
   async #ask(call: (path: CallPath) => Promise<TrytondAnswer>): Promise<TrytondAnswer> {
     const first = await call(this.#path)
     if (!isWrongPath(first)) return first

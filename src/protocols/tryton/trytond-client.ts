@@ -140,6 +140,7 @@ export class Trytond {
       const method = body === undefined ? 'GET' : 'POST'
       const open = this.#base.startsWith('https:') ? requestHttps : requestHttp
       const outgoing = open(`${this.#base}${path}`, { method, headers, agent: this.#agent, signal })
+
       outgoing.on('error', (error: NodeJS.ErrnoException) => {
         // Retry once if trytond closed the idle connection just as we reused it. That is safe, because the request
         // changes nothing.
@@ -147,6 +148,7 @@ export class Trytond {
         if (isStale && mayRetry) resolve(this.#send(request, signal, false))
         else fail(error)
       })
+
       outgoing.on('response', (response) => {
         let text = ''
         response.setEncoding('utf8')
@@ -156,6 +158,7 @@ export class Trytond {
         })
         response.on('end', () => resolve({ status: response.statusCode ?? missing(), body: text }))
       })
+
       outgoing.end(body)
     })
   }
@@ -203,12 +206,13 @@ const unquoted = (value: string): string => {
   return Buffer.from(bytes, 'latin1').toString()
 }
 
+/** Encodes a cookie value as Python does: in quotes and with octal escapes, if it has special characters. */
 const quoted = (text: string): string => {
   if (/^[\w!#$%&'*+.^`|~:@/-]*$/.test(text)) return text
   const octal = (byte: string): string => `\\${byte.charCodeAt(0).toString(8).padStart(3, '0')}`
-  return `"${Buffer.from(text)
-    .toString('latin1')
-    .replace(/[^\w!#$%&'*+.^`|~:@/ -]/g, octal)}"`
+  const bytes = Buffer.from(text).toString('latin1')
+  const escaped = bytes.replace(/[^\w!#$%&'*+.^`|~:@/ -]/g, octal)
+  return `"${escaped}"`
 }
 
 /**
