@@ -40,7 +40,8 @@ const parseClaims = (settings: readonly string[]): RawClaims => {
   for (const setting of settings) {
     const [name = '', value] = setting.split(/=(.*)/s)
     const isList = (lists as readonly string[]).includes(name)
-    const isKnown = value === undefined ? switches.includes(name) : value !== '' && (isList || name === 'name')
+    const takesValue = isList || name === 'name'
+    const isKnown = value === undefined ? switches.includes(name) : takesValue && value !== ''
     if (!isKnown)
       refuseOption(`may have only ${lists.join('=LIST, ')}=LIST, ${switches.join(', ')} and name=TEXT after the key`)
     if (hiddenSetting.test(setting)) refuseOption(`has another setting inside ${name}: separate settings by spaces`)
@@ -58,6 +59,9 @@ export const readApiKey = (line: string): ApiKey => {
   const [key = '', ...settings] = line.trim().split(/\s+/)
   const { name, ...claims } = parseClaims(settings)
   const sub = name === undefined ? 'api-key' : `api-key:${name}`
+
+  // A key that names no permission gets all of them. If it is limited in any other way, such as to some tenants, that
+  // excludes `admin` and `purge`.
   const isLimited = Object.keys(claims).some((setting) => setting !== 'patterns')
   const namesPermission = ['publish', 'subscribe', 'occupancy', 'revoke', 'purge', 'admin'].some(
     (permission) => permission in claims,
@@ -69,7 +73,8 @@ export const readApiKey = (line: string): ApiKey => {
     occupancy: true,
     ...(isLimited ? {} : { admin: true, purge: true }),
   }
-  return new ApiKey(line, key, { ...(namesPermission ? {} : everything), ...claims, sub })
+  const defaults = namesPermission ? {} : everything
+  return new ApiKey(line, key, { ...defaults, ...claims, sub })
 }
 
 /**
@@ -120,6 +125,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     return this.#refuseRevoked(identity, caller)
   }
 
+  /** True if there is any revocation or ban of this client's user, whether or not it applies to the client. */
   #isSuspect({ publisher = '' }: Identity): boolean {
     return this.#revocations?.byUser.has(publisher) === true
   }
@@ -136,13 +142,18 @@ export class ApiKeyAuthenticator implements Authenticator {
     sessionMs = Number.POSITIVE_INFINITY,
   ): Identity {
     if (!this.#isSuspect(identity)) return identity
+
     // For an admin request, look for a revocation of the user in every tenant that the token covers, because the
     // `admin` permission is not limited to one tenant. Likewise for `revoke`, so that no user can lift their own ban.
     // But one tenant's backend must not be able to lock the operators out of the whole cluster.
     const isPrivileged = permission === 'revoke' || (permission === 'admin' && identity.isAdmin === true)
     const mayLiftOwnBan = tenant === allTenants && !identity.isAdmin
-    const isAdminIn = (name: string, isConfined?: boolean): boolean =>
-      isPrivileged && (!isConfined || mayLiftOwnBan) && identity instanceof Permissions && identity.tenants.allow(name)
+    const isAdminIn = (name: string, isConfined?: boolean): boolean => {
+      if (!isPrivileged) return false
+      if (isConfined && !mayLiftOwnBan) return false
+      return identity instanceof Permissions && identity.tenants.allow(name)
+    }
+
     const issuedMs =
       identity instanceof TokenPermissions ? identity.source.iat && 1000 * Math.floor(identity.source.iat) : sessionMs
     const found = this.#revocations?.find(
@@ -218,6 +229,7 @@ export class ApiKeyAuthenticator implements Authenticator {
    */
   #findKey(token: string): ApiKey | undefined {
     const given = hashKey(token)
+    // Use `filter`, because `find` would stop at the first match.
     const [key] = this.#keys.filter(({ digest }) => timingSafeEqual(digest, given))
     return key
   }

@@ -34,7 +34,8 @@ const cookiesMax = 8
 export const readCookies = ({ cookie = '' }: IncomingHttpHeaders, name: string): readonly string[] => {
   if (name === '') return []
   const pairs = cookie.split(';').map((pair) => pair.trim())
-  const values = pairs.filter((pair) => pair.startsWith(`${name}=`)).map((pair) => pair.slice(name.length + 1).trim())
+  const named = pairs.filter((pair) => pair.startsWith(`${name}=`))
+  const values = named.map((pair) => pair.slice(name.length + 1).trim())
   const distinct = new Set(values.map((value) => value.replace(/^"(.*)"$/, '$1')))
   return [...distinct].filter((value) => value !== '').slice(0, cookiesMax)
 }

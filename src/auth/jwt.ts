@@ -40,11 +40,15 @@ const encodePart = (part: object): string => Buffer.from(JSON.stringify(part)).t
 export const sign = (claims: RawClaims, key: Key, header: { readonly typ?: string; readonly kid?: string }): string => {
   const alg = algorithmOf(key)
   const text = `${encodePart({ alg, typ: 'JWT', ...header })}.${encodePart(claims)}`
-  if (!(key instanceof KeyObject) || alg === 'HS256')
-    return `${text}.${createHmac('sha256', key).update(text).digest('base64url')}`
+  if (!(key instanceof KeyObject) || alg === 'HS256') {
+    const signature = createHmac('sha256', key).update(text).digest('base64url')
+    return `${text}.${signature}`
+  }
+
   if (key.asymmetricKeyType !== 'rsa' && key.asymmetricKeyDetails?.namedCurve !== 'prime256v1')
     throw new TypeError('a private key must be an RSA key, or an EC key on the curve P-256')
-  return `${text}.${createSign('sha256').update(text).sign({ key, dsaEncoding: 'ieee-p1363' }, 'base64url')}`
+  const signature = createSign('sha256').update(text).sign({ key, dsaEncoding: 'ieee-p1363' }, 'base64url')
+  return `${text}.${signature}`
 }
 
 const malformed = 'the token is malformed'
@@ -54,7 +58,8 @@ const malformed = 'the token is malformed'
  */
 export const parseHeader = (token: string): TokenHeader => {
   try {
-    const { alg, kid } = JSON.parse(Buffer.from(token.slice(0, token.indexOf('.')), 'base64url').toString())
+    const encoded = token.slice(0, token.indexOf('.'))
+    const { alg, kid } = JSON.parse(Buffer.from(encoded, 'base64url').toString())
     return { alg, kid: typeof kid === 'string' ? kid : undefined }
   } catch {
     throw invalidToken(malformed)

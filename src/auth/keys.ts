@@ -26,7 +26,8 @@ export const computeFingerprint = (key: Key): string => {
   const known = fingerprints.get(key)
   if (known !== undefined) return known
   const bytes = key instanceof KeyObject ? key.export({ type: 'spki', format: 'der' }) : key
-  const name = createHash('sha256').update('carillon-key\0').update(bytes).digest('base64url').slice(0, 22)
+  const digest = createHash('sha256').update('carillon-key\0').update(bytes).digest('base64url')
+  const name = digest.slice(0, 22)
   fingerprints.set(key, name)
   return name
 }
@@ -59,10 +60,14 @@ const pemKeys = (text: string, file: string): KeySource => {
  */
 const importSignatureKey = (jwk: JsonWebKey): KeyObject | undefined => {
   const { use = 'sig', key_ops: operations = ['verify'], d: privatePart } = jwk
-  if (use !== 'sig' || !Array.isArray(operations) || !operations.includes('verify') || privatePart) return undefined
+  const isForVerifying = use === 'sig' && Array.isArray(operations) && operations.includes('verify')
+  if (!isForVerifying || privatePart) return undefined
   try {
     const key = createPublicKey({ key: jwk, format: 'jwk' })
-    return isAccepted(key) && (jwk.alg ?? algorithmOf(key)) === algorithmOf(key) ? key : undefined
+    if (!isAccepted(key)) return undefined
+    const algorithm = algorithmOf(key)
+    const declared = jwk.alg ?? algorithm
+    return declared === algorithm ? key : undefined
   } catch {
     return undefined
   }
@@ -81,7 +86,11 @@ const keySetIn = (text: string): KeySet | undefined => {
 
 /** Returns the keys that match the token's algorithm and key id. If the token has no `kid`, several keys may match. */
 const matchingKeys = (set: KeySet, header: TokenHeader): readonly Key[] =>
-  set.flatMap(({ kid, key }) => (key && algorithmOf(key) === header.alg && (header.kid ?? kid) === kid ? key : []))
+  set.flatMap(({ kid, key }) => {
+    if (!key || algorithmOf(key) !== header.alg) return []
+    const wantedId = header.kid ?? kid
+    return wantedId === kid ? key : []
+  })
 
 /** Reads public keys or certificates as PEM, or a JSON Web Key Set. Throws NodeError `bad_option`. */
 export const fileKeys = (text: string, file: string): KeySource => {
@@ -167,7 +176,11 @@ export class RemoteKeys implements KeySource {
   async #lookFor(header: TokenHeader): Promise<readonly Key[]> {
     const id = String(header.kid)
     const mayFetch = this.#fetching !== undefined || performance.now() >= this.#pausedUntilMs
-    if (mayFetch && (await this.#refresh())) this.#checkedIds.set(id, true)
+    if (mayFetch) {
+      const hasFetched = await this.#refresh()
+      if (hasFetched) this.#checkedIds.set(id, true)
+    }
+
     if (!this.#set) throw this.#failure
     const keys = matchingKeys(this.#set, header)
     if (keys.length > 0 || this.#checkedIds.has(id)) return keys
@@ -181,8 +194,8 @@ export class RemoteKeys implements KeySource {
   fetch(): Promise<void> {
     this.#fetching ??= this.#request().finally(() => {
       this.#fetching = undefined
-      this.#pausedUntilMs =
-        performance.now() + Math.min(this.options.pauseMs, this.#set ? Number.POSITIVE_INFINITY : firstPauseMs)
+      const pauseMs = this.#set ? this.options.pauseMs : Math.min(this.options.pauseMs, firstPauseMs)
+      this.#pausedUntilMs = performance.now() + pauseMs
     })
     return this.#fetching
   }
@@ -192,7 +205,9 @@ export class RemoteKeys implements KeySource {
    * another process of this node, or before the configuration was reloaded.
    */
   adopt(fetched: FetchedKeys | undefined): void {
-    if (fetched?.url === this.options.url && fetched.atMs > (this.known?.atMs ?? 0)) this.#take(fetched)
+    if (fetched?.url !== this.options.url) return
+    const isNewer = fetched.atMs > (this.known?.atMs ?? 0)
+    if (isNewer) this.#take(fetched)
   }
 
   /** Starts the periodic refresh. Calls `changed` when the key set changes, and `failed` when a refresh fails. */

@@ -29,7 +29,8 @@ export class Patterns {
   }
 
   allow(text: string): boolean {
-    if (this.#exact ? this.#exact.has(text) : this.all.includes(text)) return true
+    const isListed = this.#exact ? this.#exact.has(text) : this.all.includes(text)
+    if (isListed) return true
     return this.#globs?.some((glob) => glob.matches(text)) ?? false
   }
 }
@@ -75,6 +76,12 @@ export const checkUserSub = (claims: RawClaims): void => {
 
 const quoted = (channel: string): string => JSON.stringify(channel)
 
+/** Returns the `publisher` of a token without `sub`. Tokens that may publish to the same channels get the same name. */
+const nameByChannels = (publish: Patterns): string => {
+  const digest = hash('sha256', publish.all.toSorted().join('\0'))
+  return `no-sub:${digest.slice(0, 16)}`
+}
+
 /** How an error message names a missing permission, where that differs from the name of the permission. */
 const actions: Partial<Record<Permission, string>> = {
   connect: 'subscribe',
@@ -110,7 +117,7 @@ export class Permissions implements Identity {
     this.mayPurge = claims.purge === true
     this.seesOccupancy = claims.occupancy === true
     this.user = readIdClaim(claims, 'sub')
-    this.publisher = this.user ?? `no-sub:${hash('sha256', this.publish.all.toSorted().join('\0')).slice(0, 16)}`
+    this.publisher = this.user ?? nameByChannels(this.publish)
     this.isSender = claims.sender === true
     if (this.isSender && this.user === undefined) throw invalidToken('the claim sender needs a claim sub')
     // Build the principal from the user and the token's whole list of tenants. If it were built from the tenant of each
@@ -123,20 +130,18 @@ export class Permissions implements Identity {
    * Returns this object if so, and throws NodeError `forbidden` otherwise.
    */
   admit({ permission, tenant }: AuthRequest): this {
-    if (!this.#has(permission))
-      throw refusing(
-        this,
-        insufficient(`the token or API key has no permission to ${actions[permission] ?? permission}`),
-      )
-    // An admin may revoke in every tenant. For others, only the pattern `*` matches the name `*` of all tenants.
+    if (!this.#has(permission)) {
+      const action = actions[permission] ?? permission
+      throw refusing(this, insufficient(`the token or API key has no permission to ${action}`))
+    }
+
+    // An admin may revoke in every tenant. A revocation in all tenants names the tenant `*`, so any other caller needs
+    // the pattern `*` in its claim `tenants` for that.
     const isForAllTenants = permission === 'admin' || (permission === 'revoke' && this.isAdmin)
-    if (!isForAllTenants && !this.tenants.allow(tenant))
-      throw refusing(
-        this,
-        insufficient(
-          `the token is not for this tenant: choose another tenant, or add ${quoted(tenant)} to its claim "tenants"`,
-        ),
-      )
+    if (!isForAllTenants && !this.tenants.allow(tenant)) {
+      const message = `the token is not for this tenant: choose another tenant, or add ${quoted(tenant)} to its claim "tenants"`
+      throw refusing(this, insufficient(message))
+    }
     return this
   }
 

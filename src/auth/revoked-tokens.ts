@@ -53,6 +53,7 @@ export class RevokedTokens {
     const before = time === undefined ? Number.POSITIVE_INFINITY : parseTime(time)
     const value = unquoted(written)
     if (before === undefined || value === undefined) return false
+
     if (claim === 'jti' && time === undefined) this.#ids.add(value)
     else if (claim === 'sub') this.#users.set(value, Math.max(before, this.#users.get(value) ?? before))
     else if (claim === undefined && time !== undefined) this.#before = Math.max(before, this.#before)
@@ -63,8 +64,9 @@ export class RevokedTokens {
   /** True if a rule revokes the token. A token without `iat` is treated as older than any time in a rule. */
   has({ jti, sub, iat = Number.NEGATIVE_INFINITY }: RevocableClaims): boolean {
     if (jti !== undefined && this.#ids.has(jti)) return true
+    if (iat < this.#before) return true
     const before = sub === undefined ? undefined : this.#users.get(sub)
-    return iat < this.#before || (before !== undefined && iat < before)
+    return before !== undefined && iat < before
   }
 }
 
@@ -80,8 +82,9 @@ export const readRevokedTokens = (text: string, file: string): RevokedTokens => 
     const location = `line ${i + 1} of ${file}`
     if (/^sub\s+"?api-key(?:[:"\s]|$)/.test(rule))
       refuseOption(`${location} names an API key: remove the key from --api-key-file instead`)
-    if (rule === '' || rule.startsWith('#') || revoked.add(rule)) continue
-    refuseOption(`${location} must be ${forms}. ${syntax}`)
+    if (rule === '' || rule.startsWith('#')) continue
+    const isValid = revoked.add(rule)
+    if (!isValid) refuseOption(`${location} must be ${forms}. ${syntax}`)
   }
   return revoked
 }

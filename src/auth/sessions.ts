@@ -61,12 +61,11 @@ class SessionPermissions extends Permissions {
  * string.
  */
 const copyClaims = (result: unknown): RawClaims => {
-  const claims = JSON.parse(
-    JSON.stringify(result, (name, value) => {
-      if (typeof value === 'bigint') throw new TypeError(`the claim ${name} is a BigInt: convert it to a string`)
-      return value
-    }) ?? 'null',
-  )
+  const text = JSON.stringify(result, (name, value) => {
+    if (typeof value === 'bigint') throw new TypeError(`the claim ${name} is a BigInt: convert it to a string`)
+    return value
+  })
+  const claims = JSON.parse(text ?? 'null')
   if (claims?.constructor === Object) return claims
   throw new TypeError('authenticate must return an object with claims, or nothing to refuse the client')
 }
@@ -110,6 +109,7 @@ export class SessionAuthenticator implements Authenticator {
     const shown = token ? { ...headers, authorization: `Bearer ${token}` } : headers
     const session = await this.#ask({ headers: shown, address: caller.clientAddress })
     if (!session) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
+
     // End the connection if the session's permissions have changed. The client then reconnects, and is subscribed to
     // the channels that it may still read.
     if (caller.known instanceof SessionPermissions && caller.known.sessionText !== session.sessionText)
@@ -133,8 +133,9 @@ export class SessionAuthenticator implements Authenticator {
       if (!result) return undefined
       const claims = copyClaims(result)
       const session = new SessionPermissions(claims, Math.max(this.validMs, waitMinMs))
-      const isValidNow =
-        clockMs(readTimeClaim(claims, 'nbf') ?? 0) <= performance.now() && performance.now() < session.untilMs
+      const fromMs = clockMs(readTimeClaim(claims, 'nbf') ?? 0)
+      const nowMs = performance.now()
+      const isValidNow = fromMs <= nowMs && nowMs < session.untilMs
       return isValidNow ? session : undefined
     } catch (error) {
       this.report({ event: 'authenticate_failed', detail: { reason: messageOf(error) } })

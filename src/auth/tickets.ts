@@ -57,13 +57,16 @@ export class Tickets {
     const { publish, subscribe, tenants, readsPatterns, isSender, info, expires, user, source } = permissions
     const [key] = this.#keys
     if (!key) throw new Error('there is always a key')
+
     // Round the current time up to whole seconds when computing the ticket's expiry, so that the ticket is valid for at
     // least the `expires_in` seconds promised to the client.
     const now = Math.ceil(nowMs / 1000)
-    const granted = { publish: publish.all, subscribe: subscribe.all, tenants: tenants.all }
-    const claims = { ...granted, patterns: readsPatterns, sender: isSender, info, until: expires, source }
+
     const { ticketTimeout } = this.options
     const exp = Math.floor(Math.min(now + Math.ceil(ticketTimeout), expires))
+
+    const granted = { publish: publish.all, subscribe: subscribe.all, tenants: tenants.all }
+    const claims = { ...granted, patterns: readsPatterns, sender: isSender, info, until: expires, source }
     // Copy the token's user into the ticket (the token's short-lived stand-in for URLs), so that both count against one
     // rate limit and quota.
     const ticket = sign({ ...claims, sub: user, exp }, key, { typ })

@@ -41,7 +41,10 @@ export const cachedTokenBytes = 2 ** 24
  */
 export const refusedTokens = { max: 1000, ttl: 1000 }
 
-/** A revocation covers the tokens that were issued before it, so it could not cover a token from the far future. */
+/**
+ * Why a token whose time of issue is in the future is refused. Such a token could not be revoked, because a revocation
+ * covers only the tokens that were issued before it.
+ */
 const issuedInFuture =
   "the claim iat is in the future: it must be in seconds, and the issuer's clock may be ahead by at most --jwt-leeway"
 
@@ -88,8 +91,11 @@ export class TokenAuthenticator implements Authenticator {
     const { query, known } = caller
     if (known instanceof TokenPermissions) {
       if (known.untilMs <= performance.now()) throw invalidToken(hasExpired)
-      return this.#isCurrent(known) ? known.admit(caller) : this.confirm(known).then(() => known.admit(caller))
+      if (this.#isCurrent(known)) return known.admit(caller)
+      return this.confirm(known).then(() => known.admit(caller))
     }
+
+    // Look for the credentials in a header first, then for a ticket in the URL, and then in cookies.
     const headers = withOwnCookies(caller, this.#isTls)
     const bearer = readBearer(headers)
     const ticket = bearer === undefined ? readTicket(query) : undefined
@@ -97,6 +103,7 @@ export class TokenAuthenticator implements Authenticator {
     const tokens = given === undefined ? readCookies(headers, this.options.jwtCookie) : [given]
     const [first] = tokens
     if (first === undefined) throw tokenNeeded(headers === caller.headers ? undefined : foreignCookie)
+
     if (ticket !== undefined) return this.#readTicket(ticket).then((read) => read.admit(caller))
     const read = tokens.length === 1 ? this.#read(first) : this.#readFirstValid(tokens)
     return read instanceof Promise ? read.then((late) => late.admit(caller)) : read.admit(caller)
@@ -132,6 +139,7 @@ export class TokenAuthenticator implements Authenticator {
     if (!(identity instanceof TokenPermissions) || this.#isCurrent(identity)) return
     const generation = this.#generation
     this.#refuseRevoked(identity)
+
     const { ticketKey } = identity
     const isTicketValid = ticketKey === undefined || this.#tickets.hasKey(ticketKey)
     if (!isTicketValid || !(await this.#isSigned(identity)))
@@ -191,7 +199,9 @@ export class TokenAuthenticator implements Authenticator {
       const keys = await this.#keys.keysFor(source)
       return keys.some((key) => computeFingerprint(key) === source.key)
     } catch (error) {
-      if (generation === 0 && (error instanceof KeysUnavailable || error instanceof NodeError)) throw error
+      const isFirstCheck = generation === 0
+      const lacksKeys = error instanceof KeysUnavailable || error instanceof NodeError
+      if (isFirstCheck && lacksKeys) throw error
       return false
     }
   }
@@ -207,7 +217,8 @@ export class TokenAuthenticator implements Authenticator {
       try {
         return await this.#read(token)
       } catch (error) {
-        if (!failure || !(error instanceof NodeError && error.code === 'unauthorized')) failure = error
+        const isInvalidToken = error instanceof NodeError && error.code === 'unauthorized'
+        if (!failure || !isInvalidToken) failure = error
       }
     }
     throw failure
@@ -233,11 +244,13 @@ export class TokenAuthenticator implements Authenticator {
     if (cached && this.isUnchanged(cached)) return cached
     const refusal = this.#refusals.get(name)
     if (refusal) throw refusal
+
     this.#checks++
     const header = parseHeader(token)
     if (!this.#keys.algorithms.includes(header.alg)) throw invalidToken(wrongAlgorithm)
     const keys = this.#keys.keysFor(header)
     if (keys instanceof Promise) return this.#readLater(token, header, keys)
+
     try {
       const permissions = this.#verify(token, header, keys)
       permissions.generation = this.#generation
@@ -251,7 +264,8 @@ export class TokenAuthenticator implements Authenticator {
 
   async #readLater(token: string, header: TokenHeader, fetched: Promise<readonly Key[]>): Promise<TokenPermissions> {
     const generation = this.#generation
-    const permissions = this.#verify(token, header, await fetched.catch((error) => this.#failWithoutKeys(error)))
+    const keys = await fetched.catch((error) => this.#failWithoutKeys(error))
+    const permissions = this.#verify(token, header, keys)
     permissions.generation = generation
     // Check the token again, because a reload may have replaced the keys while they were being fetched.
     await this.confirm(permissions)
@@ -269,10 +283,12 @@ export class TokenAuthenticator implements Authenticator {
       jti: readIdClaim(claims, 'jti'),
       iat: readTimeClaim(claims, 'iat'),
     }
+
     const issuedMs = 1000 * (source.iat ?? 0)
     if (this.#isInFuture(issuedMs))
       throw Object.assign(invalidToken(issuedInFuture), { user: readIdClaim(claims, 'sub') })
     this.#issuedMs = this.latestIssuedMs([issuedMs])
+
     const expires = readTimeClaim(claims, 'exp') ?? 0
     const untilMs = clockMs(expires + this.options.jwtLeeway)
     const permissions = new TokenPermissions(claims, { expires, untilMs, source })

@@ -1,5 +1,5 @@
-// The arguments of `signToken`, which `sign-token.ts` and `web-token.ts` share. It imports nothing, because edge runtimes
-// load it.
+// The arguments of `signToken`, which `sign-token.ts` and `web-token.ts` share. It imports nothing, because edge
+// runtimes load it.
 
 /**
  * The claims that say what a token permits. In a pattern, `*` matches any characters. Other claims, such as `iss`, are
@@ -61,8 +61,9 @@ export const completeClaims = (claims: TokenClaims, { expiresIn = 3600 }: SignOp
   if (!(expiresIn > 0)) throw new TypeError('expiresIn must be a number of seconds above 0')
   const iat = Math.floor(Date.now() / 1000)
   const all: TokenClaims = { iat, exp: iat + Math.ceil(expiresIn), ...claims }
-  for (const name of ['exp', 'nbf'])
+  for (const name of ['exp', 'nbf']) {
     if (all[name] !== undefined && !Number.isInteger(all[name]))
       throw new TypeError(`the ${name} claim must be an integer number of seconds`)
+  }
   return all
 }

@@ -3,13 +3,13 @@ import { completeClaims, parseFirstSecret, type SignOptions, type TokenClaims } 
 
 export type { SignOptions, TokenClaims }
 
-/** A `CryptoKey`. It is declared here, so that the types need those of neither the DOM nor Node.js. */
+/** A `CryptoKey`. It is declared here, so that users need the type declarations of neither the DOM nor Node.js. */
 export interface SigningKey {
   readonly type: string
   readonly algorithm: { readonly name: string; readonly namedCurve?: string; readonly hash?: { readonly name: string } }
 }
 
-/** The names of RFC 7518 for the keys that nodes can verify. */
+/** Maps the Web Crypto algorithms that nodes can verify to their names in a token's header (RFC 7518). */
 const algorithms = new Map([
   ['HMAC SHA-256', 'HS256'],
   ['RSASSA-PKCS1-v1_5 SHA-256', 'RS256'],
@@ -23,6 +23,8 @@ const toBase64Url = (bytes: Uint8Array): string =>
     .replaceAll('+', '-')
     .replaceAll('/', '_')
     .replaceAll('=', '')
+
+const encodePart = (part: object): string => toBase64Url(toBytes(JSON.stringify(part)))
 
 const importSecret = (text: string): Promise<SigningKey> => {
   const secret = toBytes(parseFirstSecret(text, "crypto.subtle.importKey('pkcs8', …)"))
@@ -47,8 +49,9 @@ export const signToken = async (
   const alg = algorithms.get(`${name} ${namedCurve ?? hash?.name}`)
   if (!alg)
     throw new TypeError(`the key must be the secret as a string, or a CryptoKey for ${[...algorithms.values()]}`)
-  const parts = [{ alg, typ: 'JWT', kid: options.keyId }, completeClaims(claims, options)]
-  const text = parts.map((part) => toBase64Url(toBytes(JSON.stringify(part)))).join('.')
+
+  const header = { alg, typ: 'JWT', kid: options.keyId }
+  const text = `${encodePart(header)}.${encodePart(completeClaims(claims, options))}`
   const signature = await crypto.subtle.sign({ name, hash: 'SHA-256' }, signer as never, toBytes(text))
   return `${text}.${toBase64Url(new Uint8Array(signature))}`
 }

@@ -14,7 +14,8 @@ export const parseAddress = (text: string): Address | undefined => {
   const match = /^(?:\[([0-9a-f:.]+(?:%[\w.-]+)?)\]|([\w.-]+)):(\d{1,5})$/i.exec(text)
   const host = match?.[1] ?? match?.[2]
   const port = Number(match?.[3])
-  return host !== undefined && port <= 65_535 && text.length <= addressMax ? { host, port } : undefined
+  const isValid = host !== undefined && port <= 65_535 && text.length <= addressMax
+  return isValid ? { host, port } : undefined
 }
 
 export const formatAddress = ({ host, port }: Address): string =>
@@ -22,8 +23,9 @@ export const formatAddress = ({ host, port }: Address): string =>
 
 /** True if the host names this machine's loopback interface, also as an IPv4-mapped address like `::ffff:127.0.0.1`. */
 export const isLoopback = (host: string): boolean => {
+  if (host === 'localhost' || host === '::1') return true
   const v4 = host.replace(/^::ffff:/i, '')
-  return host === 'localhost' || host === '::1' || (isIPv4(v4) && v4.startsWith('127.'))
+  return isIPv4(v4) && v4.startsWith('127.')
 }
 
 /** Returns an IPv4-mapped IPv6 address such as `::ffff:192.0.2.1` as IPv4. Other text is returned unchanged. */
@@ -54,10 +56,10 @@ const familyOf = (address: string): 'ipv4' | 'ipv6' => (isIPv4(address) ? 'ipv4'
 /** True if the text is an IP address, or a network in CIDR notation such as 10.0.0.0/8. */
 export const isNetwork = (text: string): boolean => {
   const [address = '', prefix, ...more] = text.split('/')
+  if (isIP(address) === 0 || more.length > 0) return false
+  if (prefix === undefined) return true
   const bits = isIPv4(address) ? 32 : 128
-  return (
-    isIP(address) > 0 && more.length === 0 && (prefix === undefined || (/^\d{1,3}$/.test(prefix) && +prefix <= bits))
-  )
+  return /^\d{1,3}$/.test(prefix) && Number(prefix) <= bits
 }
 
 export class Networks {
@@ -77,6 +79,7 @@ export class Networks {
   /** True if the IP address lies in one of the networks. Returns false if the text is not an IP address. */
   has(address: string): boolean {
     const plain = plainAddress(address)
-    return !this.isEmpty && isIP(plain) > 0 && this.#list.check(plain, familyOf(plain))
+    if (this.isEmpty || isIP(plain) === 0) return false
+    return this.#list.check(plain, familyOf(plain))
   }
 }

@@ -18,6 +18,7 @@ const randomRange = 2 ** 47
  */
 export const random = (): number => randomInt(randomRange) / randomRange
 
+/** The longest delay that `setTimeout` accepts. */
 const longestMs = 2 ** 31 - 1
 
 /**

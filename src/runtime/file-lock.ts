@@ -2,7 +2,7 @@
 //
 // Node.js has no `flock`, and a process id means nothing in another container. So the holder listens on a Unix socket
 // in the folder `FILE.lock`, and a socket that refuses connections is left from a dead process. Each process creates
-// its own socket before it tests the others, so of two that start together, at most one gets the lock.
+// its own socket before it tests the other sockets. So if two processes start together, at most one gets the lock.
 import { createHash, randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdir, open, readdir, rm } from 'node:fs/promises'
@@ -16,31 +16,68 @@ export const lockFile = async (file: string): Promise<(() => Promise<void>) | un
   const server = createServer((socket) => socket.destroy()).unref()
   const listen = (path: string) => once(server.listen({ path, exclusive: true }), 'listening')
   const close = (): Promise<void> => new Promise((resolve) => server.close(() => resolve()))
-  // Windows has named pipes instead, which are exclusive and vanish with their process.
-  const pipe = `\\\\.\\pipe\\carillon-${createHash('sha256').update(file.toLowerCase()).digest('hex')}`
-  if (process.platform === 'win32') return (await listen(pipe).catch(() => undefined)) && close
-  await mkdir(`${file}.lock`, 0o700).catch((error) => error.code === 'EEXIST' || Promise.reject(error))
+
+  // Windows has named pipes instead of Unix sockets. A pipe is exclusive, and vanishes with its process.
+  if (process.platform === 'win32') {
+    const name = createHash('sha256').update(file.toLowerCase()).digest('hex')
+    try {
+      await listen(`\\\\.\\pipe\\carillon-${name}`)
+      return close
+    } catch {
+      return undefined
+    }
+  }
+
+  await mkdir(`${file}.lock`, 0o700).catch((error) => {
+    if (error.code !== 'EEXIST') throw error
+  })
   const handle = await open(`${file}.lock`)
   const unlock = (): Promise<void> => close().then(() => handle.close())
   // The path of a socket is limited to about 100 bytes. Linux has a short name for any open folder.
   const folder = process.platform === 'linux' ? `/proc/self/fd/${handle.fd}` : `${file}.lock`
   const own = randomBytes(6).toString('hex')
-  const fail = (error: unknown): Promise<never> => unlock().then(() => Promise.reject(error))
+
+  // Test the other sockets even if creating our own socket fails. On a full disk, the caller must still learn that the
+  // file is locked.
   const listening = listen(join(folder, own))
-  // Test the others even if that fails. On a full disk, the caller must still learn that the file is locked.
   await listening.catch(() => {})
-  for (const other of await readdir(folder).catch(fail)) {
-    if (other === own) continue
-    if (await isListening(join(folder, other)).catch(fail)) return unlock().then(() => undefined)
-    await rm(join(folder, other), { force: true }).catch(fail)
+  try {
+    const isLocked = await hasOtherHolder(folder, own)
+    if (!isLocked) {
+      await listening
+      return unlock
+    }
+  } catch (error) {
+    await unlock()
+    throw error
   }
-  return listening.then(() => unlock, fail)
+  await unlock()
+  return undefined
 }
 
-/** Throws if this user may not connect, because the socket may then just as well be left from a dead process. */
-const isListening = (path: string): Promise<boolean> => {
+/** True if a process listens on a socket in this folder other than `own`. Removes the sockets of dead processes. */
+const hasOtherHolder = async (folder: string, own: string): Promise<boolean> => {
+  for (const other of await readdir(folder)) {
+    if (other === own) continue
+    if (await isListening(join(folder, other))) return true
+    await rm(join(folder, other), { force: true })
+  }
+  return false
+}
+
+/**
+ * True unless this socket is known to be left from a dead process. Throws if this user may not connect to the socket,
+ * because a live socket and a dead socket then look the same.
+ */
+const isListening = async (path: string): Promise<boolean> => {
   const socket = connect(path)
-  const isAlive = (error: NodeJS.ErrnoException) =>
-    error.code === 'EACCES' ? Promise.reject(error) : !['ECONNREFUSED', 'ENOENT'].includes(error.code ?? '')
-  return once(socket, 'connect').then(() => Boolean(socket.destroy()), isAlive)
+  try {
+    await once(socket, 'connect')
+    socket.destroy()
+    return true
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException
+    if (code === 'EACCES') throw error
+    return code !== 'ECONNREFUSED' && code !== 'ENOENT'
+  }
 }

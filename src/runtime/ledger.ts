@@ -1,6 +1,8 @@
 // Remembers how much CPU time each client has recently wasted, so that the heaviest clients can be throttled.
 
-/** An account is deleted once its balance has decayed below this many milliseconds, which bounds the ledger's memory. */
+/**
+ * An account is deleted once its balance has decayed below this many milliseconds, which bounds the ledger's memory.
+ */
 const forgetMs = 1
 
 /** A balance in milliseconds for each account, which decays exponentially. */
@@ -22,13 +24,16 @@ export class Ledger {
     return this.#balances.has(account) && this.#readBalance(account) > this.limits.throttleMs
   }
 
+  /** Returns the balance of an account. At most once per half-life, it first applies the decay to all accounts. */
   #readBalance(account: string): number {
     const halfLives = (this.now() - this.#decayedMs) / this.limits.halfLifeMs
     if (halfLives >= 1) {
       this.#decayedMs = this.now()
-      for (const [each, ms] of this.#balances)
-        if (ms / 2 ** halfLives < forgetMs) this.#balances.delete(each)
-        else this.#balances.set(each, ms / 2 ** halfLives)
+      for (const [each, ms] of this.#balances) {
+        const remainingMs = ms / 2 ** halfLives
+        if (remainingMs < forgetMs) this.#balances.delete(each)
+        else this.#balances.set(each, remainingMs)
+      }
     }
     return this.#balances.get(account) ?? 0
   }

@@ -26,8 +26,10 @@ export const resolveAddresses = async (host: string, lookupAll: LookupAll = look
  */
 const hasReusePort = ((): boolean => {
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
-  const isNew = major >= 24 || (major === 23 && minor >= 1) || (major === 22 && minor >= 12)
-  return process.platform === 'linux' && isNew
+  if (process.platform !== 'linux') return false
+  if (major === 22) return minor >= 12
+  if (major === 23) return minor >= 1
+  return major >= 24
 })()
 
 /**
@@ -57,9 +59,10 @@ export const listenToo = async (
   const listenAt = (host: string): Promise<readonly Server[]> =>
     new Promise((resolve, reject) => {
       const other = createServer(sockets, (socket) => server.emit('connection', socket))
-      other.on('error', (error: NodeJS.ErrnoException) =>
-        unavailable.has(error.code ?? '') ? resolve([]) : reject(error),
-      )
+      other.on('error', (error: NodeJS.ErrnoException) => {
+        if (unavailable.has(error.code ?? '')) resolve([])
+        else reject(error)
+      })
       other.listen({ ...ownPort, ...options, host }, () => resolve([other]))
     })
   return (await Promise.all(hosts.map(listenAt))).flat()

@@ -1,4 +1,4 @@
-// A queue in which clients take turns, so that the backlog of one does not delay the others.
+// A queue in which clients take turns, so that the backlog of one client does not delay the others.
 import { Queue } from './queue.js'
 
 /** One first-in, first-out queue for each key. The keys are served round robin, one item at a time. */
@@ -27,6 +27,7 @@ export class Rotation<Item> {
   take(isLifo = false): Item | undefined {
     const [key = '', queue] = this.#queues.entries().next().value ?? []
     if (!queue) return undefined
+    // Move the key to the end of the rotation, unless this is its last item.
     this.#queues.delete(key)
     if (queue.length > 1) this.#queues.set(key, queue)
     this.length--

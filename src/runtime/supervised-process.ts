@@ -96,6 +96,7 @@ export class SupervisedProcess {
     this.#process = child
     this.#shouldRun = true
     if (child.stderr && onLine) createInterface(child.stderr).on('line', onLine)
+
     let failure = ''
     child.on('error', ({ message }) => {
       if (child.pid === undefined) failure = `without starting (${message})`
@@ -103,11 +104,14 @@ export class SupervisedProcess {
     this.#closed = new Promise((resolve) => {
       child.once('close', (code, signal) => {
         resolve()
+        if (!this.#shouldRun) return
+        const wasEndedFromOutside = signal === 'SIGKILL' || signal === 'SIGHUP'
+        if (wasEndedFromOutside) this.#mayRestart = true
         const how = signal ? `by ${signal}` : `with status ${code}`
-        this.#mayRestart ||= this.#shouldRun && (signal === 'SIGKILL' || signal === 'SIGHUP')
-        if (this.#shouldRun) this.#crashed(failure || how, performance.now() - startedAt)
+        this.#crashed(failure || how, performance.now() - startedAt)
       })
     })
+
     const ready = new Promise<void>((resolve) => {
       child.on('message', (message) => {
         if (typeof message === 'object') return this.events.onMessage?.(message)

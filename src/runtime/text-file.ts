@@ -10,8 +10,10 @@ const marks = [
 ] as const
 
 /** Returns a decoder for text that begins with these bytes. It removes the byte order mark. The default is UTF-8. */
-export const decoderFor = (start: Uint8Array, options?: { readonly fatal: boolean }): TextDecoder =>
-  new TextDecoder(marks.find(({ bytes }) => bytes.every((byte, i) => start[i] === byte))?.encoding, options)
+export const decoderFor = (start: Uint8Array, options?: { readonly fatal: boolean }): TextDecoder => {
+  const mark = marks.find(({ bytes }) => bytes.every((byte, i) => start[i] === byte))
+  return new TextDecoder(mark?.encoding, options)
+}
 
 const decode = (bytes: Uint8Array): string => decoderFor(bytes).decode(bytes)
 

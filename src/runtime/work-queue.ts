@@ -101,8 +101,9 @@ const quantumMs = 0.25
 const ownWeight = 3
 
 /**
- * The time of throttled clients counts this many times, so together they get a fraction of one user's share. That also
- * covers what their input causes outside the queue, such as responses and new connections.
+ * The CPU time of throttled clients is multiplied by this factor, so together they get only a fraction of one user's
+ * share. The factor also allows for the work that their input causes outside the queue, such as responses and new
+ * connections.
  */
 export const throttledWeight = 8
 
@@ -147,14 +148,16 @@ export class WorkQueue {
   #running: string | undefined
   #waiting = 0
   #immediate: NodeJS.Immediate | undefined
+  /** When the time slice of the current turn ends. See `isTurnOver`. */
   #untilMs: number | undefined
+  /** How much of `immediateMs` the requests that bypass the queue have used. */
   #spentMs = 0
   /**
    * When the queue last stopped running tasks. The next run uses this to measure how long sockets and timers have taken
    * in between.
    */
   #pausedMs = 0
-  /** The time that reading clients' input has taken outside the queue since then. */
+  /** The time that reading clients' input has taken outside the queue since `#pausedMs`. */
   #inputMs = 0
   #hasAccepted = false
   /** True if queued work must run in the next event-loop turn, even if connections are waiting to be accepted. */
@@ -230,16 +233,22 @@ export class WorkQueue {
     const account = this.isBusy ? this.#accounts.get(principal) : undefined
     if (this.#running === undefined) this.#inputMs += readMs
     if (account && principal !== this.#running) account.debtMs += readMs
-    if (principal === this.#running) work()
-    else if (this.#spentMs >= immediateMs || account) return false
-    else {
-      const startMs = this.now()
+
+    // The queue is running this principal's task right now, and charges the time when that task ends.
+    if (principal === this.#running) {
       work()
-      this.#spentMs += this.now() - startMs + readMs
-      // Schedule a callback to reset the time budget for unqueued requests only when that budget is used up. Resetting
-      // it in every turn of the event loop would cost a lightly loaded node an extra callback each time.
-      if (this.#spentMs >= immediateMs) setImmediate(this.#refill)
+      return true
     }
+
+    // Work must not overtake the queued work of the same principal.
+    if (this.#spentMs >= immediateMs || account) return false
+
+    const startMs = this.now()
+    work()
+    this.#spentMs += this.now() - startMs + readMs
+    // Schedule a callback to reset the time budget for unqueued requests only when that budget is used up. Resetting
+    // it in every turn of the event loop would cost a lightly loaded node an extra callback each time.
+    if (this.#spentMs >= immediateMs) setImmediate(this.#refill)
     return true
   }
 
@@ -248,13 +257,14 @@ export class WorkQueue {
   }
 
   /**
-   * Queues work. If it belongs to a `request` and waits too long, that request is shed and the work is dropped. `client`
-   * is only for `deferThrottled`.
+   * Queues work. If it belongs to a `request` and waits too long, that request is shed and the work is dropped. Only
+   * `deferThrottled` passes `client`, by which throttled clients take turns within their common account.
    */
   defer(work: Work, principal = ownWork.node, request?: Sheddable, client?: string): void {
     let account = principal === ownWork.node ? this.#own : this.#accounts.get(principal)
     if (!account) {
-      account = { principal, tasks: principal === ownWork.throttled ? this.#throttled : new Queue(), debtMs: 0 }
+      const tasks = principal === ownWork.throttled ? this.#throttled : new Queue<Task>()
+      account = { principal, tasks, debtMs: 0 }
       this.#accounts.set(principal, account)
       this.#round.add(account)
     }
@@ -293,7 +303,9 @@ export class WorkQueue {
    */
   rejects(principal: string): boolean {
     const oldest = this.isBusy ? this.#accounts.get(principal)?.tasks.first : undefined
-    if (!oldest || !this.#isOverloaded || this.now() - oldest.queuedMs < this.options.shedding.targetMs) return false
+    if (!oldest || !this.#isOverloaded) return false
+    const waitedMs = this.now() - oldest.queuedMs
+    if (waitedMs < this.options.shedding.targetMs) return false
     this.#overloadedUntilMs = this.now() + this.options.shedding.overloadMs
     return true
   }
@@ -305,7 +317,11 @@ export class WorkQueue {
         const untilMs = this.now() + this.options.turnMs
         try {
           let step = task.next()
-          for (let i = 1; !step.done && (i % stepsPerCheck > 0 || this.now() < untilMs); i++) step = task.next()
+          for (let steps = 1; !step.done; steps++) {
+            const isSliceOver = steps % stepsPerCheck === 0 && this.now() >= untilMs
+            if (isSliceOver) break
+            step = task.next()
+          }
           if (step.done) resolve(step.value)
           else this.defer(runSlice, ownWork.tasks)
         } catch (error) {
@@ -349,6 +365,8 @@ export class WorkQueue {
     const own = this.#own
     if (this.#accounts.size === 0) own.debtMs = 0
     if (own.tasks.length > 0 && own.debtMs <= 0) return own
+
+    // Skip the principals that have had more than their share. Each skip pays off one quantum of their debt.
     let account = this.#current ?? this.#round.take()
     if (account && this.#round.length === 0) account.debtMs = 0
     while (account && account.debtMs >= quantumMs) {
@@ -368,17 +386,23 @@ export class WorkQueue {
 
   /**
    * Runs the next queued task of a principal, or rejects it if it has waited too long. During overload, new connections
-   * are served newest first (adaptive LIFO), because the newest client is the furthest from its timeout. So is the
-   * backlog of a throttled client, which says nothing about the load of the node.
+   * are served newest first (adaptive LIFO), because the newest client is the furthest from its timeout. The
+   * backlog of a throttled client is served newest first, too. That backlog says nothing about the load of the node, so
+   * it counts neither towards the queueing delay nor as overload.
    */
   #serve({ principal, tasks }: WorkAccount, nowMs: number): void {
     const oldest = tasks.first ?? missing()
     const ms = nowMs - oldest.queuedMs
-    if (!this.isThrottledTurn && (ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs))
+    const isLongestWait = ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs
+    if (isLongestWait && !this.isThrottledTurn)
       this.#longestWait = { ms, untilMs: nowMs + this.options.shedding.windowMs }
+
     const isBacklog = this.isThrottledTurn && oldest.request !== undefined && ms >= this.options.shedding.targetMs
     const isLifo = isBacklog || (principal === ownWork.connections && this.#isOverloaded)
-    const task = tasks.take(isLifo && !this.#isLate(oldest, nowMs)) ?? missing()
+    // A request that has waited too long is taken first in any case, so that it is shed in time.
+    const takesNewest = isLifo && !this.#isLate(oldest, nowMs)
+    const task = tasks.take(takesNewest) ?? missing()
+
     if (this.#isLate(task, nowMs)) {
       if (!this.isThrottledTurn) this.#overloadedUntilMs = nowMs + this.options.shedding.overloadMs
       task.request?.shed()
@@ -390,42 +414,58 @@ export class WorkQueue {
     const account = this.#next()
     const own = this.#own
     if (!account) return startMs
+
     this.#waiting--
     this.#running = account.principal
     try {
       this.#serve(account, startMs)
     } finally {
       this.#running = undefined
-      if (account.tasks.length === 0 && this.#accounts.delete(account.principal)) this.#current = undefined
+      if (account !== own && account.tasks.length === 0) {
+        this.#accounts.delete(account.principal)
+        this.#current = undefined
+      }
     }
+
     const endMs = this.now()
-    account.debtMs += (account.principal === ownWork.throttled ? throttledWeight : 1) * (endMs - startMs)
-    if (account !== own) own.debtMs = Math.max(0, own.debtMs) - ownWeight * (endMs - startMs)
+    const tookMs = endMs - startMs
+    const weight = account.principal === ownWork.throttled ? throttledWeight : 1
+    account.debtMs += weight * tookMs
+    // The time of a client's task earns the node's own work `ownWeight` times as much.
+    if (account !== own) own.debtMs = Math.max(0, own.debtMs) - ownWeight * tookMs
     return endMs
   }
 
+  /** Runs queued tasks for one time slice. It is called once in each turn of the event loop while there is work. */
   readonly #run = (): void => {
     const { turnMs, shedding } = this.options
     let nowMs = this.now()
     const hasAccepted = this.#hasAccepted
     this.#hasAccepted = false
     this.#acceptingSinceMs = hasAccepted ? Math.min(this.#acceptingSinceMs, nowMs) : Number.POSITIVE_INFINITY
+
+    // The time slice is normally as long as sockets and timers have taken since the previous slice.
     const subscribers = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
     const isServingFlood = subscribers >= shedding.floodWaiting && this.isFlooded
-    // The time for reading input extends the limit, or a crowd of clients that are each too light to be throttled
-    // would starve the queue. Reading their input is only half of what they cost.
+    // Raise the limit of the slice by the time that reading input has taken. Otherwise a crowd of clients that are each
+    // too light to be throttled would starve the queue. That time counts twice, because reading is only half of what
+    // such clients cost.
     const sliceMaxMs = stretchMax * turnMs + 2 * this.#inputMs
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, sliceMaxMs)
+
     // Schedule the next turn first, so that an exception in one task does not stop the others.
     this.#immediate = setImmediate(this.#run)
+
     // Skip queued work while connections keep arriving, so that they are accepted faster. Normally a count limits the
     // skipped turns. If pings or deliveries are waiting, or in a flood, time limits them instead: tasks then run as
     // long as accepting has taken.
     const sharesTime = this.isFlooded || this.#own.tasks.length > 0
     const maySkip = sharesTime ? sliceMs < stretchMax * turnMs : this.#skippedTurns < shedding.skippedTurnsMax
-    this.#skippedTurns = hasAccepted && maySkip && !this.#mustServe ? this.#skippedTurns + 1 : 0
+    const skips = hasAccepted && maySkip && !this.#mustServe
+    this.#skippedTurns = skips ? this.#skippedTurns + 1 : 0
     this.#mustServe = false
-    if (this.#skippedTurns > 0) return
+    if (skips) return
+
     const untilMs = nowMs + Math.max(turnMs, sliceMs)
     this.#untilMs = nowMs + turnMs
     try {
@@ -436,6 +476,7 @@ export class WorkQueue {
       this.#pausedMs = nowMs
       this.#inputMs = 0
     }
+
     if (this.isBusy || hasAccepted) return
     clearImmediate(this.#immediate)
     this.#immediate = undefined
