@@ -14,6 +14,9 @@ then publishes the messages in order, through any node. A transaction never
 waits for the bus or fails because of it: messages that cannot be published
 within two minutes are dropped, and an error is logged.
 """
+
+from __future__ import annotations
+
 import atexit
 import collections
 import functools
@@ -23,11 +26,13 @@ import os
 import threading
 import time
 import uuid
+from typing import Any, Iterable, NamedTuple
 
-import carillon
 from trytond.config import config
 from trytond.protocols.jsonrpc import JSONEncoder
 from trytond.transaction import Transaction
+
+import carillon
 
 logger = logging.getLogger(__name__)
 
@@ -48,23 +53,33 @@ FAREWELL = 5
 # How many seconds to wait for the response to a long poll. This is longer than
 # the nodes hold a poll open.
 POLL = 325
+# The HTTP statuses with which a node refuses an invalid, conflicting or oversized message. A retry cannot help.
+INVALID_MESSAGE_STATUSES = {400, 409, 413}
 
 
-def _read_token():
+def _read_token() -> str:
+    """Read the token file anew for each renewal, so that the token can be rotated without a restart."""
     with open(config.get('bus', 'carillon_token_file')) as file:
         return file.readline()
 
 
 @functools.lru_cache(maxsize=128)
-def _client(database):
+def _get_client(database: str) -> carillon.Client:
+    """Return the client for a database, whose name is the tenant."""
     servers = config.get('bus', 'carillon_servers', default='')
-    has_token = config.get('bus', 'carillon_token_file', default='')
-    return carillon.Client(
-        servers.replace(',', ' ').split() or 'http://127.0.0.1:7400',
-        database, _read_token if has_token else None)
+    urls = servers.replace(',', ' ').split() or ['http://127.0.0.1:7400']
+    token_file = config.get('bus', 'carillon_token_file', default='')
+    token = _read_token if token_file else None
+    return carillon.Client(urls, database, token)
 
 
-Message = collections.namedtuple('Message', 'database channel content size')
+class Message(NamedTuple):
+    """A message that waits to be published. `size` is the number of characters in its channel and its JSON."""
+
+    database: str
+    channel: str
+    content: dict[str, Any]
+    size: int
 
 
 class _Sender:
@@ -75,166 +90,182 @@ class _Sender:
     still delivered once.
     """
 
-    def __init__(self):
+    def __init__(self) -> None:
         self._condition = threading.Condition()
-        self._waiting = collections.deque()
-        self._size = 0
-        self._busy = False
-        self._thread = None
+        self._waiting: collections.deque[Message] = collections.deque()
+        self._waiting_size = 0
+        self._is_publishing = False
+        self._thread: threading.Thread | None = None
 
-    def send(self, messages):
+    def send(self, messages: list[Message]) -> None:
+        """Queue messages without blocking. A message that does not fit into the queue is dropped."""
         with self._condition:
             for message in messages:
-                if self._size + message.size > WAITING_SIZE:
-                    logger.error("bus: too many messages are waiting to be published, so one is dropped")
+                if self._waiting_size + message.size > WAITING_SIZE:
+                    logger.error('bus: too many messages are waiting to be published, so one is dropped')
                     continue
                 self._waiting.append(message)
-                self._size += message.size
+                self._waiting_size += message.size
             if not self._thread:
                 self._thread = threading.Thread(target=self._run, daemon=True)
                 self._thread.start()
             self._condition.notify_all()
 
-    def flush(self, timeout):
-        "Wait until all queued messages are sent, or until the timeout"
+    def flush(self, timeout: float) -> bool:
+        """Wait until all queued messages are sent. Return false if the timeout expires first."""
         with self._condition:
-            return self._condition.wait_for(
-                lambda: not self._waiting and not self._busy, timeout)
+            return self._condition.wait_for(lambda: not self._waiting and not self._is_publishing, timeout)
 
-    def _run(self):
+    def _run(self) -> None:
+        """Publish one batch after another, for as long as the process lives."""
         while True:
             with self._condition:
                 self._condition.wait_for(lambda: self._waiting)
-                batch = self._take()
-                self._busy = True
+                batch = self._take_batch()
+                self._is_publishing = True
             try:
                 self._deliver(batch)
             except Exception:
-                logger.error("bus: messages are lost", exc_info=True)
+                logger.exception('bus: messages are lost')
             with self._condition:
-                self._busy = False
+                self._is_publishing = False
                 self._condition.notify_all()
 
-    def _take(self):
-        batch = []
+    def _take_batch(self) -> list[Message]:
+        """Remove the oldest messages that fit into one request. A request serves only one database."""
+        batch: list[Message] = []
         size = 0
         while self._waiting and len(batch) < BATCH_COUNT:
             message = self._waiting[0]
-            if batch and (message.database != batch[0].database
-                    or size + message.size > BATCH_SIZE):
-                break
+            # The first message is always taken, however large it is.
+            if batch:
+                is_other_database = message.database != batch[0].database
+                if is_other_database or size + message.size > BATCH_SIZE:
+                    break
             batch.append(self._waiting.popleft())
             size += message.size
-        self._size -= size
+        self._waiting_size -= size
         return batch
 
-    def _deliver(self, batch):
-        client = _client(batch[0].database)
-        items = [
-            (m.channel, m.content, m.content['message_id']) for m in batch]
-        end = time.monotonic() + GIVE_UP
+    def _deliver(self, batch: list[Message]) -> None:
+        """Publish a batch, and retry for up to GIVE_UP seconds. Log the messages that are lost or refused."""
+        client = _get_client(batch[0].database)
+        items = [(message.channel, message.content, message.content['message_id']) for message in batch]
+        deadline = time.monotonic() + GIVE_UP
         while True:
             try:
-                client.publish_batch(items, max(end - time.monotonic(), 0.1))
+                timeout = max(deadline - time.monotonic(), 0.1)
+                client.publish_batch(items, timeout)
                 return
             except carillon.CarillonError as exception:
                 error = exception
-            # Check the status rather than the error's class: an error with an
-            # unknown outcome also has a status if the last attempt was
-            # refused.
-            if error.status in {400, 409, 413}:
-                break
-            if time.monotonic() + PAUSE > end:
-                logger.error(
-                    "bus: %s messages are lost: %s", len(batch), error)
+
+            # Check the status rather than the error's class: an error with an unknown outcome also has a status if the
+            # last attempt was refused.
+            if error.status in INVALID_MESSAGE_STATUSES:
+                self._handle_refusal(batch, error)
+                return
+            if time.monotonic() + PAUSE > deadline:
+                logger.error('bus: %s messages are lost: %s', len(batch), error)
                 return
             # Retry, because the token may be in the middle of a rotation.
-            logger.warning("bus: trying again: %s", error)
+            logger.warning('bus: trying again: %s', error)
             time.sleep(PAUSE)
+
+    def _handle_refusal(self, batch: list[Message], error: carillon.CarillonError) -> None:
+        """Publish the messages of a refused batch one at a time, so that only the invalid messages are lost."""
         if len(batch) == 1:
-            logger.error("bus: a message is refused: %s", error)
+            logger.error('bus: a message is refused: %s', error)
             return
-        # One invalid message gets the whole batch refused, so publish the
-        # messages one at a time.
         for message in batch:
             self._deliver([message])
 
 
-class _Outbox:
-    "Buffers a transaction's messages until it commits or rolls back."
+class _Outbox:  # noqa: PLW1641 - Mutable objects that all compare equal must not be hashable.
+    """Buffers a transaction's messages until it commits or rolls back.
 
-    def __init__(self):
-        self.messages = []
+    This is a data manager in trytond's two-phase commit, which prescribes the names of the methods.
+    """
 
-    def __eq__(self, other):
+    def __init__(self) -> None:
+        self.messages: list[Message] = []
+
+    def __eq__(self, other: object) -> bool:
+        """Treat all outboxes as equal, so that Transaction.join() returns the outbox that has already joined."""
         return isinstance(other, _Outbox)
 
-    __hash__ = None
-
-    def tpc_begin(self, transaction):
+    def tpc_begin(self, transaction: Transaction) -> None:
         pass
 
-    def commit(self, transaction):
+    def commit(self, transaction: Transaction) -> None:
         pass
 
-    def tpc_vote(self, transaction):
+    def tpc_vote(self, transaction: Transaction) -> None:
         pass
 
-    def tpc_finish(self, transaction):
-        messages, self.messages = self.messages, []
+    def tpc_finish(self, transaction: Transaction) -> None:
+        """Hand the messages to the background thread, because the transaction has committed."""
+        messages = self.messages
+        self.messages = []
         if messages:
             _sender.send(messages)
 
-    def tpc_abort(self, transaction):
+    def tpc_abort(self, transaction: Transaction) -> None:
+        """Discard the messages, because the transaction has rolled back."""
         self.messages = []
 
 
 _sender = _Sender()
 
 
-def _renew():
-    # Create a new sender after a fork. The child does not inherit the sender's
-    # thread, and the parent publishes the messages that were queued.
-    global _sender
+def _replace_sender() -> None:
+    """Create a new sender after a fork.
+
+    The child does not inherit the sender's thread, and the parent publishes the messages that were queued.
+    """
+    global _sender  # noqa: PLW0603 - There is one sender for each process.
     _sender = _Sender()
 
 
-os.register_at_fork(after_in_child=_renew)
+os.register_at_fork(after_in_child=_replace_sender)
 
 
 @atexit.register
-def flush(timeout=FAREWELL):
-    "Wait until this process's queued messages are sent, or until the timeout"
+def flush(timeout: float = FAREWELL) -> bool:
+    """Wait until this process's queued messages are sent. Return false if the timeout expires first."""
     return _sender.flush(timeout)
 
 
 class CarillonBus:
+    """The class that trytond calls to publish to its bus, and to serve the long polls of its clients."""
 
     @classmethod
-    def publish(cls, channel, message):
+    def publish(cls, channel: str, message: dict[str, Any]) -> None:
+        """Give the message an id, and publish the message when the current transaction commits."""
         transaction = Transaction()
         message['message_id'] = str(uuid.uuid4())
-        # Check the message now, because NaN is not valid JSON. In the
-        # background thread, one such message would make its whole batch fail.
+        # Check the message now, because NaN is not valid JSON. In the background thread, one such message would make
+        # its whole batch fail.
         try:
             text = json.dumps(message, cls=JSONEncoder, allow_nan=False)
         except ValueError as exception:
-            logger.error("bus: a message is refused: %s", exception)
+            logger.error('bus: a message is refused: %s', exception)
             return
+
         outbox = transaction.join(_Outbox())
-        outbox.messages.append(Message(
-                transaction.database.name, channel, json.loads(text),
-                len(channel) + len(text)))
+        plain_content = json.loads(text)
+        size = len(channel) + len(text)
+        outbox.messages.append(Message(transaction.database.name, channel, plain_content, size))
 
     @classmethod
-    def subscribe(cls, database, channels, last_message=None):
+    def subscribe(cls, database: str, channels: Iterable[str], last_message: str | None = None) -> dict[str, Any]:
+        """Forward a client's long poll to a node, and return the node's response."""
         body = {'channels': sorted(channels), 'last_message': last_message}
         try:
-            return _client(database).request(
-                '', body, ['channel', 'message'], timeout=0, wait=POLL)
+            return _get_client(database).request('', body, ['channel', 'message'], timeout=0, wait=POLL)
         except carillon.CarillonError as exception:
-            # Respond with 503, after which Tryton's clients retry. After a
-            # 501, they would stop polling.
-            from werkzeug.exceptions import ServiceUnavailable
-            logger.warning("bus: %s", exception)
-            raise ServiceUnavailable("The bus is unavailable")
+            from werkzeug.exceptions import ServiceUnavailable  # noqa: PLC0415 - Publishing must work without werkzeug.
+
+            # Respond with 503, after which Tryton's clients retry. After a 501, they would stop polling.
+            logger.warning('bus: %s', exception)
+            raise ServiceUnavailable('The bus is unavailable') from exception

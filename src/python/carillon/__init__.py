@@ -3,13 +3,50 @@
 `Client` is the blocking client, and `carillon.aio.AsyncClient` is the asyncio client. All durations are in seconds. See
 docs/guides/python.md.
 """
+
 from ._blocking import Client, Presence, Subscription, Watcher
 from ._queue import PublishQueue
 from ._stream_writer import StreamWriter
 from ._tokens import sign_token
-from ._types import (CarillonError, Change, Gap, History, Message, Occupancy, OccupancyEvent, PartialBatchError, Published,
-                     Purged, RefusedError, Revoked, StreamError, UnknownOutcomeError, UnreachableError)
+from ._types import (
+    CarillonError,
+    Change,
+    Gap,
+    History,
+    Message,
+    Occupancy,
+    OccupancyEvent,
+    PartialBatchError,
+    Published,
+    Purged,
+    RefusedError,
+    Revoked,
+    StreamError,
+    UnknownOutcomeError,
+    UnreachableError,
+)
 
-__all__ = ['CarillonError', 'Change', 'Client', 'Gap', 'History', 'Message', 'Occupancy', 'OccupancyEvent',
-           'PartialBatchError', 'Presence', 'Published', 'PublishQueue', 'Purged', 'RefusedError', 'Revoked',
-           'StreamError', 'StreamWriter', 'Subscription', 'UnknownOutcomeError', 'UnreachableError', 'Watcher', 'sign_token']
+__all__ = [
+    'CarillonError',
+    'Change',
+    'Client',
+    'Gap',
+    'History',
+    'Message',
+    'Occupancy',
+    'OccupancyEvent',
+    'PartialBatchError',
+    'Presence',
+    'PublishQueue',
+    'Published',
+    'Purged',
+    'RefusedError',
+    'Revoked',
+    'StreamError',
+    'StreamWriter',
+    'Subscription',
+    'UnknownOutcomeError',
+    'UnreachableError',
+    'Watcher',
+    'sign_token',
+]

@@ -1,135 +1,239 @@
 """The code that the blocking client and the asyncio client share: their options, and the building of requests."""
+
 from __future__ import annotations
 
 import os
 import ssl
 import uuid
 from datetime import datetime
-from typing import Any, Awaitable, Callable, Iterable, Optional, Sequence, Tuple, Union
+from typing import Any, Awaitable, Callable, Iterable, Optional, Sequence, Tuple, TypeVar, Union
 from urllib.parse import quote
 
 from ._failover import Call, Servers
-from ._json import Dumps, JsonObject, decode, default_dumps, encode, omit_none
-from ._publishing import Producer, PublishCall
+from ._json import Dumps, JsonObject, append_field, decode, default_dumps, encode, omit_none
+from ._publishing import Producer, PublishCall, PublishItem
 from ._tokens import Tokens
-from ._types import Occupancy
+from ._types import Occupancy, Revoked
 
 Names = Union[str, Iterable[str]]
 Users = Union[str, int, Iterable[Union[str, int]]]
 Ban = Union[datetime, str, None]
 BatchItem = Union[Tuple[Names, Any], Tuple[Names, Any, Optional[str]]]
 
+_Confirmation = TypeVar('_Confirmation', bound=Revoked)
+
 # The maximum number of messages per subscription in the response to one poll.
 PAGE_MESSAGES = 500
 # How long a node may wait for the other nodes to confirm a revocation or purge before it responds.
 CONFIRMATION_SECONDS = 8
-# How long a poll of a watcher waits for a change. A hung node goes unnoticed for at least as long.
+# How long the poll of an occupancy watcher waits for a change. A hung node goes unnoticed for at least as long.
 WATCH_SECONDS = 5
 
 
 class BaseClient:
-    def __init__(self, servers: Names, tenant: str = 'main',
-                 token: str | Callable[[], str | Awaitable[str]] | None = None, *, attempt_timeout: float = 5,
-                 poll_timeout: float = 10, ssl_context: ssl.SSLContext | None = None, dumps: Dumps = default_dumps) -> None:
+    """Holds a client's options, and prepares the `Call` for each kind of request. Subclasses perform the I/O."""
+
+    def __init__(
+        self,
+        servers: Names,
+        tenant: str = 'main',
+        token: str | Callable[[], str | Awaitable[str]] | None = None,
+        *,
+        attempt_timeout: float = 5,
+        poll_timeout: float = 10,
+        ssl_context: ssl.SSLContext | None = None,
+        dumps: Dumps = default_dumps,
+    ) -> None:
         """Create a client. No connection is opened until the first call.
 
         `servers` are the URLs of nodes or proxies. `token` is an access token, an API key, or a function that returns
         either. The client fails over to another server if a server does not respond within `attempt_timeout` seconds. A
-        long poll waits up to `poll_timeout` seconds for a message. `dumps` serializes a message to JSON, as str or bytes.
-        Raises ValueError for an invalid URL.
+        long poll waits up to `poll_timeout` seconds for a message. `dumps` serializes a message to JSON, as str or
+        bytes. Raises ValueError for an invalid URL.
         """
-        self._servers, self._tokens = Servers(servers, attempt_timeout), Tokens(token)
+        self._servers = Servers(servers, attempt_timeout)
+        self._tokens = Tokens(token)
         self._path = f'/{quote(tenant, safe="")}/bus'
-        self._poll_timeout, self._ssl_context, self._dumps = poll_timeout, ssl_context, dumps
-        # The idle producer ids, each with its next sequence number. They are stored per process, because a parent and its
-        # child would otherwise send the same sequence numbers after a fork.
+        self._poll_timeout = poll_timeout
+        self._ssl_context = ssl_context
+        self._dumps = dumps
+        # The idle producer ids, each with its next sequence number. They are stored per process, because a parent and
+        # its child would otherwise send the same sequence numbers after a fork.
         self._producers: dict[object, list[Producer]] = {}
         # The connection pools and locks, which the blocking client and the asyncio client create on first use.
         self._resources: dict[Any, Any] = {}
 
-    def _call(self, path: str, body: bytes, expect: Sequence[str], timeout: float, **terms: Any) -> Call:
-        return Call(self._servers, self._tokens, self._path + path, body, expect, timeout, **terms)
+    def _prepare_call(self, path: str, body: bytes, expect: Sequence[str], timeout: float, wait: float = 0) -> Call:
+        """Return a call that posts `body` to a path of the client's tenant. See `Call` for the other arguments."""
+        return Call(self._servers, self._tokens, self._path + path, body, expect, timeout, wait)
 
-    def _prepare_publish(self, messages: Iterable[BatchItem], timeout: float, min_replicas: int, ttl: float | None,
-                         traceparent: str | None, field: bytes = b'message', **member: object) -> PublishCall | None:
-        """Return the call that publishes `messages`, or None if there are no messages.
-
-        For a presence request, `field` is `state` or `leave`, and `member` identifies the room member. Presence requests
-        use separate producer ids, because nodes track their sequence numbers separately from those of messages.
-        """
-        given: list[tuple[Any, ...]] = [(*each, None)[:3] for each in messages]
+    def _prepare_publish(
+        self,
+        messages: Iterable[BatchItem],
+        timeout: float,
+        min_replicas: int,
+        ttl: float | None,
+        traceparent: str | None,
+    ) -> PublishCall | None:
+        """Return the call that publishes `messages`, or None if there are no messages."""
         items = []
-        for channel, message, key in given:
-            target: JsonObject = {'channel': channel} if isinstance(channel, str) else {'channels': list(channel)}
+        for channels, message, key in _add_missing_keys(messages):
             # Encode the envelope separately from the message, so that the application's custom encoder cannot alter it.
-            head = encode(omit_none(**target, key=key, ttl=ttl, **member))
-            value = b'true' if field == b'leave' else encode(message, self._dumps)
-            items.append((b'%s,"%s":%s}' % (head[:-1], field, value), key))
+            if isinstance(channels, str):
+                envelope = encode(omit_none(channel=channels, key=key, ttl=ttl))
+            else:
+                envelope = encode(omit_none(channels=list(channels), key=key, ttl=ttl))
+            item_json = append_field(envelope, b'message', encode(message, self._dumps))
+            items.append(PublishItem(item_json, key))
         if not items:
             return None
-        self._servers.rotate()
-        idle = self._producers.setdefault((identify_process(), bool(member)), [])
-        return PublishCall(items, omit_none(min_replicas=min_replicas, traceparent=traceparent), idle,
-                           self._servers, self._tokens, self._path + '/publish', b'',
-                           ['versions' if member else 'message_ids', 'replicas'], timeout)
 
-    def _prepare_poll(self, interest: JsonObject, cursor: str, timeout: float, wait: float = 0, **terms: Any) -> Call:
-        if 'kind' in interest:
+        fields = omit_none(min_replicas=min_replicas, traceparent=traceparent)
+        return self._prepare_batch(items, fields, timeout, is_presence=False)
+
+    def _prepare_state(
+        self, room: JsonObject, state: object, timeout: float, version: int | None = None
+    ) -> PublishCall:
+        """Return the call that sets the state of this client's member in a presence room."""
+        envelope = _encode_member(room, version)
+        return self._prepare_presence(append_field(envelope, b'state', encode(state, self._dumps)), timeout)
+
+    def _prepare_leave(self, room: JsonObject, timeout: float) -> PublishCall:
+        """Return the call that removes this client's member from a presence room."""
+        envelope = _encode_member(room, None)
+        return self._prepare_presence(append_field(envelope, b'leave', b'true'), timeout)
+
+    def _prepare_presence(self, item_json: bytes, timeout: float) -> PublishCall:
+        """Return the call that sends a member's state or leave, which nodes accept as a publish of one item."""
+        return self._prepare_batch([PublishItem(item_json, None)], {'min_replicas': 1}, timeout, is_presence=True)
+
+    def _prepare_batch(
+        self, items: list[PublishItem], fields: JsonObject, timeout: float, *, is_presence: bool
+    ) -> PublishCall:
+        """Return the call that publishes serialized items at the next server in turn."""
+        self._servers.rotate()
+        # Presence requests use separate producer ids, because nodes track their sequence numbers separately from those
+        # of messages.
+        idle_producers = self._producers.setdefault((identify_process(), is_presence), [])
+        result_field = 'versions' if is_presence else 'message_ids'
+        return PublishCall(
+            self._servers,
+            self._tokens,
+            self._path + '/publish',
+            [result_field, 'replicas'],
+            timeout,
+            items=items,
+            fields=fields,
+            idle_producers=idle_producers,
+        )
+
+    def _prepare_poll(self, interest: JsonObject, cursor: str, timeout: float, wait: float = 0) -> Call:
+        """Return the call that reads what follows `cursor`. If there is nothing yet, the node waits `wait` seconds.
+
+        `interest` holds the JSON fields that say what to read: channels and patterns, a presence room, or occupancy.
+        """
+        is_occupancy_watch = 'kind' in interest
+        if is_occupancy_watch:
             body = encode({**interest, 'cursor': cursor, 'timeout': WATCH_SECONDS})
-            return self._call('/occupancy/watch', body, ['buckets', 'cursor'], timeout, wait=WATCH_SECONDS, **terms)
-        # Rotate to the next server only for a long poll. An immediate read stays at the server that was used last, which is
-        # certain to have this client's latest publish.
+            return self._prepare_call('/occupancy/watch', body, ['buckets', 'cursor'], timeout, wait=WATCH_SECONDS)
+
+        # Rotate to the next server only for a long poll. An immediate read stays at the server that was used last,
+        # which is certain to have this client's latest publish.
         if wait:
             self._servers.rotate()
         body = encode({**interest, 'cursor': cursor, 'timeout': wait, 'limit': PAGE_MESSAGES, 'compact': 1})
-        return self._call('/poll', body, ['messages', 'cursor'], timeout, wait=wait, **terms)
-
-    def _prepare_presence(self, room: JsonObject, field: bytes, value: object, timeout: float, version: int | None) -> Any:
-        if 'member' not in room:
-            raise ValueError('only a member has a state: pass `member` to presence()')
-        return self._prepare_publish([(room['channels'][0], value)], timeout, 1, None, None, field,
-                                     member=room['member'], presence_session=room['presence_session'], state_version=version)
+        return self._prepare_call('/poll', body, ['messages', 'cursor'], timeout, wait=wait)
 
     def _prepare_revoke(self, user: str | int, ban: Ban, timeout: float) -> Call:
-        until = ban.astimezone().isoformat() if isinstance(ban, datetime) else ban
+        """Return the call that revokes a user's tokens, and sets or lifts a ban."""
+        if isinstance(ban, datetime):
+            ban = ban.astimezone().isoformat()
         # With an idempotency key, a retry cannot undo a later call.
-        body = encode(omit_none(user=user, ban=until, key=uuid.uuid4().hex))
-        return self._call('/revoke', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
+        body = encode(omit_none(user=user, ban=ban, key=uuid.uuid4().hex))
+        return self._prepare_call('/revoke', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
 
     def _prepare_purge(self, channels: Names, patterns: Names, timeout: float) -> Call:
+        """Return the call that removes the retained messages of channels and patterns."""
         body = encode({**describe_channels(channels, patterns), 'key': uuid.uuid4().hex})
-        return self._call('/purge', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
+        return self._prepare_call('/purge', body, ['answered', 'missing'], timeout, wait=CONFIRMATION_SECONDS)
 
-    def _prepare_occupancy(self, channels: Names, users: Users,
-                           timeout: float) -> tuple[Call, Callable[[JsonObject], Occupancy]]:
-        """Return the call, and the function that reads its response."""
-        ids: list[str | int] = [users] if isinstance(users, (str, int)) else list(users)
-        call = self._call('/occupancy', encode({**describe_channels(channels, ()), 'users': ids}), ['users'], timeout)
-        return call, lambda response: Occupancy(response['channels'], {each: response['users'][str(each)] for each in ids})
+    def _prepare_occupancy(
+        self, channels: Names, users: Users, timeout: float
+    ) -> tuple[Call, Callable[[JsonObject], Occupancy]]:
+        """Return the call that queries occupancy, and the function that reads its response."""
+        user_ids: list[str | int] = [users] if isinstance(users, (str, int)) else list(users)
+        body = encode({'channels': _list_names(channels), 'users': user_ids})
+
+        def read_response(response: JsonObject) -> Occupancy:
+            # The keys of a JSON object are strings, but the application looks users up by the ids that it has passed.
+            statuses = {user_id: response['users'][str(user_id)] for user_id in user_ids}
+            return Occupancy(response['channels'], statuses)
+
+        return self._prepare_call('/occupancy', body, ['users'], timeout), read_response
 
     def _to_plain(self, value: object) -> object:
-        """Return a copy of `value` in plain JSON types, by encoding it with the application's encoder and parsing it."""
+        """Return a copy of `value` in plain JSON types, by serializing it with the client's `dumps` and parsing it."""
         return decode(encode(value, self._dumps))
 
     def _describe_room(self, room: str, member: str | None, info: object) -> JsonObject:
+        """Return the JSON fields of a poll that watches a presence room and, if `member` is given, joins the room."""
         plain_info = None if info is None else self._to_plain(info)
-        return omit_none(channels=[f'presence:{room}'], member=member,
-                         presence_session=member and uuid.uuid4().hex, info=plain_info)
+        session_id = uuid.uuid4().hex if member else member
+        return omit_none(channels=[f'presence:{room}'], member=member, presence_session=session_id, info=plain_info)
 
 
 def describe_channels(channels: Names, patterns: Names) -> JsonObject:
-    """Return the JSON fields of a poll that select channels and patterns. Other modules call this dict an `interest`."""
-    lists = [[each] if isinstance(each, str) else list(each) for each in (channels, patterns)]
-    return omit_none(channels=lists[0], patterns=lists[1] or None)
+    """Return the JSON fields of a poll that select channels and patterns. Other modules call this an `interest`."""
+    interest = {'channels': _list_names(channels)}
+    if pattern_list := _list_names(patterns):
+        interest['patterns'] = pattern_list
+    return interest
+
+
+def read_confirmation(result_class: type[_Confirmation], response: JsonObject) -> _Confirmation:
+    """Return which nodes have confirmed a revocation or a purge, as a `Revoked` or a `Purged`."""
+    return result_class(
+        answered=response['answered'],
+        missing=response['missing'],
+        saved=response.get('saved', []),
+        unsaved=response.get('unsaved', []),
+    )
+
+
+def _list_names(names: Names) -> list[str]:
+    """Return a list for an argument that is either one name or an iterable of names."""
+    if isinstance(names, str):
+        return [names]
+    return list(names)
+
+
+def _add_missing_keys(messages: Iterable[BatchItem]) -> list[tuple[Any, ...]]:
+    """Return each item of a batch as `(channels, message, key)`, with the key None if the item has only two parts."""
+    return [(*item, None)[:3] for item in messages]
+
+
+def _encode_member(room: JsonObject, state_version: int | None) -> bytes:
+    """Return the JSON object that identifies this client's member of a presence room in a state update or a leave."""
+    if 'member' not in room:
+        raise ValueError('only a member has a state: pass `member` to presence()')
+    fields = omit_none(
+        channel=room['channels'][0],
+        member=room['member'],
+        presence_session=room['presence_session'],
+        state_version=state_version,
+    )
+    return encode(fields)
 
 
 def identify_process() -> object:
-    """Return a value that changes at every fork. The process id is not enough, because an exited ancestor's id may be
-    reused.
+    """Return a value that changes at every fork.
+
+    The process id is not enough, because a process may get the id of an ancestor that has exited.
     """
     return os.getpid(), len(_forks)
 
 
+# This list has one element for each fork that has led to the current process.
 _forks: list[None] = []
 if hasattr(os, 'register_at_fork'):
     os.register_at_fork(after_in_child=lambda: _forks.append(None))

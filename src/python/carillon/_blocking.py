@@ -1,4 +1,5 @@
 """The blocking client, for programs with threads, processes or gevent."""
+
 from __future__ import annotations
 
 import contextlib
@@ -8,7 +9,7 @@ import threading
 import time
 from typing import Any, Callable, Iterable, Iterator, Sequence, TypeVar
 
-from ._base import Ban, BaseClient, BatchItem, Names, Users, describe_channels, identify_process
+from ._base import Ban, BaseClient, BatchItem, Names, Users, describe_channels, identify_process, read_confirmation
 from ._failover import Call
 from ._json import JsonObject, encode
 from ._pools import STEP_SECONDS, Pools, raise_if_from_signal
@@ -24,88 +25,137 @@ _Self = TypeVar('_Self', bound='_Iterator[Any]')
 class Client(BaseClient):
     """A blocking client. All threads of a process can share it, and it keeps working after a fork."""
 
-    def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30, min_replicas: int = 1,
-                *, ttl: float | None = None, traceparent: str | None = None) -> Published:
+    def publish(
+        self,
+        channel: Names,
+        message: object,
+        key: str | None = None,
+        timeout: float = 30,
+        min_replicas: int = 1,
+        *,
+        ttl: float | None = None,
+        traceparent: str | None = None,
+    ) -> Published:
         """Publish a message to one or more channels, and return once at least `min_replicas` nodes have stored it.
 
-        The message is delivered once, even if it is published again with the same idempotency `key`. A message published to
-        several channels reaches each subscription once. If `ttl` is given, the message expires after that many seconds.
-        Raises RefusedError, UnreachableError or UnknownOutcomeError. Raises TypeError or ValueError if the message cannot
-        be encoded as a JSON object.
+        The message is delivered once, even if it is published again with the same idempotency `key`. A message
+        published to several channels reaches each subscription once. If `ttl` is given, the message expires after that
+        many seconds. Raises RefusedError, UnreachableError or UnknownOutcomeError. Raises TypeError or ValueError if
+        the message cannot be encoded as a JSON object.
         """
-        return self.publish_batch([(channel, message, key)], timeout, min_replicas, ttl=ttl, traceparent=traceparent)[0]
+        batch = [(channel, message, key)]
+        results = self.publish_batch(batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent)
+        return results[0]
 
-    def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_replicas: int = 1, *,
-                      ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
+    def publish_batch(
+        self,
+        messages: Iterable[BatchItem],
+        timeout: float = 30,
+        min_replicas: int = 1,
+        *,
+        ttl: float | None = None,
+        traceparent: str | None = None,
+    ) -> list[Published]:
         """Publish up to 1,000 messages in one request. If the request is refused, none of the messages is stored.
 
         Each item is `(channel, message)` or `(channel, message, key)`. Raises the same errors as publish(), or
         PartialBatchError if a concurrent request uses one of the idempotency keys for a different message.
         """
         call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
-        return call.read_results(self._run(call)) if call else []
+        if not call:
+            return []
+        response = self._run(call)
+        return call.read_results(response)
 
-    def publish_queue(self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None,
-                      linger: float = 0) -> PublishQueue:
+    def publish_queue(
+        self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None, linger: float = 0
+    ) -> PublishQueue:
         """Return a queue that publishes in order without waiting for each confirmation.
 
-        Create one for each stream of messages. The arguments are those of publish(), and `timeout` applies to each batch.
-        A message may wait up to `linger` seconds for others to fill its batch. An isolated one is sent immediately.
+        Create one queue for each sequence of messages that must stay in order. The arguments are those of publish(),
+        and `timeout` applies to each batch. A message may wait up to `linger` seconds for others to fill its batch. An
+        isolated message is sent immediately.
         """
-        return PublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps, linger)
+
+        def publish_batch(batch: list[BatchItem]) -> None:
+            self.publish_batch(batch, timeout, min_replicas, ttl=ttl)
+
+        return PublishQueue(publish_batch, self._dumps, linger)
 
     @contextlib.contextmanager
-    def write_stream(self, channel: str, *, merge: float = 0.1, cancellable: bool = True,
-                     on_stop: Callable[[], object] | None = None) -> Iterator[StreamWriter]:
+    def write_stream(
+        self, channel: str, *, merge: float = 0.1, cancellable: bool = True, on_stop: Callable[[], object] | None = None
+    ) -> Iterator[StreamWriter]:
         """Write a resumable stream to `channel`, which must be new, for the duration of a `with` block.
 
-        The first chunk is sent immediately, and later ones are merged for `merge` seconds. Leaving the block waits until
-        everything is stored. An exception in the block aborts the stream.
+        The first chunk is sent immediately, and later ones are merged for `merge` seconds. Leaving the block waits
+        until everything is stored. An exception in the block aborts the stream.
 
-        If the stream is cancelled or a publish fails, `on_stop` is called in a new thread, and write() and the end of the
-        block raise StreamError or the error of publish(). Requires the permission to publish to `channel` and, if
+        If the stream is cancelled or a publish fails, `on_stop` is called in a new thread, and write() and the end of
+        the block raise StreamError or the error of publish(). Requires the permission to publish to `channel` and, if
         `cancellable`, to subscribe to the pattern `cancel:*`.
         """
-        stream, is_complete = self._open_stream(channel, merge, cancellable, on_stop), False
+        stream = self._open_stream(channel, merge, cancellable, on_stop)
+        is_complete = False
         try:
             stream.write('')  # Raises if the stream is already cancelled.
             yield stream
             is_complete = True
-        except Exception as error:
-            raise stream._error or error  # `on_stop` may have caused the error, by closing the model's connection.
+        except Exception:
+            # Prefer the stream's error. The block's error may be a mere consequence, for example if `on_stop` has
+            # closed the connection to the model.
+            if stream._error:
+                raise stream._error  # noqa: B904 - The block's error is the context of this error, but not its cause.
+            raise
         finally:
-            stream._close(is_complete).result()
+            finished = stream._close(is_complete)
+            finished.result()
         if stream._error:
             raise stream._error
 
-    def _open_stream(self, channel: str, merge: float, cancellable: bool, on_stop: Callable[[], object] | None) -> StreamWriter:
-        # As in _run(), a forked or monkey-patched process needs its own lock and threads.
-        groups: dict[object, WriterGroup]
-        lock, groups = self._resources.setdefault(('streams', identify_process(), socket.socket), (threading.RLock(), {}))
+    def _open_stream(
+        self, channel: str, merge: float, cancellable: bool, on_stop: Callable[[], object] | None
+    ) -> StreamWriter:
+        """Add a stream to the group of streams with the same options. Start that group if it is not running."""
+        # As in _get_connections(), a forked or monkey-patched process needs its own lock and threads.
+        owner = ('streams', identify_process(), socket.socket)
+        groups: dict[tuple[float, bool], WriterGroup]
+        lock, groups = self._resources.setdefault(owner, (threading.RLock(), {}))
+
+        options = (merge, cancellable)
         with lock:
-            group = groups.get((merge, cancellable))
+            group = groups.get(options)
             if not group or group.is_closed:
-                group = groups[merge, cancellable] = WriterGroup(self, lock, merge, cancellable)
+                group = WriterGroup(self, lock, merge, cancellable)
+                groups[options] = group
             return group.open(channel, on_stop)
 
     def read_stream(self, channel: str, start_timeout: float = 30) -> Iterator[Any]:
         """Yield the strings and dicts of the stream on `channel`, from its start to its end, each exactly once.
 
         Adjacent strings may have been joined or split. Waits up to `start_timeout` seconds for the stream to begin, and
-        without a limit during an outage. Raises StreamError if the stream cannot be completed, or the errors of subscribe().
+        without a limit during an outage. Raises StreamError if the stream cannot be completed, or the errors of
+        subscribe().
         """
         reader = StreamReader(channel, start_timeout)
         with self.subscribe(channel, 'earliest') as subscription:
             while reader.has_more():
                 try:
-                    chunks = reader.take(subscription.get(reader.time_left()))
+                    event = subscription.get(reader.time_left())
+                    chunks = reader.take(event)
                 except TimeoutError as error:
                     raise_if_from_signal(error)
-                    try:
-                        chunks = reader.check(self.history(channel, subscription.cursor, 0))
-                    except CarillonError:
-                        chunks = reader.check(None)
+                    # The writer is silent, or else the subscription's node hangs. Ask for newer messages to find out.
+                    newer = self._try_history(channel, subscription.cursor)
+                    chunks = reader.check(newer)
                 yield from chunks
+
+    def _try_history(self, channel: str, cursor: str) -> History | None:
+        """Return a channel's messages after `cursor`, or None if that fails. Tries each server once."""
+        try:
+            return self.history(channel, cursor, 0)
+        except CarillonError:
+            return None
 
     def cancel_stream(self, channel: str, timeout: float = 30) -> None:
         """Cancel the stream on `channel`, from any process. Its writer and its readers get the code `stream_cancelled`.
@@ -113,34 +163,46 @@ class Client(BaseClient):
         A stream that has ended is not affected. Raises the same errors as publish(), and is safe to retry. Requires the
         permission to publish to `channel` and to `cancel:<channel>`.
         """
-        # Readers come first. Otherwise they could receive the writer's abort before its cause.
+        # Tell the readers first. Otherwise the writer's abort could overtake the cancellation, and the readers would
+        # report `stream_aborted`.
         self.publish(channel, {'cancel': True}, timeout=timeout)
         self.publish(CANCEL_PREFIX + channel, {'cancel': True}, timeout=timeout, ttl=CANCELLATION_SECONDS)
 
-    def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
-                  on_caught_up: Callable[[], object] | None = None) -> Subscription:
+    def subscribe(
+        self,
+        channels: Names = (),
+        start: str = 'now',
+        timeout: float = 30,
+        *,
+        patterns: Names = (),
+        on_caught_up: Callable[[], object] | None = None,
+    ) -> Subscription:
         """Subscribe to channels, and return once a node has confirmed the subscription.
 
-        `start` is `now` (only new messages), `earliest` (the oldest retained message), `last` (the newest message of each
-        channel), `last:N` (the newest N messages of each channel) or a cursor. In `patterns`, `*` matches any sequence of
-        characters. While you iterate, `on_caught_up` is called once, after the replayed events and before the first live
-        event.
+        `start` is `now` (only new messages), `earliest` (the oldest retained message), `last` (the newest message of
+        each channel), `last:N` (the newest N messages of each channel) or a cursor. In `patterns`, `*` matches any
+        sequence of characters. While you iterate, `on_caught_up` is called once, after the replayed events and before
+        the first live event.
 
         Raises RefusedError, or UnreachableError if no node confirms the subscription within `timeout` seconds. Once
         subscribed, the client reconnects without a time limit.
         """
-        return Subscription(describe_channels(channels, patterns), start, on_caught_up)._open(self, timeout)
+        subscription = Subscription(describe_channels(channels, patterns), start, on_caught_up)
+        return subscription._open(self, timeout)
 
-    def history(self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *,
-                patterns: Names = ()) -> History:
+    def history(
+        self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *, patterns: Names = ()
+    ) -> History:
         """Return the retained messages of the given channels, from `start` up to the newest message.
 
         `timeout` applies to each page of results. Raises the same errors as subscribe().
         """
         interest = describe_channels(channels, patterns)
-        pages = [self._run(self._prepare_poll(interest, start, timeout))]
-        while pages[-1].get('more'):
-            pages.append(self._run(self._prepare_poll(interest, pages[-1]['cursor'], timeout)))
+        page = self._run(self._prepare_poll(interest, start, timeout))
+        pages = [page]
+        while page.get('more'):
+            page = self._run(self._prepare_poll(interest, page['cursor'], timeout))
+            pages.append(page)
         return read_history(pages)
 
     def presence(self, room: str, member: str | None = None, info: object = None, timeout: float = 30) -> Presence:
@@ -148,7 +210,8 @@ class Client(BaseClient):
 
         Returns once the first member list has arrived. Raises the same errors as subscribe().
         """
-        return Presence(self._describe_room(room, member, info))._open(self, timeout)
+        presence = Presence(self._describe_room(room, member, info))
+        return presence._open(self, timeout)
 
     def occupancy(self, channels: Names = (), users: Users = (), timeout: float = 30) -> Occupancy:
         """Return the number of subscribers of each channel, and whether each user is online, over the whole cluster.
@@ -156,8 +219,8 @@ class Client(BaseClient):
         Takes up to 1,000 names, and may lag by a second. Requires the `occupancy` permission, and nodes with
         `--track-channels` or `--track-users`. Raises RefusedError or UnreachableError.
         """
-        call, read = self._prepare_occupancy(channels, users, timeout)
-        return read(self._run(call))
+        call, read_response = self._prepare_occupancy(channels, users, timeout)
+        return read_response(self._run(call))
 
     def watch_channels(self, pattern: str, timeout: float = 30) -> Watcher:
         """Watch the channels of a pattern for `occupied` and `vacated`. Raises the same errors as occupancy()."""
@@ -170,12 +233,12 @@ class Client(BaseClient):
     def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
         """Revoke all tokens issued to a user so far, and close the user's connections to this tenant on all nodes.
 
-        `user` is the `sub` claim of the user's tokens. If `ban` is a datetime or 'forever', nodes also refuse newly issued
-        tokens until then. Requires the `revoke` permission. Raises RefusedError or UnreachableError. After UnreachableError,
-        the revocation may or may not have been stored, and it is safe to retry.
+        `user` is the `sub` claim of the user's tokens. If `ban` is a datetime or 'forever', nodes also refuse newly
+        issued tokens until then. Requires the `revoke` permission. Raises RefusedError or UnreachableError. After
+        UnreachableError, the revocation may or may not have been stored, and it is safe to retry.
         """
         response = self._run(self._prepare_revoke(user, ban, timeout))
-        return Revoked(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
+        return read_confirmation(Revoked, response)
 
     def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:
         """Lift a user's ban in the client's tenant. Tokens that were revoked stay revoked."""
@@ -184,11 +247,11 @@ class Client(BaseClient):
     def purge(self, channels: Names = (), *, patterns: Names = (), timeout: float = 30) -> Purged:
         """Remove the retained messages and last values of up to 100 channels and patterns from all nodes.
 
-        A pattern must end in its only `*`. Requires the `purge` permission, and `publish` for all these channels. Raises
-        RefusedError or UnreachableError, and is safe to retry.
+        A pattern must end in its only `*`. Requires the `purge` permission, and `publish` for all these channels.
+        Raises RefusedError or UnreachableError, and is safe to retry.
         """
         response = self._run(self._prepare_purge(channels, patterns, timeout))
-        return Purged(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
+        return read_confirmation(Purged, response)
 
     def request(self, path: str, body: object, expect: Sequence[str], timeout: float, *, wait: float = 0) -> JsonObject:
         """POST `body` to `/{tenant}/bus{path}`, and retry until a response has all the JSON fields named in `expect`.
@@ -196,36 +259,44 @@ class Client(BaseClient):
         A `timeout` of 0 tries each server once. `wait` is how long a node may delay its response, as in a long poll.
         """
         self._servers.rotate()
-        return self._run(self._call(path, encode(body), expect, timeout, wait=wait))
+        call = self._prepare_call(path, encode(body), expect, timeout, wait=wait)
+        return self._run(call)
 
     def close(self) -> None:
         """Close the idle connections. The client remains usable: a later call opens new connections."""
         self._resources.clear()
 
+    def _get_connections(self) -> tuple[Pools, threading.Lock]:
+        """Return the connection pools, and the lock around the token function. Both are created on first use."""
+        # Keep separate connections and locks for each process and socket class. A forked child must not share its
+        # parent's sockets, or wait for a lock that a thread of the parent held. And after gevent's monkey-patching,
+        # sockets and locks created earlier would block all greenlets.
+        owner = (identify_process(), socket.socket)
+        connections: tuple[Pools, threading.Lock] | None = self._resources.get(owner)
+        if connections is None:
+            pools = Pools(self._servers.proxies, self._ssl_context)
+            # If two threads get here together, setdefault() gives both the same pools and lock.
+            connections = self._resources.setdefault(owner, (pools, threading.Lock()))
+        return connections
+
     def _run(self, call: Call) -> JsonObject:
-        # Keep separate connections and locks for each process and socket class. A forked child must not share its parent's
-        # sockets, or wait for a lock that a thread of the parent held. And after gevent's monkey-patching, sockets and locks
-        # created earlier would block all greenlets.
-        owner = identify_process(), socket.socket
-        pools: Pools
-        pools, token_lock = self._resources.get(owner) or self._resources.setdefault(
-            owner, (Pools(self._servers.proxies, self._ssl_context), threading.Lock()))
+        """Attempt a call until it succeeds, and return the response. Raises the call's error if it gives up."""
+        pools, token_lock = self._get_connections()
         while (pause := call.plan()) is not None:
-            resume_at = time.monotonic() + pause
-            while (step := min(STEP_SECONDS, call.time_left(), resume_at - time.monotonic())) > 0:
-                time.sleep(step)
+            _sleep_before_attempt(call, pause)
             try:
                 self._renew_token(call, token_lock)
             except Exception as error:
                 raise_if_from_signal(error)
                 call.fail(error)
                 continue
-            if (response := pools.attempt(call)) is not None:
+            response = pools.attempt(call)
+            if response is not None:
                 return response
         raise call.error()
 
     def _renew_token(self, call: Call, lock: threading.Lock) -> None:
-        """Call the token function if a new token is needed. Other threads wait for that call instead of making their own."""
+        """Call the token function if a new token is needed. Other threads wait for the result of that one call."""
         while not lock.acquire(timeout=min(STEP_SECONDS, call.time_left())):
             if not call.time_left():
                 raise TimeoutError
@@ -239,16 +310,30 @@ class Client(BaseClient):
             lock.release()
 
 
+def _sleep_before_attempt(call: Call, seconds: float) -> None:
+    """Sleep in short steps, and return early if the call times out or is closed."""
+    resume_at = time.monotonic() + seconds
+    while True:
+        step = min(STEP_SECONDS, call.time_left(), resume_at - time.monotonic())
+        if step <= 0:
+            return
+        time.sleep(step)
+
+
 class _Iterator(Reader[Item]):
     """Base class of the blocking iterators. It polls whenever the application asks for an item and none is buffered."""
 
     def _open(self: _Self, client: Client, timeout: float) -> _Self:
-        self._client, self._in_use = client, threading.Lock()
-        # `_poller` is the background thread that polls for get(timeout). `_outcome` is the response or the error of the
-        # latest poll, until get() consumes it.
+        """Attach this iterator to a client, and wait for the response to the first poll."""
+        self._client = client
+        self._in_use = threading.Lock()
+        # The background thread that polls for get(timeout).
         self._poller: threading.Thread | None = None
+        # The response or the error of the latest poll, until get() consumes it.
         self._outcome: JsonObject | Exception | None = None
-        self._receive(client._run(client._prepare_poll(self._interest, self._position, timeout)))
+
+        call = client._prepare_poll(self._interest, self._position, timeout)
+        self._receive(client._run(call))
         return self
 
     def get(self, timeout: float | None = None) -> Item | None:
@@ -259,38 +344,45 @@ class _Iterator(Reader[Item]):
         # Refuse concurrent calls instead of waiting for the lock. A waiting thread may be one that the application has
         # abandoned after a timeout, and messages returned to that thread would be lost.
         if not self._in_use.acquire(blocking=False):
-            raise RuntimeError('another thread is already waiting for this subscription. For a time limit, use '
-                               'get(timeout), and with asyncio, use carillon.aio.AsyncClient')
+            raise RuntimeError(
+                'another thread is already waiting for this subscription. For a time limit, use '
+                'get(timeout), and with asyncio, use carillon.aio.AsyncClient'
+            )
         try:
-            end = math.inf if timeout is None else time.monotonic() + timeout
-            while (item := self._take()) is None and not self._closed:
-                self._advance(end)
+            deadline = math.inf if timeout is None else time.monotonic() + timeout
+            item = self._take()
+            while item is None and not self._closed:
+                self._advance(deadline)
+                item = self._take()
             return item
         finally:
             self._in_use.release()
 
-    def _advance(self, end: float) -> None:
-        """Take one step towards the next poll response: start a poll, wait for the running poll, or process its result."""
+    def _advance(self, deadline: float) -> None:
+        """Take one step towards the next poll response: wait for the running poll, process its result, or start one."""
         if self._poller and self._poller.is_alive():
-            if time.monotonic() >= end:
+            if time.monotonic() >= deadline:
                 raise TimeoutError('nothing has arrived within the timeout')
-            self._poller.join(min(STEP_SECONDS, end - time.monotonic()))
+            self._poller.join(min(STEP_SECONDS, deadline - time.monotonic()))
         elif self._outcome is not None:
-            outcome, self._outcome = self._outcome, None
+            outcome = self._outcome
+            self._outcome = None
             if isinstance(outcome, Exception):
                 raise outcome
             self._receive(outcome)
-        elif end == math.inf:
+        elif deadline == math.inf:
             self._poll()
         else:
-            # Poll in a background thread, which keeps running after get() has timed out. If the poll were aborted instead, a
-            # caller with a short timeout would never receive a response.
+            # Poll in a background thread, which keeps running after get() has timed out. If the poll were aborted
+            # instead, a caller with a short timeout would never receive a response.
             self._poller = threading.Thread(target=self._poll, name='carillon-poll', daemon=True)
             self._poller.start()
 
     def _poll(self) -> None:
+        """Poll until a node responds or the iterator is closed, and store the response or the error in `_outcome`."""
         wait = 0 if self._is_behind else self._client._poll_timeout
-        call = self._client._prepare_poll(self._interest, self._position, math.inf, wait, is_closed=lambda: self._closed)
+        call = self._client._prepare_poll(self._interest, self._position, math.inf, wait)
+        call.is_closed = lambda: self._closed
         try:
             self._outcome = self._client._run(call)
         except Exception as error:
@@ -301,7 +393,8 @@ class _Iterator(Reader[Item]):
         self._closed = True
 
     def __next__(self) -> Item:
-        if (item := self.get()) is None:
+        item = self.get()
+        if item is None:
             raise StopIteration
         return item
 
@@ -333,9 +426,9 @@ class Watcher(OccupancyReader, _Iterator[OccupancyEvent]):
 class Presence(RoomReader, _Iterator[Change]):
     """An iterator of the changes to a room's member list, for use by one thread.
 
-    The first Change describes the initial list. This client stays in the room only while the application keeps iterating:
-    it drops out if processing one change takes longer than 40 seconds. The iteration ends only when close() is called, and
-    raises RefusedError if the client loses access.
+    The first Change describes the initial list. This client stays in the room only while the application keeps
+    iterating: it drops out if processing one change takes longer than 40 seconds. The iteration ends only when close()
+    is called, and raises RefusedError if the client loses access.
     """
 
     def update(self, state: object, timeout: float = 30) -> None:
@@ -343,18 +436,21 @@ class Presence(RoomReader, _Iterator[Change]):
 
         `state` is a dict whose JSON has at most 512 bytes. Raises the same errors as publish().
         """
-        self._state = self._send(b'state', state, timeout), self._client._to_plain(state)
+        call = self._client._prepare_state(self._interest, state, timeout)
+        response = self._client._run(call)
+        version = int(response['versions'][0])
+        self._state = (version, self._client._to_plain(state))
 
     def close(self) -> None:
         """End the iteration, and leave the room. Returns when a node has confirmed the leave, or after 3 seconds."""
-        was_closed, self._closed = self._closed, True
-        if 'member' in self._interest and not was_closed:
-            self._send_quietly(b'leave', True)
+        if self._closed:
+            return
+        self._closed = True
+        if 'member' in self._interest:
+            # If the leave is lost, the member's presence expires.
+            with contextlib.suppress(CarillonError):
+                self._client._run(self._client._prepare_leave(self._interest, LEAVE_SECONDS))
 
-    def _send(self, field: bytes, value: object, timeout: float, version: int | None = None) -> int:
-        call = self._client._prepare_presence(self._interest, field, value, timeout, version)
-        return int(self._client._run(call)['versions'][0])
-
-    def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
+    def _resend_state(self, state: object, version: int) -> None:
         with contextlib.suppress(CarillonError):
-            self._send(field, value, LEAVE_SECONDS, version)
+            self._client._run(self._client._prepare_state(self._interest, state, LEAVE_SECONDS, version))

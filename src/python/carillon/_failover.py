@@ -2,6 +2,7 @@
 
 Nothing here waits or touches the network, so the blocking client and the asyncio client share these decisions.
 """
+
 from __future__ import annotations
 
 import contextlib
@@ -13,6 +14,7 @@ import re
 import time
 import urllib.request
 from dataclasses import dataclass
+from http import HTTPStatus
 from typing import Callable, Iterable, Mapping, Sequence
 from urllib.parse import SplitResult, urlsplit
 
@@ -23,231 +25,377 @@ from ._types import CarillonError, RefusedError, UnknownOutcomeError, Unreachabl
 logger = logging.getLogger('carillon')
 
 # Error codes that are final, because every other node would refuse the request in the same way.
-_REFUSALS = ('bad_request', 'bad_json', 'bad_channel', 'bad_cursor', 'bad_key', 'not_found', 'key_conflict', 'too_large',
-             'headers_too_large', 'quota_exceeded')
-# Error codes that depend on a node's auth configuration, which can differ between nodes during a rolling update. Each code
-# maps to the number of denials after which a call fails. Behind a proxy, the client can reach another node only by
+_REFUSALS = (
+    'bad_request',
+    'bad_json',
+    'bad_channel',
+    'bad_cursor',
+    'bad_key',
+    'not_found',
+    'key_conflict',
+    'too_large',
+    'headers_too_large',
+    'quota_exceeded',
+)
+# Error codes that depend on a node's auth configuration, which can differ between nodes during a rolling update. Each
+# code maps to the number of denials after which a call fails. Behind a proxy, the client can reach another node only by
 # retrying.
 _DENIALS = {'unauthorized': 4, 'forbidden': 2, 'wrong_host': 2}
-# If a node refuses a token as invalid although nodes have been serving this client, that node is probably misconfigured.
-# The call therefore tolerates more denials, and pauses before it retries a server, which gives a proxy's health check time
-# to take the node out of rotation.
-_SERVED_DENIALS, _DENIAL_PAUSE_SECONDS = 12, 0.1
+# If a node refuses a token as invalid although nodes have been serving this client, that node is probably
+# misconfigured. The call therefore tolerates more denials, and pauses before it retries a server, which gives a proxy's
+# health check time to take the node out of rotation.
+_SERVED_DENIALS = 12
+_DENIAL_PAUSE_SECONDS = 0.1
+# Error codes of a node that is starting or stopping.
+_RESTARTING = ('not_ready', 'draining')
 # Error codes with which a node says that it is temporarily unable to serve, and has stored nothing.
 _UNAVAILABLE = ('not_ready', 'draining', 'overloaded', 'too_few_replicas', 'auth_unavailable')
-# HTTP statuses with which a proxy rejects or permanently redirects a request. The call fails if every server returns such a
-# status.
+# HTTP statuses with which a proxy rejects or permanently redirects a request. The call fails if every server returns
+# such a status.
 _REJECTIONS = (301, 308, 400, 413, 431)
 # A server that has failed is tried last for this long, because trying a hung server wastes a whole timeout each time.
 _AVOID_SECONDS = 60
-# The retry budget of a client, as in gRPC and Finagle: a token bucket for the retries that follow overload or a timeout.
-# The bucket is large enough for all threads that a hung node may block. It gains one retry per second, and a tenth of a
-# retry per success. A publish fails if it would wait longer than `_BUDGET_WAIT_SECONDS` for a retry, so that publishes do
-# not pile up under overload.
-_BUDGET_BURST, _BUDGET_PER_SUCCESS, _BUDGET_WAIT_SECONDS = 100, 0.1, 2
-# The slowest transfer rates, in bytes per second, that are not mistaken for a dead server. A download's timeout is extended
-# as bytes arrive. An upload's progress is hidden by socket buffers, so its extra time is granted in advance.
-_SLOWEST_UPLOAD, _SLOWEST_DOWNLOAD = 10_000, 500
+# No retry starts this close to a call's deadline. If the deadline interrupted the retry, the client would not know
+# whether the request was executed.
+_LAST_RETRY_SECONDS = 0.25
+# The exponential backoff between the attempts of one call.
+_BACKOFF_FIRST_SECONDS = 0.1
+_BACKOFF_FACTOR = 1.5
+_BACKOFF_MAX_SECONDS = 3
+# The longest random delay that is added to a response's Retry-After.
+_JITTER_MAX_SECONDS = 10
+# The retry budget of a client, as in gRPC and Finagle: a token bucket for the retries that follow overload or a
+# timeout. The bucket is large enough for all threads that a hung node may block. It gains one retry per second, and a
+# tenth of a retry per success.
+_BUDGET_BURST = 100
+_BUDGET_PER_SUCCESS = 0.1
+# A publish fails if it would wait longer than this for the retry budget, so that publishes do not pile up under
+# overload.
+_BUDGET_WAIT_SECONDS = 2
+# The slowest transfer rates, in bytes per second, that are not mistaken for a dead server. A download's timeout is
+# extended as bytes arrive. An upload's progress is hidden by socket buffers, so its extra time is granted in advance.
+_SLOWEST_UPLOAD = 10_000
+_SLOWEST_DOWNLOAD = 500
 
 
 class Call:
     """One request with all its attempts. This class only decides; the client performs the I/O.
 
     While `plan()` returns a delay, the client sleeps that long, gets a token, calls `start()`, connects, and then calls
-    `sending()`, `received()` for each chunk of the response, and `finish()`. If a step raises or `time_left()` reaches 0,
-    the client calls `fail()`. When `plan()` returns None, the client raises `error()`.
+    `sending()`, `received()` for each chunk of the response, and `finish()`. If a step raises or `time_left()` reaches
+    0, the client calls `fail()`. When `plan()` returns None, the client raises `error()`.
     """
 
-    def __init__(self, servers: Servers, tokens: Tokens, path: str, body: bytes, expect: Sequence[str], timeout: float,
-                 wait: float = 0, is_closed: Callable[[], bool] = lambda: False) -> None:
-        self.path, self.body, self.wait = path, body, wait
-        self._servers, self._tokens, self._expect, self.is_closed = servers, tokens, expect, is_closed
-        self._keys: list[str] = []  # Only a publish has idempotency keys.
-        self._end = self._limit = time.monotonic() + (timeout or math.inf)
-        # Start no retry in the last 0.25 s: if the deadline interrupted it, the client would not know whether it was
-        # executed. A timeout of 0 allows no retry at all.
-        self._last_retry = self._end - 0.25 if timeout else -math.inf
+    def __init__(
+        self,
+        servers: Servers,
+        tokens: Tokens,
+        path: str,
+        body: bytes,
+        expect: Sequence[str],
+        timeout: float,
+        wait: float = 0,
+    ) -> None:
+        """Start the call's `timeout`. With a timeout of 0, each server is tried once.
+
+        `expect` names the JSON fields that a successful response must have. `wait` is how long a node may delay its
+        response, as in a long poll.
+        """
+        self._servers = servers
+        self._tokens = tokens
+        self.path = path
+        self.body = body
+        self.wait = wait
+        self._expect = expect
+        # The owner of the call may replace this function. The call ends as soon as the function returns true.
+        self.is_closed: Callable[[], bool] = lambda: False
+        # The idempotency keys, which only a publish has.
+        self._keys: list[str] = []
+
+        self._deadline = time.monotonic() + (timeout or math.inf)
+        self._attempt_deadline = self._deadline
+        self._last_retry_at = self._deadline - _LAST_RETRY_SECONDS if timeout else -math.inf
         # Under overload, responses are slow, so no attempt should start after this time. An attempt then needs a full
         # `attempt_timeout`, or half of the call's timeout if that is shorter.
-        self._late_at = self._end - min(servers.attempt_timeout, timeout / 2)
+        self._late_at = self._deadline - min(servers.attempt_timeout, timeout / 2)
+
+        # The earliest time of the next attempt at each server.
         self._retry_at = dict.fromkeys(servers.urls, -math.inf)
+        # The time at which the client's retry budget allows the next attempt.
+        self._budget_at = -math.inf
+        self._backoff = _BACKOFF_FIRST_SECONDS
+
+        # The latest failure at each server.
         self._failures: dict[str, _Failure] = {}
-        # `_denied_by` has the server's URL for each denial of access. `_refusal` is the latest refusal of any kind, with
-        # the URL of the server that sent it.
+        # The server's URL for each denial of access.
         self._denied_by: list[str] = []
+        # The latest refusal of any kind, with the URL of the server that sent it.
         self._refusal: tuple[str, _Failure] | None = None
-        self._in_doubt = self._has_renewed = self._is_refused = False
-        self._backoff, self._budget_at = 0.1, -math.inf
+        # True if a node may have executed the request, although no attempt has succeeded.
+        self._in_doubt = False
+        self._has_renewed_token = False
+        self._has_given_up = False
 
     def time_left(self) -> float:
         """Return the seconds until the current attempt times out or, between attempts, until the whole call does."""
-        return 0 if self.is_closed() else max(0, min(self._limit, self._end) - time.monotonic())
+        if self.is_closed():
+            return 0
+        deadline = min(self._attempt_deadline, self._deadline)
+        return max(0, deadline - time.monotonic())
 
     def plan(self) -> float | None:
         """Return the seconds to wait before the next attempt, or None if no further attempt will be made."""
-        self._limit, self.is_sent, self.url = self._end, False, ''
-        retry_at = max(min(self._retry_at.values()), self._budget_at)
-        if self._is_refused or not self.time_left() or retry_at > self._last_retry:
+        # Forget the previous attempt.
+        self._attempt_deadline = self._deadline
+        self.is_sent = False
+        self.url = ''
+
+        first_server_at = min(self._retry_at.values())
+        retry_at = max(first_server_at, self._budget_at)
+        if self._has_given_up or not self.time_left() or retry_at > self._last_retry_at:
             return None
         return max(0, retry_at - time.monotonic())
 
     def drop_if_late(self) -> bool:
-        """Fail the call if it has been queued for so long that it may time out in flight. Return True if it was failed."""
+        """Fail the call if it was queued for so long that it may time out in flight. Return whether it has failed."""
         # Under overload, the oldest calls are always about to time out, so sending them would only produce unknown
         # outcomes. A call that may already be stored is sent anyway, because its outcome is already unknown.
-        self._is_refused = not self._in_doubt and time.monotonic() > self._late_at
-        return self._is_refused
+        self._has_given_up = not self._in_doubt and time.monotonic() > self._late_at
+        return self._has_given_up
 
     def start(self) -> dict[str, str]:
         """Choose the server, which becomes `url`, and return the headers of the request."""
-        self.url = min(self._servers.rank(), key=self._retry_at.__getitem__)
-        self._token, self._started_at = self._tokens.current, time.time()
-        # Allow at most half of the remaining time for connecting, so that a host name's second address can still be tried.
-        self.connect_timeout = max(0.001, min(self._servers.attempt_timeout, self.time_left() / 2))
+        # Take the server whose backoff ends first. Among equals, such as untried servers, the ranking decides.
+        self.url = min(self._servers.rank(), key=lambda url: self._retry_at[url])
+        self._token = self._tokens.current
+        self._started_at = time.time()
+
+        # Allow at most half of the remaining time for connecting, so that a host name's second address can still be
+        # tried.
+        connect_seconds = min(self._servers.attempt_timeout, self.time_left() / 2)
+        self.connect_timeout = max(0.001, connect_seconds)
+
         headers = {'Content-Type': 'application/json', 'Content-Length': str(len(self.body))}
-        if self._denied_by:  # Behind a TCP balancer, only a new connection can reach another node.
+        if self._denied_by:
+            # Behind a TCP balancer, only a new connection can reach another node.
             headers['Connection'] = 'close'
-        return {**headers, 'Authorization': f'Bearer {self._token}'} if self._token else headers
+        if self._token:
+            headers['Authorization'] = f'Bearer {self._token}'
+        return headers
 
     def sending(self) -> None:
         """Note that the connection is open. From here on, a failure leaves the outcome of a publish unknown."""
         if not self.time_left():
             raise TimeoutError
-        # Grant extra time for the upload, but at most half of the remaining time, so that another server can still be tried
-        # if this server hangs.
-        upload = min(len(self.body) / _SLOWEST_UPLOAD, self.time_left() / 2)
-        self.is_sent, self._limit = True, time.monotonic() + self._servers.attempt_timeout + self.wait + upload
+        # Grant extra time for the upload, but at most half of the remaining time, so that another server can still be
+        # tried if this server hangs.
+        upload_seconds = min(len(self.body) / _SLOWEST_UPLOAD, self.time_left() / 2)
+        self.is_sent = True
+        self._attempt_deadline = time.monotonic() + self._servers.attempt_timeout + self.wait + upload_seconds
 
     def received(self, size: int) -> None:
         """Extend the attempt's timeout, because `size` more bytes of the response have arrived."""
-        silent_at = time.monotonic() + self._servers.attempt_timeout
-        self._limit = max(self._limit, min(silent_at, self._limit + size / _SLOWEST_DOWNLOAD))
+        extended = self._attempt_deadline + size / _SLOWEST_DOWNLOAD
+        # Cap the extension, so that a server that hangs after a fast start is noticed within `attempt_timeout`.
+        latest = time.monotonic() + self._servers.attempt_timeout
+        self._attempt_deadline = max(self._attempt_deadline, min(extended, latest))
 
     def finish(self, status: int, headers: Mapping[str, str], data: bytes) -> JsonObject | None:
         """Return the body of a node's successful response. Any other response counts as a failed attempt."""
         body = decode(data)
-        # Treat a "not ready" or "draining" frame as a 503. In a poll for several subscriptions, a node reports these errors
-        # in the frames rather than in the HTTP status.
+        # Treat a "not ready" or "draining" frame as a 503. In a poll for several subscriptions, a node reports these
+        # errors in the frames rather than in the HTTP status.
         for frame in body.get('frames', ()):
-            if frame.get('error', {}).get('code') in ('not_ready', 'draining'):
-                status, body = 503, frame
-        if status == 200 and all(name in body for name in self._expect):
-            # This success proves that the request was valid, so the servers that denied access are misconfigured.
-            for url in set(self._denied_by):
-                logger.warning('a node at %s has denied access that another node grants: run `carillon doctor`', url)
-                self._servers.avoid_until[url] = time.monotonic() + _AVOID_SECONDS
-            self._servers.avoid_until[self.url] = -math.inf
-            self._servers.budget_at -= _BUDGET_PER_SUCCESS
-            self._tokens.was_accepted = True
-            expand_frames(body.get('frames') or body.get('messages') or [])
-            return body
-        details = body['error'] if isinstance(body.get('error'), dict) else {}
-        code, delay = str(details.get('code', '')), headers.get('Retry-After', '')
-        reason = details.get('message', 'the response is not from a node')
-        if 300 <= status < 400:  # Report a redirect instead of following it, which could leak the token to another host.
-            reason = f'the server redirects to {headers.get("Location")}: correct its URL in `servers`'
-        self._in_doubt |= body.get('outcome') == 'unknown' or not (300 <= status < 500 or code in _UNAVAILABLE)
-        retry_after = int(delay) if re.fullmatch('[0-9]{1,4}', delay) else 0
-        errors, banned = details.get('errors', ()), details.get('banned') is True
-        self._record(_Failure(f'{reason} (status {status})', status, code, errors, banned), retry_after)
-        if code == 'overloaded':
+            if frame.get('error', {}).get('code') in _RESTARTING:
+                status = HTTPStatus.SERVICE_UNAVAILABLE.value
+                body = frame
+
+        is_success = status == HTTPStatus.OK and all(name in body for name in self._expect)
+        if not is_success:
+            self._record_error_response(status, headers, body)
+            return None
+        self._record_success()
+        expand_frames(body.get('frames') or body.get('messages') or [])
+        return body
+
+    def _record_success(self) -> None:
+        """Update what all calls of the client share: the health of the servers, the retry budget and the token."""
+        # This success proves that the request was valid, so the servers that denied access are misconfigured.
+        for url in set(self._denied_by):
+            logger.warning('a node at %s has denied access that another node grants: run `carillon doctor`', url)
+            self._servers.avoid(url)
+        self._servers.avoid_until[self.url] = -math.inf
+        self._servers.budget_at -= _BUDGET_PER_SUCCESS
+        self._tokens.was_accepted = True
+
+    def _record_error_response(self, status: int, headers: Mapping[str, str], body: JsonObject) -> None:
+        """Record an attempt that got an error from a node, or any response from something else, such as a proxy."""
+        failure = _read_failure(status, headers, body)
+        was_not_executed = 300 <= status < 500 or failure.code in _UNAVAILABLE
+        if body.get('outcome') == 'unknown' or not was_not_executed:
+            self._in_doubt = True
+        self._record_failure(failure, _read_retry_after(headers))
+        if failure.code == 'overloaded':
             self._reserve_retry()
-        return None
 
     def fail(self, error: Exception) -> None:
         """Record an attempt that got no response, or that did not start because no token was available."""
-        self._in_doubt |= self.is_sent
+        if self.is_sent:
+            self._in_doubt = True
         if self.is_closed():
             return
-        if not self.url:
-            self.url = self._servers.urls[0]
-            reason = f'there is no token: {error!r}' if self.time_left() else 'the timeout expired while waiting for other calls or for the token'
-            self._record(_Failure(reason, code='no_token'))
-        else:  # Remove credentials from the error's text, which may quote a proxy's URL with its password.
-            reason = re.sub(r'//[^/\s]*@', '//', str(error) or repr(error)) if self.time_left() else 'no response in time'
-            self._record(_Failure(reason))
-            # Use the retry budget only if all servers have failed recently. Failing over from a hung server to a healthy
-            # server is free, however many calls the hung server has blocked.
-            if not self.time_left() and min(self._servers.avoid_until.values()) > time.monotonic():
-                self._reserve_retry()
+        has_started = bool(self.url)
+        if has_started:
+            self._record_no_response(error)
+        else:
+            self._record_no_token(error)
+
+    def _record_no_token(self, error: Exception) -> None:
+        """Record an attempt that failed before it had chosen a server."""
+        # Failures are recorded by server, so attribute this one to the first server.
+        self.url = self._servers.urls[0]
+        if self.time_left():
+            reason = f'there is no token: {error!r}'
+        else:
+            reason = 'the timeout expired while waiting for other calls or for the token'
+        self._record_failure(_Failure(reason, code='no_token'))
+
+    def _record_no_response(self, error: Exception) -> None:
+        """Record an attempt whose connection has failed or timed out."""
+        reason = _describe_without_credentials(error) if self.time_left() else 'no response in time'
+        self._record_failure(_Failure(reason))
+        # Use the retry budget only if all servers have failed recently. Failing over from a hung server to a healthy
+        # server is free, however many calls the hung server has blocked.
+        has_timed_out = not self.time_left()
+        if has_timed_out and self._servers.are_all_avoided():
+            self._reserve_retry()
 
     def _reserve_retry(self) -> None:
-        """Delay the next attempt until the client's retry budget allows it. Fail a publish that cannot wait that long."""
+        """Delay the next attempt until the retry budget allows it. Fail a publish that cannot wait that long."""
         now = time.monotonic()
-        if self._keys:
-            self._last_retry = min(self._last_retry, math.inf if self._in_doubt else self._late_at)
-            self._is_refused = self._servers.budget_at > now + _BUDGET_WAIT_SECONDS
-        self._budget_at = self._servers.budget_at if self._servers.budget_at > now else -math.inf
-        # Randomize the refill time, so that clients that have exhausted their retry budgets together do not retry in waves.
-        if self.plan() is not None:
-            self._servers.budget_at = max(self._servers.budget_at, now - _BUDGET_BURST) + random.uniform(0.5, 1.5)
+        available_at = self._servers.budget_at
+        is_publish = bool(self._keys)
+        if is_publish:
+            # A late retry could time out in flight, and so turn a certain failure into an unknown outcome.
+            if not self._in_doubt:
+                self._last_retry_at = min(self._last_retry_at, self._late_at)
+            self._has_given_up = available_at > now + _BUDGET_WAIT_SECONDS
+        self._budget_at = available_at if available_at > now else -math.inf
 
-    def _record(self, failure: _Failure, retry_after: int = 0) -> None:
-        """Record a failed attempt, and decide what follows: renew the token, give up, or back off from one or all servers.
-        """
+        will_retry = self.plan() is not None
+        if will_retry:
+            self._servers.spend_retry(now)
+
+    def _record_failure(self, failure: _Failure, retry_after: int = 0) -> None:
+        """Record a failed attempt, and decide what follows: renew the token, give up, or back off."""
         self._failures[self.url] = failure
         if self._servers.proxies[self.url] and not failure.code:
             failure.reason += ', through the proxy in HTTP_PROXY or HTTPS_PROXY (NO_PROXY can exempt this server)'
-        if failure.code in ('unauthorized', 'forbidden') and self._tokens.can_renew and not self._has_renewed:
-            # Retry with a new token only once. A token that expired during the request does not use up that one retry.
-            self._has_renewed = not self._started_at < read_expiry(self._token) <= time.time()
-            self._tokens.renew(self._token, failure.code == 'unauthorized')
-            return
-        if failure.code in _DENIALS and not failure.banned:
+
+        may_renew_token = self._tokens.can_renew and not self._has_renewed_token
+        if failure.code in ('unauthorized', 'forbidden') and may_renew_token:
+            self._renew_token(failure)
+        elif failure.code in _DENIALS and not failure.banned:
             self._record_denial(failure)
-            return
-        rejections = sum(each.status in _REJECTIONS for each in self._failures.values())
-        if failure.banned or failure.code in _REFUSALS or rejections == len(self._retry_at):
-            self._is_refused, self._refusal = True, (self.url, failure)
-            return
-        logger.warning('an attempt at %s failed: %s', self.url, failure.reason)
-        # Add jitter to spread out the retries of a busy node's clients. Add no jitter if the node is starting or stopping,
-        # so that clients recover quickly from a restart.
-        jitter = 0 if failure.code in ('not_ready', 'draining') else random.uniform(0, min(retry_after, 10))
-        resume_at = time.monotonic() + retry_after + jitter + self._backoff * random.uniform(0.5, 1)
-        self._backoff = min(self._backoff * 1.5, 3)
-        if failure.code in ('too_many_requests', 'no_token'):  # Another server would not help.
-            self._retry_at = {url: max(at, resume_at) for url, at in self._retry_at.items()}
+        elif failure.banned or failure.code in _REFUSALS or self._is_rejected_everywhere():
+            self._has_given_up = True
+            self._refusal = (self.url, failure)
+        else:
+            logger.warning('an attempt at %s failed: %s', self.url, failure.reason)
+            self._back_off(failure, retry_after)
+
+    def _renew_token(self, failure: _Failure) -> None:
+        """Make the next attempt use a new token, because a node has refused the current token."""
+        # Retry with a new token only once. A token that expired during the request does not use up that one retry.
+        expired_in_flight = self._started_at < read_expiry(self._token) <= time.time()
+        self._has_renewed_token = not expired_in_flight
+        self._tokens.renew(self._token, is_invalid=failure.code == 'unauthorized')
+
+    def _is_rejected_everywhere(self) -> bool:
+        """Return whether the latest response of every server had one of the statuses in `_REJECTIONS`."""
+        rejections = [failure for failure in self._failures.values() if failure.status in _REJECTIONS]
+        return len(rejections) == len(self._retry_at)
+
+    def _back_off(self, failure: _Failure, retry_after: int) -> None:
+        """Delay the next attempt at the server that has failed, or at all servers if another would not help."""
+        # Add jitter to spread out the retries of a busy node's clients. Add no jitter if the node is starting or
+        # stopping, so that clients recover quickly from a restart.
+        jitter = 0.0
+        if failure.code not in _RESTARTING:
+            jitter = random.uniform(0, min(retry_after, _JITTER_MAX_SECONDS))
+        backoff = self._backoff * random.uniform(0.5, 1)
+        resume_at = time.monotonic() + retry_after + jitter + backoff
+        self._backoff = min(self._backoff * _BACKOFF_FACTOR, _BACKOFF_MAX_SECONDS)
+
+        affects_all_servers = failure.code in ('too_many_requests', 'no_token')
+        if affects_all_servers:
+            for url, retry_at in self._retry_at.items():
+                self._retry_at[url] = max(retry_at, resume_at)
         else:
             self._retry_at[self.url] = resume_at
-            self._servers.avoid_until[self.url] = time.monotonic() + _AVOID_SECONDS
+            self._servers.avoid(self.url)
 
     def _record_denial(self, failure: _Failure) -> None:
         """Record a denial of access, and decide whether to retry at another node.
 
-        The denial is final if the limit on denials is reached, or if two servers have denied access and no healthy server
-        is left to try.
+        The denial is final if the limit on denials is reached, or if two servers have denied access and no healthy
+        server is left to try.
         """
-        now, is_invalid = time.monotonic(), failure.code == 'unauthorized'
-        was_served = is_invalid and self._tokens.was_accepted and time.time() < read_expiry(self._token)
+        now = time.monotonic()
         self._denied_by.append(self.url)
-        self._refusal = self.url, failure
-        self._retry_at[self.url] = now + (_DENIAL_PAUSE_SECONDS if was_served else 0)
-        healthy = {url for url, until in self._servers.avoid_until.items() if until < now}
-        all_agree = len(set(self._denied_by)) > 1 and healthy.issubset(self._denied_by)
-        self._is_refused = all_agree or len(self._denied_by) >= (_SERVED_DENIALS if was_served else _DENIALS[failure.code])
-        if self._is_refused and is_invalid:
+        self._refusal = (self.url, failure)
+
+        is_invalid = failure.code == 'unauthorized'
+        token_should_work = self._tokens.was_accepted and time.time() < read_expiry(self._token)
+        is_node_suspect = is_invalid and token_should_work
+        if is_node_suspect:
+            denials_max = _SERVED_DENIALS
+            self._retry_at[self.url] = now + _DENIAL_PAUSE_SECONDS
+        else:
+            denials_max = _DENIALS[failure.code]
+            self._retry_at[self.url] = now
+
+        denying_servers = set(self._denied_by)
+        healthy_servers = {url for url, until in self._servers.avoid_until.items() if until < now}
+        all_agree = len(denying_servers) > 1 and healthy_servers.issubset(denying_servers)
+        self._has_given_up = all_agree or len(self._denied_by) >= denials_max
+        if self._has_given_up and is_invalid:
             self._tokens.was_accepted = False
 
     def error(self) -> CarillonError:
-        reason = '; '.join(f'{url}: {failure.reason}' for url, failure in self._failures.items())
-        reason = reason or 'too little time was left after waiting for other calls or for the token'
-        reason = 'the client was closed' if self.is_closed() else reason
-        status, errors = (self._refusal[1].status, self._refusal[1].errors) if self._refusal else (0, ())
+        """Return the error of a call that has failed. Its class tells whether the request may have been executed."""
+        reason = self._describe_failures()
+
         if self._in_doubt and self._keys:
-            return UnknownOutcomeError(f'the outcome is unknown: {reason}', 'outcome_unknown', status, self._keys, errors)
+            text = f'the outcome is unknown: {reason}'
+            if not self._refusal:
+                return UnknownOutcomeError(text, 'outcome_unknown', keys=self._keys)
+            _, refusal = self._refusal
+            return UnknownOutcomeError(text, 'outcome_unknown', refusal.status, self._keys, refusal.errors)
+
         if self._refusal:
-            url, failure = self._refusal
-            return RefusedError(f'{url} refused: {failure.reason}', failure.code or 'refused', status, self._keys, errors,
-                                banned=failure.banned)
-        lacks_replicas = any(each.code == 'too_few_replicas' for each in self._failures.values())
+            url, refusal = self._refusal
+            text = f'{url} refused: {refusal.reason}'
+            code = refusal.code or 'refused'
+            return RefusedError(text, code, refusal.status, self._keys, refusal.errors, banned=refusal.banned)
+
+        lacks_replicas = any(failure.code == 'too_few_replicas' for failure in self._failures.values())
         code = 'too_few_replicas' if lacks_replicas else 'unreachable'
         return UnreachableError(f'no node accepted the request: {reason}', code, keys=self._keys)
+
+    def _describe_failures(self) -> str:
+        """Return why no attempt has succeeded, for the text of an error."""
+        if self.is_closed():
+            return 'the client was closed'
+        if not self._failures:
+            return 'too little time was left after waiting for other calls or for the token'
+        return '; '.join(f'{url}: {failure.reason}' for url, failure in self._failures.items())
 
 
 @dataclass
 class _Failure:
     """Why one attempt failed. `status` is the HTTP status, or 0 if there was no response."""
+
     reason: str
     status: int = 0
     code: str = ''
@@ -255,33 +403,99 @@ class _Failure:
     banned: bool = False
 
 
+def _read_failure(status: int, headers: Mapping[str, str], body: JsonObject) -> _Failure:
+    """Describe an unsuccessful response. If it comes from a node, its body has the details in the field `error`."""
+    details = body.get('error')
+    if not isinstance(details, dict):
+        details = {}
+
+    if 300 <= status < 400:
+        # Report a redirect instead of following it, which could leak the token to another host.
+        reason = f'the server redirects to {headers.get("Location")}: correct its URL in `servers`'
+    else:
+        reason = details.get('message', 'the response is not from a node')
+    return _Failure(
+        reason=f'{reason} (status {status})',
+        status=status,
+        code=str(details.get('code', '')),
+        errors=details.get('errors', ()),
+        banned=details.get('banned') is True,
+    )
+
+
+def _read_retry_after(headers: Mapping[str, str]) -> int:
+    """Return the seconds in the Retry-After header, or 0 if the header is missing, a date, or implausibly large."""
+    value = headers.get('Retry-After', '')
+    if re.fullmatch(r'[0-9]{1,4}', value):
+        return int(value)
+    return 0
+
+
+def _describe_without_credentials(error: Exception) -> str:
+    """Return the text of an error, without the user name and password of any proxy URL that the text quotes."""
+    text = str(error) or repr(error)
+    return re.sub(r'//[^/\s]*@', '//', text)
+
+
 class Servers:
     """The URLs of a client, in the order in which its calls try them, and the proxy through which each is reached."""
 
     def __init__(self, given: str | Iterable[str], attempt_timeout: float) -> None:
-        self.urls = [url.strip().rstrip('/') for url in (given.split(',') if isinstance(given, str) else given)]
-        if any('@' in url for url in self.urls):
-            raise ValueError('the URL of a server must not contain a user name or a password: pass `token` instead')
-        parts = [urlsplit(url) for url in self.urls]
-        if not parts or not all(url.scheme in ('http', 'https') and url.hostname and url.port != 0 for url in parts):
-            raise ValueError('servers must be URLs like http://127.0.0.1:7400')
-        self.proxies = {url: _find_proxy(part) for url, part in zip(self.urls, parts)}
-        self.attempt_timeout, self.avoid_until = attempt_timeout, dict.fromkeys(self.urls, -math.inf)
-        # The time at which the retry budget's next retry becomes available. For each second that this time is in the past,
-        # one more retry is available. Threads share the value without a lock, because a forked child could inherit a held
-        # lock, whereas a lost update miscounts only one request.
+        """Take an iterable of URLs, or one string of URLs with commas. Raises ValueError for an invalid URL."""
+        if isinstance(given, str):
+            given = given.split(',')
+        self.urls = [url.strip().rstrip('/') for url in given]
+        _check_urls(self.urls)
+        self.proxies = {url: _find_proxy(urlsplit(url)) for url in self.urls}
+        self.attempt_timeout = attempt_timeout
+        # For each server, the time until which it is tried last because it has failed.
+        self.avoid_until = dict.fromkeys(self.urls, -math.inf)
+        # The time at which the retry budget's next retry becomes available. For each second that this time is in the
+        # past, one more retry is available. Threads share the value without a lock, because a forked child could
+        # inherit a held lock, whereas a lost update miscounts only one request.
         self.budget_at = -math.inf
         random.shuffle(self.urls)
 
     def rank(self) -> list[str]:
         """Return the server URLs in order of preference, with the recently failed servers last."""
         now = time.monotonic()
+        # All healthy servers get the same sort key, and so keep their order.
         self.urls = sorted(self.urls, key=lambda url: max(now, self.avoid_until[url]))
         return self.urls
 
     def rotate(self) -> None:
+        """Move the first server to the end, so that successive calls are spread over all servers."""
         first, *others = self.urls
         self.urls = [*others, first]
+
+    def avoid(self, url: str) -> None:
+        """Make all calls try this server last for a while."""
+        self.avoid_until[url] = time.monotonic() + _AVOID_SECONDS
+
+    def are_all_avoided(self) -> bool:
+        """Return whether every server has failed recently."""
+        return min(self.avoid_until.values()) > time.monotonic()
+
+    def spend_retry(self, now: float) -> None:
+        """Take one retry from the retry budget."""
+        # However long the client has been idle, the budget holds no more than `_BUDGET_BURST` retries.
+        budget_at = max(self.budget_at, now - _BUDGET_BURST)
+        # Randomize the refill time, so that clients that have exhausted their retry budgets together do not retry in
+        # waves.
+        self.budget_at = budget_at + random.uniform(0.5, 1.5)
+
+
+def _check_urls(urls: list[str]) -> None:
+    """Raise ValueError unless there is at least one URL, and all are HTTP or HTTPS URLs without credentials."""
+    if any('@' in url for url in urls):
+        raise ValueError('the URL of a server must not contain a user name or a password: pass `token` instead')
+    parsed_urls = [urlsplit(url) for url in urls]
+    if not parsed_urls or not all(_is_http_url(url) for url in parsed_urls):
+        raise ValueError('servers must be URLs like http://127.0.0.1:7400')
+
+
+def _is_http_url(url: SplitResult) -> bool:
+    return url.scheme in ('http', 'https') and bool(url.hostname) and url.port != 0
 
 
 def _find_proxy(url: SplitResult) -> str | None:
@@ -290,8 +504,15 @@ def _find_proxy(url: SplitResult) -> str | None:
     proxy = settings.get(url.scheme)
     if not proxy or urllib.request.proxy_bypass(url.netloc):
         return None
+
+    # urllib has compared host names with NO_PROXY, but does not understand networks such as 10.0.0.0/8.
     for entry in settings.get('no', '').split(','):
-        with contextlib.suppress(ValueError):  # The host or the entry is a name, which urllib has compared already.
-            if ipaddress.ip_address(url.hostname or '') in ipaddress.ip_network(entry.strip(), strict=False):
+        with contextlib.suppress(ValueError):  # The host or the entry is a name instead of an address.
+            address = ipaddress.ip_address(url.hostname or '')
+            network = ipaddress.ip_network(entry.strip(), strict=False)
+            if address in network:
                 return None
-    return proxy if '://' in proxy else f'http://{proxy}'
+
+    if '://' not in proxy:
+        return f'http://{proxy}'
+    return proxy

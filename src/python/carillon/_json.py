@@ -1,7 +1,7 @@
 """Writes the JSON of requests, and reads the JSON of responses."""
+
 from __future__ import annotations
 
-import contextlib
 import functools
 import json
 from typing import Any, Callable, Dict, Union
@@ -11,6 +11,9 @@ Dumps = Callable[[Any], Union[str, bytes]]
 
 default_dumps: Dumps = functools.partial(json.dumps, allow_nan=False, ensure_ascii=False, separators=(',', ':'))
 
+# int() raises ValueError for a number with more digits than this.
+_INTEGER_DIGITS_MAX = 4300
+
 
 class Encoded(bytes):
     """A message that is already serialized."""
@@ -18,34 +21,72 @@ class Encoded(bytes):
 
 def encode(value: object, dumps: Dumps = default_dumps) -> bytes:
     """Return `value` as a JSON object in UTF-8. Raises TypeError or ValueError if it is anything else."""
-    text = value if isinstance(value, Encoded) else dumps(value)
-    # Write lone surrogates as \uXXXX escapes, which are valid JSON, because UTF-8 cannot encode them.
-    data = text.encode(errors='backslashreplace') if isinstance(text, str) else text
+    data = value if isinstance(value, Encoded) else dumps(value)
+    if isinstance(data, str):
+        data = to_utf8(data)
     if not data.lstrip().startswith(b'{'):
         raise TypeError(f'expected a dict (a JSON object), not {type(value).__name__}')
     return data
 
 
+def to_utf8(json_text: str) -> bytes:
+    """Encode JSON text in UTF-8. Lone surrogates, which UTF-8 cannot represent, become JSON escape sequences."""
+    return json_text.encode(errors='backslashreplace')
+
+
+def append_field(json_object: bytes, name: bytes, json_value: bytes) -> bytes:
+    """Add a field with a serialized value to a serialized object, which must not be empty."""
+    without_closing_brace = json_object[:-1]
+    return b'%s,"%s":%s}' % (without_closing_brace, name, json_value)
+
+
 def decode(data: bytes) -> JsonObject:
     """Return the JSON object in `data`, or an empty dict if `data` is anything else."""
-    with contextlib.suppress(ValueError):
-        # Parse integers of more than 4,300 digits as floats. int() refuses them, so one such message would block a
-        # subscription forever.
-        value = json.loads(data, parse_int=lambda digits: int(digits) if len(digits) <= 4300 else float(digits))
-        return value if isinstance(value, dict) else {}
-    return {}
+    try:
+        value = json.loads(data, parse_int=_parse_integer)
+    except ValueError:
+        return {}
+    return value if isinstance(value, dict) else {}
+
+
+def _parse_integer(digits: str) -> int | float:
+    """Parse an overlong integer as a float. Otherwise one message with such a number would block a subscription."""
+    if len(digits) > _INTEGER_DIGITS_MAX:
+        return float(digits)
+    return int(digits)
 
 
 def expand_frames(frames: list[JsonObject]) -> None:
-    """Replace each compact frame of a poll by the plain one. docs/reference/http-api.md defines the format."""
-    for i, frame in enumerate(frames):
-        name = next(iter(frame), '')
-        if name[:1].isdigit():
-            previous, content = frames[i - 1], frame.pop(name)
-            pairs = zip(previous['message']['message_id'].split('.'), name.partition(' ')[2].split('.'))
-            frame['message'] = {'message_id': '.'.join(part[:len(part) - len(end)] + end for part, end in pairs), **content}
-            frame.update((field, previous[field]) for field in ('type', 'subscription', 'channel') if field in previous)
+    """Replace each compact frame of a poll by the plain frame. docs/reference/http-api.md defines the format.
+
+    A compact frame leaves out what it shares with the previous frame. The name of its first field starts with a digit
+    and holds the abbreviated message id. The value of that field is the message.
+    """
+    for index, frame in enumerate(frames):
+        first_field = next(iter(frame), '')
+        is_compact = first_field[:1].isdigit()
+        if not is_compact:
+            continue
+
+        previous = frames[index - 1]
+        content = frame.pop(first_field)
+        _, _, abbreviated_id = first_field.partition(' ')
+        message_id = _expand_id(abbreviated_id, previous['message']['message_id'])
+        frame['message'] = {'message_id': message_id, **content}
+        for field in ('type', 'subscription', 'channel'):
+            if field in previous:
+                frame[field] = previous[field]
 
 
-def omit_none(**members: object) -> JsonObject:
-    return {name: value for name, value in members.items() if value is not None}
+def _expand_id(abbreviated_id: str, previous_id: str) -> str:
+    """Return a full message id. For each dot-separated part, `abbreviated_id` has only the ending that has changed."""
+    parts = []
+    for previous_part, ending in zip(previous_id.split('.'), abbreviated_id.split('.')):
+        unchanged_length = len(previous_part) - len(ending)
+        parts.append(previous_part[:unchanged_length] + ending)
+    return '.'.join(parts)
+
+
+def omit_none(**fields: object) -> JsonObject:
+    """Return a JSON object with those keyword arguments that are not None."""
+    return {name: value for name, value in fields.items() if value is not None}

@@ -1,10 +1,11 @@
 """Ordered publishing in the background: one batch is in flight while the next one fills."""
+
 from __future__ import annotations
 
 import contextvars
 import threading
 import time
-from typing import Any, Callable, List, Optional, Tuple, Union
+from typing import Callable, List, Optional, Tuple, Union
 
 from ._base import BatchItem, Names
 from ._json import Dumps, Encoded, encode
@@ -20,45 +21,63 @@ Queued = Tuple[Union[str, List[str]], Encoded, Optional[str]]
 
 def copy_item(channel: Names, message: object, key: str | None, dumps: Dumps) -> Queued:
     """Return a message as it is queued, so that the application may change its objects afterwards."""
-    return channel if isinstance(channel, str) else list(channel), Encoded(encode(message, dumps)), key
+    channels: str | list[str] = channel if isinstance(channel, str) else list(channel)
+    serialized = Encoded(encode(message, dumps))
+    return channels, serialized, key
 
 
 class Batch:
     """The messages that wait for the next request."""
 
+    # The batch is sent with the context variables of its first message, such as the active trace. The context of the
+    # sending thread or task could belong to a request that has long ended.
+    context: contextvars.Context
+
     def __init__(self, linger: float) -> None:
         if not 0 <= linger <= _LINGER_MAX:
             raise ValueError(f'linger must be from 0 to {_LINGER_MAX} seconds')
         self._items: list[BatchItem] = []
-        self._count = self._size = 0
-        self._linger, self._linger_end = linger, 0.0
+        self._count = 0
+        self._size = 0
+        self._linger = linger
+        self._linger_end = 0.0
 
     def linger_left(self) -> float:
         """Return the seconds for which the batch may still wait for more messages."""
-        return max(0, self._linger_end - time.monotonic()) if self._items else 0
+        if not self._items:
+            return 0
+        return max(0, self._linger_end - time.monotonic())
 
     def _totals_with(self, item: Queued) -> tuple[int, int]:
-        channel, data, _ = item
-        return self._count + (1 if isinstance(channel, str) else len(channel)), self._size + len(data)
+        """Return the message count and the size in bytes that the batch would have with `item`."""
+        channels, serialized, _ = item
+        channel_count = 1 if isinstance(channels, str) else len(channels)
+        return self._count + channel_count, self._size + len(serialized)
 
     def fits(self, item: Queued) -> bool:
-        """True if the message is within the limits. An empty batch takes a message of any size."""
+        """Return whether the batch has room for a message. An empty batch takes a message of any size."""
+        if not self._items:
+            return True
         count, size = self._totals_with(item)
-        return not self._items or count <= _QUEUED_MESSAGES and size <= _QUEUED_BYTES
+        return count <= _QUEUED_MESSAGES and size <= _QUEUED_BYTES
 
     def add(self, item: Queued) -> None:
+        """Append a message. The caller must have checked that it fits."""
         if not self._items:
-            # A batch is sent with the context variables of its first message, such as the active trace. Those of the
-            # sender could stem from a request that has long ended.
             self.context = contextvars.copy_context()
         self._items.append(item)
         self._count, self._size = self._totals_with(item)
 
     def take(self) -> list[BatchItem]:
-        if self._items and self._linger:
+        """Remove and return all messages."""
+        items = self._items
+        if items and self._linger:
             # The next batch waits for the next multiple of `linger` on the wall clock, so all publishers send together.
-            self._linger_end = time.monotonic() + self._linger - time.time() % self._linger
-        items, self._items, self._count, self._size = self._items, [], 0, 0
+            since_last_multiple = time.time() % self._linger
+            self._linger_end = time.monotonic() + self._linger - since_last_multiple
+        self._items = []
+        self._count = 0
+        self._size = 0
         return items
 
 
@@ -68,10 +87,14 @@ class PublishQueue:
     After the first failed request, the queue sends nothing more, and every call raises that request's error.
     """
 
-    def __init__(self, publish_batch: Callable[[list[BatchItem]], Any], dumps: Dumps, linger: float) -> None:
-        self._publish_batch, self._dumps, self._batch = publish_batch, dumps, Batch(linger)
-        self._changed, self._is_sending = threading.Condition(), False
-        # The number of calls that wait for the queue. While there is one, lingering could not fill the batch any further.
+    def __init__(self, publish_batch: Callable[[list[BatchItem]], object], dumps: Dumps, linger: float) -> None:
+        self._publish_batch = publish_batch
+        self._dumps = dumps
+        self._batch = Batch(linger)
+        self._changed = threading.Condition()
+        # True while the background thread runs. The thread ends whenever the queue is empty.
+        self._is_sending = False
+        # The number of calls that wait for the queue. While a call waits, the batch is sent without lingering.
         self._waiting = 0
         self._error: BaseException | None = None
 
@@ -95,6 +118,7 @@ class PublishQueue:
             self._wait_for(lambda: not self._is_sending)
 
     def _wait_for(self, is_ready: Callable[[], bool]) -> None:
+        """Wait until `is_ready()` is true, and raise the queue's error if any. The caller must hold `_changed`."""
         if not is_ready():
             self._waiting += 1
             try:
@@ -106,10 +130,12 @@ class PublishQueue:
             raise self._error
 
     def _send(self) -> None:
+        """Publish one batch after another, until the queue is empty or has failed. Runs in the background thread."""
         while True:
             with self._changed:
-                self._changed.wait_for(lambda: self._waiting, self._batch.linger_left())
-                items, context = self._batch.take(), self._batch.context
+                self._changed.wait_for(lambda: self._waiting > 0, timeout=self._batch.linger_left())
+                items = self._batch.take()
+                context = self._batch.context
                 self._is_sending = bool(items) and not self._error
                 self._changed.notify_all()
                 if not self._is_sending:
@@ -123,5 +149,6 @@ class PublishQueue:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if error is None or isinstance(error, Exception):  # Do not delay a KeyboardInterrupt.
+        # Do not delay a KeyboardInterrupt or a SystemExit, neither of which is an Exception.
+        if error is None or isinstance(error, Exception):
             self.flush()

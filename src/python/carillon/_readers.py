@@ -2,6 +2,7 @@
 
 A reader tracks the cursor from which its next poll starts. The blocking and the asyncio client send the polls.
 """
+
 from __future__ import annotations
 
 import collections
@@ -17,20 +18,27 @@ Item = TypeVar('Item')
 # The interval at which a room's newest member list is fetched without a cursor. Polling only from a cursor could keep
 # showing a list that was lost when its node crashed.
 REREAD_SECONDS = 25
-# How long close() tries to tell a node that the member leaves. If that fails, the cluster removes the member later, as it
-# does after a lost connection.
+# How long close() tries to tell a node that the member leaves. If that fails, the cluster removes the member later, as
+# it does after a lost connection.
 LEAVE_SECONDS = 3
 
 
 class Reader(Generic[Item]):
+    """Base class of everything that turns poll responses into items for the application."""
+
     def __init__(self, interest: JsonObject, start: str) -> None:
-        # `_position` is the cursor after everything that was received. `_is_behind` is true while more messages may be
-        # available already, so that the next poll must return immediately.
-        self._interest, self._position, self._is_behind, self._closed = interest, start, True, False
+        # The JSON fields of a poll that say what to read.
+        self._interest = interest
+        # The cursor after everything that was received, from which the next poll starts.
+        self._position = start
+        # True while more messages may be available already, so that the next poll must return immediately.
+        self._is_behind = True
+        self._closed = False
         # How many poll responses with events have arrived since the application last emptied the queue.
         self._pages_ahead = 0
 
     def _receive(self, page: JsonObject) -> None:
+        """Store the content of a poll response, and advance the position."""
         raise NotImplementedError
 
     def _take(self) -> Item | None:
@@ -41,67 +49,106 @@ class Reader(Generic[Item]):
 class EventReader(Reader[Event]):
     """Buffers the events of a subscription.
 
-    `cursor` is the position after the last processed event. An event counts as processed when the application requests the
-    next event.
+    `cursor` is the position after the last processed event. An event counts as processed when the application requests
+    the next event.
     """
 
     def __init__(self, interest: JsonObject, start: str, on_caught_up: Callable[[], object] | None) -> None:
         super().__init__(interest, start)
-        self.cursor, self._on_caught_up, self._has_started = start, on_caught_up, False
-        # The received events, interleaved with cursors (str) that take effect once the preceding events are processed. None
-        # marks the point at which the subscription has caught up.
+        self.cursor = start
+        self._on_caught_up = on_caught_up
+        self._has_started = False
+        # The received events, interleaved with cursors (str) that take effect once the preceding events are processed.
+        # None marks the point at which the subscription has caught up.
         self._queue: collections.deque[Event | str | None] = collections.deque()
 
     def _receive(self, page: JsonObject) -> None:
-        entries: list[Event | str] = [Gap(page['reason'])] if page.get('gap') else []
+        """Queue the events of a poll response, with the cursor that follows each message and the whole response."""
+        entries: list[Event | str] = []
+        if page.get('gap'):
+            entries.append(Gap(page['reason']))
         for message in read_messages(page):
             entries += [message, message.id]
-        if not self._has_started and (self._position == 'now' or not entries):
+
+        has_nothing_to_replay = self._position == 'now' or not entries
+        if not self._has_started and has_nothing_to_replay:
             # Expose the first cursor immediately. No event precedes it, so the application can safely save it before
             # iterating.
-            self.cursor, entries = page['cursor'], []
-        if not entries and self._queue and isinstance(self._queue[-1], str):
-            self._queue.pop()  # Replace the previous cursor, so that cursors do not pile up while nobody iterates.
+            self.cursor = page['cursor']
+            entries = []
+
+        if entries:
+            self._pages_ahead += 1
+        elif self._queue and isinstance(self._queue[-1], str):
+            # Replace the previous cursor, so that cursors do not pile up while nobody iterates.
+            self._queue.pop()
         self._queue.extend([*entries, page['cursor']])
-        self._position, self._is_behind, self._has_started = page['cursor'], page.get('more', False), True
-        self._pages_ahead += bool(entries)
+
+        self._position = page['cursor']
+        self._is_behind = page.get('more', False)
+        self._has_started = True
+
+        # Mark the point at which `on_caught_up` is due, unless an earlier response has marked it.
         if self._on_caught_up and not self._is_behind and None not in self._queue:
             self._queue.append(None)
 
     def _take(self) -> Event | None:
-        while self._queue and (isinstance(self._queue[0], str) or not self._closed):
+        """Return the next event. On the way, apply the cursors before that event, and call `on_caught_up` if due."""
+        while self._queue:
+            # A closed subscription returns no more events, but `cursor` still moves past the last processed event.
+            if self._closed and not isinstance(self._queue[0], str):
+                break
             entry = self._queue.popleft()
             if isinstance(entry, str):
                 self.cursor = entry
-            elif entry:
+            elif entry is None:
+                self._report_caught_up()
+            else:
                 return entry
-            elif self._on_caught_up:
-                on_caught_up, self._on_caught_up = self._on_caught_up, None
-                on_caught_up()
         self._pages_ahead = 0
         return None
+
+    def _report_caught_up(self) -> None:
+        """Call the application's `on_caught_up`, at most once."""
+        on_caught_up = self._on_caught_up
+        self._on_caught_up = None
+        if on_caught_up:
+            on_caught_up()
 
 
 class OccupancyReader(Reader[OccupancyEvent]):
     """Derives events by comparing the names that a node sends with the known names, so that no change can be missed."""
 
     def __init__(self, kind: str, pattern: str = '*') -> None:
+        """`kind` is `users` or `channels`."""
         super().__init__({'kind': kind, 'pattern': pattern}, '')
-        self._arrival, self._departure = ('online', 'offline') if kind == 'users' else ('occupied', 'vacated')
-        self._known: dict[int, set[str]] = {}
+        self._arrival_type = 'online' if kind == 'users' else 'occupied'
+        self._departure_type = 'offline' if kind == 'users' else 'vacated'
+        # The online users or occupied channels. Nodes divide these names into buckets, and send only changed buckets.
+        self._names_by_bucket: dict[int, set[str]] = {}
         self._queue: collections.deque[OccupancyEvent] = collections.deque()
 
     def _receive(self, page: JsonObject) -> None:
+        """Queue an event for each name that has left or entered one of the response's buckets."""
         self._position = page['cursor']
         for bucket in page['buckets']:
-            known = self._known.get(bucket['id'], set())
-            gone = known.difference(bucket['active'], bucket['pending']) if page['complete'] else set()
-            self._queue.extend(OccupancyEvent(self._departure, name) for name in gone)
-            self._queue.extend(OccupancyEvent(self._arrival, name) for name in bucket['active'] if name not in known)
-            self._known[bucket['id']] = known.union(bucket['active']) - gone
+            known = self._names_by_bucket.get(bucket['id'], set())
+            # An incomplete response may lack names that are still active, so it proves no departure.
+            departed: set[str] = set()
+            if page['complete']:
+                departed = known.difference(bucket['active'], bucket['pending'])
+
+            for name in departed:
+                self._queue.append(OccupancyEvent(self._departure_type, name))
+            for name in bucket['active']:
+                if name not in known:
+                    self._queue.append(OccupancyEvent(self._arrival_type, name))
+            self._names_by_bucket[bucket['id']] = known.union(bucket['active']) - departed
 
     def _take(self) -> OccupancyEvent | None:
-        return self._queue.popleft() if self._queue and not self._closed else None
+        if self._closed or not self._queue:
+            return None
+        return self._queue.popleft()
 
 
 class RoomReader(Reader[Change]):
@@ -119,63 +166,127 @@ class RoomReader(Reader[Change]):
         # The version and content of this client's latest member state. It is sent again if a member list shows an older
         # state.
         self._state: tuple[int, object] = (0, None)
+        # When the newest member list is next fetched without a cursor. See REREAD_SECONDS.
         self._reread_at = 0.0
-        # `_known` maps member ids to states, as of the last list that included ids (a very large room's list has only a
-        # count). `_newest` is the latest list received, which the application may not have seen yet.
-        self._known: dict[str, object] = {}
-        self._newest: JsonObject | None = None
+        # The state of each member, as of the last list that included ids. A very large room's list has only a count.
+        self._known_states: dict[str, object] = {}
+        # The latest member list received, which the application may not have seen yet.
+        self._newest_list: JsonObject | None = None
         # The Change for the first member list. That list is applied immediately, and the Change is stored here until
         # iteration begins.
-        self._first: Change | None = None
+        self._first_change: Change | None = None
 
     def _receive(self, page: JsonObject) -> None:
-        is_first, is_fresh = self._newest is None, self._position == 'last'
-        # Fetch the newest member list again after a gap, and also periodically. The gap may have contained the room's final
-        # list, which said that the room is empty.
-        self._is_behind = not is_fresh and (bool(page.get('gap')) or time.monotonic() > self._reread_at)
-        if is_fresh:
+        """Store the newest member list of a poll response, and decide where the next poll starts."""
+        is_first = self._newest_list is None
+        was_reread = self._position == 'last'
+
+        if was_reread:
             self._reread_at = time.monotonic() + REREAD_SECONDS
-        self._position = 'last' if self._is_behind else page['cursor']
-        if not self._is_behind and (page['messages'] or is_fresh):
-            self._newest = page['messages'][-1]['message'] if page['messages'] else {'count': 0, 'members': []}
-            for own in (each for each in self._newest.get('members', ()) if each['id'] == self._interest.get('member')):
-                (version, state), listed = self._state, (own.get('state_version', 0), own.get('state'))
-                if listed[0] >= version or listed[1] == state:
-                    self._state = listed
-                else:
-                    self._send_quietly(b'state', state, version)
+        elif page.get('gap') or time.monotonic() > self._reread_at:
+            # Fetch the newest member list again after a gap, and also periodically. The gap may have contained the
+            # room's final list, which said that the room is empty.
+            self._is_behind = True
+            self._position = 'last'
+            return
+        self._is_behind = False
+        self._position = page['cursor']
+
+        if page['messages']:
+            self._newest_list = page['messages'][-1]['message']
+            self._restore_own_state(page['messages'][-1]['message'])
+        elif was_reread:
+            # The room has no retained member list, so it is empty.
+            self._newest_list = {'count': 0, 'members': []}
+
         if is_first:
-            self._first = self._take() or Change([], [])
+            self._first_change = self._take() or Change([], [])
 
-    def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
-        """Send a state update or a leave, and ignore a failure.
+    def _restore_own_state(self, member_list: JsonObject) -> None:
+        """Send this member's state again if the list shows an older state, as it does after a restart of all nodes."""
+        for member in member_list.get('members', ()):
+            if member['id'] != self._interest.get('member'):
+                continue
+            version, state = self._state
+            listed_version = member.get('state_version', 0)
+            listed_state = member.get('state')
+            if listed_version >= version or listed_state == state:
+                self._state = (listed_version, listed_state)
+            else:
+                self._resend_state(state, version)
 
-        A lost update is sent again when the next member list arrives. After a lost leave, the member's presence expires.
-        """
+    def _resend_state(self, state: object, version: int) -> None:
+        """Send this member's state, and ignore a failure, because the next member list causes another attempt."""
         raise NotImplementedError
 
     def _take(self) -> Change | None:
-        first, self._first, room = self._first, None, self._newest
-        if self._closed or first or not room:
-            return None if self._closed else first
-        members = {each['id']: each.get('info') for each in room.get('members', ())}
-        states = {each['id']: each['state'] for each in room.get('members', ()) if 'state' in each}
-        if (room['count'], members, states) == (self.count, self.members, self.states):
+        first_change = self._first_change
+        self._first_change = None
+        if self._closed:
             return None
-        self.count, self.members, self.states, before = room['count'], members, states, self._known
-        if 'members' in room:
-            self._known = {each: states.get(each) for each in members}
-        return Change([each for each in self._known if each not in before],
-                      [each for each in before if each not in self._known],
-                      [each for each, state in self._known.items() if before.get(each, state) != state])
+        if first_change:
+            return first_change
+        if not self._newest_list:
+            return None
+        return self._apply_list(self._newest_list)
+
+    def _apply_list(self, member_list: JsonObject) -> Change | None:
+        """Update `count`, `members` and `states` from a member list. Return the change, or None if there is none."""
+        count = member_list['count']
+        members = {}
+        states = {}
+        for member in member_list.get('members', ()):
+            members[member['id']] = member.get('info')
+            if 'state' in member:
+                states[member['id']] = member['state']
+        if count == self.count and members == self.members and states == self.states:
+            return None
+
+        self.count = count
+        self.members = members
+        self.states = states
+        previous_states = self._known_states
+        if 'members' in member_list:
+            self._known_states = {member_id: states.get(member_id) for member_id in members}
+        return _compare_members(previous_states, self._known_states)
+
+
+def _compare_members(before: dict[str, object], after: dict[str, object]) -> Change:
+    """Return who has joined, left or changed state. Both arguments map the ids of a room's members to their states."""
+    joined = []
+    updated = []
+    for member_id, state in after.items():
+        if member_id not in before:
+            joined.append(member_id)
+        elif before[member_id] != state:
+            updated.append(member_id)
+    left = [member_id for member_id in before if member_id not in after]
+    return Change(joined, left, updated)
 
 
 def read_history(pages: list[JsonObject]) -> History:
-    gap = next((Gap(page['reason']) for page in pages if page.get('gap')), None)
-    return History([message for page in pages for message in read_messages(page)], pages[-1]['cursor'], gap)
+    """Join consecutive poll responses into one history, which reports the first of their gaps."""
+    messages = []
+    gap = None
+    for page in pages:
+        messages += read_messages(page)
+        if gap is None and page.get('gap'):
+            gap = Gap(page['reason'])
+    return History(messages, pages[-1]['cursor'], gap)
 
 
 def read_messages(page: JsonObject) -> list[Message]:
-    return [Message(each['channel'], each['message'], each['message']['message_id'], each.get('late', False),
-                    tuple(each.get('channels', ())), each.get('traceparent'), each.get('sender'))
-            for each in page['messages']]
+    """Return the messages of a poll response."""
+    return [_read_message(frame) for frame in page['messages']]
+
+
+def _read_message(frame: JsonObject) -> Message:
+    return Message(
+        channel=frame['channel'],
+        message=frame['message'],
+        id=frame['message']['message_id'],
+        late=frame.get('late', False),
+        channels=tuple(frame.get('channels', ())),
+        traceparent=frame.get('traceparent'),
+        sender=frame.get('sender'),
+    )

@@ -1,21 +1,27 @@
 """Turns the messages of a resumable stream back into its chunks, by the rules in docs/reference/stream-format.md."""
+
 from __future__ import annotations
 
 import time
 from typing import Any
 
+from ._json import JsonObject
 from ._readers import Event
 from ._types import Gap, History, StreamError, UnreachableError
 
-# After this long without a message, a reader takes the writer for dead. During that time, a node must confirm the silence
-# SILENCE_CHECKS times in a row, because the cause may be an outage, which has also kept the writer from publishing.
-SILENCE_SECONDS, SILENCE_CHECKS = 25, 4
+# After this long without a message, a reader concludes that the writer has died.
+SILENCE_SECONDS = 25
+# During that time, a node must confirm this many times in a row that there is no newer message. Otherwise the cause of
+# the silence may be an outage, which has also kept the writer from publishing.
+SILENCE_CHECKS = 4
 
 _DESCRIPTIONS = {
     'stream_aborted': 'was aborted by its writer',
     'stream_cancelled': 'was cancelled',
     'stream_abandoned': 'has no writer any more: the writer has died, or cannot reach the cluster',
-    'stream_incomplete': 'was evicted or purged, at least in part: load the stored result, and check --channel-retention',
+    'stream_incomplete': (
+        'was evicted or purged, at least in part: load the stored result, and check --channel-retention'
+    ),
     'stream_not_found': 'did not begin in time, or has expired',
 }
 
@@ -23,25 +29,37 @@ _DESCRIPTIONS = {
 class StreamReader:
     """Follows the first writer of a channel, and accepts its messages only in an unbroken sequence.
 
-    While has_more(), the client passes the next event of its subscription to take(). If none arrives within time_left(), it
-    passes the channel's newer history to check().
+    While has_more(), the client passes the next event of its subscription to take(). If none arrives within
+    time_left(), it passes the channel's newer history to check().
     """
 
     def __init__(self, channel: str, start_timeout: float) -> None:
         if not isinstance(channel, str) or not start_timeout > 0:
             raise ValueError('channel must be a name, and start_timeout must be above 0')
-        self._channel, self._writer, self._next, self._has_gap, self._outcome = channel, '', 0, False, ''
-        self._interval, self._checks = start_timeout / SILENCE_CHECKS, 0
+        self._channel = channel
+        self._writer_id = ''
+        self._next_seq = 0
+        # True if the subscription has reported a gap since the writer's last message.
+        self._has_gap = False
+        # Empty while more chunks may follow, and then `done` or the code of a StreamError.
+        self._outcome = ''
+
+        self._check_interval = start_timeout / SILENCE_CHECKS
         self._checked_at = time.monotonic()
+        # How many checks in a row have found no message of the writer.
+        self._silent_checks = 0
 
     def has_more(self) -> bool:
         """Return false after the stream's end. Raises StreamError if the end will never come."""
-        if self._outcome not in ('', 'done'):
-            raise create_error(self._outcome, self._channel)
-        return not self._outcome
+        if not self._outcome:
+            return True
+        if self._outcome == 'done':
+            return False
+        raise create_error(self._outcome, self._channel)
 
     def time_left(self) -> float:
-        return max(0, self._checked_at + self._interval - time.monotonic())
+        """Return the seconds until the next check() is due."""
+        return max(0, self._checked_at + self._check_interval - time.monotonic())
 
     def take(self, event: Event | None) -> list[Any]:
         """Return the chunks of the stream's next message, and nothing for any other event."""
@@ -50,36 +68,88 @@ class StreamReader:
         if self._outcome:
             return []
         if isinstance(event, Gap):
-            self._has_gap = True
-            # The channel's first messages are gone. Whichever writer comes next may not be the first.
-            if not self._next and event.reason in ('evicted', 'purged'):
-                self._outcome = 'stream_incomplete'
+            self._take_gap(event)
             return []
-        message = event.message
-        writer, seq, chunks = message.get('writer'), message.get('seq'), message.get('chunks')
+        return self._take_message(event.message)
+
+    def _has_begun(self) -> bool:
+        """Return whether the stream's first message has arrived."""
+        return self._next_seq > 0
+
+    def _take_gap(self, gap: Gap) -> None:
+        """Note a gap. Once the stream has begun, the next message's `seq` shows whether anything was lost."""
+        self._has_gap = True
+        # The channel's first messages are gone, so the next message may come from a writer that was not the first.
+        if not self._has_begun() and gap.reason in ('evicted', 'purged'):
+            self._outcome = 'stream_incomplete'
+
+    def _take_message(self, message: JsonObject) -> list[Any]:
+        """Return the chunks of `message` if it is the writer's next one, and note whether it ends the stream."""
         if message.get('cancel') is True:
             self._outcome = 'stream_cancelled'
-        elif isinstance(writer, str) and type(seq) is int and (not self._next or writer == self._writer):
-            if seq > self._next:
-                self._outcome = 'stream_incomplete'
-            elif seq == self._next:
-                self._writer, self._next, self._has_gap = writer, seq + 1, False
-                self._interval, self._checks, self._checked_at = SILENCE_SECONDS / SILENCE_CHECKS, 0, time.monotonic()
-                if 'end' in message:
-                    self._outcome = 'done' if message['end'] == 'done' else 'stream_aborted'
-                return chunks if isinstance(chunks, list) else []
-        return []
+            return []
+
+        # Ignore foreign messages, the messages of a second writer, and duplicates. isinstance() would accept a bool.
+        writer_id = message.get('writer')
+        seq = message.get('seq')
+        if not isinstance(writer_id, str) or type(seq) is not int:
+            return []
+        if self._has_begun() and writer_id != self._writer_id:
+            return []
+        if seq < self._next_seq:
+            return []
+
+        if seq > self._next_seq:
+            self._outcome = 'stream_incomplete'
+            return []
+
+        self._writer_id = writer_id
+        self._next_seq = seq + 1
+        self._has_gap = False
+        self._restart_silence_timer()
+        if 'end' in message:
+            self._outcome = 'done' if message['end'] == 'done' else 'stream_aborted'
+        chunks = message.get('chunks')
+        return chunks if isinstance(chunks, list) else []
+
+    def _restart_silence_timer(self) -> None:
+        """Give the writer another SILENCE_SECONDS for its next message."""
+        self._check_interval = SILENCE_SECONDS / SILENCE_CHECKS
+        self._checked_at = time.monotonic()
+        self._silent_checks = 0
 
     def check(self, newer: History | None) -> list[Any]:
-        """Return the chunks that the subscription has not delivered yet. `newer` is None if no node has responded."""
-        self._checks, self._checked_at = self._checks + 1 if newer else 0, time.monotonic()
-        events: list[Event | None] = [newer.gap, *newer.messages] if newer else []
-        chunks = [chunk for event in events if event for chunk in self.take(event)]
-        if self._checks >= SILENCE_CHECKS and not self._outcome:
-            silence = 'stream_incomplete' if self._has_gap else 'stream_abandoned'
-            self._outcome = silence if self._next else 'stream_not_found'
+        """Return the chunks that the subscription has not delivered yet, and fail the stream after too long a silence.
+
+        `newer` is the channel's history after the subscription's cursor, or None if no node has responded.
+        """
+        self._checked_at = time.monotonic()
+        if newer is None:
+            # The writer may suffer from the same outage, so the count starts again.
+            self._silent_checks = 0
+            return []
+
+        # If `newer` has the writer's next message, take() resets this count.
+        self._silent_checks += 1
+        if newer.gap:
+            self.take(newer.gap)
+        chunks = []
+        for message in newer.messages:
+            chunks += self.take(message)
+
+        if self._silent_checks >= SILENCE_CHECKS and not self._outcome:
+            self._outcome = self._explain_silence()
         return chunks
+
+    def _explain_silence(self) -> str:
+        """Return the error code for a stream that receives no further message."""
+        if not self._has_begun():
+            return 'stream_not_found'
+        if self._has_gap:
+            return 'stream_incomplete'  # The gap may have contained the stream's end.
+        return 'stream_abandoned'
 
 
 def create_error(code: str, channel: str) -> StreamError:
+    """Return the StreamError with this code, and a text that explains the code."""
     return StreamError(f'the stream {channel} {_DESCRIPTIONS[code]}', code)

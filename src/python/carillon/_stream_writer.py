@@ -2,6 +2,7 @@
 
 Both clients write through the two threads of a `WriterGroup`, so heartbeats continue while an event loop is blocked.
 """
+
 from __future__ import annotations
 
 import collections
@@ -11,124 +12,191 @@ import threading
 import time
 import uuid
 from concurrent.futures import Future
-from typing import Any, Callable
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Callable, List, Tuple
 
 from ._base import describe_channels
-from ._json import Encoded, encode
+from ._json import Encoded, JsonObject, encode, to_utf8
 from ._readers import read_messages
 from ._stream_reader import create_error
 from ._types import CarillonError, RefusedError
 
-# A writer learns of a cancellation through the channel whose name is this prefix and its own channel.
+if TYPE_CHECKING:
+    from ._blocking import Client
+
+# The writer of the stream on the channel `x` learns of a cancellation through the channel `cancel:x`.
 CANCEL_PREFIX = 'cancel:'
-# How long a writer that subscribes late can still find a cancellation.
+# The TTL of a cancellation, and so how long a writer that subscribes late can still find it.
 CANCELLATION_SECONDS = 60
 # How many cancellations are remembered for streams that begin after their cancellation has arrived.
 EARLY_CANCELLATIONS = 1000
+# How long the first poll for cancellations is retried before the streams fail. Later polls are retried without a limit.
+_FIRST_POLL_SECONDS = 30
 # The most content in one message, in characters of text or bytes of objects. A write waits while this much is unsent.
 MESSAGE_SIZE = 8192
 # A request takes no further message at these limits. They keep it below the 1 MiB that many proxies accept by default.
-BATCH_MESSAGES, BATCH_BYTES = 1000, 512 * 1024
-MERGE_MIN_SECONDS, MERGE_MAX_SECONDS = 0.001, 1
+BATCH_MESSAGES = 1000
+BATCH_BYTES = 512 * 1024
+# The range of the option `merge`.
+MERGE_MIN_SECONDS = 0.001
+MERGE_MAX_SECONDS = 1
 # A writer that has sent nothing for this long sends a message without chunks. Failing over from a hung node can take 20
 # seconds with a large request, and readers wait for 25 seconds.
 HEARTBEAT_SECONDS = 4
+
+# The messages of one request, each with its writer.
+_Batch = List[Tuple['StreamWriter', Encoded]]
 
 
 class StreamWriter:
     """The writing end of a resumable stream. See Client.write_stream()."""
 
     def __init__(self, group: WriterGroup, channel: str, on_stop: Callable[[], object] | None) -> None:
-        self._group, self._channel, self._on_stop = group, channel, on_stop
-        self._id, self._seq, self._sent_at = uuid.uuid4().hex[:12].encode(), 0, time.monotonic()
-        # The unsent text and serialized objects, whose total length is `_size`.
-        self._pieces: collections.deque[str | bytes] = collections.deque()
-        self._size, self._end, self._has_sent_chunk, self._has_sent_end = 0, b'', False, False
+        self._group = group
+        self._channel = channel
+        self._on_stop = on_stop
+        self._id = uuid.uuid4().hex[:12].encode()
+        self._seq = 0
+        self._sent_at = time.monotonic()
+
+        # The unsent chunks and their total length. A str is text, and bytes are a serialized object.
+        self._unsent: collections.deque[str | bytes] = collections.deque()
+        self._unsent_size = 0
+        # Empty while the stream is open, and then the `end` of its last message: `done` or `aborted`.
+        self._end = b''
+        self._has_sent_chunk = False
+        self._has_sent_end = False
+        # The first error that has stopped the stream.
         self._error: Exception | None = None
-        # Threads and event loops can both wait for futures. `_room` exists while a write waits.
-        self._room: Future[None] | None = None
+
+        # These are futures because threads and event loops can both wait for them. `_has_room` exists while a write
+        # waits for unsent chunks to leave. `_finished` completes when the last message is stored or has failed.
+        self._has_room: Future[None] | None = None
         self._finished: Future[None] = Future()
 
     def write(self, chunk: object) -> None:
         """Append a string, or a copy of a dict. Blocks only while 8,192 characters are unsent.
 
-        Raises the error that has stopped the stream, or TypeError or ValueError if the chunk is not text or a JSON object.
+        Raises the error that has stopped the stream, or TypeError or ValueError if the chunk is not text or a JSON
+        object.
         """
-        while room := self._offer(chunk):
-            room.result()
+        while has_room := self._offer(chunk):
+            has_room.result()
 
     def _offer(self, chunk: object) -> Future[None] | None:
-        # Adds the whole chunk, or else returns a future after which the caller may try again.
-        piece: str | bytes = chunk if isinstance(chunk, str) else encode(chunk, self._group.client._dumps)
+        """Append the whole chunk. If too much is unsent, instead return a future after which the caller may retry."""
+        content: str | bytes = chunk if isinstance(chunk, str) else encode(chunk, self._group.client._dumps)
         with self._group.changed:
             if self._end:
                 raise self._error or RuntimeError('the stream has ended: write to it only inside its `with` block')
-            if self._size >= MESSAGE_SIZE:
-                self._room = self._room or Future()
-                return self._room
-            self._size += len(piece)
-            if isinstance(piece, str):
-                if self._pieces and isinstance(self._pieces[-1], str):
-                    piece = str(self._pieces.pop()) + piece
-                self._pieces.extend(piece[i:i + MESSAGE_SIZE] for i in range(0, len(piece), MESSAGE_SIZE))
+            if self._unsent_size >= MESSAGE_SIZE:
+                if not self._has_room:
+                    self._has_room = Future()
+                return self._has_room
+
+            self._unsent_size += len(content)
+            if isinstance(content, str):
+                self._append_text(content)
             else:
-                self._pieces.append(piece)
+                self._unsent.append(content)
             self._schedule()
             return None
 
+    def _append_text(self, text: str) -> None:
+        """Join `text` with any unsent text just before it, and split the result into chunks that fit a message."""
+        if self._unsent and isinstance(self._unsent[-1], str):
+            text = self._unsent[-1] + text
+            self._unsent.pop()
+        for start in range(0, len(text), MESSAGE_SIZE):
+            self._unsent.append(text[start : start + MESSAGE_SIZE])
+
     def _close(self, is_complete: bool) -> Future[None]:
+        """End the stream as done or aborted. The result completes when the last message is stored or has failed."""
         with self._group.changed:
-            self._end = self._end or (b'done' if is_complete else b'aborted')
+            if not self._end:
+                self._end = b'done' if is_complete else b'aborted'
             self._schedule()
         return self._finished
 
     def _fail(self, error: Exception) -> None:
-        # The error is not published, because it may hold details that readers must not see.
-        is_first, self._error = not self._error, self._error or error
-        self._pieces.clear()
-        self._size, self._end = 0, b'aborted'
+        """Discard the unsent chunks, abort the stream, and call the application's `on_stop` for the first error."""
+        is_first_error = not self._error
+        if is_first_error:
+            # The error is not published, because it may hold details that readers must not see.
+            self._error = error
+        self._unsent.clear()
+        self._unsent_size = 0
+        self._end = b'aborted'
         self._schedule()
-        if is_first and self._on_stop:  # In a thread of its own, the application's function cannot delay other streams.
+        if is_first_error and self._on_stop:
+            # In a thread of its own, the application's function cannot delay other streams.
             threading.Thread(target=self._on_stop, name='carillon-stop').start()
 
     def _schedule(self) -> None:
-        # The first chunk, a full message and the end do not wait for the next tick.
-        is_urgent = self._size >= (MESSAGE_SIZE if self._has_sent_chunk else 1) or self._may_end()
-        if is_urgent and not self._has_sent_end and not self._finished.done():
+        """Wake the sending thread if a message is urgent, and wake a waiting write if there is room again."""
+        if self._has_urgent_message():
             self._group.ready[self] = None
             self._group.changed.notify()
-        if self._room and self._size < MESSAGE_SIZE:
-            self._room.set_result(None)
-            self._room = None
+        if self._has_room and self._unsent_size < MESSAGE_SIZE:
+            self._has_room.set_result(None)
+            self._has_room = None
+
+    def _has_urgent_message(self) -> bool:
+        """Return whether to send without waiting for the merge interval: the first chunk, a full message or the end."""
+        if self._has_sent_end or self._finished.done():
+            return False
+        has_first_chunk = self._unsent_size > 0 and not self._has_sent_chunk
+        has_full_message = self._unsent_size >= MESSAGE_SIZE
+        return has_first_chunk or has_full_message or self._may_end()
 
     def _may_end(self) -> bool:
-        return self._end == b'aborted' or self._end == b'done' and self._group.may_finish
+        """Return whether the stream is closed, and may tell its readers so."""
+        if self._end == b'done':
+            return self._group.may_finish
+        return self._end == b'aborted'
 
-    def _take(self) -> Encoded:
+    def _take_message(self) -> Encoded:
+        """Return the stream's next message. It is a heartbeat if there are neither chunks nor an end to send."""
+        chunks = self._take_chunks()
+        self._has_sent_end = self._may_end() and not self._unsent
+        self._sent_at = time.monotonic()
+
+        fields = [b'"writer":"%s"' % self._id, b'"seq":%d' % self._seq]
+        if chunks:
+            self._has_sent_chunk = True
+            fields.append(b'"chunks":[%s]' % b','.join(chunks))
+        if self._has_sent_end:
+            fields.append(b'"end":"%s"' % self._end)
+        return Encoded(b'{%s}' % b','.join(fields))
+
+    def _take_chunks(self) -> list[bytes]:
+        """Remove the oldest unsent chunks that fit into one message, and return the JSON of each."""
         chunks: list[bytes] = []
         room = MESSAGE_SIZE
-        # An object that is larger than MESSAGE_SIZE gets a message of its own.
-        while self._pieces and (not chunks or len(self._pieces[0]) <= room):
-            piece = self._pieces.popleft()
-            room, self._size = room - len(piece), self._size - len(piece)
-            if isinstance(piece, str):
-                piece = json.dumps(piece, ensure_ascii=False).encode(errors='backslashreplace')
-            chunks.append(piece)
-        self._has_sent_chunk |= bool(chunks)
-        self._has_sent_end, self._sent_at = self._may_end() and not self._pieces, time.monotonic()
-        fields = b',"chunks":[%s]' % b','.join(chunks) if chunks else b''
-        fields += b',"end":"%s"' % self._end if self._has_sent_end else b''
-        return Encoded(b'{"writer":"%s","seq":%d%s}' % (self._id, self._seq, fields))
+        while self._unsent:
+            # The first chunk is always taken, so an object that is larger than MESSAGE_SIZE gets a message of its own.
+            if chunks and len(self._unsent[0]) > room:
+                break
+            chunk = self._unsent.popleft()
+            room -= len(chunk)
+            self._unsent_size -= len(chunk)
+            if isinstance(chunk, str):
+                chunk = to_utf8(json.dumps(chunk, ensure_ascii=False))
+            chunks.append(chunk)
+        return chunks
 
     def _settle(self, error: Exception | None) -> None:
+        """Process the result of publishing the latest message. `error` is None if the message was stored."""
         if error:
-            # An abort takes the number of a refused message, so that readers do not report a missing one. It is tried only
-            # once, and not at all if the cluster is unreachable.
-            self._has_sent_end = bool(self._error) or not isinstance(error, RefusedError)
+            # After a refusal, send an abort with the same `seq`, so that readers do not report a missing message. The
+            # abort is tried only once, and not at all if the cluster is unreachable.
+            should_send_abort = isinstance(error, RefusedError) and not self._error
+            self._has_sent_end = not should_send_abort
             self._fail(error)
         else:
             self._seq += 1
             self._schedule()
+
         if self._has_sent_end:
             self._group.writers.remove(self)
             self._group.ready.pop(self, None)
@@ -136,95 +204,172 @@ class StreamWriter:
 
 
 class WriterGroup:
-    """The open streams of one blocking client that have the same options. They share their requests, and one poll."""
+    """The open streams of one blocking client that have the same options.
 
-    def __init__(self, client: Any, lock: threading.RLock, merge: float, cancellable: bool) -> None:
-        # The caller must hold `lock`, which guards the group and its writers, until it has opened the first stream.
+    One thread publishes the messages of all these streams in shared requests, and another polls for cancellations.
+    """
+
+    def __init__(self, client: Client, lock: threading.RLock, merge: float, cancellable: bool) -> None:
+        """Start the threads. `lock` guards the group and its writers.
+
+        The caller must hold `lock` until it has opened the first stream, because a group without streams closes itself.
+        """
         if not MERGE_MIN_SECONDS <= merge <= MERGE_MAX_SECONDS:
             raise ValueError(f'merge must be from {MERGE_MIN_SECONDS} to {MERGE_MAX_SECONDS} seconds')
-        self.client, self.changed, self._merge, self._tick_at = client, threading.Condition(lock), merge, 0.0
+        self.client = client
+        self.changed = threading.Condition(lock)
+        self._merge_seconds = merge
+        self._merge_ends_at = 0.0
         self.writers: set[StreamWriter] = set()
-        # The writers that have a message to send, in the order of their turns.
+        # The writers that have a message to send. The dict serves as an ordered set, so that writers take turns.
         self.ready: dict[StreamWriter, None] = {}
-        self._cancelled: collections.deque[str] = collections.deque(maxlen=EARLY_CANCELLATIONS)
-        # No stream ends as `done` until a node has accepted the poll, so that a missing permission also fails a short one.
-        self.may_finish, self.is_closed = not cancellable, False
-        for work in [self._send, self._watch] if cancellable else [self._send]:
-            threading.Thread(target=work, name='carillon-streams', daemon=True).start()
+        self._cancelled_channels: collections.deque[str] = collections.deque(maxlen=EARLY_CANCELLATIONS)
+        # No stream ends as `done` until a node has accepted the poll for cancellations. Otherwise a missing permission
+        # would go unnoticed in short streams, and fail only long streams.
+        self.may_finish = not cancellable
+        self.is_closed = False
+
+        threading.Thread(target=self._send, name='carillon-streams', daemon=True).start()
+        if cancellable:
+            threading.Thread(target=self._watch_cancellations, name='carillon-streams', daemon=True).start()
 
     def open(self, channel: str, on_stop: Callable[[], object] | None) -> StreamWriter:
+        """Add a stream, which fails immediately if its cancellation has already arrived. The caller holds the lock."""
         if not isinstance(channel, str):
             raise TypeError('channel must be a name')
-        self.writers.add(writer := StreamWriter(self, channel, on_stop))
-        if channel in self._cancelled:
+        writer = StreamWriter(self, channel, on_stop)
+        self.writers.add(writer)
+        if channel in self._cancelled_channels:
             writer._fail(create_error('stream_cancelled', channel))
         return writer
 
     def _send(self) -> None:
-        # Only one batch is in flight, which keeps each stream in order across nodes.
+        """Publish until all streams have ended. One batch is in flight at a time, which keeps each stream in order."""
         while batch := self._wait_for_batch():
             self._publish(batch)
 
-    def _wait_for_batch(self) -> list[tuple[StreamWriter, Encoded]]:
-        batch: list[tuple[StreamWriter, Encoded]] = []
-        size = 0
+    def _wait_for_batch(self) -> _Batch:
+        """Wait until there are messages to send. If no stream is left, close the group and return an empty batch."""
         with self.changed:
-            while self.writers and not batch:
-                self.changed.wait_for(lambda: self.ready, self._tick_at - time.monotonic())
-                if (now := time.monotonic()) >= self._tick_at:
-                    self._tick_at = now + self._merge
-                    due = (each for each in self.writers if each._size or now - each._sent_at >= HEARTBEAT_SECONDS)
-                    self.ready.update(dict.fromkeys(due))
-                while self.ready and len(batch) < BATCH_MESSAGES and size < BATCH_BYTES:
-                    writer = next(iter(self.ready))
-                    del self.ready[writer]
-                    batch.append((writer, message := writer._take()))
-                    size += len(message)
-            self.is_closed |= not batch
+            while self.writers:
+                self.changed.wait_for(lambda: self.ready, timeout=self._merge_ends_at - time.monotonic())
+                now = time.monotonic()
+                if now >= self._merge_ends_at:
+                    self._merge_ends_at = now + self._merge_seconds
+                    self._mark_due_writers(now)
+                if batch := self._take_batch():
+                    return batch
+            self.is_closed = True
+            return []
+
+    def _mark_due_writers(self, now: float) -> None:
+        """Add each writer to `ready` that has unsent chunks or must send a heartbeat."""
+        for writer in self.writers:
+            needs_heartbeat = now - writer._sent_at >= HEARTBEAT_SECONDS
+            if writer._unsent_size > 0 or needs_heartbeat:
+                self.ready[writer] = None
+
+    def _take_batch(self) -> _Batch:
+        """Take one message from each ready writer, until the request is full."""
+        batch: _Batch = []
+        size = 0
+        while self.ready and len(batch) < BATCH_MESSAGES and size < BATCH_BYTES:
+            writer = next(iter(self.ready))
+            del self.ready[writer]
+            message = writer._take_message()
+            batch.append((writer, message))
+            size += len(message)
         return batch
 
-    def _publish(self, batch: list[tuple[StreamWriter, Encoded]]) -> None:
-        # A node refuses a batch as a whole, but only the streams at fault may fail.
-        results: dict[int, Exception | None] = dict.fromkeys(range(len(batch)))
+    def _publish(self, batch: _Batch) -> None:
+        """Publish a batch, and pass each writer the result of its message."""
         try:
             self.client.publish_batch([(writer._channel, message) for writer, message in batch])
         except Exception as error:
-            results = dict.fromkeys(results, error)
-            if isinstance(error, CarillonError) and error.errors:
-                results = {each['index']: RefusedError(each['message'], each['code'], each['status']) for each in error.errors}
-            elif isinstance(error, CarillonError) and error.status in (400, 413) and len(batch) > 1:
-                # The response does not say which message is invalid or too large, so find it by bisection.
-                self._publish(batch[::2])
-                return self._publish(batch[1::2])
-        with self.changed:
-            for i, result in results.items():
-                batch[i][0]._settle(result)
-        # An earlier attempt may have stored the others. That is harmless, because readers ignore a repeated `seq`.
-        if others := [each for i, each in enumerate(batch) if i not in results]:
-            self._publish(others)
+            failure = error
+        else:
+            self._settle_all(batch, None)
+            return
 
-    def _watch(self) -> None:
+        # A node refuses a batch as a whole, but only the streams at fault may fail.
+        if isinstance(failure, CarillonError) and failure.errors:
+            self._fail_refused_streams(batch, failure)
+        elif _is_invalid_or_too_large(failure) and len(batch) > 1:
+            # The response does not say which message is at fault, so find that message by bisection.
+            self._publish(batch[::2])
+            self._publish(batch[1::2])
+        else:
+            self._settle_all(batch, failure)
+
+    def _settle_all(self, batch: _Batch, error: Exception | None) -> None:
+        """Pass the same result to all writers of a batch."""
+        with self.changed:
+            for writer, _ in batch:
+                writer._settle(error)
+
+    def _fail_refused_streams(self, batch: _Batch, error: CarillonError) -> None:
+        """Fail the streams whose messages `error` lists as refused, and publish the rest of the batch again."""
+        refusals = {refusal['index']: refusal for refusal in error.errors}
+        with self.changed:
+            for index, refusal in refusals.items():
+                writer, _ = batch[index]
+                writer._settle(RefusedError(refusal['message'], refusal['code'], refusal['status']))
+
+        # An earlier attempt may have stored the rest. That is harmless, because readers ignore a repeated `seq`.
+        rest = [item for index, item in enumerate(batch) if index not in refusals]
+        if rest:
+            self._publish(rest)
+
+    def _watch_cancellations(self) -> None:
+        """Poll for cancellations until the group closes. If polling fails for good, fail all streams."""
         # One pattern serves any number of streams. This is not a Subscription, which cannot be closed while it opens.
-        client, interest, cursor, wait = self.client, describe_channels((), f'{CANCEL_PREFIX}*'), 'earliest', 0
+        interest = describe_channels((), f'{CANCEL_PREFIX}*')
+        cursor = 'earliest'
+        wait: float = 0
         try:
             while not self.is_closed:
-                timeout = math.inf if self.may_finish else 30
-                page = client._run(client._prepare_poll(interest, cursor, timeout, wait, is_closed=lambda: self.is_closed))
-                cursor, wait = page['cursor'], 0 if page.get('more') else client._poll_timeout
-                channels = {each.channel[len(CANCEL_PREFIX):]
-                            for each in read_messages(page) if each.message.get('cancel') is True}
-                with self.changed:
-                    self.may_finish = True
-                    self._cancelled.extend(channels)
-                    for writer in self.writers:
-                        if writer._channel in channels:
-                            writer._fail(create_error('stream_cancelled', writer._channel))
-                        writer._schedule()
+                timeout = math.inf if self.may_finish else _FIRST_POLL_SECONDS
+                call = self.client._prepare_poll(interest, cursor, timeout, wait)
+                call.is_closed = lambda: self.is_closed
+                page = self.client._run(call)
+                cursor = page['cursor']
+                wait = 0 if page.get('more') else self.client._poll_timeout
+                self._apply_cancellations(page)
         except Exception as error:
-            if isinstance(error, RefusedError) and error.code == 'forbidden':
-                advice = f'allow "patterns" and subscribing to {CANCEL_PREFIX}*, or pass cancellable=False'
-                error = RefusedError(f"a stream's writer needs a permission: {advice} ({error})", error.code, error.status)
-            with self.changed:
-                self.is_closed = True  # The next stream starts a new group, and so tries again.
-                for writer in self.writers:
-                    writer._fail(error)
+            self._fail_all(_explain_missing_permission(error))
+
+    def _apply_cancellations(self, page: JsonObject) -> None:
+        """Fail the streams that a poll response cancels, and allow the other streams to finish."""
+        channels = set()
+        for event in read_messages(page):
+            if event.message.get('cancel') is True:
+                channels.add(event.channel[len(CANCEL_PREFIX) :])
+
+        with self.changed:
+            self.may_finish = True
+            self._cancelled_channels.extend(channels)
+            for writer in self.writers:
+                if writer._channel in channels:
+                    writer._fail(create_error('stream_cancelled', writer._channel))
+                writer._schedule()
+
+    def _fail_all(self, error: Exception) -> None:
+        """Fail all streams, and close the group. The next stream starts a new group, and so tries again."""
+        with self.changed:
+            self.is_closed = True
+            for writer in self.writers:
+                writer._fail(error)
+
+
+def _is_invalid_or_too_large(error: Exception) -> bool:
+    """Return whether a server has refused a request because of its content."""
+    statuses = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+    return isinstance(error, CarillonError) and error.status in statuses
+
+
+def _explain_missing_permission(error: Exception) -> Exception:
+    """If the poll for cancellations was forbidden, return an error that says what to do. Otherwise return `error`."""
+    if isinstance(error, RefusedError) and error.code == 'forbidden':
+        advice = f'allow "patterns" and subscribing to {CANCEL_PREFIX}*, or pass cancellable=False'
+        return RefusedError(f"a stream's writer needs a permission: {advice} ({error})", error.code, error.status)
+    return error

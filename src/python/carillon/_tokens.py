@@ -1,4 +1,5 @@
 """Signs tokens, and decides when a client must call its token function for a new token."""
+
 from __future__ import annotations
 
 import base64
@@ -14,7 +15,10 @@ from ._json import decode, encode
 logger = logging.getLogger('carillon')
 
 # The whitespace that nodes strip from a secret. Unlike the default of str.strip(), this includes the byte order mark.
-_SPACES = ' \t\n\v\f\r\xa0\u1680\u2028\u2029\u202f\u205f\u3000\ufeff' + ''.join(map(chr, range(0x2000, 0x200b)))
+_TYPOGRAPHIC_SPACES = ''.join(chr(code) for code in range(0x2000, 0x200B))
+_SPACES = ' \t\n\v\f\r\xa0\u1680\u2028\u2029\u202f\u205f\u3000\ufeff' + _TYPOGRAPHIC_SPACES
+# A token is renewed this long before it expires, or after three quarters of its lifetime if that is later.
+_RENEWAL_LEAD_SECONDS = 30
 
 
 def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float = 3600) -> str:
@@ -23,44 +27,76 @@ def sign_token(claims: Mapping[str, Any], secret: str | bytes, expires_in: float
     The claims `publish`, `subscribe`, `tenants`, `patterns`, `revoke`, `purge` and `admin` say what the token permits.
     The claims `iat` and `exp` are added. `secret` is the content of the nodes' secret file.
     """
+    key = _read_signing_key(secret)
+    now = int(time.time())
+    header = _to_base64url(encode({'alg': 'HS256', 'typ': 'JWT'}))
+    payload = _to_base64url(encode({**claims, 'iat': now, 'exp': now + expires_in}))
+    signed_part = f'{header}.{payload}'
+    signature = _to_base64url(hmac.digest(key.encode(), signed_part.encode(), 'sha256'))
+    return f'{signed_part}.{signature}'
+
+
+def _read_signing_key(secret: str | bytes) -> str:
+    """Return the first line of a secret file. During a rotation, further lines hold secrets that no longer sign."""
     text = secret if isinstance(secret, str) else secret.decode(errors='replace')
-    key = text.strip(_SPACES).split('\n')[0].strip(_SPACES)
+    lines = text.strip(_SPACES).split('\n')
+    key = lines[0].strip(_SPACES)
     if not key:
         raise ValueError('the secret is empty')
-    now = int(time.time())
-    parts = [{'alg': 'HS256', 'typ': 'JWT'}, {**claims, 'iat': now, 'exp': now + expires_in}]
-    signed = b'.'.join(base64.urlsafe_b64encode(encode(part)).rstrip(b'=') for part in parts)
-    return (signed + b'.' + base64.urlsafe_b64encode(hmac.digest(key.encode(), signed, 'sha256')).rstrip(b'=')).decode()
+    return key
+
+
+def _to_base64url(data: bytes) -> str:
+    """Encode a part of a JSON Web Token, which has no padding."""
+    return base64.urlsafe_b64encode(data).rstrip(b'=').decode()
 
 
 class Tokens:
     """Holds a client's current token.
 
-    When `is_due()` is true, the client calls `fetch()`, and passes the result to `store()` or the error to `fall_back()`.
+    When `is_due()` is true, the client calls `fetch()`, and passes the result to `store()` or the error to
+    `fall_back()`.
     """
 
     def __init__(self, source: str | Callable[[], object] | None) -> None:
-        self.current, self.can_renew = '', callable(source)
-        self.fetch = source if callable(source) else lambda: source
-        self._renew_at, self._valid_until = 0 if source else math.inf, 0.0
-        # True once a node has accepted this client's token. Reset when the nodes refuse the token as invalid and no retry
-        # is left.
+        self._source = source
+        self.can_renew = callable(source)
+        self.current = ''
+        self._renew_at = 0 if source else math.inf
+        self._valid_until = 0.0
+        # True once a node has accepted this client's token. Reset when the nodes refuse the token as invalid and no
+        # retry is left.
         self.was_accepted = False
 
     def is_due(self) -> bool:
+        """Return whether the client must fetch a token before its next request."""
         return time.time() >= self._renew_at
 
+    def fetch(self) -> object:
+        """Return the result of the application's token function, which may be awaitable, or else the fixed token."""
+        if callable(self._source):
+            return self._source()
+        return self._source
+
     def store(self, token: object) -> None:
-        if not isinstance(token, str) or not re.fullmatch('[!-~]+', token.strip(_SPACES)):
+        """Make `token` the current token, and schedule its renewal shortly before it expires."""
+        if not isinstance(token, str) or not re.fullmatch(r'[!-~]+', token.strip(_SPACES)):
             raise ValueError('a token must be a str of ASCII characters without spaces')
-        self.current, self._valid_until = token.strip(_SPACES), read_expiry(token)
+        self._valid_until = read_expiry(token)
+        self.current = token.strip(_SPACES)
+
         lifetime = self._valid_until - time.time()
-        # Schedule the renewal shortly before the token expires. If the token seems to have expired already, the local clock
-        # may be wrong, so keep the token until a node refuses it.
-        self._renew_at = self._valid_until - min(30, lifetime / 4) if lifetime > 0 else math.inf
+        if lifetime > 0:
+            self._renew_at = self._valid_until - min(_RENEWAL_LEAD_SECONDS, lifetime / 4)
+        else:
+            # The token seems to have expired, but the local clock may be wrong. Keep the token until a node refuses it.
+            self._renew_at = math.inf
 
     def fall_back(self, error: Exception) -> None:
-        """Handle a failure of the token function: retry in a second if the current token is still valid, else raise `error`.
+        """Handle a failure of the token function.
+
+        If the current token is still valid, it stays in use, and the function is called again in a second. Otherwise
+        this raises `error`.
         """
         if time.time() >= self._valid_until:
             raise error
@@ -72,13 +108,19 @@ class Tokens:
 
         Unless `is_invalid`, the token only lacked a permission, and remains usable if no new token can be fetched.
         """
-        if token == self.current:
-            self._renew_at, self._valid_until = 0, 0 if is_invalid else self._valid_until
+        if token != self.current:
+            return  # Another call has replaced the token already.
+        self._renew_at = 0
+        if is_invalid:
+            self._valid_until = 0
 
 
 def read_expiry(token: str) -> float:
     """Return a token's `exp` claim, or infinity if the token has no expiry, like an API key."""
     try:
-        return float(decode(base64.urlsafe_b64decode(token.split('.')[1] + '=='))['exp'])
+        payload = token.split('.')[1]
+        # Python requires the padding that a token omits, and ignores any excess.
+        claims = decode(base64.urlsafe_b64decode(payload + '=='))
+        return float(claims['exp'])
     except (LookupError, TypeError, ValueError):
         return math.inf

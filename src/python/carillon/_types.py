@@ -1,4 +1,5 @@
 """The results, events and errors of the blocking client and the asyncio client."""
+
 from __future__ import annotations
 
 from dataclasses import dataclass, field
@@ -9,9 +10,10 @@ from typing import Any, Literal, Sequence
 class Published:
     """The result of a publish.
 
-    `id` is the message's id, and `replicas` is the number of nodes that have stored the message. `duplicate` is true if the
-    idempotency `key` was used before, so nothing new was stored.
+    `id` is the message's id, and `replicas` is the number of nodes that have stored the message. `duplicate` is true if
+    the idempotency `key` was used before, so nothing new was stored.
     """
+
     id: str
     replicas: int
     duplicate: bool
@@ -21,11 +23,12 @@ class Published:
 class Message:
     """A received message. `id` is also the cursor from which to resume after this message.
 
-    `late` is true if the message arrives out of order, because it was published on the other side of a network partition.
-    If the subscription includes several of the message's channels, `channels` lists them and `channel` is the first;
-    otherwise `channels` is empty. `sender` is the verified `sub` of the publisher's token, if that token has the claim
-    `sender`.
+    `late` is true if the message arrives out of order, because it was published on the other side of a network
+    partition. If the subscription includes several of the message's channels, `channels` lists them and `channel` is
+    the first; otherwise `channels` is empty. `sender` is the verified `sub` of the publisher's token, if that token has
+    the claim `sender`.
     """
+
     channel: str
     message: dict[str, Any]
     id: str
@@ -39,12 +42,16 @@ class Message:
 class Gap:
     """An event that tells the subscriber that messages are missing at this point of the subscription.
 
-    `reason` is `evicted` (the messages are no longer retained), `purged` (purge() has removed them),
-    `unknown_cursor` (the cursor refers to nodes that this
-    cluster does not know), `log_replaced` (the cursor comes from another cluster or another JetStream stream) or
-    `data_lost` (acknowledged messages may be gone: the nodes that held them died before the others had copied them, a
-    majority restarted together under `--quorum`, or a node merged with a separately founded cluster).
+    `reason` is one of these:
+
+    - `evicted`: the messages are no longer retained.
+    - `purged`: purge() has removed them.
+    - `unknown_cursor`: the cursor refers to nodes that this cluster does not know.
+    - `log_replaced`: the cursor comes from another cluster or another JetStream stream.
+    - `data_lost`: acknowledged messages may be gone. The nodes that held them crashed before the others had copied
+      them, a majority restarted together under `--quorum`, or a node merged with a separately founded cluster.
     """
+
     reason: str
 
 
@@ -52,10 +59,11 @@ class Gap:
 class Revoked:
     """The result of revoke() or lift_ban().
 
-    `answered` names the nodes and workers that have confirmed the change. `missing` names the nodes and workers that have
-    not, which receive the change when they are reachable again. `saved` names the nodes that have synced the change to
-    their `--state-file`, and `unsaved` those that could not.
+    `answered` names the nodes and workers that have confirmed the change. `missing` names the nodes and workers that
+    have not, which receive the change when they are reachable again. `saved` names the nodes that have synced the
+    change to their `--state-file`, and `unsaved` those that could not.
     """
+
     answered: list[str]
     missing: list[str]
     saved: list[str] = field(default_factory=list)
@@ -71,8 +79,10 @@ class Purged(Revoked):
 class History:
     """The result of history(): the retained messages of the requested channels.
 
-    Subscribe from `cursor` to receive all later messages, without duplicates. `gap` is set if the history is incomplete.
+    Subscribe from `cursor` to receive all later messages, without duplicates. `gap` is set if the history is
+    incomplete.
     """
+
     messages: list[Message]
     cursor: str
     gap: Gap | None
@@ -80,7 +90,8 @@ class History:
 
 @dataclass(frozen=True)
 class Change:
-    """A change of a room's member list: the ids of the members that have joined, have left, or have updated their state."""
+    """A change of a room's member list: the ids of the members that have joined, left, or updated their state."""
+
     joined: list[str]
     left: list[str]
     updated: list[str] = field(default_factory=list)
@@ -92,13 +103,15 @@ class Occupancy:
 
     `unknown` replaces 0 and `offline` shortly after a node has failed. `users` has the ids as they were passed.
     """
+
     channels: dict[str, int | Literal['unknown']]
     users: dict[str | int, Literal['online', 'offline', 'unknown']]
 
 
 @dataclass(frozen=True)
 class OccupancyEvent:
-    """A change of occupancy. `type` is `occupied` or `vacated` if `name` is a channel, and else `online` or `offline`."""
+    """A change of occupancy. `type` is `occupied` or `vacated` for a channel, and `online` or `offline` for a user."""
+
     type: str
     name: str
 
@@ -107,31 +120,44 @@ class CarillonError(Exception):
     """Base class of the client's errors. `code` is a stable identifier that programs can rely on.
 
     `status` is the HTTP status if a server refused the request. `keys` are the idempotency keys of a failed publish.
-    `errors` lists the refused messages of a batch, each as a dict with `index` (from 0), `code`, `message` and `status`.
-    `banned` is true if the request was refused because the user is banned.
+    `errors` lists the refused messages of a batch, each as a dict with `index` (from 0), `code`, `message` and
+    `status`. `banned` is true if the request was refused because the user is banned.
     """
 
-    def __init__(self, text: str, code: str = '', status: int = 0, keys: Sequence[str] = (),
-                 errors: Sequence[dict[str, Any]] = (), ids: Sequence[str | None] = (), banned: bool = False) -> None:
-        # Pass all fields to Exception, because task queues such as Celery rebuild an error in another process from `args`
-        # alone.
+    def __init__(
+        self,
+        text: str,
+        code: str = '',
+        status: int = 0,
+        keys: Sequence[str] = (),
+        errors: Sequence[dict[str, Any]] = (),
+        ids: Sequence[str | None] = (),
+        banned: bool = False,
+    ) -> None:
+        # Pass all fields to Exception, because task queues such as Celery rebuild an error in another process from
+        # `args` alone.
         super().__init__(text, code, status, keys, errors, ids, banned)
-        self.errors, self.ids, self.banned = errors, ids, banned
-        self.code, self.status, self.keys, self.key = code, status, keys, keys[0] if keys else None
+        self.code = code
+        self.status = status
+        self.keys = keys
+        self.key = keys[0] if keys else None
+        self.errors = errors
+        self.ids = ids
+        self.banned = banned
 
     def __str__(self) -> str:
         return str(self.args[0])
 
 
 class RefusedError(CarillonError):
-    """The request is invalid, forbidden or over a storage quota, and nothing was stored. The code comes from the node."""
+    """The request is invalid, forbidden or over a storage quota, and nothing was stored. `code` comes from the node."""
 
 
 class PartialBatchError(CarillonError):
-    """A batch was stored only in part, because a concurrent request used some of its idempotency keys for other messages.
+    """A batch was stored only in part, because a concurrent request used some of its keys for other messages.
 
-    `errors` lists the refused messages. `ids` has the id of each stored message, and None for each refused message. Do not
-    publish the stored messages again.
+    `errors` lists the refused messages. `ids` has the id of each stored message, and None for each refused message. Do
+    not publish the stored messages again.
     """
 
 

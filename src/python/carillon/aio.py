@@ -1,4 +1,5 @@
 """The asyncio client. It requires aiohttp, which is installed with this package's `asyncio` extra."""
+
 from __future__ import annotations
 
 import asyncio
@@ -6,11 +7,11 @@ import contextlib
 import inspect
 import math
 import uuid
-from typing import Any, AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable, TypeVar
+from typing import Any, AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable, TypeVar
 
 import aiohttp
 
-from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels
+from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, describe_channels, read_confirmation
 from ._blocking import Client
 from ._failover import Call
 from ._json import Dumps, JsonObject, encode
@@ -21,79 +22,105 @@ from ._stream_writer import CANCEL_PREFIX, CANCELLATION_SECONDS, StreamWriter
 from ._tokens import Tokens
 from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Purged, Revoked
 
-__all__ = ['AsyncClient', 'AsyncPresence', 'AsyncPublishQueue', 'AsyncStreamWriter', 'AsyncSubscription', 'AsyncWatcher']
+__all__ = [
+    'AsyncClient',
+    'AsyncPresence',
+    'AsyncPublishQueue',
+    'AsyncStreamWriter',
+    'AsyncSubscription',
+    'AsyncWatcher',
+]
 
 _Self = TypeVar('_Self', bound='_Iterator[Any]')
+_Result = TypeVar('_Result')
 
 # The maximum number of concurrent publishes, so that a burst of tasks does not open one connection per task. Reads and
 # presence requests have a separate limit of the same size, so that they never wait behind publishes.
 _CONCURRENT_REQUESTS = 16
-# Subscriptions share one poll up to this many channels and patterns, which is within a node's limits. Further subscriptions
-# start another poll.
+# Subscriptions share one poll up to this many channels and patterns, which is within a node's limits. Further
+# subscriptions start another poll.
 _FEED_CHANNELS = 1000
 # A subscription with this many unprocessed poll responses stops being polled until the application has processed them.
 _PAGES_AHEAD = 32
 # A new subscription restarts the shared long poll after this delay, so that several new subscriptions cause only one
 # restart.
 _JOIN_SECONDS = 0.05
+# The longest delay of a timer. A wait without a deadline sets one timer after another.
+_TIMER_MAX_SECONDS = 3600
 
 
 class AsyncClient(BaseClient):
-    """An asyncio client that all tasks can share. Its methods have the same arguments, results and errors as Client's."""
+    """An asyncio client that all tasks can share. Its methods have the arguments, results and errors of Client's."""
 
-    async def publish(self, channel: Names, message: object, key: str | None = None, timeout: float = 30,
-                      min_replicas: int = 1, *, ttl: float | None = None, traceparent: str | None = None) -> Published:
+    async def publish(
+        self,
+        channel: Names,
+        message: object,
+        key: str | None = None,
+        timeout: float = 30,
+        min_replicas: int = 1,
+        *,
+        ttl: float | None = None,
+        traceparent: str | None = None,
+    ) -> Published:
         """Publish a message, like Client.publish(). If the task is cancelled, the message may or may not be stored."""
         batch = [(channel, message, key)]
-        return (await self.publish_batch(batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent))[0]
+        results = await self.publish_batch(batch, timeout, min_replicas, ttl=ttl, traceparent=traceparent)
+        return results[0]
 
-    async def publish_batch(self, messages: Iterable[BatchItem], timeout: float = 30, min_replicas: int = 1, *,
-                            ttl: float | None = None, traceparent: str | None = None) -> list[Published]:
+    async def publish_batch(
+        self,
+        messages: Iterable[BatchItem],
+        timeout: float = 30,
+        min_replicas: int = 1,
+        *,
+        ttl: float | None = None,
+        traceparent: str | None = None,
+    ) -> list[Published]:
+        """Publish up to 1,000 messages in one request, like Client.publish_batch()."""
         call = self._prepare_publish(messages, timeout, min_replicas, ttl, traceparent)
         loop_state = await self._get_loop_state()
-        return call.read_results(await loop_state.run(call, loop_state.publish_turns)) if call else []
+        if not call:
+            return []
+        response = await loop_state.run(call, loop_state.publish_slots)
+        return call.read_results(response)
 
-    def publish_queue(self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None,
-                      linger: float = 0) -> AsyncPublishQueue:
+    def publish_queue(
+        self, timeout: float = 30, min_replicas: int = 1, *, ttl: float | None = None, linger: float = 0
+    ) -> AsyncPublishQueue:
         """Return a queue for the running event loop, like Client.publish_queue(). Use it with `async with`."""
-        return AsyncPublishQueue(lambda batch: self.publish_batch(batch, timeout, min_replicas, ttl=ttl), self._dumps, linger)
+
+        def publish_batch(batch: list[BatchItem]) -> Awaitable[object]:
+            return self.publish_batch(batch, timeout, min_replicas, ttl=ttl)
+
+        return AsyncPublishQueue(publish_batch, self._dumps, linger)
 
     @contextlib.asynccontextmanager
-    async def write_stream(self, channel: str, *, merge: float = 0.1,
-                           cancellable: bool = True) -> AsyncIterator[AsyncStreamWriter]:
+    async def write_stream(
+        self, channel: str, *, merge: float = 0.1, cancellable: bool = True
+    ) -> AsyncIterator[AsyncStreamWriter]:
         """Write a resumable stream for the duration of an `async with` block, like Client.write_stream().
 
         If the stream is cancelled or a publish fails, whatever the block awaits is cancelled, and the block raises the
-        stream's error. As with asyncio.timeout(), a generator must therefore not yield inside the block. Closing the client
-        does not end the stream.
+        stream's error. As with asyncio.timeout(), a generator must therefore not yield inside the block. Closing the
+        client does not end the stream.
         """
         loop_state = await self._get_loop_state()
-        task: Any = asyncio.current_task()
-        is_inside, is_interrupted, is_complete = True, False, False
-
-        def interrupt() -> None:
-            # This runs while the task is suspended, so the CancelledError is raised inside the block and not after it.
-            nonlocal is_interrupted
-            is_interrupted = is_inside and task.cancel()
-
-        def on_stop() -> None:
-            with contextlib.suppress(RuntimeError):  # The loop has been closed.
-                loop_state.loop.call_soon_threadsafe(interrupt)
-
-        writer = loop_state.blocking._open_stream(channel, merge, cancellable, on_stop)
+        interrupter = _Interrupter(loop_state.loop)
+        writer = loop_state.stream_client._open_stream(channel, merge, cancellable, interrupter.interrupt_soon)
+        is_complete = False
         try:
             writer.write('')  # Raises if the stream is already cancelled.
             yield AsyncStreamWriter(writer)
             is_complete = True
         except asyncio.CancelledError:
-            # From Python 3.11 on, a task counts its cancellations, which shows whether the application has cancelled it too.
-            if not is_interrupted or getattr(task, 'cancelling', lambda: 1)() > 1:
+            # If only the stream has cancelled the task, the stream's error is raised below instead.
+            if not interrupter.is_only_canceller():
                 raise
         finally:
-            is_inside = False
-            if is_interrupted and hasattr(task, 'uncancel'):
-                task.uncancel()
-            await asyncio.shield(asyncio.wrap_future(writer._close(is_complete)))
+            interrupter.leave_block()
+            finished = writer._close(is_complete)
+            await asyncio.shield(asyncio.wrap_future(finished))
         if writer._error:
             raise writer._error
 
@@ -103,33 +130,54 @@ class AsyncClient(BaseClient):
         async with self.subscribe(channel, 'earliest') as subscription:
             while reader.has_more():
                 try:
-                    chunks = reader.take(await subscription.get(reader.time_left()))
+                    event = await subscription.get(reader.time_left())
+                    chunks = reader.take(event)
                 except TimeoutError:
-                    try:
-                        chunks = reader.check(await self.history(channel, subscription.cursor, 0))
-                    except CarillonError:
-                        chunks = reader.check(None)
+                    # The writer is silent, or else the subscription's node hangs. Ask for newer messages to find out.
+                    newer = await self._try_history(channel, subscription.cursor)
+                    chunks = reader.check(newer)
                 for chunk in chunks:
                     yield chunk
 
+    async def _try_history(self, channel: str, cursor: str) -> History | None:
+        """Return a channel's messages after `cursor`, or None if that fails. Tries each server once."""
+        try:
+            return await self.history(channel, cursor, 0)
+        except CarillonError:
+            return None
+
     async def cancel_stream(self, channel: str, timeout: float = 30) -> None:
+        """Cancel the stream on `channel`, like Client.cancel_stream()."""
         await self.publish(channel, {'cancel': True}, timeout=timeout)
         await self.publish(CANCEL_PREFIX + channel, {'cancel': True}, timeout=timeout, ttl=CANCELLATION_SECONDS)
 
-    def subscribe(self, channels: Names = (), start: str = 'now', timeout: float = 30, *, patterns: Names = (),
-                  on_caught_up: Callable[[], object] | None = None) -> AsyncSubscription:
+    def subscribe(
+        self,
+        channels: Names = (),
+        start: str = 'now',
+        timeout: float = 30,
+        *,
+        patterns: Names = (),
+        on_caught_up: Callable[[], object] | None = None,
+    ) -> AsyncSubscription:
         """Subscribe to channels, like Client.subscribe().
 
         Use the result with `async with` or `await`. Both wait until a node has confirmed the subscription.
         """
-        return AsyncSubscription(describe_channels(channels, patterns), start, on_caught_up)._bind(self, timeout)
+        subscription = AsyncSubscription(describe_channels(channels, patterns), start, on_caught_up)
+        return subscription._bind(self, timeout)
 
-    async def history(self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *,
-                      patterns: Names = ()) -> History:
-        interest, loop_state = describe_channels(channels, patterns), await self._get_loop_state()
-        pages = [await loop_state.run(self._prepare_poll(interest, start, timeout))]
-        while pages[-1].get('more'):
-            pages.append(await loop_state.run(self._prepare_poll(interest, pages[-1]['cursor'], timeout)))
+    async def history(
+        self, channels: Names = (), start: str = 'earliest', timeout: float = 30, *, patterns: Names = ()
+    ) -> History:
+        """Return the retained messages of the given channels, like Client.history()."""
+        interest = describe_channels(channels, patterns)
+        loop_state = await self._get_loop_state()
+        page = await loop_state.run(self._prepare_poll(interest, start, timeout))
+        pages = [page]
+        while page.get('more'):
+            page = await loop_state.run(self._prepare_poll(interest, page['cursor'], timeout))
+            pages.append(page)
         return read_history(pages)
 
     def presence(self, room: str, member: str | None = None, info: object = None, timeout: float = 30) -> AsyncPresence:
@@ -137,30 +185,38 @@ class AsyncClient(BaseClient):
 
         Use the result with `async with` or `await`. Both wait for the first member list.
         """
-        return AsyncPresence(self._describe_room(room, member, info))._bind(self, timeout)
+        presence = AsyncPresence(self._describe_room(room, member, info))
+        return presence._bind(self, timeout)
 
     async def occupancy(self, channels: Names = (), users: Users = (), timeout: float = 30) -> Occupancy:
-        call, read = self._prepare_occupancy(channels, users, timeout)
-        return read(await (await self._get_loop_state()).run(call))
+        """Return the number of subscribers of each channel and the status of each user, like Client.occupancy()."""
+        call, read_response = self._prepare_occupancy(channels, users, timeout)
+        loop_state = await self._get_loop_state()
+        return read_response(await loop_state.run(call))
 
     def watch_channels(self, pattern: str, timeout: float = 30) -> AsyncWatcher:
+        """Watch the channels of a pattern, like Client.watch_channels(). Use the result with `async with`."""
         return AsyncWatcher('channels', pattern)._bind(self, timeout)
 
     def watch_users(self, timeout: float = 30) -> AsyncWatcher:
+        """Watch the users of the tenant, like Client.watch_users(). Use the result with `async with`."""
         return AsyncWatcher('users')._bind(self, timeout)
 
     async def revoke(self, user: str | int, timeout: float = 30, *, ban: Ban = None) -> Revoked:
+        """Revoke all tokens issued to a user so far, like Client.revoke()."""
         loop_state = await self._get_loop_state()
         response = await loop_state.run(self._prepare_revoke(user, ban, timeout))
-        return Revoked(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
+        return read_confirmation(Revoked, response)
 
     async def lift_ban(self, user: str | int, timeout: float = 30) -> Revoked:
+        """Lift a user's ban, like Client.lift_ban()."""
         return await self.revoke(user, timeout, ban='lift')
 
     async def purge(self, channels: Names = (), *, patterns: Names = (), timeout: float = 30) -> Purged:
+        """Remove the retained messages and last values of channels and patterns, like Client.purge()."""
         loop_state = await self._get_loop_state()
         response = await loop_state.run(self._prepare_purge(channels, patterns, timeout))
-        return Purged(response['answered'], response['missing'], response.get('saved', []), response.get('unsaved', []))
+        return read_confirmation(Purged, response)
 
     async def close(self) -> None:
         """Close the client's subscriptions and connections in the running event loop, and leave its presence rooms.
@@ -174,9 +230,11 @@ class AsyncClient(BaseClient):
             await loop_state.lifetime.aclose()
 
     async def __aenter__(self) -> AsyncClient:
+        """Return the client, which is closed at the end of the `async with` block."""
         return self
 
     async def __aexit__(self, *error: object) -> None:
+        """Close the client."""
         await self.close()
 
     async def _get_loop_state(self) -> _LoopState:
@@ -186,32 +244,46 @@ class AsyncClient(BaseClient):
         """
         loop = asyncio.get_running_loop()
         if loop not in self._resources:
-            # Clean up after event loops that were closed without a proper shutdown. Other threads may be running this
-            # cleanup concurrently.
-            for each in list(self._resources):
-                if each.is_closed() and (abandoned := self._resources.pop(each, None)):
-                    await abandoned.lifetime.aclose()
+            await self._clean_up_closed_loops()
             self._resources[loop] = _LoopState(self)
+            # Start the generator, so that the loop closes it at shutdown.
             await self._resources[loop].lifetime.asend(None)
         loop_state: _LoopState = self._resources[loop]
         return loop_state
 
+    async def _clean_up_closed_loops(self) -> None:
+        """Release the connections of event loops that were closed without a proper shutdown."""
+        for loop in list(self._resources):
+            if not loop.is_closed():
+                continue
+            # Another thread may be running this cleanup too, and may have removed the entry.
+            abandoned = self._resources.pop(loop, None)
+            if abandoned:
+                await abandoned.lifetime.aclose()
+
 
 class AsyncPublishQueue:
-    """Publishes messages in order, from a background task. Its methods and errors are those of `carillon.PublishQueue`."""
+    """Publishes messages in order, from a background task. It has the methods and errors of `carillon.PublishQueue`."""
 
-    def __init__(self, publish_batch: Callable[[list[BatchItem]], Awaitable[object]], dumps: Dumps, linger: float) -> None:
-        self._publish_batch, self._dumps, self._batch = publish_batch, dumps, Batch(linger)
-        # Set while a call waits for the queue. Lingering could then not fill the batch any further.
+    def __init__(
+        self, publish_batch: Callable[[list[BatchItem]], Awaitable[object]], dumps: Dumps, linger: float
+    ) -> None:
+        """Create a queue in the running event loop. Applications call AsyncClient.publish_queue() instead."""
+        self._publish_batch = publish_batch
+        self._dumps = dumps
+        self._batch = Batch(linger)
+        # Set while a call waits for the queue. The batch is then sent without lingering.
         self._is_awaited = asyncio.Event()
         # The lock is fair, so calls that wait for a full queue keep their order.
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         # The task ends when the queue is empty. A task that has failed is never replaced, and so keeps the first error.
         self._sender = asyncio.create_task(self._send())
 
     async def publish(self, channel: Names, message: object, key: str | None = None) -> None:
+        """Queue a copy of a message. Waits only while the queue is full, and raises the error of an earlier message."""
         item = copy_item(channel, message, key, self._dumps)
-        async with self._turn:
+        async with self._lock:
+            # If the sending task has ended, _drain() does not wait, but raises the task's error if there is one.
             if self._sender.done() or not self._batch.fits(item):
                 await self._drain()
             self._batch.add(item)
@@ -219,10 +291,12 @@ class AsyncPublishQueue:
                 self._sender = asyncio.create_task(self._send())
 
     async def flush(self) -> None:
-        async with self._turn:
+        """Wait until all queued messages are stored. Raises the first error."""
+        async with self._lock:
             await self._drain()
 
     async def _drain(self) -> None:
+        """Wait until the sending task has emptied the queue. Cancelling the caller does not cancel that task."""
         self._is_awaited.set()
         try:
             await asyncio.shield(self._sender)
@@ -230,19 +304,28 @@ class AsyncPublishQueue:
             self._is_awaited.clear()
 
     async def _send(self) -> None:
+        """Publish one batch after another, until the queue is empty or a request fails."""
         while True:
-            if seconds := self._batch.linger_left():
+            if linger_seconds := self._batch.linger_left():
                 with contextlib.suppress(asyncio.TimeoutError):
-                    await asyncio.wait_for(self._is_awaited.wait(), seconds)
-            if not (items := self._batch.take()):
+                    await asyncio.wait_for(self._is_awaited.wait(), linger_seconds)
+            items = self._batch.take()
+            if not items:
                 return
-            await self._batch.context.run(lambda: asyncio.ensure_future(self._publish_batch(items)))
+            # A task inherits the context variables of the code that creates it, so create it in the batch's context.
+            await self._batch.context.run(self._start_publish, items)
+
+    def _start_publish(self, items: list[BatchItem]) -> asyncio.Future[object]:
+        """Publish a batch in a new task."""
+        return asyncio.ensure_future(self._publish_batch(items))
 
     async def __aenter__(self) -> AsyncPublishQueue:
+        """Return the queue, which is flushed at the end of the `async with` block."""
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        if error is None or isinstance(error, Exception):  # Do not delay a cancellation.
+        """Flush the queue, unless that would delay a cancellation or a KeyboardInterrupt."""
+        if error is None or isinstance(error, Exception):
             await self.flush()
 
 
@@ -250,26 +333,84 @@ class AsyncStreamWriter:
     """The writing end of a resumable stream. See `carillon.StreamWriter`."""
 
     def __init__(self, writer: StreamWriter) -> None:
+        """Wrap a blocking writer. Applications call AsyncClient.write_stream() instead."""
         self._writer = writer
 
     async def write(self, chunk: object) -> None:
-        while room := self._writer._offer(chunk):
-            await asyncio.shield(asyncio.wrap_future(room))
+        """Append a string, or a copy of a dict. Waits only while 8,192 characters are unsent."""
+        while has_room := self._writer._offer(chunk):
+            await asyncio.shield(asyncio.wrap_future(has_room))
+
+
+class _Interrupter:
+    """Cancels the current task when its stream stops, but only while the task is inside the write_stream() block."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        # The type is Any because the methods of a task depend on the version of Python.
+        self._task: Any = asyncio.current_task()
+        self._is_inside_block = True
+        self._has_cancelled = False
+
+    def interrupt_soon(self) -> None:
+        """Make the event loop cancel the task. Any thread may call this."""
+        with contextlib.suppress(RuntimeError):  # The loop has been closed.
+            self._loop.call_soon_threadsafe(self._interrupt)
+
+    def _interrupt(self) -> None:
+        # This runs while the task is suspended, so the CancelledError is raised inside the block and not after it.
+        if self._is_inside_block:
+            self._has_cancelled = self._task.cancel()
+
+    def is_only_canceller(self) -> bool:
+        """Return whether this object has cancelled the task, and the application has not cancelled the task too."""
+        if not self._has_cancelled:
+            return False
+        # Only from Python 3.11 on does a task count its cancellations.
+        cancellations: int = self._task.cancelling() if hasattr(self._task, 'cancelling') else 1
+        return cancellations <= 1
+
+    def leave_block(self) -> None:
+        """Prevent a later cancellation, and remove an earlier one from the task's count of cancellations."""
+        self._is_inside_block = False
+        if self._has_cancelled and hasattr(self._task, 'uncancel'):
+            self._task.uncancel()
+
+
+class _StreamClient(Client):
+    """The blocking client through which an AsyncClient writes its streams.
+
+    Its threads keep sending heartbeats while the application blocks the event loop.
+    """
+
+    def __init__(self, client: AsyncClient, tokens: Tokens) -> None:
+        # BaseClient.__init__() would create new state. This client instead shares the options, the health of the
+        # servers, the retry budget and the producer ids with `client`. Only its connections are its own.
+        self._servers = client._servers
+        self._tokens = tokens
+        self._path = client._path
+        self._poll_timeout = client._poll_timeout
+        self._ssl_context = client._ssl_context
+        self._dumps = client._dumps
+        self._producers = client._producers
+        self._resources = {}
 
 
 class _Iterator(Reader[Item]):
     """Base class of the asyncio iterators, which normally get their messages from a poll that they share (`_Feed`).
 
-    An iterator sends a poll of its own only when it is opened, and after an error in the shared poll. If its event loop ends,
-    the iterator is detached but keeps its cursor, and the next get() opens it again in the loop of that call.
+    An iterator sends a poll of its own only when it is opened, and after an error in the shared poll. If its event loop
+    ends, the iterator is detached but keeps its cursor, and the next get() opens it again in the loop of that call.
     """
 
     def _bind(self: _Self, client: AsyncClient, timeout: float) -> _Self:
-        self._client, self._timeout = client, timeout
+        """Attach this iterator to a client. `timeout` limits the first poll, which opens the iterator."""
+        self._client = client
+        self._timeout = timeout
         self._loop_state: _LoopState | None = None
         self._is_open = False
-        # What supplies this reader's next response: a shared poll (`_Feed`), a task that polls for this reader alone, or
-        # None.
+        # What supplies this reader's next response: a shared poll (`_Feed`), a task that polls for this reader alone,
+        # or None.
         self._source: _Feed | asyncio.Task[None] | None = None
         self._error: Exception | None = None
         return self
@@ -277,51 +418,61 @@ class _Iterator(Reader[Item]):
     async def get(self, timeout: float | None = None) -> Item | None:
         """Return the next item, or None after close().
 
-        Raises TimeoutError if no item arrives within `timeout` seconds. No item is lost on a timeout or a cancellation. If
-        the subscription was not opened by `await` or `async with`, this call opens it first, which may take as long as the
-        `timeout` of subscribe() or presence().
+        Raises TimeoutError if no item arrives within `timeout` seconds. No item is lost on a timeout or a cancellation.
+        If the subscription was not opened by `await` or `async with`, this call opens it first, which may take as long
+        as the `timeout` of subscribe() or presence().
         """
         await self._open()
-        end = math.inf if timeout is None else asyncio.get_running_loop().time() + timeout
-        while (item := self._take()) is None and not self._closed:
-            await self._wait(end)
+        deadline = math.inf if timeout is None else asyncio.get_running_loop().time() + timeout
+        item = self._take()
+        while item is None and not self._closed:
+            await self._wait(deadline)
+            item = self._take()
         return item
 
     def close(self) -> Awaitable[None]:
         """End the iteration immediately. For a room member, also leave the room in the background.
 
-        Call this method in the event loop's thread; awaiting the result is optional. AsyncClient.close() waits until the
-        room has been left.
+        Call this method in the event loop's thread; awaiting the result is optional. AsyncClient.close() waits until
+        the room has been left.
         """
         self._closed = True
         self._detach()
         return _Done()
 
     async def _open(self) -> None:
+        """Wait until the response to the first poll has arrived, or until the iterator is closed."""
         try:
             while not self._is_open and not self._closed:
                 await self._wait(math.inf)
-        except BaseException:  # A node may have received the join, and `async with` will not call close().
+        except BaseException:
+            # A node may already have added the member to its room. Leave now, because `async with` does not call
+            # close() if entering the block fails.
             self._detach()
             raise
 
-    async def _wait(self, end: float) -> None:
-        """Make sure that a poll is running for this reader, and wait for its result, at most until the loop time `end`."""
+    async def _wait(self, deadline: float) -> None:
+        """Make sure that a poll is running for this reader, and wait for its result or the loop time `deadline`."""
         loop = asyncio.get_running_loop()
         if not self._loop_state:
-            self._loop_state, self._arrived = await self._client._get_loop_state(), asyncio.Event()
+            self._loop_state = await self._client._get_loop_state()
+            self._arrived = asyncio.Event()
             self._loop_state.readers.add(self)
         if self._loop_state.loop is not loop:
             raise RuntimeError('this subscription belongs to another event loop: read it there, or subscribe again')
-        if self._error:
-            error, self._error = self._error, None
+
+        # Report the failure of the previous poll once. The next call polls again.
+        if error := self._error:
+            self._error = None
             raise error
         if not self._source:
             self._loop_state.join(self)
-        if loop.time() >= end:
+
+        if loop.time() >= deadline:
             raise TimeoutError('nothing has arrived within the timeout')
         self._arrived.clear()
-        timer = loop.call_later(min(end - loop.time(), 3600), self._arrived.set)
+        delay = min(deadline - loop.time(), _TIMER_MAX_SECONDS)
+        timer = loop.call_later(delay, self._arrived.set)
         try:
             await self._arrived.wait()
         finally:
@@ -329,16 +480,21 @@ class _Iterator(Reader[Item]):
 
     def _detach(self) -> None:
         """Stop polling for this reader. If the reader has joined a presence room, leave the room."""
-        loop_state, source = self._loop_state, self._source
-        self._loop_state, self._source, self._is_open = None, None, False
+        loop_state = self._loop_state
+        source = self._source
+        self._loop_state = None
+        self._source = None
+        self._is_open = False
         if not loop_state or loop_state.loop.is_closed():
             return
+
         self._arrived.set()
         loop_state.readers.discard(self)
         if isinstance(source, _Feed):
             source.remove(self)
         elif source:
             source.cancel()
+
         if 'member' in self._interest:
             loop_state.leaving[self._interest['presence_session']] = self._interest
             loop_state.spawn(loop_state.leave(self._interest))
@@ -346,6 +502,7 @@ class _Iterator(Reader[Item]):
             self._interest = {**self._interest, 'presence_session': uuid.uuid4().hex}
 
     def _deliver(self, page: JsonObject) -> None:
+        """Store a poll response, and wake get()."""
         self._receive(page)
         self._is_open = True
         self._arrived.set()
@@ -357,22 +514,28 @@ class _Iterator(Reader[Item]):
             self._arrived.set()
 
     def _poll_alone(self, loop_state: _LoopState) -> None:
-        """Start a poll for this reader alone, so that its retries and token renewal do not delay other subscriptions."""
-        async def poll() -> None:
-            timeout = math.inf if self._is_open else self._timeout
-            wait = self._client._poll_timeout if self._is_open and not self._is_behind else 0
-            try:
-                self._deliver(await loop_state.run(self._client._prepare_poll(self._interest, self._position, timeout, wait)))
-                if not isinstance(self, AsyncWatcher):  # A watcher polls only when the application asks for an event.
-                    loop_state.join(self)
-            except Exception as error:
-                self._error = error
-
-        self._source = loop_state.spawn(poll())
+        """Start a poll for this reader alone, so that its retries and token renewal do not delay other readers."""
+        self._source = loop_state.spawn(self._poll_once(loop_state))
         self._source.add_done_callback(self._lose_source)
 
+    async def _poll_once(self, loop_state: _LoopState) -> None:
+        """Get one poll response for this reader, and then join a shared poll. An error is stored for get()."""
+        timeout = math.inf if self._is_open else self._timeout
+        is_caught_up = self._is_open and not self._is_behind
+        wait = self._client._poll_timeout if is_caught_up else 0
+        try:
+            call = self._client._prepare_poll(self._interest, self._position, timeout, wait)
+            page = await loop_state.run(call)
+            self._deliver(page)
+            # A watcher polls only when the application asks for an event.
+            if not isinstance(self, AsyncWatcher):
+                loop_state.join(self)
+        except Exception as error:
+            self._error = error
+
     async def __anext__(self) -> Item:
-        if (item := await self.get()) is None:
+        item = await self.get()
+        if item is None:
             raise StopAsyncIteration
         return item
 
@@ -412,13 +575,16 @@ class AsyncPresence(RoomReader, _Iterator[Change]):
 
         `state` is a dict whose JSON has at most 512 bytes. Raises the same errors as publish().
         """
-        call = self._client._prepare_presence(self._interest, b'state', state, timeout, None)
-        response = await (await self._client._get_loop_state()).run(call)
-        self._state = response['versions'][0], self._client._to_plain(state)
+        call = self._client._prepare_state(self._interest, state, timeout)
+        loop_state = await self._client._get_loop_state()
+        response = await loop_state.run(call)
+        version = response['versions'][0]
+        self._state = (version, self._client._to_plain(state))
 
-    def _send_quietly(self, field: bytes, value: object, version: int | None = None) -> None:
+    def _resend_state(self, state: object, version: int) -> None:
         if loop_state := self._loop_state:
-            loop_state.spawn(loop_state.run(self._client._prepare_presence(self._interest, field, value, LEAVE_SECONDS, version)))
+            call = self._client._prepare_state(self._interest, state, LEAVE_SECONDS, version)
+            loop_state.spawn(loop_state.run(call))
 
 
 class _Done:
@@ -431,94 +597,111 @@ class _Done:
 class _Body:
     """A request body that tells the call when the connection is open, which is when aiohttp first reads the body.
 
-    This class is not an asynchronous generator, because an event loop that shuts down closes all such generators while the
-    last requests to leave rooms are still being sent.
+    This class is not an asynchronous generator, because an event loop that shuts down closes all such generators while
+    the last requests to leave rooms are still being sent.
     """
 
     def __init__(self, call: Call) -> None:
-        self._call, self._pieces = call, [call.body]
+        self._call = call
+        self._unread: bytes | None = call.body
 
     def __aiter__(self) -> _Body:
         return self
 
     async def __anext__(self) -> bytes:
-        if not self._pieces:
+        body = self._unread
+        if body is None:
             raise StopAsyncIteration
         self._call.sending()
-        return self._pieces.pop()
+        self._unread = None
+        return body
 
 
 class _LoopState:
-    """Owns everything that one client has started in one event loop: connections, tasks, readers and unconfirmed leaves."""
+    """Owns everything that one client has started in one event loop: connections, tasks, readers and pending leaves."""
 
     def __init__(self, client: AsyncClient) -> None:
-        # Keep DNS results for longer than one round of attempts at all servers. Before version 3.10, aiohttp moves on to a
-        # host's next address only at the next attempt, and only if the host is still in its DNS cache.
-        cache_seconds = 10 + math.ceil(client._servers.attempt_timeout * len(client._servers.urls))
-        tls: dict[str, Any] = {'ssl': client._ssl_context} if client._ssl_context else {}
-        self.http = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, ttl_dns_cache=cache_seconds, **tls))
-        self.client, self.loop, self._token_lock = client, asyncio.get_running_loop(), asyncio.Lock()
-        self.publish_turns, self._turns = asyncio.Semaphore(_CONCURRENT_REQUESTS), asyncio.Semaphore(_CONCURRENT_REQUESTS)
-        self.lifetime, self._is_closed = self._live(), False
+        self.client = client
+        self.loop = asyncio.get_running_loop()
+        self.http = _create_session(client)
+        self._token_lock = asyncio.Lock()
+        self.publish_slots = asyncio.Semaphore(_CONCURRENT_REQUESTS)
+        self._other_slots = asyncio.Semaphore(_CONCURRENT_REQUESTS)
+        self.lifetime = self._live()
+        self._is_closed = False
+
         # The presence rooms that this client still has to leave, by presence session id.
         self.leaving: dict[str, JsonObject] = {}
         self.readers: set[_Iterator[Any]] = set()
         self.feeds: list[_Feed] = []
         self.tasks: set[asyncio.Task[Any]] = set()
-        # Streams are written by the threads of a blocking client with the same options, so that their heartbeats continue
-        # while the application blocks the loop. The token function still runs in the loop.
-        self.blocking = Client.__new__(Client)
-        vars(self.blocking).update(vars(client), _resources={})
+
+        # The application's token function may be a coroutine function, so it runs in this loop even for other threads.
+        stream_tokens = client._tokens
         if client._tokens.can_renew:
-            self.blocking._tokens = Tokens(lambda: asyncio.run_coroutine_threadsafe(self._fetch_token(), self.loop)
-                                           .result(client._servers.attempt_timeout))
+            stream_tokens = Tokens(self._fetch_token_from_thread)
+        self.stream_client = _StreamClient(client, stream_tokens)
 
     async def _fetch_token(self) -> object:
+        """Call the application's token function, which may be synchronous or asynchronous."""
         token = self.client._tokens.fetch()
-        return await token if inspect.isawaitable(token) else token
+        if inspect.isawaitable(token):
+            return await token
+        return token
+
+    def _fetch_token_from_thread(self) -> object:
+        """Run the application's token function in the event loop, and block the calling thread until it returns."""
+        future = asyncio.run_coroutine_threadsafe(self._fetch_token(), self.loop)
+        return future.result(self.client._servers.attempt_timeout)
 
     async def _live(self) -> AsyncGenerator[None, None]:
         """Release everything that this object owns when this generator is closed.
 
-        asyncio has no hook for the end of a loop, but asyncio.run() closes all asynchronous generators and waits for them.
+        asyncio has no hook for the end of a loop, but asyncio.run() closes all asynchronous generators and waits for
+        them.
         """
         try:
             yield
         finally:
-            self._is_closed = True
-            self.client._resources.pop(self.loop, None)
-            async with self.http:
-                for reader in list(self.readers):
-                    reader._detach()
-                if not self.loop.is_closed():
-                    for task in self.tasks:
-                        task.cancel()
-                    await asyncio.gather(*self.tasks, *map(self.leave, self.leaving.values()), return_exceptions=True)
+            await self._close()
+
+    async def _close(self) -> None:
+        """Detach all readers, cancel all tasks, leave all presence rooms, and finally close the connections."""
+        self._is_closed = True
+        self.client._resources.pop(self.loop, None)
+        async with self.http:
+            for reader in list(self.readers):
+                reader._detach()
+            if self.loop.is_closed():
+                return
+            for task in self.tasks:
+                task.cancel()
+            leaves = [self.leave(room) for room in self.leaving.values()]
+            await asyncio.gather(*self.tasks, *leaves, return_exceptions=True)
 
     async def leave(self, room: JsonObject) -> None:
-        """Leave a presence room. If this task is cancelled, the request is repeated when the client or its loop closes."""
+        """Leave a presence room. If this task is cancelled, _close() repeats the request."""
         with contextlib.suppress(CarillonError):
-            call = self.client._prepare_presence(room, b'leave', True, LEAVE_SECONDS, None)
-            call.read_results(await self._retry(call, self._turns))
+            call = self.client._prepare_leave(room, LEAVE_SECONDS)
+            # Unlike run(), _retry() also works while the client closes.
+            await self._retry(call, self._other_slots)
         del self.leaving[room['presence_session']]
 
-    async def run(self, call: Call, turns: asyncio.Semaphore | None = None) -> JsonObject:
-        """Return the response to a call, or raise if the client closes. Each attempt first acquires `turns`."""
+    async def run(self, call: Call, slots: asyncio.Semaphore | None = None) -> JsonObject:
+        """Return the response to a call, or raise if the client closes. `slots` limits the concurrent requests."""
         call.is_closed = lambda: self._is_closed
-        # Give a long poll its own semaphore, because it would hold a slot of the shared semaphore for too long.
-        return await self._retry(call, turns or (asyncio.Semaphore() if call.wait else self._turns))
+        if slots is None:
+            # Give a long poll its own semaphore, because it would hold a slot of the shared semaphore for too long.
+            slots = asyncio.Semaphore() if call.wait else self._other_slots
+        return await self._retry(call, slots)
 
-    async def _retry(self, call: Call, turns: asyncio.Semaphore) -> JsonObject:
+    async def _retry(self, call: Call, slots: asyncio.Semaphore) -> JsonObject:
+        """Attempt a call until it succeeds, and return the response. Raises the call's error if it gives up."""
         while (pause := call.plan()) is not None:
-            attempt: asyncio.Task[JsonObject | None] = self.spawn(self._attempt(call, pause, turns))
+            attempt = self.spawn(self._attempt(call, pause, slots))
             try:
-                # Wait in a loop instead of using wait_for(): the attempt's deadline moves while it runs, and before Python
-                # 3.12 wait_for() can swallow a cancellation.
-                while not attempt.done() and call.time_left():
-                    await asyncio.wait([attempt], timeout=min(call.time_left(), self.client._servers.attempt_timeout))
-                if not attempt.done() or attempt.cancelled():
-                    raise TimeoutError('the attempt was cancelled')
-                if (response := attempt.result()) is not None:
+                response = await self._wait_for_attempt(call, attempt)
+                if response is not None:
                     return response
             except Exception as error:
                 call.fail(error)
@@ -526,55 +709,109 @@ class _LoopState:
                 attempt.cancel()
         raise call.error()
 
-    async def _attempt(self, call: Call, pause: float, turns: asyncio.Semaphore) -> JsonObject | None:
+    async def _wait_for_attempt(self, call: Call, attempt: asyncio.Task[JsonObject | None]) -> JsonObject | None:
+        """Return the result of an attempt. Raises TimeoutError if the attempt runs out of time or is cancelled."""
+        # Wait in a loop instead of using wait_for(): the attempt's deadline moves while it runs, and before Python
+        # 3.12 wait_for() can swallow a cancellation.
+        while not attempt.done() and call.time_left():
+            timeout = min(call.time_left(), self.client._servers.attempt_timeout)
+            await asyncio.wait([attempt], timeout=timeout)
+        if not attempt.done() or attempt.cancelled():
+            raise TimeoutError('the attempt was cancelled')
+        return attempt.result()
+
+    async def _attempt(self, call: Call, pause: float, slots: asyncio.Semaphore) -> JsonObject | None:
+        """Wait for `pause` seconds and a free slot, and send the request once. Return None if the attempt fails."""
         await asyncio.sleep(pause)
-        tokens, is_queued = self.client._tokens, turns.locked()
-        async with turns:
-            async with self._token_lock:
-                try:
-                    if tokens.is_due():
-                        tokens.store(await self._fetch_token())
-                except Exception as error:
-                    tokens.fall_back(error)
-            if is_queued and not call.wait and call.drop_if_late():
+        must_queue = slots.locked()
+        async with slots:
+            await self._renew_token()
+            if must_queue and not call.wait and call.drop_if_late():
                 return None
-            headers, pieces = call.start(), []
-            async with self.http.post(call.url + call.path, data=_Body(call), headers=headers, allow_redirects=False,
-                                      proxy=self.client._servers.proxies[call.url],
-                                      timeout=aiohttp.ClientTimeout(connect=call.connect_timeout)) as response:
-                async for piece in response.content.iter_any():
-                    call.received(len(piece))
-                    pieces.append(piece)
-        return call.finish(response.status, response.headers, b''.join(pieces))
+            response, body = await self._post(call)
+        return call.finish(response.status, response.headers, body)
+
+    async def _renew_token(self) -> None:
+        """Call the token function if a new token is needed. Other tasks wait for the result of that one call."""
+        tokens = self.client._tokens
+        async with self._token_lock:
+            try:
+                if tokens.is_due():
+                    tokens.store(await self._fetch_token())
+            except Exception as error:
+                tokens.fall_back(error)
+
+    async def _post(self, call: Call) -> tuple[aiohttp.ClientResponse, bytes]:
+        """Send the request to the server that the call chooses, and return the response with its whole body."""
+        headers = call.start()
+        request = self.http.post(
+            call.url + call.path,
+            data=_Body(call),
+            headers=headers,
+            allow_redirects=False,
+            proxy=self.client._servers.proxies[call.url],
+            timeout=aiohttp.ClientTimeout(connect=call.connect_timeout),
+        )
+        chunks = []
+        async with request as response:
+            async for chunk in response.content.iter_any():
+                call.received(len(chunk))
+                chunks.append(chunk)
+        return response, b''.join(chunks)
 
     def join(self, reader: _Iterator[Any]) -> None:
         """Start polling for a reader.
 
-        An open reader joins the first shared poll that has capacity for its channels, or starts a new shared poll.
+        An open subscription or room joins a shared poll. An occupancy watcher, or a reader that is not open yet, polls
+        alone.
         """
         if not reader._is_open or isinstance(reader, AsyncWatcher):
             reader._poll_alone(self)
             return
         size = len(reader._interest['channels']) + len(reader._interest.get('patterns', ()))
-        feed = next((each for each in self.feeds if sum(each.sizes.values()) + size <= _FEED_CHANNELS), None)
-        reader._source = feed = feed or _Feed(self)
+        feed = self._find_feed(size)
+        reader._source = feed
         feed.add(reader, size)
 
-    def spawn(self, work: Any) -> asyncio.Task[Any]:
+    def _find_feed(self, size: int) -> _Feed:
+        """Return the first shared poll with capacity for `size` more channels and patterns, or start a new one."""
+        for feed in self.feeds:
+            if sum(feed.sizes.values()) + size <= _FEED_CHANNELS:
+                return feed
+        return _Feed(self)
+
+    def spawn(self, work: Coroutine[Any, Any, _Result]) -> asyncio.Task[_Result]:
         """Start a task that is cancelled when the client or its loop closes. An unretrieved exception is not logged."""
         task = self.loop.create_task(work)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
-        task.add_done_callback(lambda done: done.cancelled() or done.exception())
+        task.add_done_callback(_retrieve_exception)
         return task
+
+
+def _create_session(client: AsyncClient) -> aiohttp.ClientSession:
+    """Create the connection pool of a client. It has no size limit, because semaphores limit the requests."""
+    # Keep DNS results for longer than one round of attempts at all servers. Before version 3.10, aiohttp moves on to a
+    # host's next address only at the next attempt, and only if the host is still in its DNS cache.
+    round_seconds = math.ceil(client._servers.attempt_timeout * len(client._servers.urls))
+    options: dict[str, Any] = {'limit': 0, 'ttl_dns_cache': round_seconds + 10}
+    if client._ssl_context:
+        options['ssl'] = client._ssl_context
+    return aiohttp.ClientSession(connector=aiohttp.TCPConnector(**options))
+
+
+def _retrieve_exception(task: asyncio.Task[Any]) -> None:
+    """Keep asyncio from logging "Task exception was never retrieved" for a finished task."""
+    if not task.cancelled():
+        task.exception()
 
 
 class _Feed:
     """Serves many subscriptions (readers) with one shared long poll.
 
-    Each reader is polled from its own cursor, so a poll can be aborted at any time without losing messages. Adding a reader
-    aborts the waiting poll. The poll after that returns immediately and is never aborted, so that a steady stream of new
-    readers cannot starve the existing ones.
+    Each reader is polled from its own cursor, so a poll can be aborted at any time without losing messages. Adding a
+    reader aborts the waiting poll. The poll after that returns immediately and is never aborted, so that a steady
+    supply of new readers cannot starve the existing ones.
     """
 
     def __init__(self, loop_state: _LoopState) -> None:
@@ -582,49 +819,71 @@ class _Feed:
         # The readers in the order in which they are polled, each with its number of channels and patterns.
         self.sizes: dict[_Iterator[Any], int] = {}
         self._poll: asyncio.Task[JsonObject] | None = None
-        self._has_changed = self._is_waiting = False
+        # True if the running poll lets the node wait for messages.
+        self._is_long_poll = False
+        # True if the running poll is out of date, because a reader has been added or a member has left its room.
+        self._has_changed = False
+
         loop_state.feeds.append(self)
-        loop_state.spawn(self._run()).add_done_callback(self._end)
+        task = loop_state.spawn(self._run())
+        task.add_done_callback(self._end)
 
     def add(self, reader: _Iterator[Any], size: int) -> None:
+        """Include a reader, which has `size` channels and patterns, from the next poll on."""
         self.sizes[reader] = size
         self._replace_poll(_JOIN_SECONDS)
 
     def remove(self, reader: _Iterator[Any]) -> None:
+        """Stop polling for a reader. The feed ends with its last reader."""
         del self.sizes[reader]
         if self._poll and not self.sizes:
             self._poll.cancel()
-        elif 'member' in reader._interest:  # Restart the poll: while it is open, it keeps this member in its room.
+        elif 'member' in reader._interest:
+            # Restart the poll, because it keeps this member in its room for as long as it is open.
             self._replace_poll(0)
 
     def _replace_poll(self, delay: float) -> None:
-        if self._poll and self._is_waiting and not self._has_changed:
+        """Abort a running long poll after `delay` seconds, so that the next poll has the current readers."""
+        if self._poll and self._is_long_poll and not self._has_changed:
             self._loop_state.loop.call_later(delay, self._poll.cancel)
         self._has_changed = True
 
     async def _run(self) -> None:
-        client = self._loop_state.client
+        """Send one poll after another, for as long as there are readers."""
         while readers := list(self.sizes):
-            self._is_waiting = not self._has_changed and not any(each._is_behind for each in readers)
-            self._has_changed, wait = False, client._poll_timeout if self._is_waiting else 0
-            wanted = [{**each._interest, 'subscription': i, 'from': each._position} for i, each in enumerate(readers)]
-            body = encode({'subscriptions': wanted, 'timeout': wait, 'limit': PAGE_MESSAGES, 'compact': 1})
-            call = client._call('/poll', body, ['frames'], math.inf, wait=wait)
+            is_any_behind = any(reader._is_behind for reader in readers)
+            self._is_long_poll = not self._has_changed and not is_any_behind
+            self._has_changed = False
+
+            call = self._prepare_poll(readers)
             # With a semaphore of its own, the shared poll waits for no other request.
             self._poll = self._loop_state.spawn(self._loop_state.run(call, asyncio.Semaphore()))
             await asyncio.wait([self._poll])
             if not self._poll.cancelled():
                 self._distribute(readers, self._poll.result())
 
+    def _prepare_poll(self, readers: list[_Iterator[Any]]) -> Call:
+        """Return the call that polls for all `readers`. The response identifies each reader by its index."""
+        client = self._loop_state.client
+        wait = client._poll_timeout if self._is_long_poll else 0
+        subscriptions = []
+        for index, reader in enumerate(readers):
+            subscriptions.append({**reader._interest, 'subscription': index, 'from': reader._position})
+        body = encode({'subscriptions': subscriptions, 'timeout': wait, 'limit': PAGE_MESSAGES, 'compact': 1})
+        return client._prepare_call('/poll', body, ['frames'], math.inf, wait=wait)
+
     def _end(self, task: asyncio.Task[None]) -> None:
-        """Release the remaining readers. Unlike `finally`, this callback also runs if the task is cancelled before it
-        starts.
+        """Release the remaining readers when the polling task has failed or was cancelled.
+
+        Unlike a `finally` block, this callback also runs if the task is cancelled before it starts.
         """
         self._loop_state.feeds.remove(self)
         for reader in self.sizes:
-            if task.cancelled():  # The loop may be shutting down, so start nothing until the application asks.
+            if task.cancelled():
+                # The loop may be shutting down, so start nothing until the application asks.
                 reader._lose_source(self)
-            else:  # Let each reader poll alone, so that only the readers at fault receive an error.
+            else:
+                # Let each reader poll alone, so that only the readers at fault receive an error.
                 reader._poll_alone(self._loop_state)
 
     def _distribute(self, readers: list[_Iterator[Any]], response: JsonObject) -> None:
@@ -632,13 +891,15 @@ class _Feed:
 
         A reader's frames are consecutive, and end with either a heartbeat that carries its new cursor, or an error.
         """
-        if response.get('moved'):  # The node has too many subscribers, and asks this client to move to another node.
+        if response.get('moved'):
+            # The node has too many subscribers, and asks this client to move to another node.
             self._loop_state.client._servers.rotate()
+
         page: JsonObject = {'messages': []}
         for frame in response['frames']:
             reader = readers[frame['subscription']]
             if reader._source is not self:
-                continue
+                continue  # The reader has left this feed while the poll was running.
             if frame['type'] == 'message':
                 page['messages'].append(frame)
             elif frame['type'] == 'gap':
@@ -647,10 +908,15 @@ class _Feed:
                 del self.sizes[reader]
                 reader._poll_alone(self._loop_state)
             elif frame['type'] == 'heartbeat':
-                reader._deliver({**page, **frame})
+                self._deliver(reader, {**page, **frame})
                 page = {'messages': []}
-                # Move this reader to the end of the polling order, because a full response leaves out the last readers.
-                self.sizes[reader] = self.sizes.pop(reader)
-                if reader._pages_ahead >= _PAGES_AHEAD:
-                    del self.sizes[reader]
-                    reader._source = None
+
+    def _deliver(self, reader: _Iterator[Any], page: JsonObject) -> None:
+        """Pass a reader its page, and stop polling for the reader if the application has fallen too far behind."""
+        reader._deliver(page)
+        size = self.sizes.pop(reader)
+        if reader._pages_ahead >= _PAGES_AHEAD:
+            reader._source = None
+        else:
+            # Put the reader at the end of the polling order, because a full response leaves out the last readers.
+            self.sizes[reader] = size

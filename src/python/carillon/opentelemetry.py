@@ -1,8 +1,8 @@
-"""Importing this module makes both clients create spans, following OpenTelemetry's semantic conventions for messaging.
+"""Makes both clients create spans when it is imported, following OpenTelemetry's semantic conventions for messaging.
 
-It wraps their public methods, so a program that does not import it does not need the package opentelemetry-api.
+This module wraps the clients' public methods, so a program that does not import it does not need opentelemetry-api.
 """
-# mypy: disable-error-code="import", no-warn-unused-ignores
+
 from __future__ import annotations
 
 import contextlib
@@ -10,110 +10,170 @@ import functools
 import importlib.util
 import inspect
 import sys
-from typing import Any, Iterator
+from types import CodeType
+from typing import Any, Iterable, Iterator
 
 from opentelemetry import context, trace
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from . import CarillonError, Client, Message, Subscription
+from ._base import BatchItem
 
-_tracer, _propagator = trace.get_tracer('carillon'), TraceContextTextMapPropagator()
+_tracer = trace.get_tracer('carillon')
+_propagator = TraceContextTextMapPropagator()
 
 
-def _start_span(operation: str, channel: object, **options: Any) -> Any:
-    attributes = {'messaging.system': 'carillon', 'messaging.operation.name': operation, 'messaging.operation.type': operation}
+def _start_span(operation: str, channel: object, **options: Any) -> trace.Span:
+    """Start a span for `operation`. The span names `channel` only if that is a single channel."""
     name = operation
+    attributes = {
+        'messaging.system': 'carillon',
+        'messaging.operation.name': operation,
+        'messaging.operation.type': operation,
+    }
     if isinstance(channel, str):
-        name, attributes['messaging.destination.name'] = f'{operation} {channel}', channel
+        name = f'{operation} {channel}'
+        attributes['messaging.destination.name'] = channel
     return _tracer.start_span(name, attributes=attributes, **options)
 
 
 @contextlib.contextmanager
-def _sending(batch: list[Any], options: dict[str, Any]) -> Iterator[None]:
-    """Run a publish in a producer span if a span is active, and add its trace context to `options`."""
-    if not batch or options.get('traceparent') or not trace.get_current_span().get_span_context().is_valid:
+def _trace_publish(batch: list[BatchItem], options: dict[str, Any]) -> Iterator[None]:
+    """Run a publish in a producer span if a span is active, and add the producer span's trace context to `options`."""
+    has_active_span = trace.get_current_span().get_span_context().is_valid
+    if not batch or options.get('traceparent') or not has_active_span:
         yield
         return
-    channel = batch[0][0] if all(each[0] == batch[0][0] for each in batch) else None
-    with trace.use_span(_start_span('send', channel, kind=trace.SpanKind.PRODUCER), end_on_exit=True) as span:
+
+    span = _start_span('send', _find_common_channel(batch), kind=trace.SpanKind.PRODUCER)
+    with trace.use_span(span, end_on_exit=True):
         if len(batch) > 1:
             span.set_attribute('messaging.batch.message_count', len(batch))
         # Only sampled spans are propagated, because a message with a trace context is replicated less efficiently.
-        if (own := span.get_span_context()).trace_flags.sampled:
-            options['traceparent'] = f'00-{own.trace_id:032x}-{own.span_id:016x}-01'
+        span_context = span.get_span_context()
+        if span_context.trace_flags.sampled:
+            options['traceparent'] = f'00-{span_context.trace_id:032x}-{span_context.span_id:016x}-01'
         try:
             yield
         except Exception as error:
-            span.set_attribute('error.type', error.code if isinstance(error, CarillonError) else type(error).__name__)
+            error_type = error.code if isinstance(error, CarillonError) else type(error).__name__
+            span.set_attribute('error.type', error_type)
             raise
+
+
+def _find_common_channel(batch: list[BatchItem]) -> object:
+    """Return the channel to which all messages of a batch are published, or None if their channels differ."""
+    channels = [item[0] for item in batch]
+    if all(channel == channels[0] for channel in channels):
+        return channels[0]
+    return None
 
 
 class _Loop:
     """The iterator of one `for` loop, whose body runs in the consumer span of the current message.
 
-    It is not a generator, because an abandoned asynchronous generator is closed later and in another task. The span would
-    then stay active after `break`.
+    It is not a generator, because an abandoned asynchronous generator is closed later and in another task. The span
+    would then stay active after `break`.
     """
 
-    def __init__(self, subscription: Any, owner: Any) -> None:
+    def __init__(self, subscription: Any, owner: CodeType) -> None:
         """`owner` is the code object of the function that contains the loop."""
-        self._subscription, self._owner, self._span = subscription, owner, trace.INVALID_SPAN
-        # `_key` marks the contexts that this loop has activated.
-        self._outer, self._key = context.get_current(), context.create_key('carillon')
+        self._subscription = subscription
+        self._owner = owner
+        self._span: trace.Span = trace.INVALID_SPAN
+        self._outer_context = context.get_current()
+        # This key marks the contexts that this loop has activated.
+        self._key = context.create_key('carillon')
 
-    def _begin(self, event: object) -> object:
-        if isinstance(event, Message) and event.traceparent:
-            parent = _propagator.extract({'traceparent': event.traceparent})
-            links = [trace.Link(trace.get_current_span(parent).get_span_context())]
-            self._span = _start_span('process', event.channel, kind=trace.SpanKind.CONSUMER, context=parent, links=links)
-            self._span.set_attribute('messaging.message.id', event.id)
-            # Activate the span only if it can be deactivated in time. A generator shares the context of its reader, which
-            # may never resume it. And a function that is handed the iterator may run in another thread or task.
-            is_generator = self._owner.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
-            if sys._getframe(2).f_code is self._owner and not is_generator:
-                context.attach(context.set_value(self._key, True, trace.set_span_in_context(self._span, self._outer)))
-        return event
+    def _begin_span(self, event: object) -> None:
+        """Start the consumer span of a message that has a trace context, and activate the span if that is safe."""
+        if not isinstance(event, Message) or not event.traceparent:
+            return
+        parent = _propagator.extract({'traceparent': event.traceparent})
+        producer_span = trace.get_current_span(parent)
+        links = [trace.Link(producer_span.get_span_context())]
+        self._span = _start_span('process', event.channel, kind=trace.SpanKind.CONSUMER, context=parent, links=links)
+        self._span.set_attribute('messaging.message.id', event.id)
 
-    def _end(self) -> None:
+        # Activate the span only if it can be deactivated in time. A generator shares the context of its reader, which
+        # may never resume it. And a function that is handed the iterator may run in another thread or task.
+        is_generator = self._owner.co_flags & (inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR)
+        caller = sys._getframe(2).f_code  # Frame 1 is __next__() or __anext__().
+        if caller is self._owner and not is_generator:
+            span_context = trace.set_span_in_context(self._span, self._outer_context)
+            context.attach(context.set_value(self._key, True, span_context))
+
+    def _end_span(self) -> None:
+        """End the span of the previous message, and restore the context from before the loop."""
         # detach() would restore an ended span if the iterator outlives its outer span, and it fails in another task.
         if context.get_value(self._key):
-            context.attach(self._outer)
+            context.attach(self._outer_context)
         self._span.end()
         self._span = trace.INVALID_SPAN
 
     def __next__(self) -> object:
-        self._end()
-        return self._begin(next(self._subscription))
+        self._end_span()
+        event = next(self._subscription)
+        self._begin_span(event)
+        return event
 
     async def __anext__(self) -> object:
-        self._end()
-        return self._begin(await self._subscription.__anext__())
+        self._end_span()
+        event = await self._subscription.__anext__()
+        self._begin_span(event)
+        return event
 
     def __iter__(self) -> _Loop:
         return self
 
-    __aiter__, __del__ = __iter__, _end
+    def __aiter__(self) -> _Loop:
+        return self
+
+    def __del__(self) -> None:
+        """End the last span. Python releases the iterator when the loop is left, also by `break` or an exception."""
+        self._end_span()
 
 
-def _instrument(client: Any, subscription: Any) -> None:
-    original = client.publish_batch
+def _start_loop(subscription: object) -> _Loop:
+    """Return the iterator for a loop in the calling function. This replaces a subscription's __iter__ or __aiter__."""
+    return _Loop(subscription, owner=sys._getframe(1).f_code)
 
-    def publish(self: object, messages: Any, *args: Any, **options: Any) -> Any:
-        with _sending(batch := list(messages), options):
+
+def _instrument_blocking(client_class: Any, subscription_class: Any) -> None:
+    """Add spans to the blocking client. Every publish goes through publish_batch()."""
+    original = client_class.publish_batch
+
+    @functools.wraps(original)
+    def publish_batch(self: object, messages: Iterable[BatchItem], *args: Any, **options: Any) -> object:
+        batch = list(messages)
+        with _trace_publish(batch, options):
             return original(self, batch, *args, **options)
 
-    async def publish_async(self: object, messages: Any, *args: Any, **options: Any) -> Any:
-        with _sending(batch := list(messages), options):
+    client_class.publish_batch = publish_batch
+    subscription_class.__iter__ = _start_loop
+
+
+def _instrument_asyncio(client_class: Any, subscription_class: Any, loop_state_class: Any) -> None:
+    """Add spans to the asyncio client. Every publish goes through publish_batch()."""
+    original = client_class.publish_batch
+
+    @functools.wraps(original)
+    async def publish_batch(self: object, messages: Iterable[BatchItem], *args: Any, **options: Any) -> object:
+        batch = list(messages)
+        with _trace_publish(batch, options):
             return await original(self, batch, *args, **options)
 
-    is_async = inspect.iscoroutinefunction(original)
-    client.publish_batch = functools.wraps(original)(publish_async if is_async else publish)
-    setattr(subscription, '__aiter__' if is_async else '__iter__', lambda self: _Loop(self, sys._getframe(1).f_code))
+    client_class.publish_batch = publish_batch
+    subscription_class.__aiter__ = _start_loop
+
+    # join() starts the tasks that poll. Those tasks must not inherit the caller's span, because they outlive that span
+    # and serve other subscriptions too.
+    without_active_span = trace.use_span(trace.INVALID_SPAN)
+    loop_state_class.join = without_active_span(loop_state_class.join)
 
 
-_instrument(Client, Subscription)
+_instrument_blocking(Client, Subscription)
 if importlib.util.find_spec('aiohttp'):
     from .aio import AsyncClient, AsyncSubscription, _LoopState
-    _instrument(AsyncClient, AsyncSubscription)
-    # join() starts the tasks that poll. They outlive the span of its caller, and serve other subscriptions too.
-    setattr(_LoopState, 'join', trace.use_span(trace.INVALID_SPAN)(_LoopState.join))
+
+    _instrument_asyncio(AsyncClient, AsyncSubscription, _LoopState)
