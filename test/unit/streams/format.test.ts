@@ -1,7 +1,8 @@
 import { test } from 'tap'
 import { createUnpacker, pack, type UiChunk } from '../../../src/ai-sdk/deltas.js'
-import { type Chunk, Sequence, type StreamMessage } from '../../../src/streams/format.js'
+import { type Chunk, Sequence } from '../../../src/streams/format.js'
 import { PendingChunks } from '../../../src/streams/pending.js'
+import { readerCases } from '../../support/reader-cases.js'
 import { fc } from '../../support/seed.js'
 import { joinTexts } from '../../support/streams.js'
 
@@ -40,39 +41,16 @@ test('a chunk is a string or a JSON object, and later changes to an object are n
   t.end()
 })
 
-const message = (seq: number, more: StreamMessage = {}, writer = 'a'): StreamMessage => ({
-  writer,
-  seq,
-  chunks: [`${writer}${seq}`],
-  ...more,
-})
-const done = { end: 'done' } as const
-
-/** A string stands for a gap with that reason. */
-const cases: Record<string, readonly [readonly (StreamMessage | string)[], string, string]> = {
-  'a whole stream ends': [[message(0), message(1, done)], 'a0a1', 'done'],
-  'a repeated message is used once': [[message(0), message(0), message(1, done)], 'a0a1', 'done'],
-  'a second writer is ignored': [[message(0), message(1, done, 'b'), message(1)], 'a0a1', 'stream_abandoned'],
-  'other messages are ignored': [[{}, { writer: 'b' }, message(0, done)], 'a0', 'done'],
-  'a missing start fails': [[message(1, done)], '', 'stream_incomplete'],
-  'a missing middle fails': [[message(0), message(2, done)], 'a0', 'stream_incomplete'],
-  'a writer after an evicted one is not followed': [['evicted', message(0, done, 'b')], '', 'stream_incomplete'],
-  'a purged start fails': [['purged'], '', 'stream_incomplete'],
-  'a gap without a loss is harmless': [['data_lost', message(0), 'evicted', message(1, done)], 'a0a1', 'done'],
-  'silence after a gap may be a lost end': [[message(0), 'evicted'], 'a0', 'stream_incomplete'],
-  'silence after a harmless gap is a dead writer': [[message(0), 'evicted', message(1)], 'a0a1', 'stream_abandoned'],
-  'an abort comes after its chunks': [[message(0, { end: 'aborted' })], 'a0', 'stream_aborted'],
-  'an unknown end is not a success': [[message(0, { end: 'other' as never })], 'a0', 'stream_aborted'],
-  'a cancellation needs no writer': [[{ cancel: true }], '', 'stream_cancelled'],
-  'silence from the start means that there is no stream': [[], '', 'stream_not_found'],
-}
-
-for (const [title, [events, text, outcome]] of Object.entries(cases))
+// test/interop/python/reader-cases.test.ts runs the same cases with the reader of the Python client.
+for (const { title, events, text, outcome } of readerCases)
   test(title, (t) => {
     const sequence = new Sequence()
-    const chunks = events.flatMap((event) =>
-      sequence.outcome ? [] : ((typeof event === 'string' ? void sequence.takeGap(event) : sequence.take(event)) ?? []),
-    )
+    const chunks: Chunk[] = []
+    for (const event of events) {
+      if (sequence.outcome) break
+      if ('gap' in event) sequence.takeGap(event.gap)
+      else chunks.push(...(sequence.take(event.message) ?? []))
+    }
     t.strictSame([chunks.join(''), sequence.outcome ?? sequence.silence], [text, outcome])
     t.end()
   })

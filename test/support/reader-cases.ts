@@ -1,0 +1,17 @@
+// The table of cases that the stream readers of both JavaScript and Python must pass.
+import type { StreamMessage } from '../../src/streams/format.js'
+import { readText } from './paths.js'
+
+export interface ReaderCase {
+  readonly title: string
+  /** What the reader's subscription delivers, after which it stays silent. `gap` is the reason of a gap. */
+  readonly events: readonly ({ readonly message: StreamMessage } | { readonly gap: string })[]
+  /** The chunks that the reader must yield, joined. */
+  readonly text: string
+  /** `done`, or the code of the error that the reader must report. */
+  readonly outcome: string
+}
+
+export const readerCasesFile = 'test/unit/streams/reader-cases.json'
+
+export const readerCases: readonly ReaderCase[] = JSON.parse(readText(readerCasesFile))
