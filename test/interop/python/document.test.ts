@@ -4,7 +4,7 @@ import { test } from 'tap'
 import { run as runCommand } from '../../support/cli.js'
 import { fromRoot, readText } from '../../support/paths.js'
 import { until } from '../../support/until.js'
-import { requirePackage } from '../debian.js'
+import { requireConda, requirePackage } from '../debian.js'
 import { codeBlocks, read } from '../docs/markdown.js'
 import { run, source, startSite } from './python.js'
 
@@ -67,7 +67,7 @@ test('the code in docs/guides/python.md runs with the installed module', async (
     const programs = ['bus.py', 'publish.py', 'again.py', 'subscribe.py', 'history.py', 'presence.py', 'signed.py']
     programs.push('occupancy.py', 'keep_alive.py', 'with_asyncio.py', 'write_and_read.py')
     const args = ['--strict', '--python-version', '3.8', join(source, 'carillon'), ...programs]
-    t.match(await run(requirePackage('mypy'), args, { cwd: folder }), { stdout: /^Success/ })
+    t.match(await run(requireConda('mypy'), args, { cwd: folder }), { stdout: /^Success/ })
   })
 
   await t.test('a subscriber continues after Ctrl-C and after a crash', async (t) => {
