@@ -44,24 +44,28 @@ export const headersFor = (token: string | undefined): { readonly authorization?
  */
 export const askNode = async (server: string, question: NodeQuestion): Promise<NodeAnswer> => {
   const { path, body, token, timeoutMs, isAnswer, method = body === undefined ? 'GET' : 'POST' } = question
-  const late = new AbortController()
-  const timer = setTimeout(() => late.abort(new Error(`no response within ${timeoutMs / 1000} s`)), timeoutMs)
-  const signal = question.signal ? AbortSignal.any([late.signal, question.signal]) : late.signal
+  const timeout = new AbortController()
+  const timer = setTimeout(() => timeout.abort(new Error(`no response within ${timeoutMs / 1000} s`)), timeoutMs)
+  const signal = question.signal ? AbortSignal.any([timeout.signal, question.signal]) : timeout.signal
   const headers = { ...headersFor(token), ...(body !== undefined && { 'content-type': 'application/json' }) }
   const request = { method, headers, body: body ?? null, signal }
+
   let failure: Failure
   try {
     const response = await fetch(server + path, request)
     const reply = createReply(response, await response.text())
-    if (reply.status < 300 && isAnswer?.(parseJson(reply.text)) !== false) return { server, text: reply.text }
+    const isSuccess = reply.status < 300 && isAnswer?.(parseJson(reply.text)) !== false
+    if (isSuccess) return { server, text: reply.text }
     failure = parseErrorReply(path, reply)
   } catch (error) {
     failure = describeNetworkError(server, error)
   } finally {
     clearTimeout(timer)
   }
+
   const { isRefusal, code = 'refused', reason, status = 0, banned } = failure
-  throw isRefusal ? new RefusedError(code, reason, status, server, banned) : new AttemptFailed(server, failure)
+  if (isRefusal) throw new RefusedError(code, reason, status, server, banned)
+  throw new AttemptFailed(server, failure)
 }
 
 /** Sends the request to each server in turn until a node responds. Throws RefusedError or UnreachableError. */

@@ -153,7 +153,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   #timerAt = Number.POSITIVE_INFINITY
   #isTickQueued = false
   #state: 'open' | 'closing' | 'closed' = 'open'
-  readonly #abort = (): void => void this.close()
+  readonly #abort = (): void => {
+    void this.close()
+  }
 
   /**
    * Use `connect` to create a client. Throws TypeError for invalid options. `firstServer` is the entry of `servers`
@@ -166,9 +168,12 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     // Resolve a server that is given as a path, such as `/push`, against the URL of the browser page. There is no page
     // during server-side rendering; creating the client must still succeed there, and only using it fails.
     const page = (globalThis as { readonly location?: { readonly href: string } }).location?.href
-    const servers = options.servers.map((server) => (isPath(server) ? new URL(server, page ?? noPage).href : server))
-    this.#lacksPage = page === undefined && options.servers.some(isPath)
-    const resolved = { ...options, servers, firstServer, isInPage: page !== undefined }
+    const isInPage = page !== undefined
+    const baseUrl = page ?? noPage
+    const servers = options.servers.map((server) => (isPath(server) ? new URL(server, baseUrl).href : server))
+    this.#lacksPage = !isInPage && options.servers.some(isPath)
+
+    const resolved = { ...options, servers, firstServer, isInPage }
     this.#machine = new ClientMachine(resolved, Math.random, randomText, given.onPublishRetry)
     this.#options = given
     this.#openIo = open
@@ -184,6 +189,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       },
       closeMs: Math.min(timerMaxMs, options.attemptTimeoutMs),
     }
+
     watchPage(this.#closed.signal, (input) => this.#step(input))
     given.signal?.addEventListener('abort', this.#abort)
     if (given.signal?.aborted) this.#abort()
@@ -191,7 +197,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 
   /**
    * Runs `work`, which starts something that outlives the current call or is shared with other calls: a connection, a
-   * timer or a handler's loop. opentelemetry.ts replaces this function, so that those inherit no trace context.
+   * timer or a handler's loop. opentelemetry.ts replaces this function, so that such long-lived work does not inherit
+   * the caller's trace context.
    *
    * @internal
    */
@@ -277,8 +284,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     first?: Handler<never> | SubscribeOptions,
     second?: SubscribeOptions,
   ): Subscription<unknown> {
-    const [handler, options = {}] =
-      typeof first === 'function' ? [first as Handler<unknown>, second] : [undefined, first]
+    const hasHandler = typeof first === 'function'
+    const handler = hasHandler ? (first as Handler<unknown>) : undefined
+    const given = hasHandler ? second : first
+    const options = given === undefined ? {} : given
     checkOptions('subscribe', options, knownOptions.subscribe)
     return this.#subscribe(parseInterest(channels), handler, options)
   }
@@ -299,8 +308,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   async history(channels: Names<string> | Selection, options: HistoryOptions = {}): Promise<History<unknown>> {
     checkOptions('history', options, knownOptions.history)
     const { from = 'earliest', connectTimeoutMs = historyConnectMs, text, signal } = options
-    const messages: Message[] = []
-    let gap: Gap | undefined
+
+    // Subscribe, and close the subscription as soon as it has replayed the retained messages.
     let cursor: string | undefined
     const onCaughtUp = (): void => {
       cursor = subscription.cursor
@@ -314,10 +323,15 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       onCaughtUp,
       onError: () => {},
     })
+
+    const messages: Message[] = []
+    let gap: Gap | undefined
     for await (const event of subscription) {
       if (event.type === 'gap') gap ??= event
       else messages.push(event)
     }
+
+    // Without a cursor, the subscription was closed before it had caught up.
     if (cursor === undefined) throw signal?.aborted ? signal.reason : new ClosedError()
     return { messages, cursor, ...(gap && { gap }) }
   }
@@ -333,13 +347,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     if (typeof room !== 'string') throw new TypeError('room must be a name')
     if (member !== undefined && typeof member !== 'string') throw new TypeError('member must be a string')
     if (member === undefined && options.info !== undefined) throw new TypeError('info needs a member')
-    // Deep-copy `info`. It is sent again on every reconnect, so later changes to the caller's object must not affect
-    // it.
-    const info: unknown = options.info === undefined ? undefined : JSON.parse(JSON.stringify(options.info))
-    if (info !== undefined && (typeof info !== 'object' || info === null || Array.isArray(info)))
-      throw new TypeError('info must be an object')
+    const info = copyInfo(options.info)
+
     const channel = `presence:${room}`
-    const presenceSession = member === undefined ? undefined : this.#enter(channel, member)
+    const presenceSession = member === undefined ? undefined : this.#getPresenceSession(channel, member)
     const interest = { channels: [channel], member, presenceSession: presenceSession?.id, info, isState: true } as const
     const subscribe = (handler: Handler, terms: SubscribeOptions) => this.#subscribe(interest, handler, terms)
     return this.#track(() => new Presence(this.#owner, subscribe, options, presenceSession))
@@ -424,8 +435,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     checkOptions('a watcher', options, ['signal', 'onError'])
     if (this.#state !== 'open') throw new ClosedError()
     const request = { route: '/occupancy/watch', expects: 'buckets', waitMs: watchMs }
-    const poll = (cursor: string, signal: AbortSignal): Promise<never> =>
-      this.#call({ ...request, fields: { ...what, cursor, timeout: watchMs / 1000 }, signal }, Number.POSITIVE_INFINITY)
+    const poll = (cursor: string, signal: AbortSignal): Promise<never> => {
+      const fields = { ...what, cursor, timeout: watchMs / 1000 }
+      return this.#call({ ...request, fields, signal }, Number.POSITIVE_INFINITY)
+    }
     const emit = (name: string, isPresent: boolean): unknown => handler(toEvent(name, isPresent))
     return this.#track(() => startWatcher(this.#owner, poll, emit, options))
   }
@@ -446,7 +459,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     this.#step({ type: 'check' })
   }
 
-  #enter(channel: string, member: string): PresenceSession {
+  /** Returns this client's open presence session for a member of a room, or starts a new session. */
+  #getPresenceSession(channel: string, member: string): PresenceSession {
     const key = `${channel}\0${member}`
     const presenceSession: PresenceSession = this.#presenceSessions.get(key) ?? {
       id: randomText(),
@@ -479,7 +493,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   /** Starts a subscription, `Presence` or watcher, and remembers it, so that closing the client also closes it. */
   #track<Open extends Pick<Subscription, 'close' | 'done'>>(start: () => Open): Open {
     const subscription = Client.detach(start)
-    const forget = (): void => void this.#subscriptions.delete(subscription)
+    const forget = (): void => {
+      this.#subscriptions.delete(subscription)
+    }
     this.#subscriptions.add(subscription)
     subscription.done.then(forget, forget)
     return subscription
@@ -508,6 +524,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
       throw new TypeError('only in a browser can a server be a path: use a URL like http://127.0.0.1:7400')
   }
 
+  /** Passes an input to the state machine, performs the resulting effects, and sets the timer for the next step. */
   #step(input: ClientInput): void {
     const ms = performance.now()
     Client.detach(() => {
@@ -525,16 +542,22 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     if (at <= nowMs) {
       if (!this.#isTickQueued) queueMicrotask(() => this.#tick())
       this.#isTickQueued = true
-    } else if (at < this.#timerAt || at === Number.POSITIVE_INFINITY) {
-      clearTimeout(this.#timer)
-      this.#timerAt = at
-      if (at === Number.POSITIVE_INFINITY) return
-      const ring = (): void => {
-        this.#timerAt = Number.POSITIVE_INFINITY
-        this.#tick()
-      }
-      this.#timer = setTimeout(ring, Math.min(timerMaxMs, Math.ceil(at - nowMs)))
+      return
     }
+
+    const hasDeadline = at !== Number.POSITIVE_INFINITY
+    const isEarlier = at < this.#timerAt
+    if (hasDeadline && !isEarlier) return
+    clearTimeout(this.#timer)
+    this.#timerAt = at
+    if (!hasDeadline) return
+
+    const onTimer = (): void => {
+      this.#timerAt = Number.POSITIVE_INFINITY
+      this.#tick()
+    }
+    const delayMs = Math.min(timerMaxMs, Math.ceil(at - nowMs))
+    this.#timer = setTimeout(onTimer, delayMs)
   }
 
   #tick(): void {
@@ -543,17 +566,32 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   }
 
   #carryOut(effect: ClientEffect): void {
-    const tell = (input: ClientInput): void => this.#step(input)
-    if (effect.type === 'fetch' || effect.type === 'connect') this.#open.set(effect.io, this.#openIo(effect, tell))
-    else if (effect.type === 'send') this.#open.get(effect.io)?.send?.(effect.text)
-    else if (effect.type === 'abort') {
-      this.#open.get(effect.io)?.abort()
-      this.#open.delete(effect.io)
-    } else if (effect.type === 'getToken') this.#getToken(effect)
-    else if (effect.type === 'report') this.#report(effect.error)
-    else queueMicrotask(effect.notify)
+    switch (effect.type) {
+      case 'fetch':
+      case 'connect': {
+        const io = this.#openIo(effect, (input) => this.#step(input))
+        this.#open.set(effect.io, io)
+        break
+      }
+      case 'send':
+        this.#open.get(effect.io)?.send?.(effect.text)
+        break
+      case 'abort':
+        this.#open.get(effect.io)?.abort()
+        this.#open.delete(effect.io)
+        break
+      case 'getToken':
+        this.#getToken(effect)
+        break
+      case 'report':
+        this.#report(effect.error)
+        break
+      default:
+        queueMicrotask(effect.notify)
+    }
   }
 
+  /** Calls the application's token function in a microtask, and passes the result to the state machine. */
   #getToken({ call, isRefused }: Extract<ClientEffect, { type: 'getToken' }>): void {
     const { token: source } = this.#options
     Promise.resolve()
@@ -574,12 +612,24 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
 /** The API that a network client and an embedded node have in common. Code that accepts a `Bus` works with both. */
 export type Bus<Channels extends object = AnyChannels> = Omit<Client<Channels>, 'servers'>
 
-const checkNames = (what: string, given: unknown): readonly string[] => {
+/** Turns a name or a list of names into a list without duplicates. Throws TypeError for any other value. */
+const checkNames = (what: 'channel' | 'pattern', given: unknown): readonly string[] => {
   const all: readonly unknown[] = Array.isArray(given) ? given : [given]
   if (all.every((each) => typeof each === 'string')) return [...new Set(all)]
-  throw new TypeError(
-    `${what}s must be a ${what === 'channel' ? 'name or a list of names' : 'string or a list of strings'}`,
-  )
+  const expected = what === 'channel' ? 'name or a list of names' : 'string or a list of strings'
+  throw new TypeError(`${what}s must be a ${expected}`)
+}
+
+/**
+ * Returns a deep copy of a room member's `info`. The info is sent again on every reconnect, so later changes to the
+ * caller's object must not affect it. Throws TypeError if the info is not a JSON object.
+ */
+const copyInfo = (given: unknown): unknown => {
+  if (given === undefined) return undefined
+  const info: unknown = JSON.parse(JSON.stringify(given))
+  const isObject = typeof info === 'object' && info !== null && !Array.isArray(info)
+  if (!isObject) throw new TypeError('info must be an object')
+  return info
 }
 
 /**
@@ -610,9 +660,12 @@ const isPath = (server: string): boolean => /^\.{0,2}\//.test(server)
 const watchPage = (signal: AbortSignal, step: (input: ClientInput) => void): void => {
   let isLeft = false
   const listener = ({ type, target }: Event): void => {
-    if (type.startsWith('page')) isLeft = type === 'pagehide'
+    const isNavigation = type === 'pagehide' || type === 'pageshow'
+    if (isNavigation) isLeft = type === 'pagehide'
     else if (!(target as { hidden?: boolean }).hidden) step({ type: 'check' })
-    step({ type: 'page', state: isLeft ? 'left' : type === 'freeze' ? 'frozen' : 'active' })
+
+    if (isLeft) step({ type: 'page', state: 'left' })
+    else step({ type: 'page', state: type === 'freeze' ? 'frozen' : 'active' })
   }
   // Listen in the capture phase, because `freeze` and `resume` are fired at the document and do not bubble to the
   // window.

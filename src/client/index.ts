@@ -21,6 +21,7 @@ interface FrameEncoder {
  */
 const loadSocketClass = async (): Promise<SocketClass> => {
   const { WebSocket, Sender } = (await import('ws')) as unknown as { WebSocket: SocketClass; Sender?: FrameEncoder }
+  // Mask one frame as a test, so that a broken package throws here instead of on a connection.
   Sender?.frame(Buffer.alloc(125), { mask: true })
   return WebSocket
 }
@@ -34,13 +35,15 @@ let socketClass: Promise<SocketClass | undefined> | undefined
  */
 const openSocket: Platform['openSocket'] = async (url, protocols) => {
   socketClass ??= loadSocketClass().catch(() => undefined)
-  const Socket: SocketClass = (!hasCustomDispatcher() && (await socketClass)) || Reflect.get(globalThis, 'WebSocket')
+  const fromPackage = hasCustomDispatcher() ? undefined : await socketClass
+  const Socket: SocketClass = fromPackage ?? Reflect.get(globalThis, 'WebSocket')
   return new Socket(url, protocols, { perMessageDeflate: false })
 }
 
 /**
- * Marks the failure of a WebSocket as `inDoubt`, which makes the client try the next transport: `fetch` may have a
- * route, a resolver or a CA that `ws` lacks. Only a refused connection would be the same for the built-in `fetch`.
+ * Describes a network error. The failure of a WebSocket is marked as `inDoubt`, which makes the client try the next
+ * transport, because `fetch` may have a route, a resolver or a CA that `ws` lacks. The exception is a refused
+ * connection, since the server would refuse the built-in `fetch` too.
  */
 const failureOf: Platform['failureOf'] = (url, error) => {
   const failure = describeNetworkError(url, error)

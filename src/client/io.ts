@@ -58,10 +58,12 @@ const tooLarge = {
   isRefusal: true,
 }
 
+/** Opens a WebSocket, and reports its events to `tell`. The result can abort the socket even before it exists. */
 const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Tell): Io => {
   let socket: WebSocketLike | undefined
   let isAborted = false
   const texts: string[] = []
+
   const flush = (): void => {
     if (texts.length > 0) tell({ type: 'frames', io, texts: texts.splice(0) })
   }
@@ -74,20 +76,25 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
     if (socket?.terminate) socket.terminate()
     else socket?.close()
   }
+
   const begin = async (): Promise<void> => {
     socket = await platform.openSocket(url, protocolsFor(token))
     socket.onopen = () => tell({ type: 'opened', io })
     // Collect all frames that arrive in one read from the socket, so that the client's state machine gets them as one
     // input.
     socket.onmessage = ({ data }: { data: unknown }) => {
-      if (texts.push(String(data)) === 1) queueMicrotask(flush)
+      texts.push(String(data))
+      if (texts.length === 1) queueMicrotask(flush)
     }
     // Only the `ws` package provides an `error` object; browsers do not say why a WebSocket failed.
     socket.onerror = ({ error }: { error?: unknown }) => failed(error ?? 'the WebSocket failed')
-    socket.onclose = ({ code, reason }: { code: number; reason: string }) =>
-      code === messageTooBig ? tell({ type: 'failed', io, failure: tooLarge }) : failed(reason || `closed with ${code}`)
+    socket.onclose = ({ code, reason }: { code: number; reason: string }) => {
+      if (code === messageTooBig) tell({ type: 'failed', io, failure: tooLarge })
+      else failed(reason || `closed with ${code}`)
+    }
     if (isAborted) abort()
   }
+
   begin().catch(failed)
   return { send: (text) => socket?.send(text), abort }
 }
@@ -103,7 +110,8 @@ const isMoveToHttps = (from: string, { redirected, url }: Response): boolean => 
   return before.hostname === after.hostname && before.pathname + before.search === after.pathname + after.search
 }
 
-const responseTo = async ({ url, method, headers, body }: FetchEffect, signal: AbortSignal): Promise<Response> => {
+/** Sends a request with `fetch`, and sends it again if the server has redirected it from HTTP to HTTPS. */
+const fetchResponse = async ({ url, method, headers, body }: FetchEffect, signal: AbortSignal): Promise<Response> => {
   const request = { method, headers, body: body ?? null, signal }
   const response = await fetch(url, request)
   if (response.ok || !isMoveToHttps(url, response)) return response
@@ -117,10 +125,18 @@ const responseTo = async ({ url, method, headers, body }: FetchEffect, signal: A
  */
 const readParts = async (response: Response, take: (part: string) => boolean): Promise<void> => {
   const reader = response.body?.getReader?.()
-  if (!reader) return void take(await response.text())
+  if (!reader) {
+    take(await response.text())
+    return
+  }
+
   const decoder = new TextDecoder()
   let chunk = await reader.read()
-  while (chunk.value && take(decoder.decode(chunk.value, { stream: true }))) chunk = await reader.read()
+  while (chunk.value) {
+    const wantsMore = take(decoder.decode(chunk.value, { stream: true }))
+    if (!wantsMore) return
+    chunk = await reader.read()
+  }
 }
 
 export const createReply = (response: Response, text: string): HttpReply => ({
@@ -141,15 +157,21 @@ export const responseMax = 4 * eventMax
  * so CR is not handled.
  */
 const readEvents = (response: Response, received: (texts: string[]) => void): Promise<void> => {
-  let rest = ''
+  let incompleteEvent = ''
   return readParts(response, (part) => {
-    const events = (rest + part).split('\n\n')
-    rest = events.pop() ?? ''
-    const readData = (event: string): string[] =>
-      event.split('\n').flatMap((line) => (line.startsWith('data: ') ? line.slice(6) : []))
-    received(events.map((event) => readData(event).join('\n')).filter(Boolean))
-    return rest.length < eventMax
+    const events = (incompleteEvent + part).split('\n\n')
+    incompleteEvent = events.pop() ?? ''
+    received(events.map(readEventData).filter((data) => data !== ''))
+    return incompleteEvent.length < eventMax
   })
+}
+
+const dataPrefix = 'data: '
+
+/** Returns the data of one server-sent event, which may span several lines. */
+const readEventData = (event: string): string => {
+  const dataLines = event.split('\n').filter((line) => line.startsWith(dataPrefix))
+  return dataLines.map((line) => line.slice(dataPrefix.length)).join('\n')
 }
 
 /**
@@ -160,24 +182,33 @@ const request = (effect: FetchEffect, platform: Platform, tell: Tell): Io => {
   const { io, url, isStream } = effect
   const controller = new AbortController()
   let isDone = false
+
   const run = async (): Promise<void> => {
-    const response = await responseTo(effect, controller.signal)
+    const response = await fetchResponse(effect, controller.signal)
     const { ok, headers } = response
-    if (isStream && ok && /^text\/event-stream/i.test(headers.get('content-type') ?? '')) {
+    const hasSseType = /^text\/event-stream/i.test(headers.get('content-type') ?? '')
+    if (isStream && ok && hasSseType) {
       await readEvents(response, (texts) => tell({ type: 'frames', io, texts }))
       throw new Error('the stream ended')
     }
+
     let text = ''
     await readParts(response, (part) => {
-      if (ok && text !== '') tell({ type: 'progress', io })
+      const isLaterPart = text !== ''
+      if (ok && isLaterPart) tell({ type: 'progress', io })
       text += part
       return text.length < responseMax
     })
     isDone = true
     tell({ type: 'response', io, reply: createReply(response, text) })
   }
+
   run().catch((error) => tell({ type: 'failed', io, failure: platform.failureOf(url, error) }))
-  return { abort: () => isDone || controller.abort() }
+  return {
+    abort: () => {
+      if (!isDone) controller.abort()
+    },
+  }
 }
 
 /** Returns the `Open` function that reaches nodes over the network, as opposed to a node in the same process. */

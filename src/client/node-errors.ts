@@ -26,7 +26,8 @@ const notSent: ReadonlyMap<string, string | undefined> = new Map([
   ['bad port', 'fetch and browsers never connect to this port; start the node on another one'],
 ])
 
-const causeOf = (error: unknown): unknown => (error instanceof Error && error.cause) || error
+/** Returns the underlying error, because `fetch` wraps every network error in a generic TypeError. */
+const causeOf = (error: unknown): unknown => (error instanceof Error && error.cause ? error.cause : error)
 
 /** Returns the code of an error, or its message if it has no code, as with the errors that `fetch` raises itself. */
 const codeOf = (error: unknown): string => {
@@ -56,11 +57,11 @@ export const wordsFor = (server: string, error: unknown): string => {
   const cause = causeOf(error)
   if (!(cause instanceof Error)) return String(cause)
   if (/SSL routines.*wrong version number/.test(cause.message)) return speaksHttp
-  const hint =
-    /^(http|ws):/.test(server) && isClosedUnread(cause)
-      ? '; perhaps this port speaks https, or a proxy is full or has no ready node'
-      : ''
-  return (notSent.get(codeOf(error)) ?? cause.message) + hint
+  const description = notSent.get(codeOf(error)) ?? cause.message
+  const isPlainHttp = /^(http|ws):/.test(server)
+  if (isPlainHttp && isClosedUnread(cause))
+    return `${description}; perhaps this port speaks https, or a proxy is full or has no ready node`
+  return description
 }
 
 /**

@@ -31,25 +31,32 @@ export const hasCustomDispatcher = (): boolean => {
 
 const fetchAtImport = globalThis.fetch
 
-/** True if the application has replaced `fetch`. A replacement from before this import is recognized by its name. */
+/**
+ * True if the application has replaced `fetch`. A replacement that was installed before this module was imported is
+ * recognized only if the function is not named `fetch`.
+ */
 export const isFetchReplaced = (): boolean => globalThis.fetch !== fetchAtImport || fetchAtImport?.name !== 'fetch'
 
 /**
  * Wraps `open`, the function that starts the client's network requests. The wrapper sends publishes to the dispatcher
- * where possible, and passes all other requests to `open`. After a redirect it uses only `open`, which follows them.
+ * where possible, and passes all other requests to `open`. Once a publish has been redirected, the wrapper passes all
+ * requests to `open`, because only `open` follows redirects.
  */
 export const withDispatcher = (open: Open): Open => {
   let isRedirected = false
   return (effect, tell) => {
-    if (effect.type !== 'fetch' || !/\/publish(\?|$)/.test(effect.url) || isRedirected || isFetchReplaced())
-      return open(effect, tell)
-    // Node.js loads undici when one of its classes is first used. Other runtimes have no dispatcher.
+    const isPublish = effect.type === 'fetch' && /\/publish(\?|$)/.test(effect.url)
+    if (!isPublish || isRedirected || isFetchReplaced()) return open(effect, tell)
+    // Reading `Headers` makes Node.js load undici, which installs the dispatcher. Other runtimes have no dispatcher.
     const dispatcher = globalThis.Headers && dispatcherOf(1)
     if (!dispatcher) return open(effect, tell)
+
     let request = dispatch(dispatcher, effect, (input) => {
-      if (input.type !== 'response' || input.reply.status < 300 || input.reply.status >= 400) return tell(input)
-      isRedirected = true
-      request = open(effect, tell)
+      const isRedirect = input.type === 'response' && input.reply.status >= 300 && input.reply.status < 400
+      if (isRedirect) {
+        isRedirected = true
+        request = open(effect, tell)
+      } else tell(input)
     })
     return { abort: () => request.abort() }
   }
@@ -61,6 +68,7 @@ export const withDispatcher = (open: Open): Open => {
  */
 const defaultHeaders = { accept: '*/*', 'user-agent': 'node', 'accept-encoding': 'identity' }
 
+/** Sends one request through undici's dispatcher, and reports its progress, response or failure to `tell`. */
 const dispatch = (dispatcher: Dispatcher, { io, url, method, headers, body }: FetchEffect, tell: Tell): Io => {
   const { origin, pathname, search } = new URL(url)
   const chunks: Buffer[] = []
@@ -72,18 +80,25 @@ const dispatch = (dispatcher: Dispatcher, { io, url, method, headers, body }: Fe
   let isDone = false
   let isAborted = false
   let cancel: (() => void) | undefined
+
   // Report in a microtask, because undici may call the handler synchronously, or from within its parser.
-  const report: Tell = (input) => void Promise.resolve().then(() => isAborted || tell(input))
+  const report: Tell = (input) => {
+    void Promise.resolve().then(() => {
+      if (!isAborted) tell(input)
+    })
+  }
   const fail = (error: unknown): void => {
     if (isDone) return
     isDone = true
-    // Prefer to fail the request's connection, because undici 6 opens a new connection after a cancellation.
-    const [socket] = [...connections].find(([, request]) => request.body === bytes) ?? []
+    // Prefer destroying the request's connection to cancelling the request, because undici 6 opens a new connection
+    // after a cancellation.
+    const socket = findConnection(bytes)
     if (socket) socket.destroy(new Error('the request was given up'))
     else cancel?.()
     closeIdleConnections(origin)
     report({ type: 'failed', io, failure: describeNetworkError(url, error) })
   }
+
   const handler: DispatchHandler = {
     onConnect: (abort) => {
       cancel = abort
@@ -95,7 +110,8 @@ const dispatch = (dispatcher: Dispatcher, { io, url, method, headers, body }: Fe
       return true
     },
     onData: (chunk) => {
-      if (chunks.push(chunk) > 1 && status < 300) report({ type: 'progress', io })
+      chunks.push(chunk)
+      if (chunks.length > 1 && status < 300) report({ type: 'progress', io })
       size += chunk.length
       if (size >= responseMax) fail(new Error('the response is too large'))
       return true
@@ -103,16 +119,21 @@ const dispatch = (dispatcher: Dispatcher, { io, url, method, headers, body }: Fe
     onComplete: () => {
       isDone = true
       usableUntilMs.set(origin, Date.now() + parseKeepAliveMs(headerOf('keep-alive')))
-      // A node that is not ready closes the connection, so that a load balancer can choose another node.
-      if (status === 503 && headerOf('connection') === 'close') closeIdleConnections(origin)
-      // A server may refuse a request without reading all of it. The next request must not wait behind the rest.
-      else if (status >= 300) closeIdleConnections(origin, (socket) => socket.writableLength > 0)
+      if (status === 503 && headerOf('connection') === 'close') {
+        // A node that is not ready closes the connection, so that a load balancer can choose another node. Idle
+        // connections may lead to the same node.
+        closeIdleConnections(origin)
+      } else if (status >= 300) {
+        // A server may refuse a request without reading all of it. The next request must not wait behind the rest.
+        closeIdleConnections(origin, (socket) => socket.writableLength > 0)
+      }
       const text = Buffer.concat(chunks).toString()
       const reply: HttpReply = { status, text, retryAfter: headerOf('retry-after'), upgrade: headerOf('upgrade') }
       report({ type: 'response', io, reply })
     },
     onError: fail,
   }
+
   const request = { origin, path: pathname + search, method, headers: { ...defaultHeaders, ...headers }, body: bytes }
   prepareConnections(origin)
   try {
@@ -130,8 +151,10 @@ const dispatch = (dispatcher: Dispatcher, { io, url, method, headers, body }: Fe
 
 /** Returns the value of a header, given its lower-case name. It compares lengths first, because decoding is costly. */
 const findHeader = (fields: readonly Buffer[], name: string): string | null => {
-  for (let i = 0; i < fields.length; i += 2)
-    if (fields[i]?.length === name.length && String(fields[i]).toLowerCase() === name) return String(fields[i + 1])
+  for (let i = 0; i < fields.length; i += 2) {
+    const isMatch = fields[i]?.length === name.length && String(fields[i]).toLowerCase() === name
+    if (isMatch) return String(fields[i + 1])
+  }
   return null
 }
 
@@ -139,8 +162,9 @@ const findHeader = (fields: readonly Buffer[], name: string): string | null => {
 const keepAlive = { defaultMs: 4000, marginMs: 2000, maxMs: 600_000 }
 
 const parseKeepAliveMs = (header: string | null): number => {
-  const hintMs = Number(/timeout=(\d+)/.exec(header ?? '')?.[1]) * 1000 - keepAlive.marginMs
-  return Number.isNaN(hintMs) ? keepAlive.defaultMs : Math.min(keepAlive.maxMs, hintMs)
+  const seconds = /timeout=(\d+)/.exec(header ?? '')?.[1]
+  if (seconds === undefined) return keepAlive.defaultMs
+  return Math.min(keepAlive.maxMs, Number(seconds) * 1000 - keepAlive.marginMs)
 }
 
 /** What undici publishes on a diagnostics channel when it sends a request. */
@@ -154,6 +178,15 @@ const usableUntilMs = new Map<string, number>()
 /** The open HTTP/1.1 connections to those origins, each with its latest request. */
 const connections = new Map<Socket, SentRequest['request']>()
 
+/** Returns the connection that carries the request with this body, if the request has been sent. */
+const findConnection = (body: Buffer): Socket | undefined => {
+  for (const [socket, request] of connections) {
+    if (request.body === body) return socket
+  }
+  return undefined
+}
+
+/** Records on which connection undici has sent a request, if the request goes to a node over HTTP/1.1. */
 const trackConnection = (message: unknown): void => {
   const { request, socket } = message as SentRequest
   if (!usableUntilMs.has(String(request.origin)) || socket.alpnProtocol === 'h2') return
@@ -176,6 +209,8 @@ const prepareConnections = (origin: string): void => {
 
 /** Closes the idle connections to an origin. If they lead to a failed node, each of them would waste an attempt. */
 const closeIdleConnections = (origin: string, matches = (_: Socket) => true): void => {
-  for (const [socket, request] of connections)
-    if (request.completed && String(request.origin) === origin && matches(socket)) socket.destroy()
+  for (const [socket, request] of connections) {
+    const isIdleAtOrigin = request.completed && String(request.origin) === origin
+    if (isIdleAtOrigin && matches(socket)) socket.destroy()
+  }
 }

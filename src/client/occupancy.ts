@@ -1,5 +1,6 @@
-// The types of occupancy, and the watcher that `Client.watchChannels` and `Client.watchUsers` return. A node sends the
-// present names, not events. The watcher derives the events from the names that it knew, and so cannot miss a change.
+// The types of occupancy, and the watcher that `Client.watchChannels` and `Client.watchUsers` return. A node does not
+// send events, but the names of the currently occupied channels or online users. The watcher derives events by
+// comparing those names with the names that it already knows, and so cannot miss a change.
 import type { CarillonError } from './core/errors.js'
 import { deferred, type Owner, type SubscribeOptions } from './subscription.js'
 
@@ -61,33 +62,52 @@ export const startWatcher = (
   const ready = deferred()
   const done = deferred()
   const stop = new AbortController()
-  const known = new Map<number, Set<string>>()
+  /** The names that the handler knows as present. Nodes divide the names into buckets, and send changed buckets. */
+  const namesByBucket = new Map<number, Set<string>>()
+
   const end = (error?: CarillonError): Promise<void> => {
     if (error && !stop.signal.aborted) owner.report(error, onError)
     stop.abort()
+    // The state machine notices the aborted poll in its next step.
     owner.step({ type: 'tick' })
-    for (const each of [ready, done]) each.settle(error)
+    ready.settle(error)
+    done.settle(error)
     return Promise.resolve()
   }
+
   const emit = (name: string, isPresent: boolean): Promise<void> =>
-    owner.call('the handler', () => stop.signal.aborted || handler(name, isPresent), onError)
+    owner.call('the handler', () => (stop.signal.aborted ? undefined : handler(name, isPresent)), onError)
+
   const apply = async ({ buckets, complete }: WatchPage): Promise<void> => {
     for (const { id, active, pending } of buckets) {
-      const names = known.get(id) ?? new Set<string>()
+      const names = namesByBucket.get(id) ?? new Set<string>()
+      namesByBucket.set(id, names)
       const listed = new Set([...active, ...pending])
-      known.set(id, names)
-      for (const name of names) if (complete && !listed.has(name) && names.delete(name)) await emit(name, false)
-      for (const name of active) if (!names.has(name) && names.add(name)) await emit(name, true)
+      for (const name of names) {
+        // An incomplete response may lack names that are still present.
+        const isGone = complete && !listed.has(name)
+        if (!isGone) continue
+        names.delete(name)
+        await emit(name, false)
+      }
+      for (const name of active) {
+        if (names.has(name)) continue
+        names.add(name)
+        await emit(name, true)
+      }
     }
   }
+
   const run = async (): Promise<void> => {
-    for (let cursor = ''; !stop.signal.aborted; ) {
+    let cursor = ''
+    while (!stop.signal.aborted) {
       const page = await poll(cursor, stop.signal)
       await apply(page)
       cursor = page.cursor
       if (!page.more) ready.settle()
     }
   }
+
   const close = (): Promise<void> => end()
   signal?.addEventListener('abort', close, { signal: stop.signal })
   if (signal?.aborted) void close()

@@ -20,12 +20,14 @@ const startSpan = (operation: 'send' | 'process', channel: unknown, parent: Span
   const name = destination ? `${operation} ${destination}` : operation
   const kind = operation === 'send' ? SpanKind.PRODUCER : SpanKind.CONSUMER
   const links = operation === 'send' ? [] : [{ context: parent.spanContext() }]
-  return trace
-    .getTracer('carillon')
-    .startSpan(name, { kind, attributes, links }, trace.setSpan(context.active(), parent))
+  const parentContext = trace.setSpan(context.active(), parent)
+  return trace.getTracer('carillon').startSpan(name, { kind, attributes, links }, parentContext)
 }
 
-/** Starts a child of the publisher's span that is also linked to it. Returns undefined if the event is not traced. */
+/**
+ * Starts the consumer span of a message. The span is a child of the publisher's span, and also has a link to that span.
+ * Returns undefined if the event has no trace context.
+ */
 const startProcessing = (event: BusEvent): Span | undefined => {
   if (event.type !== 'message' || !event.traceparent) return undefined
   const [, traceId = '', spanId = '', flags = ''] = event.traceparent.split('-')
@@ -38,7 +40,8 @@ const runIn = async <T>(span: Span, work: () => T): Promise<Awaited<T>> => {
   try {
     return await context.with(trace.setSpan(context.active(), span), work)
   } catch (error) {
-    span.setAttribute('error.type', error instanceof CarillonError ? error.code : (Object(error).name ?? '_OTHER'))
+    const errorType = error instanceof CarillonError ? error.code : Object(error).name
+    span.setAttribute('error.type', errorType ?? '_OTHER')
     span.setStatus({ code: SpanStatusCode.ERROR, message: messageOf(error) })
     throw error
   } finally {
@@ -51,7 +54,10 @@ for (const method of ['publish', 'publishText'] as const) {
   Client.prototype[method] = function (this: Client, channel: unknown, message: unknown, options: PublishOptions = {}) {
     const send = (given: PublishOptions) => Reflect.apply(publish, this, [channel, message, given])
     const parent = trace.getActiveSpan()
-    if (!parent || typeof options !== 'object' || options.traceparent) return send(options)
+    if (!parent) return send(options)
+    // Leave invalid options for `publish` to refuse, and keep a trace context that the application has set.
+    if (typeof options !== 'object' || options.traceparent) return send(options)
+
     const span = startSpan('send', channel, parent)
     const { traceId, spanId, traceFlags } = span.spanContext()
     // Only sampled spans are propagated, because a message with its own trace context is replicated less efficiently.

@@ -125,6 +125,7 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     this.#owner = owner
     this.#options = options
     this.#presenceSession = presenceSession
+
     // Handles the events of the presence channel. Each message is the room's complete member list. A gap event without
     // `oldest` (the id of the oldest retained message) means that the node has no list at all, so the room is treated
     // as empty.
@@ -134,9 +135,12 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     }
     const end = async (error?: unknown): Promise<void> => {
       this.#isClosed = true
-      if (presenceSession) await this.#release(presenceSession, error === undefined && !this.#hasGrace)
-      for (const each of [this.#ready, this.#done]) each.settle(error)
+      const shouldLeave = error === undefined && !this.#hasGrace
+      if (presenceSession) await this.#release(presenceSession, shouldLeave)
+      this.#ready.settle(error)
+      this.#done.settle(error)
     }
+
     this.#subscription = subscribe(handler, { from: 'last', signal, connectTimeoutMs, onStatus, onError })
     this.#subscription.done.then(end, end)
     if (presenceSession) presenceSession.users++
@@ -194,27 +198,38 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     return this.close()
   }
 
-  async #release(presenceSession: PresenceSession, leaves: boolean): Promise<void> {
+  /** Stops using the presence session. The last `Presence` to do so ends the session, and may leave the room. */
+  async #release(presenceSession: PresenceSession, shouldLeave: boolean): Promise<void> {
     await new Promise((resolve) => setTimeout(resolve, leaveDelayMs))
-    if (--presenceSession.users > 0) return
+    presenceSession.users--
+    if (presenceSession.users > 0) return
     presenceSession.forget()
-    if (leaves) await presenceSession.send('leave', 'true', { timeoutMs: leaveTimeoutMs }).catch(() => {})
+    if (shouldLeave) await presenceSession.send('leave', 'true', { timeoutMs: leaveTimeoutMs }).catch(() => {})
   }
 
+  /** Applies a member list, and calls the application's listeners for each difference from the previous list. */
   #show({ count, members }: ListMessage<Info>): void {
     const { onJoin, onLeave, onUpdate, onChange } = this.#options
-    const room = { count, members: members?.map(({ state_version: _, ...member }) => member) ?? [] }
+    const publicMembers = members?.map(({ state_version: _, ...member }) => member) ?? []
+    const room = { count, members: publicMembers }
     const text = JSON.stringify(room)
-    this.#restoreState(members?.find(({ id }) => id === this.#options.member))
+    const ownMember = members?.find(({ id }) => id === this.#options.member)
+    this.#restoreState(ownMember)
     if (text === this.#text) return
+
     const before = this.#known
     this.#room = room
     this.#text = text
     if (members) this.#known = new Map(room.members.map((member) => [member.id, member]))
-    for (const [id, member] of before) if (!this.#known.has(id)) this.#call(onLeave, member)
-    for (const [id, member] of this.#known)
-      if (!before.has(id)) this.#call(onJoin, member)
-      else if (JSON.stringify(member.state) !== JSON.stringify(before.get(id)?.state)) this.#call(onUpdate, member)
+
+    for (const [id, member] of before) {
+      if (!this.#known.has(id)) this.#call(onLeave, member)
+    }
+    for (const [id, member] of this.#known) {
+      const previous = before.get(id)
+      if (!previous) this.#call(onJoin, member)
+      else if (JSON.stringify(member.state) !== JSON.stringify(previous.state)) this.#call(onUpdate, member)
+    }
     this.#call(onChange, room)
     this.#ready.settle()
   }
@@ -229,10 +244,13 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     const json = JSON.stringify(own.state)
     const version = own.state_version ?? 0
     const latest = this.#state
-    if (!latest || version >= latest.version || json === latest.json) this.#state = own.state && { json, version }
-    // Resend this member's latest state. A failure can be ignored: the next member list will still show the old state,
-    // which triggers another resend.
-    else this.#presenceSession?.send('state', latest.json, {}, latest.version).catch(() => {})
+    const isListCurrent = !latest || version >= latest.version || json === latest.json
+    if (isListCurrent) {
+      this.#state = own.state ? { json, version } : undefined
+      return
+    }
+    // A failure can be ignored: the next member list will still show the old state, which triggers another resend.
+    this.#presenceSession?.send('state', latest.json, {}, latest.version).catch(() => {})
   }
 
   /**

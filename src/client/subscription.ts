@@ -111,7 +111,9 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   #saved: string | undefined
   #saving: Promise<void> | undefined
   #closing: Promise<void> | undefined
-  readonly #abort = (): void => void this.close()
+  readonly #abort = (): void => {
+    void this.close()
+  }
 
   /** Use `Client.subscribe` to create a subscription. @internal */
   constructor(owner: Owner, interest: SubscriptionInterest, options: SubscribeOptions, handler?: Handler<Events>) {
@@ -190,7 +192,8 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
    * subscription is closed.
    */
   #take(): Events | undefined {
-    if (this.#state !== 'closed' && !this.#isCaughtUp && this.#backlog.isCaughtUp) {
+    const hasJustCaughtUp = !this.#isCaughtUp && this.#backlog.isCaughtUp
+    if (hasJustCaughtUp && this.#state !== 'closed') {
       this.#isCaughtUp = true
       void this.#owner.call('onCaughtUp', () => this.#options.onCaughtUp?.(), this.#options.onError)
     }
@@ -211,6 +214,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     return new Backlog(cursor, Math.max(1, this.#options.backlog ?? 1000))
   }
 
+  /** Loads the saved cursor, if there is a store, and then hands the subscription to the client's state machine. */
   async #start(interest: SubscriptionInterest): Promise<void> {
     const { store, text = false, connectTimeoutMs } = this.#options
     try {
@@ -225,6 +229,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     }
     this.#saved = this.cursor
     if (this.#state !== 'open') return
+
     const received = (): void => {
       this.#wake()
       this.#save()
@@ -256,9 +261,11 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#isInHandler = true
     try {
       const result = handler(event) as Partial<PromiseLike<unknown>> | undefined
-      return result?.then && Promise.resolve(result).catch(this.#reportFailure)
+      if (!result?.then) return undefined
+      return Promise.resolve(result).catch(this.#reportFailure)
     } catch (cause) {
-      return void this.#reportFailure(cause)
+      this.#reportFailure(cause)
+      return undefined
     } finally {
       this.#isInHandler = false
     }
@@ -267,10 +274,12 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   readonly #reportFailure = (cause: unknown): void =>
     this.#report('handler_failed', 'the handler failed, and the subscription continues', cause)
 
+  /** Moves the cursor past the current event, and resumes fetching if that makes room in a full backlog. */
   #processed(): void {
     const wasFull = this.#backlog.isFull
     this.#backlog.processed()
-    if (wasFull && !this.#backlog.isFull && this.#state === 'open') this.#owner.step({ type: 'resume' })
+    const hasRoomAgain = wasFull && !this.#backlog.isFull
+    if (hasRoomAgain && this.#state === 'open') this.#owner.step({ type: 'resume' })
     this.#save()
     this.#endProcessing()
   }
@@ -280,18 +289,21 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#onProcessed()
   }
 
+  /** Passes a new status to the application. If the status is a final error, the subscription fails. */
   #changed(status: SubscriptionStatus): void {
     if (this.#state !== 'open') return
     if (status.type === 'connected') this.#ready.settle()
     this.#tell(status)
     if (status.type !== 'ended' || !status.error) return
+
     const { onError } = this.#options
     this.#state = 'failed'
     this.#error = status.error
     this.#ready.settle(status.error)
     // Report the error that ended the subscription. If a `for await` loop is reading the subscription, the loop will
     // throw the error, so it need not also be logged to the console.
-    this.#owner.report(status.error, onError, this.#isRead && !this.#hasHandler)
+    const isReadByLoop = this.#isRead && !this.#hasHandler
+    this.#owner.report(status.error, onError, isReadByLoop)
     this.#wake()
     if (!this.#isRead) void this.close()
   }
@@ -307,7 +319,10 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   /** Calls the store's `save` repeatedly until the latest cursor is saved. Only one call runs at a time. */
   #save(): void {
     const { store } = this.#options
-    if (!store || this.#saving || this.#saved === undefined || this.#saved === this.cursor) return
+    if (!store || this.#saving) return
+    // `#saved` is undefined until the stored cursor has been loaded. Saving earlier would overwrite that cursor.
+    if (this.#saved === undefined || this.#saved === this.cursor) return
+
     const { cursor } = this
     this.#saving = Promise.resolve()
       .then(async () => {
@@ -327,15 +342,18 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     signal?.removeEventListener('abort', this.#abort)
     if (this.#subscriber) this.#owner.step({ type: 'unsubscribe', subscriber: this.#subscriber })
     this.#wake()
+
     // Wait for the application to finish processing its current event, but with a timeout. The event's handler may
     // itself be awaiting `close`, which would otherwise be a deadlock.
     let timer: ReturnType<typeof setTimeout> | undefined
     await new Promise<void>((resolve) => {
       this.#onProcessed = resolve
-      if (this.#isProcessing && (this.#hasHandler || store)) timer = setTimeout(resolve, this.#owner.closeMs)
+      const mustWait = this.#isProcessing && (this.#hasHandler || store)
+      if (mustWait) timer = setTimeout(resolve, this.#owner.closeMs)
       else resolve()
     })
     clearTimeout(timer)
+
     this.#save()
     while (this.#saving) await this.#saving
     if (!this.#error) this.#tell({ type: 'ended' })
@@ -356,7 +374,9 @@ type NodeRuntime = {
  */
 const bindContext = (work: () => void): (() => void) => {
   const { process: runtime } = globalThis as { readonly process?: NodeRuntime }
-  return (runtime?.versions?.node && runtime.getBuiltinModule?.('node:async_hooks')?.AsyncResource.bind(work)) || work
+  if (!runtime?.versions?.node) return work
+  const asyncHooks = runtime.getBuiltinModule?.('node:async_hooks')
+  return asyncHooks?.AsyncResource.bind(work) ?? work
 }
 
 /**
@@ -366,7 +386,10 @@ const bindContext = (work: () => void): (() => void) => {
 export const deferred = (): { readonly promise: Promise<void>; settle(error?: unknown): void } => {
   let settle = (_error?: unknown): void => {}
   const promise = new Promise<void>((resolve, reject) => {
-    settle = (error) => (error ? reject(error) : resolve())
+    settle = (error) => {
+      if (error) reject(error)
+      else resolve()
+    }
   })
   promise.catch(() => {})
   return { promise, settle }

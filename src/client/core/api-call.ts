@@ -3,7 +3,7 @@
 import { type CarillonError, ClosedError } from './errors.js'
 import { Failover } from './failover.js'
 import { type Failure, parseErrorReply, parseJson } from './failure.js'
-import type { Exchange, Network } from './network.js'
+import type { Attempt, Exchange, Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
 export interface ApiRequest {
@@ -22,9 +22,13 @@ export interface ApiRequest {
   reject(error: CarillonError): void
 }
 
-/** How long the first attempt waits for a response that a node has in memory, if there is another node to try. */
+/**
+ * The short timeout for a request that a node can serve immediately from memory. It applies only if there is another
+ * healthy node to try, and no earlier attempt has timed out or lost its connection.
+ */
 const immediateMs = 1000
 
+/** One call with all its attempts. `ClientMachine` calls `evaluate` in each step until the call `isOver`. */
 export class ApiCall {
   isOver = false
   readonly #failover: Failover
@@ -41,39 +45,60 @@ export class ApiCall {
     key: string,
   ) {
     this.#isWrite = 'user' in request.fields || request.route === '/purge'
-    // With an idempotency key, a retry does not undo a later call.
-    // The time keeps processes that were restored from one snapshot from sharing a key.
-    this.#body = JSON.stringify({ ...request.fields, key: this.#isWrite ? `${key}-${network.now.wall}` : undefined })
+    // With an idempotency key, a retry cannot undo a later call. The key includes the time, because processes that
+    // were restored from one snapshot may generate the same random `key`.
+    const idempotencyKey = this.#isWrite ? `${key}-${network.now.wall}` : undefined
+    this.#body = JSON.stringify({ ...request.fields, key: idempotencyKey })
     this.#failover = new Failover(network, tokens)
     this.#endMs = network.now.ms + request.timeoutMs
   }
 
   /**
-   * Sends the request when it is due. A call waits for the earlier calls for the same user, because their retries could
-   * undo it, unless they all have the same `ban` as this call. `open` collects the `ban` of the unfinished calls by
-   * user, or another value if they differ.
+   * Ends the call if it was aborted or has timed out, and otherwise sends the request when an attempt is due.
+   * `earlierBans` is shared by all calls in one step. See `#takeTurn`.
    */
-  evaluate(open: Map<string, unknown>): void {
-    const { network } = this
-    const { fields, route, expects, waitMs, signal } = this.request
-    const { user, ban } = fields
-    if (signal?.aborted) this.cancel()
-    if (!this.isOver && network.isDue(this.#endMs)) this.cancel(this.#failover.timedOut(false))
+  evaluate(earlierBans: Map<string, unknown>): void {
+    if (this.request.signal?.aborted) this.cancel()
+    if (!this.isOver && this.network.isDue(this.#endMs)) this.cancel(this.#failover.timedOut(false))
     if (this.isOver) return
-    const isNext = !this.#isWrite || !open.has(`${user}`) || open.get(`${user}`) === ban
-    if (this.#isWrite) open.set(`${user}`, isNext ? ban : this)
-    const attempt = isNext && !this.#exchange ? this.#failover.next() : undefined
-    if (!attempt) return
+
+    const maySend = !this.#isWrite || this.#takeTurn(earlierBans)
+    if (!maySend || this.#exchange) return
+    const attempt = this.#failover.next()
+    if (attempt) this.#send(attempt)
+  }
+
+  /**
+   * Returns whether this write may be sent now. A write waits for the unfinished earlier writes for the same user,
+   * because a retry of an earlier write could undo it. It need not wait if all of those writes have the same `ban` as
+   * this write. For each user, `earlierBans` holds that common `ban`. If the writes differ, it holds a call instead,
+   * which equals no `ban`.
+   */
+  #takeTurn(earlierBans: Map<string, unknown>): boolean {
+    const { user, ban } = this.request.fields
+    const userId = `${user}`
+    const maySend = !earlierBans.has(userId) || earlierBans.get(userId) === ban
+    earlierBans.set(userId, maySend ? ban : this)
+    return maySend
+  }
+
+  #send(attempt: Attempt): void {
+    const { network } = this
+    const { route, expects, waitMs } = this.request
     const path = network.path + route
-    const hasSpare = network.pool.hasHealthy(network.now.ms, new Set([attempt.server]))
+    const hasOtherNode = network.pool.hasHealthy(network.now.ms, new Set([attempt.server]))
+
     const failed = (failure: Failure): void => {
       this.#exchange = undefined
-      this.#inDoubt ||= failure.inDoubt === true
-      // Leaving a hung node for a healthy one does not draw on the retry budget, however many calls it has blocked.
-      const refusal = this.#failover.failed(attempt, hasSpare ? { ...failure, isTimeout: false } : failure, this.#endMs)
+      if (failure.inDoubt) this.#inDoubt = true
+      // A retry after a timeout normally draws on the retry budget. Failing over from a hung node to a healthy node is
+      // free, however many calls the hung node has blocked, so hide the timeout in that case.
+      const reported = hasOtherNode ? { ...failure, isTimeout: false } : failure
+      const refusal = this.#failover.failed(attempt, reported, this.#endMs)
       if (refusal) this.cancel(refusal)
     }
-    const isImmediate = waitMs === 0 && hasSpare && !this.#inDoubt
+
+    const isImmediate = waitMs === 0 && hasOtherNode && !this.#inDoubt
     const limitMs = isImmediate ? immediateMs : network.options.attemptTimeoutMs + waitMs
     this.#exchange = network.fetch(attempt, { path, body: this.#body }, limitMs, {
       failed,
@@ -88,7 +113,8 @@ export class ApiCall {
 
   /** Rejects the call with `error`, or with UnknownOutcomeError if a node may have executed a write. */
   cancel(error: CarillonError = new ClosedError()): void {
-    const reason = this.#isWrite && (this.#inDoubt || this.#exchange) ? this.#failover.timedOut(true) : error
+    const mayHaveArrived = this.#inDoubt || this.#exchange !== undefined
+    const reason = this.#isWrite && mayHaveArrived ? this.#failover.timedOut(true) : error
     this.#end(() => this.request.reject(reason))
   }
 

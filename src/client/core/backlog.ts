@@ -81,7 +81,7 @@ export class Backlog {
     this.#entries.push({ event, cursor, size })
     this.end = cursor
     this.#size += size
-    this.isFull ||= this.#share >= 1
+    if (this.#fillLevel >= 1) this.isFull = true
   }
 
   /**
@@ -102,15 +102,19 @@ export class Backlog {
     this.cursor = entry.cursor
     this.#size -= entry.size
     this.#behind--
+    this.#first++
+
     // Remove processed entries in bulk, because `Array.shift` for each entry would be slow.
-    if (++this.#first * 2 >= this.#entries.length) {
+    if (this.#first * 2 >= this.#entries.length) {
       this.#entries = this.#entries.slice(this.#first)
       this.#first = 0
     }
-    this.isFull &&= this.#share > 0.5
+    if (this.isFull) this.isFull = this.#fillLevel > 0.5
   }
 
-  get #share(): number {
-    return Math.max((this.#entries.length - this.#first) / this.eventsMax, this.#size / backlogSizes.pause)
+  /** How full the backlog is, by count or by size, whichever is higher. At 1, the subscription is paused. */
+  get #fillLevel(): number {
+    const count = this.#entries.length - this.#first
+    return Math.max(count / this.eventsMax, this.#size / backlogSizes.pause)
   }
 }

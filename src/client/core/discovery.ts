@@ -1,5 +1,5 @@
-// Node discovery in the client. Requests the list of nodes from `/cluster` when no streaming connection supplies that
-// list, and probes newly discovered nodes.
+// Node discovery in the client. Requests the list of nodes from `/cluster` when no push connection (WebSocket or SSE)
+// supplies that list, and probes newly discovered nodes.
 import { type Failure, parseJson } from './failure.js'
 import type { Feed } from './feed.js'
 import { answerMs } from './feed-connection.js'
@@ -29,20 +29,34 @@ export class Discovery {
     private readonly feed: Feed,
   ) {}
 
+  /** Probes newly discovered nodes, and requests the list of nodes if a refresh is due. */
   evaluate(isPublishing: boolean): void {
     const { network, feed } = this
-    const { options, pool, now } = network
-    const isIdle = feed.isEmpty && !isPublishing
+    const { options, pool } = network
+
     // Probe each discovered node before using it, because its address may be unreachable from this client.
-    for (const server of pool.toProbe)
-      this.#ask({ server, token: '' }, '/readyz', (_, failure) => failure ?? pool.worked(server))
+    for (const server of pool.toProbe) {
+      this.#ask({ server, token: '' }, '/readyz', (_, failure) => {
+        if (!failure) pool.worked(server)
+      })
+    }
     pool.toProbe.clear()
-    for (const exchange of this.#open.values())
-      exchange.limitMs = isIdle ? idleTimeoutMs : answerMs * network.timeoutMultiplier
-    const isWanted = feed.lacksList || (isPublishing && feed.server === undefined)
-    if (!options.discover || !isWanted || !network.isDue(this.#nextMs)) return
+
+    const isIdle = feed.isEmpty && !isPublishing
+    const limitMs = isIdle ? idleTimeoutMs : answerMs * network.timeoutMultiplier
+    for (const exchange of this.#open.values()) exchange.limitMs = limitMs
+
+    const onlyPublishes = isPublishing && feed.server === undefined
+    const needsList = options.discover && (feed.lacksList || onlyPublishes)
+    if (needsList && network.isDue(this.#nextMs)) this.#requestList()
+  }
+
+  #requestList(): void {
+    const { network, feed } = this
+    const { options, pool, now } = network
     const token = this.tokens.get()
     if (token === undefined) return
+
     // Vary the interval by ±50 %, so that many clients do not send their requests at the same moment.
     this.#nextMs = now.ms + options.pingIntervalMs * (0.5 + network.random())
     const server = feed.server ?? pool.pick(now.ms)
@@ -52,7 +66,8 @@ export class Discovery {
       if (failure) return this.#failed(server, failure)
       // Stop requesting the list of nodes if the node has sent an empty list. An empty list means that the client is
       // behind a proxy, and so cannot choose another node.
-      if (pool.takeList(parseJson(text) ?? {}) && pool.size === 1) this.#nextMs = Number.POSITIVE_INFINITY
+      const isBehindProxy = pool.takeList(parseJson(text) ?? {})
+      if (isBehindProxy && pool.size === 1) this.#nextMs = Number.POSITIVE_INFINITY
       if (pool.hasObserverFor(server, network.now.ms)) feed.leave(server)
     })
   }
@@ -87,7 +102,8 @@ export class Discovery {
     // Fail over only if the failed request to `/cluster` suggests that the node is down. A status below 500 does not:
     // it means that a proxy blocks the path or that the token was refused. Nor does the error `overloaded`, because
     // such a node still serves its existing clients.
-    const isHidden = (failure.status !== undefined && failure.status < 500) || failure.code === 'overloaded'
-    if (!isHidden && this.network.pool.urls.length > 1) this.feed.leave(server, failure)
+    const isRefused = failure.status !== undefined && failure.status < 500
+    if (isRefused || failure.code === 'overloaded') return
+    if (this.network.pool.urls.length > 1) this.feed.leave(server, failure)
   }
 }

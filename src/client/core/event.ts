@@ -87,16 +87,19 @@ export interface Frame
  */
 export const parseFrame = (text: string): Frame | undefined => {
   const frame = parseJson(text) as Frame | null | undefined
-  const cursor = frame?.type === 'message' ? frame.message?.message_id : (frame?.cursor ?? '')
-  return (typeof frame?.type === 'string' || frame?.error) && typeof cursor === 'string' ? frame : undefined
+  const hasTypeOrError = typeof frame?.type === 'string' || frame?.error
+  if (!frame || !hasTypeOrError) return undefined
+  // A message must have an id. In other frames, the cursor is optional.
+  const cursor = frame.type === 'message' ? frame.message?.message_id : (frame.cursor ?? '')
+  return typeof cursor === 'string' ? frame : undefined
 }
 
-/** The start of a compact frame: the number of its subscription, and the changes to the previous id. */
+/** Matches the start of a compact frame: the number of its subscription, and how its id differs from the last id. */
 const compactStart = /^(?:\{")?(\d+) ([^ "]+)(?: |":\{)/
 
 /**
- * Turns a compact frame of a stream or a poll into the plain frame that it stands for, and returns any other text
- * unchanged. `subscriptions` has the channel and id of each subscription's previous message.
+ * Turns a compact frame of a push connection or a poll into the plain frame that it stands for, and returns any other
+ * text unchanged. `subscriptions` has the channel and id of each subscription's previous message.
  * docs/reference/http-api.md defines the format.
  */
 export const expandFrame = (
@@ -111,21 +114,30 @@ export const expandFrame = (
   return `{"type":"message","subscription":${number},"channel":${JSON.stringify(lastChannel)},"message":${message}`
 }
 
-/** Replaces the end of each dot-separated part of an id with the same part of `changes`. */
+/**
+ * Replaces the end of each dot-separated part of an id with the corresponding part of `changes`. For example, the id
+ * `abc.def` with the changes `x.yz` becomes `abx.dyz`. This runs for each message, so it avoids splitting into arrays.
+ */
 const applyChanges = (id: string, changes: string): string => {
   let result = ''
-  for (let at = 0, changeAt = 0; changeAt <= changes.length; ) {
-    const end = findPartEnd(id, at)
-    const changeEnd = findPartEnd(changes, changeAt)
-    result += id.slice(at, end - (changeEnd - changeAt)) + changes.slice(changeAt, changeEnd)
-    at = end
-    changeAt = changeEnd
+  let partStart = 0
+  let changeStart = 0
+  while (changeStart <= changes.length) {
+    const partEnd = findPartEnd(id, partStart)
+    const changeEnd = findPartEnd(changes, changeStart)
+    const unchangedEnd = partEnd - (changeEnd - changeStart)
+    result += id.slice(partStart, unchangedEnd) + changes.slice(changeStart, changeEnd)
+    partStart = partEnd
+    changeStart = changeEnd
   }
   return result
 }
 
-/** Returns the index after the next dot, as if the text ended with one. */
-const findPartEnd = (text: string, from: number): number => text.indexOf('.', from) + 1 || text.length + 1
+/** Returns the index after the next dot. If no dot follows, the text is treated as if it ended with a dot. */
+const findPartEnd = (text: string, from: number): number => {
+  const dot = text.indexOf('.', from)
+  return dot === -1 ? text.length + 1 : dot + 1
+}
 
 /**
  * Converts a frame to a message or gap event, or returns undefined for other frames. If the frame's raw `text` is
@@ -135,11 +147,18 @@ export const createEvent = (frame: Frame, text: string | undefined): BusEvent | 
   const { type, channel = '', channels, message, late = false, traceparent, sender, reason = '', oldest } = frame
   if (type === 'gap') return { type, reason, ...(oldest !== undefined && { oldest }) }
   if (type !== 'message' || !message) return undefined
-  const own = text === undefined ? undefined : extractProperty(text, 'message')
+
+  const messageText = text === undefined ? undefined : extractProperty(text, 'message')
   const event = { type, channel, message, id: message.message_id, late } as const
-  if ((channels ?? traceparent ?? sender ?? own) === undefined) return event
-  const attributes = { ...(traceparent && { traceparent }), ...(sender && { sender }) }
-  return { ...event, ...(channels && { channels }), ...attributes, ...(own && { text: own }) }
+  const hasOptionalFields = (channels ?? traceparent ?? sender ?? messageText) !== undefined
+  if (!hasOptionalFields) return event
+  return {
+    ...event,
+    ...(channels && { channels }),
+    ...(traceparent && { traceparent }),
+    ...(sender && { sender }),
+    ...(messageText && { text: messageText }),
+  }
 }
 
 // The functions below extract parts of JSON text that `JSON.parse` has accepted, without changing a byte.
@@ -150,9 +169,11 @@ const splitJson = (text: string): readonly string[] => {
   const parts: string[] = []
   let depth = 0
   let start = 0
+  // Match whole strings too, so that brackets and commas inside a string are skipped.
   for (const { 0: token, index } of text.matchAll(/"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{},:]/g)) {
     if (token === '[' || token === '{') depth++
-    if (depth === 1 && token.length === 1) {
+    const isTopLevelPunctuation = depth === 1 && token.length === 1
+    if (isTopLevelPunctuation) {
       parts.push(text.slice(start, index).trim())
       start = index + 1
     }
@@ -164,7 +185,10 @@ const splitJson = (text: string): readonly string[] => {
 /** Returns the JSON text of one property of an object, exactly as the node has sent it. */
 export const extractProperty = (text: string, name: string): string | undefined => {
   const parts = splitJson(text)
-  return parts.find((_, i) => i % 2 === 1 && parts[i - 1] === `"${name}"`)
+  for (let i = 0; i < parts.length; i += 2) {
+    if (parts[i] === `"${name}"`) return parts[i + 1]
+  }
+  return undefined
 }
 
 /** Returns the JSON text of each element of the array in the property `name`. */

@@ -52,7 +52,7 @@ const isProxyRefusal = (failure?: Failure): boolean => failure?.isRefusal === tr
  * 2. If a node refuses the request as invalid, the refusal is final. A proxy's refusal is final only when the request
  *    has been refused at every server URL.
  * 3. An invalid token is replaced once before the refusal is final. A valid token that only lacks a permission is not
- *    discarded. A ban is final at once.
+ *    discarded. A ban is final immediately.
  * 4. A denial of access is final when two nodes have denied access and no healthy node is left to try, or after
  *    `refusalsMax` denials.
  * 5. A server is not tried again before its `Retry-After` and a random delay have passed.
@@ -69,7 +69,7 @@ export class Failover {
   rounds = 0
   /** True if the last attempt timed out, or was shed by an overloaded node. */
   isOverloaded = false
-  /** The last refusal of a token from the token function, unless a connection has worked since. */
+  /** The latest error with which nodes have refused a token of the token function. A working connection clears it. */
   tokenRefusal: RefusedError | undefined
   readonly #tried = new Set<string>()
   readonly #failures = new Map<string, Failure>()
@@ -78,7 +78,7 @@ export class Failover {
    * not cleared when another server succeeds.
    */
   readonly #retryAfterMs = new Map<string, number>()
-  /** When a connection that has worked since the last failure counts as steady. See `connected`. */
+  /** The time from which the current connection has lasted long enough to reset the back-off. See `connected`. */
   #steadyFromMs = Number.POSITIVE_INFINITY
   #hasRenewed = false
   #refusals = 0
@@ -99,12 +99,21 @@ export class Failover {
    */
   next(): Attempt | undefined {
     const { network } = this
-    if (this.#pageReturns !== network.pageReturns) Object.assign(this, { retryMs: this.#firstFreeMs, rounds: 0 })
-    this.#pageReturns = network.pageReturns
-    const token = network.isDue(this.retryMs) ? this.tokens.get() : undefined
-    if (token === undefined || this.tokens.settled < this.#awaitedCall) return undefined
-    const besides = new Set(network.pool.urls.filter((url) => this.#isExcluded(url)))
-    return { server: network.pool.pick(network.now.ms, besides), token }
+    // End the back-off if the user has come back to the page, or the device to the network. A server's `Retry-After`
+    // still applies.
+    if (this.#pageReturns !== network.pageReturns) {
+      this.#pageReturns = network.pageReturns
+      this.retryMs = this.#firstFreeMs
+      this.rounds = 0
+    }
+    if (!network.isDue(this.retryMs)) return undefined
+
+    const token = this.tokens.get()
+    const awaitsNewerToken = this.tokens.settled < this.#awaitedCall
+    if (token === undefined || awaitsNewerToken) return undefined
+
+    const excluded = new Set(network.pool.urls.filter((url) => this.#isExcluded(url)))
+    return { server: network.pool.pick(network.now.ms, excluded), token }
   }
 
   /** The earliest time at which the `Retry-After` of some server has passed. */
@@ -126,15 +135,16 @@ export class Failover {
    * gets only one such retry.
    */
   retriesWithNewerToken({ code }: RefusedError, refused: readonly { hasRenewed: boolean }[]): boolean {
-    if (code !== 'forbidden' || !this.tokens.canRenew || refused.every(({ hasRenewed }) => hasRenewed)) return false
+    if (code !== 'forbidden' || !this.tokens.canRenew) return false
+    if (refused.every(({ hasRenewed }) => hasRenewed)) return false
     for (const each of refused) each.hasRenewed = true
     this.#awaitedCall = this.tokens.askForNewer()
     return true
   }
 
   /**
-   * Keeps retrying with new tokens although a refusal is final, because they may be signed with a new key that the
-   * nodes do not know yet. The refusal is reported only once.
+   * Schedules a retry with a new token, although all nodes have refused the application's tokens. The tokens may be
+   * signed with a new key that the nodes do not know yet. Only the first such refusal is reported to the application.
    */
   retryRefusedToken(refusal: RefusedError, token: string): void {
     if (!this.tokenRefusal) this.network.effects.push({ type: 'report', error: refusal })
@@ -145,7 +155,8 @@ export class Failover {
 
   /** Delays the next attempt as if all nodes had failed at `fromMs`. */
   backOff(fromMs: number): void {
-    this.retryMs = fromMs + this.network.backoffMs(this.rounds++)
+    this.retryMs = fromMs + this.network.backoffMs(this.rounds)
+    this.rounds++
   }
 
   /** Records that a node has served a request. */
@@ -199,72 +210,104 @@ export class Failover {
    */
   failed({ server, token }: Attempt, failure: Failure, endMs = Number.POSITIVE_INFINITY): RefusedError | undefined {
     const { network, tokens } = this
-    const { pool, now } = network
-    const { reason, code = 'refused', status = 0, hintMs = 0, isFromNode, isRefusal } = failure
+    const { reason, code = 'refused', status = 0, hintMs = 0, isFromNode } = failure
     if (failure.banned) {
-      // All nodes know a ban, and the application may never issue another token to this user, so retrying would only
-      // hide it. The next call gets a new token, which may be another user's.
+      // A ban is final immediately, because every node knows the ban. The application may also never issue another
+      // token to a banned user, so waiting for a new token would hide the error. Discard the token anyway, because the
+      // next call may be made for another user.
       tokens.refuse(token)
       return new RefusedError(code, reason, status, server, true)
     }
+
+    // Replace a refused token and retry. Stop doing so once the replacement, still unexpired, is refused too.
     const isAboutToken = status === 401 || code === 'unauthorized'
-    if (isAboutToken && tokens.canRenew && !(this.#hasRenewed && tokens.isLive(token))) {
+    const wasReplacementRefused = this.#hasRenewed && tokens.isLive(token)
+    if (isAboutToken && tokens.canRenew && !wasReplacementRefused) {
       this.#hasRenewed = true
       tokens.refuse(token)
       return undefined
     }
+
     this.#failures.set(server, failure)
     const isAboutAccess = isFromNode && accessStatuses.has(status)
     if (isAboutAccess && this.#asksAnotherNode(server, isAboutToken)) return undefined
-    if (isRefusal && (isFromNode || pool.urls.every((url) => isProxyRefusal(this.#failures.get(url))))) {
+
+    if (this.#isFinalRefusal(failure)) {
       if (isAboutToken) tokens.wasAccepted = false
       const needsToken = reason.startsWith('a token is needed') && network.options.token === undefined
-      return new RefusedError(
-        code,
-        needsToken ? 'a token is needed: pass `token` to connect()' : reason,
-        status,
-        server,
-      )
+      const message = needsToken ? 'a token is needed: pass `token` to connect()' : reason
+      return new RefusedError(code, message, status, server)
     }
+
     // If the client is being rate-limited, wait and retry at the same node. That node is healthy, and other nodes would
     // apply the same limit.
     if (code === tooFast && hintMs > 0) {
       this.rounds++
-      this.retryMs = now.ms + hintMs + network.backoffMs(0)
+      this.retryMs = network.now.ms + hintMs + network.backoffMs(0)
       return undefined
     }
+
+    this.#scheduleAtNextNode(server, failure, endMs)
+    return undefined
+  }
+
+  /** True if a node has refused the request, or if proxies have refused it at every server URL. */
+  #isFinalRefusal({ isRefusal, isFromNode }: Failure): boolean {
+    if (!isRefusal) return false
+    if (isFromNode) return true
+    return this.network.pool.urls.every((url) => isProxyRefusal(this.#failures.get(url)))
+  }
+
+  /** Marks `server` as failed, and sets the time of the next attempt. `endMs` is the request's deadline. */
+  #scheduleAtNextNode(server: string, { code = '', hintMs = 0, isTimeout }: Failure, endMs: number): void {
+    const { network } = this
+    const { pool, now } = network
     pool.failed(server, now.ms, hintMs)
     this.#tried.add(server)
     if (hintMs > 0 && !restartCodes.test(code))
       this.#retryAfterMs.set(server, now.ms + hintMs + network.backoffMs(0, hintMs))
-    const isRound = pool.urls.every((url) => this.#isExcluded(url))
-    if (isRound) this.#tried.clear()
-    const waitMs = isRound ? network.backoffMs(this.rounds++, hintMs) : network.backoffMs(0)
+
+    // The delay grows only when all servers have failed, and a new round of attempts begins.
+    const haveAllFailed = pool.urls.every((url) => this.#isExcluded(url))
+    const waitMs = haveAllFailed ? network.backoffMs(this.rounds, hintMs) : network.backoffMs(0)
+    if (haveAllFailed) {
+      this.#tried.clear()
+      this.rounds++
+    }
+
     // Wait at most half of the time left until the request's deadline, so that the next attempt can still finish. If
     // the deadline interrupted that attempt, the client would not know whether the request was executed.
     const leftMs = endMs - now.ms
-    this.retryMs = leftMs < attemptMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
-    this.isOverloaded = code === 'overloaded' || failure.isTimeout === true
-    this.retryMs = Math.max(this.retryMs, this.#firstFreeMs, this.isOverloaded ? network.reserveRetry() : 0)
-    return undefined
+    const backoffEndMs = leftMs < attemptMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
+
+    this.isOverloaded = code === 'overloaded' || isTimeout === true
+    const budgetMs = this.isOverloaded ? network.reserveRetry() : 0
+    this.retryMs = Math.max(backoffEndMs, this.#firstFreeMs, budgetMs)
   }
 
   /** Records that a node has refused access. Returns false if the refusal is final, and otherwise schedules a retry. */
   #asksAnotherNode(server: string, isAboutToken: boolean): boolean {
     const { network } = this
     const { pool, now } = network
-    const kind = !isAboutToken ? 'permission' : this.tokens.wasAccepted ? 'servedClient' : 'newClient'
     pool.denied(server, now.ms)
     this.#tried.add(server)
-    const hasUnasked = pool.hasHealthy(now.ms, this.#tried)
-    const refusers = [...this.#failures.values()].filter(({ status = 0 }) => accessStatuses.has(status)).length
-    if (++this.#refusals >= refusalsMax[kind] || (refusers > 1 && !hasUnasked)) return false
+    this.#refusals++
+
+    const clientKind = this.tokens.wasAccepted ? 'servedClient' : 'newClient'
+    const kind = isAboutToken ? clientKind : 'permission'
+    if (this.#refusals >= refusalsMax[kind]) return false
+
+    const denials = [...this.#failures.values()].filter(({ status = 0 }) => accessStatuses.has(status))
+    const hasUntriedNode = pool.hasHealthy(now.ms, this.#tried)
+    if (denials.length > 1 && !hasUntriedNode) return false
+
     // Pause before retrying a server that has already denied access, so that a proxy's health check has time to take
     // the misconfigured node out of rotation.
-    if (kind === 'servedClient' && !hasUnasked) this.retryMs = now.ms + network.backoffMs(0)
+    if (kind === 'servedClient' && !hasUntriedNode) this.retryMs = now.ms + network.backoffMs(0)
     return true
   }
 
+  /** Why the attempts have failed: the latest failure at each server, and that of the token function. */
   get reason(): string {
     const reasons = [...this.#failures].map(([server, { reason }]) => `${server}: ${reason}`)
     return [...reasons, this.tokens.reason].filter(Boolean).join('; ')

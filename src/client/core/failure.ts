@@ -78,22 +78,31 @@ interface ErrorBody {
   readonly retry_after?: number
 }
 
-const readRetryHint = ({ retry_after: seconds }: ErrorBody, header?: string | null): number =>
-  Math.min(hintMaxMs, Math.max(0, Number(header) || Number(seconds) || 0) * 1000)
+/** Returns how many milliseconds the server asks the client to wait, from `Retry-After` or else from the body. */
+const readRetryHint = (body: ErrorBody, header?: string | null): number => {
+  const seconds = Number(header) || Number(body.retry_after) || 0
+  return Math.min(hintMaxMs, Math.max(0, seconds) * 1000)
+}
 
 /** The error codes of temporary conditions at a node. The request itself is fine, and can be retried. */
 const passingCodes = /^(not_ready|draining|overloaded|auth_unavailable|too_many_requests|timeout|internal)$/
 
+/** An error frame has no HTTP status. This supplies the status for the errors that failover tells apart by status. */
+const inferStatus = (code: string): Pick<Failure, 'status'> => {
+  if (code === 'unauthorized') return { status: 401 }
+  if (/^(bad_|too_large)/.test(code)) return { status: 400 }
+  return {}
+}
+
 /** Converts a node's error frame to a `Failure`. */
 export const parseErrorFrame = (frame: ErrorBody): Failure => {
   const { code, banned, message: reason = 'the stream ended' } = frame.error ?? {}
-  if (!isNodeCode(code)) return { reason: reason }
-  const status = code === 'unauthorized' ? { status: 401 } : /^(bad_|too_large)/.test(code) && { status: 400 }
+  if (!isNodeCode(code)) return { reason }
   return {
-    reason: reason,
+    reason,
     code,
     banned,
-    ...status,
+    ...inferStatus(code),
     isFromNode: true,
     isRefusal: !passingCodes.test(code),
     hintMs: readRetryHint(frame),
@@ -110,6 +119,12 @@ const passingStatuses = new Set([408, 425, 429])
  */
 const requestRefused = new Set([400, 401, 409, 411, 413, 414, 415, 417, 422, 431])
 
+/** Tells the user which server URL to configure, given the URL to which a request for `path` was redirected. */
+const describeRedirect = (url: string, path: string): string => {
+  const server = url.endsWith(path) ? url.slice(0, -path.length) : url
+  return `redirected to ${server}, use that URL`
+}
+
 /** Classifies an unexpected HTTP response: an error from a node, or a page from something else, such as a proxy. */
 export const parseErrorReply = (
   path: string,
@@ -118,11 +133,14 @@ export const parseErrorReply = (
   const body: ErrorBody = parseJson(text) ?? {}
   const { code, banned } = body.error ?? {}
   const hintMs = readRetryHint(body, retryAfter)
-  const moved = url && `redirected to ${url.endsWith(path) ? url.slice(0, -path.length) : url}, use that URL`
+  const redirectAdvice = url && describeRedirect(url, path)
+
   // A 401 or 405 after a redirect means that the redirect dropped the token or changed POST to GET, so report the
   // redirect.
-  if (moved && isNodeCode(code) && (status === 401 || status === 405))
-    return { reason: moved, code: 'redirected', status, isRefusal: true }
+  const isRedirectSymptom = isNodeCode(code) && (status === 401 || status === 405)
+  if (redirectAdvice && isRedirectSymptom)
+    return { reason: redirectAdvice, code: 'redirected', status, isRefusal: true }
+
   if (isNodeCode(code) && status >= 400) {
     const isRefusal = code === 'quota_exceeded' || (status < 500 && !passingStatuses.has(status))
     const inDoubt = body.outcome === 'unknown' || (status >= 500 && status !== 503)
@@ -131,12 +149,14 @@ export const parseErrorReply = (
     const partial = body.outcome === 'partial' && { partial: body }
     return { reason, code, banned, status, hintMs, inDoubt, isRefusal, isFromNode: true, errors, ...partial }
   }
+
+  // The response does not come from a node's client port.
   const isPeerPort = status === 426 && upgrade === 'websocket'
   const reason = isPeerPort
     ? 'this is the port for other nodes; use the client port, by default 7400'
     : `status ${status}, not from a node`
   return {
-    reason: moved || reason,
+    reason: redirectAdvice || reason,
     ...(status === 429 && { code: tooFast }),
     status,
     hintMs,

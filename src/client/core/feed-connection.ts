@@ -26,7 +26,8 @@ export class FeedConnection implements Attempt {
    * as node lists. Only then can a missing heartbeat count as a failure.
    */
   isPinged = false
-  #numbers = 0
+  /** The number that the next requested subscription gets. */
+  #nextNumber = 0
 
   /** Opens the connection. `isReturn` is true if the previous connection went to the same server and did not fail. */
   constructor(
@@ -37,17 +38,23 @@ export class FeedConnection implements Attempt {
     { opened, frames, answered, progress, failed }: Required<ExchangeListener>,
   ) {
     const { attemptTimeoutMs, pingIntervalMs, discover } = network.options
-    const watch = `&ping=${pingIntervalMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
-    const path = `${network.path}/${transport === 'ws' ? 'socket' : 'events'}?resumes=1&compact=1${discover ? watch : ''}`
+    const discoveryQuery = `&ping=${pingIntervalMs}&known=${network.pool.size}&server=${encodeURIComponent(server)}`
+    const route = transport === 'ws' ? 'socket' : 'events'
+    const path = `${network.path}/${route}?resumes=1&compact=1${discover ? discoveryQuery : ''}`
     this.server = server
     this.token = token
-    if (transport === 'ws') this.exchange = network.connect(this, path, { opened, frames, failed })
-    else if (transport === 'sse') {
+
+    if (transport === 'ws') {
+      this.exchange = network.connect(this, path, { opened, frames, failed })
+    } else if (transport === 'sse') {
       const body = JSON.stringify({ subscriptions: wanted.map((entry) => this.#request(entry)) })
       this.exchange = network.fetch(this, { path, body }, attemptTimeoutMs, { frames, failed })
-    } else this.exchange = this.#poll(wanted, isReturn, { answered, progress, failed })
+    } else {
+      this.exchange = this.#poll(wanted, isReturn, { answered, progress, failed })
+    }
   }
 
+  /** Sends one long poll for all `wanted` subscriptions. */
   #poll(wanted: readonly FeedEntry[], isReturn: boolean, listener: ExchangeListener): Exchange {
     const { path, options } = this.network
     const subscriptions = wanted.map((entry) => this.#request(entry, isReturn && entry.server === this.server))
@@ -55,15 +62,18 @@ export class FeedConnection implements Attempt {
     // without waiting, so that the subscription gets its starting cursor immediately and cannot miss messages if the
     // poll fails.
     const isKnown = wanted.every(({ server }) => server === this.server)
-    if (isKnown) for (const entry of wanted) entry.state = 'on'
+    if (isKnown) {
+      for (const entry of wanted) entry.state = 'on'
+    }
+
     // Let the poll wait for new messages only if all subscriptions have caught up. Otherwise `onCaughtUp` would not be
     // called until the next message arrives.
     const isCurrent = wanted.every(
       ({ subscriber, awaitsState }) => subscriber.backlog.hasReachedPresent && !awaitsState,
     )
-    const ms = isKnown && isCurrent ? options.pollTimeoutMs : 0
-    const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: ms / 1000, compact: 1 })
-    return this.network.fetch(this, { path: `${path}/poll`, body }, ms + options.attemptTimeoutMs, listener)
+    const waitMs = isKnown && isCurrent ? options.pollTimeoutMs : 0
+    const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: waitMs / 1000, compact: 1 })
+    return this.network.fetch(this, { path: `${path}/poll`, body }, waitMs + options.attemptTimeoutMs, listener)
   }
 
   /**
@@ -72,19 +82,24 @@ export class FeedConnection implements Attempt {
    */
   #request(entry: FeedEntry, isNextPoll = false): object {
     this.drop(entry)
-    this.entries.set(this.#numbers, entry)
-    return entry.request(this.#numbers++, isNextPoll)
+    const number = this.#nextNumber++
+    this.entries.set(number, entry)
+    return entry.request(number, isNextPoll)
   }
 
-  /** Makes the node send a frame on a WebSocket, by cancelling a subscription that does not exist yet. */
+  /**
+   * Tests whether a WebSocket is alive. Browsers cannot send a ping, so this unsubscribes from an unused subscription
+   * number, which the node confirms with a frame.
+   */
   probe(): void {
-    if (this.isOpen) this.network.send(this.exchange, { type: 'unsubscribe', subscription: this.#numbers })
+    if (this.isOpen) this.network.send(this.exchange, { type: 'unsubscribe', subscription: this.#nextNumber })
   }
 
   /** Ignores all further frames of a subscription, until it is requested again. */
   drop(entry: FeedEntry): void {
-    this.entries.delete(entry.number ?? -1)
-    Object.assign(entry, { state: 'off', number: undefined })
+    if (entry.number !== undefined) this.entries.delete(entry.number)
+    entry.state = 'off'
+    entry.number = undefined
   }
 
   close(): void {
@@ -100,6 +115,7 @@ export class FeedConnection implements Attempt {
       this.token = token
       network.send(exchange, { type: 'authenticate', id: 0, token })
     }
+
     for (const [subscription, entry] of entries) {
       if (entry.state !== 'off' && !wanted.has(entry)) {
         // Unsubscribe, but keep accepting the subscription's frames that are already in flight. Otherwise a
@@ -109,11 +125,14 @@ export class FeedConnection implements Attempt {
       }
       if (entry.isRemoved) entries.delete(subscription)
     }
+
     for (const entry of wanted) {
       if (entry.state !== 'off' || token === undefined) continue
       network.send(exchange, { type: 'subscribe', ...this.#request(entry) })
-      if (exchange.limitMs > network.options.attemptTimeoutMs * network.timeoutMultiplier)
-        exchange.sinceMs = network.now.ms
+      // The connection is about to get the short timeout for a response. If it had the long idle timeout, the short
+      // timeout must count from now, and not from the last frame.
+      const hadIdleTimeout = exchange.limitMs > network.options.attemptTimeoutMs * network.timeoutMultiplier
+      if (hadIdleTimeout) exchange.sinceMs = network.now.ms
     }
     this.limitSilence()
   }
@@ -125,11 +144,16 @@ export class FeedConnection implements Attempt {
    */
   isOutdated(wanted: ReadonlySet<FeedEntry>, token: string): boolean {
     const requested = [...this.entries.values()].filter(({ state }) => state !== 'off')
-    if (requested.some((entry) => entry.state === 'pending' && wanted.has(entry))) return false
-    if (wanted.size === 0 || [...wanted].some(({ state }) => state === 'off')) return true
+    const awaitsResponse = requested.some((entry) => entry.state === 'pending' && wanted.has(entry))
+    if (awaitsResponse) return false
+
+    const lacksSubscription = [...wanted].some(({ state }) => state === 'off')
+    if (wanted.size === 0 || lacksSubscription) return true
     // Reopen the SSE connection or long poll if this client has left a presence room. The node lists the client as
     // present for as long as the request with which it joined stays open.
     if (requested.some((entry) => isMember(entry) && !wanted.has(entry))) return true
+
+    // A long poll soon ends by itself, but an SSE connection would keep an old token or a surplus subscription.
     return this.transport === 'sse' && (token !== this.token || requested.length > wanted.size)
   }
 
@@ -143,7 +167,8 @@ export class FeedConnection implements Attempt {
     const pingMs = this.isPinged && pool.size > 1 ? options.pingIntervalMs + answerMs : Number.POSITIVE_INFINITY
     const states = [...this.entries.values()].map(({ state }) => state)
     const idleMs = states.includes('on') ? Math.min(options.idleTimeoutMs, pingMs) : Number.POSITIVE_INFINITY
-    this.exchange.limitMs = timeoutMultiplier * (states.includes('pending') ? options.attemptTimeoutMs : idleMs)
+    const limitMs = states.includes('pending') ? options.attemptTimeoutMs : idleMs
+    this.exchange.limitMs = timeoutMultiplier * limitMs
   }
 
   /**

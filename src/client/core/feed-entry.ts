@@ -129,7 +129,8 @@ export class FeedEntry {
     // Periodically ask again for the channel's newest message, if the subscription tracks only that message (as for a
     // presence room's member list). Behind a proxy, each long poll may reach a different node, whose newest message may
     // differ. Asking in every poll would cause a busy loop, because the node responds to such a poll immediately.
-    if (isState && (!isNextPoll || now.ms >= this.#stateMs + options.pollTimeoutMs)) {
+    const isRereadDue = !isNextPoll || now.ms >= this.#stateMs + options.pollTimeoutMs
+    if (isState && isRereadDue) {
       this.#stateMs = now.ms
       this.awaitsState = true
     }
@@ -153,27 +154,41 @@ export class FeedEntry {
   take(frame: Frame, text: string, cursor: string, transport: TransportName): void {
     const { backlog, withText } = this.subscriber
     const isPresent = showsPresent(frame, transport, backlog.end)
-    const event = createEvent(frame, withText ? text : undefined) ?? (isPresent && this.awaitsState && noState)
+    let event = createEvent(frame, withText ? text : undefined)
+    // If the subscription has asked for the newest message and catches up without any, the channel is empty.
+    if (!event && isPresent && this.awaitsState) event = noState
+
     if (frame.channel) {
       this.lastChannel = frame.channel
       this.lastId = cursor
     }
     if (isPresent) backlog.reachPresent()
-    if (event) this.awaitsState = false
-    if (event) backlog.add(event, cursor, text.length)
-    else backlog.advance(cursor)
+    if (event) {
+      this.awaitsState = false
+      backlog.add(event, cursor, text.length)
+    } else backlog.advance(cursor)
   }
 
+  /** Records that a node has accepted the subscription, and tells the application if the server has changed. */
   accepted(server: string, transport: TransportName): void {
     if (this.state === 'pending') this.state = 'on'
     if (this.server !== server) this.tell({ type: 'connected', server, transport })
-    Object.assign(this, { server, reason: '', connectByMs: Number.POSITIVE_INFINITY, wasServed: true })
-    Object.assign(this, { failures: 0, hasRenewed: false, hasAppealed: false })
+    this.server = server
+    this.connectByMs = Number.POSITIVE_INFINITY
+    this.wasServed = true
+
+    // Forget the earlier failures.
+    this.reason = ''
+    this.failures = 0
+    this.hasRenewed = false
+    this.hasAppealed = false
   }
 
+  /** Tells the application that the subscription has failed at `server`, and will be retried in `ms` milliseconds. */
   wait(server: string, reason: string, ms: number): void {
-    Object.assign(this, { server: undefined, reason })
-    this.tell({ type: 'waiting', server, reason: reason, ms })
+    this.server = undefined
+    this.reason = reason
+    this.tell({ type: 'waiting', server, reason, ms })
   }
 
   tell(status: SubscriptionStatus): void {
@@ -189,5 +204,8 @@ export const isMember = ({ subscriber }: FeedEntry): boolean => subscriber.membe
  * True if this frame shows that the subscription has caught up with the newest message. `from` is the subscription's
  * position before the frame. A subscription that starts from `now` is caught up from the beginning.
  */
-const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean =>
-  from === 'now' || type === 'caught_up' || (transport === 'poll' && type === 'heartbeat' && !more)
+const showsPresent = ({ type, more }: Frame, transport: TransportName, from: string): boolean => {
+  if (from === 'now' || type === 'caught_up') return true
+  // A poll has no `caught_up` frame. Its response ends with a heartbeat, which says whether more messages are waiting.
+  return transport === 'poll' && type === 'heartbeat' && !more
+}

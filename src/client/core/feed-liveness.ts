@@ -11,11 +11,17 @@ export const feedLimits = {
   steadyMs: 1000,
   /** The largest factor by which timeouts are extended on a slow link. See `Network.timeoutMultiplier`. */
   timeoutMultiplierMax: 16,
-  /** When a check replaces a silent WebSocket. */
+  /** How long after the start of a check a WebSocket is replaced if it has stayed silent. */
   socketChecksMs: [1500],
-  /** The same for SSE and long polling. The first replacement may reuse another dead connection of the browser. */
+  /**
+   * How long after the start of a check a silent SSE connection or long poll is replaced. There is a second deadline,
+   * because the browser may send the first replacement over another dead connection from its pool.
+   */
   requestChecksMs: [1000, 2000],
-  /** A frame must be this recent to pass a check. Earlier frames may have been buffered while the page was frozen. */
+  /**
+   * A frame passes a check only if it arrives within this time before the check's deadline. An earlier frame proves
+   * nothing, because it may have been buffered while the page was frozen.
+   */
   freshMs: 700,
 }
 
@@ -27,19 +33,25 @@ export class FeedLiveness {
    * received no ping: nodes ping only clients that could fail over to another server URL.
    */
   isBehindProxy = false
-  /** Since when every frame has arrived within half of the connection's timeout. */
+  /** The start of the current period in which no pause between frames was longer than half of the timeout. */
   #promptSinceMs = 0
-  /** The times at which the connection is replaced, unless it has proved to be alive. */
+  /** The deadlines of the running check. At each deadline, the connection is replaced unless it has proved alive. */
   #checksMs: number[] = []
+  /** When the latest check began. */
   #checkedMs = 0
 
   constructor(private readonly network: Network) {}
 
-  /** Tests the connection. Only a WebSocket can be probed. Any other fails unless it happens to receive something. */
+  /**
+   * Starts to test whether the connection is alive. Only a WebSocket can be probed. An SSE connection or a long poll
+   * fails the check unless it happens to receive something.
+   */
   beginCheck(connection: FeedConnection): void {
     const nowMs = this.network.now.ms
-    // A running check that has received nothing yet covers this signal, too.
-    if (this.#checksMs.length > 0 && this.receivedMs <= this.#checkedMs) return
+    // Do not restart a running check that has received nothing yet, because that would only postpone its deadline.
+    const isAwaitingFrame = this.#checksMs.length > 0 && this.receivedMs <= this.#checkedMs
+    if (isAwaitingFrame) return
+
     this.#checkedMs = nowMs
     const delays = connection.transport === 'ws' ? feedLimits.socketChecksMs : feedLimits.requestChecksMs
     this.#checksMs = delays.map((ms) => nowMs + ms)
@@ -54,22 +66,28 @@ export class FeedLiveness {
   failsCheck(): boolean {
     let hasFailed = false
     while (this.#checksMs[0] && this.network.isDue(this.#checksMs[0])) {
-      if (this.receivedMs > this.#checksMs[0] - feedLimits.freshMs) this.passCheck()
+      const hasFreshFrame = this.receivedMs > this.#checksMs[0] - feedLimits.freshMs
+      if (hasFreshFrame) this.passCheck()
       else hasFailed = true
       this.#checksMs.shift()
     }
     return hasFailed
   }
 
-  /** Notes that frames have arrived, and shortens extended timeouts once half of them has long been enough. */
+  /**
+   * Notes that frames have arrived. If the timeouts were extended for a slow link, they are halved again once a halved
+   * timeout would have been enough for the length of one full timeout.
+   */
   received(connection: FeedConnection): void {
     const { limitMs } = connection.exchange
     const nowMs = this.network.now.ms
-    if (nowMs - this.receivedMs > limitMs / 2) this.#promptSinceMs = nowMs
+    const pauseMs = nowMs - this.receivedMs
     this.receivedMs = nowMs
+    if (pauseMs > limitMs / 2) this.#promptSinceMs = nowMs
     if (nowMs - this.#promptSinceMs > limitMs) this.shortenTimeouts(connection)
   }
 
+  /** Updates `isBehindProxy` from a connection that has ended. */
   closed({ transport, isLive, isPinged }: FeedConnection): void {
     if (isLive && transport !== 'poll') this.isBehindProxy = !isPinged
   }

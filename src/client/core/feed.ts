@@ -77,7 +77,9 @@ export class Feed {
    */
   get lacksList(): boolean {
     if (this.#liveness.isBehindProxy) return false
-    return this.#connection ? this.#connection.transport === 'poll' : this.#failover.rounds > 0 && !this.#server
+    if (this.#connection) return this.#connection.transport === 'poll'
+    const haveAllFailed = this.#failover.rounds > 0
+    return haveAllFailed && !this.#server
   }
 
   add(subscriber: FeedSubscriber): void {
@@ -107,7 +109,6 @@ export class Feed {
    * subscriptions resume from their cursors when the page is active again.
    */
   setPage(state: PageState): void {
-    const holdsMember = this.#connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
     // When the user navigates back to the web page, reset the reconnect back-off and undo any fallback to another
     // transport. WebKit fails every request while the user is navigating away, so the failures recorded then were not
     // caused by a node or a transport.
@@ -116,7 +117,10 @@ export class Feed {
       this.#transport.restore()
     }
     this.#page = state
-    if (state === 'left' || (state === 'frozen' && holdsMember)) this.#disconnect(this.#server)
+
+    // A WebSocket leaves its rooms by unsubscribing. The other transports can do so only by disconnecting.
+    const needsDisconnectToLeave = this.#connection?.transport !== 'ws' && [...this.#entries.values()].some(isMember)
+    if (state === 'left' || (state === 'frozen' && needsDisconnectToLeave)) this.#disconnect(this.#server)
     this.review()
   }
 
@@ -134,7 +138,8 @@ export class Feed {
     if (this.#connection?.server !== server) return
     // Keep the subscriptions' connection open if a separate HTTP request to the node timed out while messages are still
     // arriving. The node is evidently alive; on a slow link, the request was merely delayed by the message traffic.
-    if (failure?.isTimeout && this.#liveness.receivedMs > this.network.now.ms - feedLimits.steadyMs) return
+    const isReceiving = this.#liveness.receivedMs > this.network.now.ms - feedLimits.steadyMs
+    if (failure?.isTimeout && isReceiving) return
     if (failure) this.#failOver(this.#connection, failure)
     else this.#move(server)
   }
@@ -151,6 +156,7 @@ export class Feed {
     this.#failover.retryMs = network.now.ms + network.backoffMs(0)
   }
 
+  /** Opens, updates or closes the connection, so that it matches the current subscriptions and token. */
   evaluate(): void {
     const { network } = this
     if (this.isEmpty) {
@@ -158,6 +164,7 @@ export class Feed {
       this.#failover.reset()
       return
     }
+
     if (this.#liveness.failsCheck()) this.#disconnect(this.server)
     if (this.#transport.upgrade()) {
       this.#disconnect(this.#server)
@@ -165,8 +172,10 @@ export class Feed {
       // anew, so that the application learns which transport ends up being used.
       for (const entry of this.#entries.values()) entry.server = undefined
     }
+
     const token = this.tokens.get()
-    if (token !== this.#token || this.tokens.settled !== this.#settledCall) this.review()
+    const hasTokenNews = token !== this.#token || this.tokens.settled !== this.#settledCall
+    if (hasTokenNews) this.review()
     this.#token = token
     this.#settledCall = this.tokens.settled
     if (!this.#connection || network.isDue(this.#reviewMs)) this.#requestWanted(token)
@@ -180,8 +189,13 @@ export class Feed {
     const wanted = this.#wanted()
     const connection = this.#connection
     const { reason } = this.tokens
-    if (token === undefined && reason !== '')
-      for (const entry of wanted) if (entry.state === 'off' && entry.reason !== reason) entry.wait('', reason, 0)
+    const hasTokenFunctionFailed = token === undefined && reason !== ''
+    if (hasTokenFunctionFailed) {
+      for (const entry of wanted) {
+        if (entry.state === 'off' && entry.reason !== reason) entry.wait('', reason, 0)
+      }
+    }
+
     if (connection?.transport === 'ws') connection.updateSocket(wanted, token)
     else if (connection && token !== undefined && connection.isOutdated(wanted, token))
       this.#disconnect(connection.server)
@@ -199,13 +213,23 @@ export class Feed {
     this.#reviewMs = Number.POSITIVE_INFINITY
     let unproven = 0
     for (const entry of this.#entries.values()) {
+      const isSuspended = this.#page === 'left' || (this.#page === 'frozen' && isMember(entry))
+      if (isSuspended) continue
+
       const { connectByMs, retryMs, awaitedCall, server, subscriber } = entry
       const isReady = retryMs <= nowMs && awaitedCall <= this.tokens.settled && !subscriber.backlog.isFull
-      if (this.#page === 'left' || (this.#page === 'frozen' && isMember(entry))) continue
-      if (connectByMs <= nowMs) this.#end(entry, this.#failover.tokenRefusal ?? this.#failover.timedOut(false))
-      else if (isReady && (server !== undefined || unproven++ < this.#unprovenMax)) wanted.add(entry)
-      for (const ms of [connectByMs, retryMs])
+      const isProven = server !== undefined
+      if (connectByMs <= nowMs) {
+        this.#end(entry, this.#failover.tokenRefusal ?? this.#failover.timedOut(false))
+      } else if (isReady) {
+        if (isProven || unproven < this.#unprovenMax) wanted.add(entry)
+        if (!isProven) unproven++
+      }
+
+      // Look at this subscription again when its next deadline is due.
+      for (const ms of [connectByMs, retryMs]) {
         if (!this.network.isDue(ms)) this.#reviewMs = Math.min(this.#reviewMs, ms)
+      }
     }
     if (unproven === 0) this.#unprovenMax = Number.POSITIVE_INFINITY
     return wanted
@@ -223,8 +247,9 @@ export class Feed {
       },
       progress: () => {
         this.#liveness.receivedMs = network.now.ms
-        for (const entry of wanted)
-          entry.connectByMs = Math.max(entry.connectByMs, network.now.ms + network.options.attemptTimeoutMs)
+        // A large response is still arriving, so do not let the subscriptions' connect timeouts expire meanwhile.
+        const earliestTimeoutMs = network.now.ms + network.options.attemptTimeoutMs
+        for (const entry of wanted) entry.connectByMs = Math.max(entry.connectByMs, earliestTimeoutMs)
       },
       frames: (texts) => this.#receive(connection, texts),
       answered: (reply) => this.#polled(connection, reply),
@@ -233,6 +258,7 @@ export class Feed {
     this.#connection = connection
   }
 
+  /** Handles the response to a long poll, and ends that poll so that the next one is sent. */
   #polled(connection: FeedConnection, reply: HttpReply): void {
     const { frames, moved } = (parseJson(reply.text) ?? {}) as { readonly frames?: unknown; readonly moved?: true }
     if (!Array.isArray(frames) || frames.length === 0) {
@@ -241,24 +267,35 @@ export class Feed {
     }
     this.#receive(connection, extractElements(reply.text, 'frames'))
     if (this.#connection !== connection) return
+
     // Reorder the subscriptions for the next long poll, because a node serves them in the order given:
     // 1. Subscriptions that did not fit into this response come first, so that they do not starve.
     // 2. Subscriptions that were just served come next.
     // 3. Subscriptions that were not in this poll come last. A node refuses the last subscriptions of a poll that has
     //    too many, and a new subscription must not displace an established one.
     const served = (frames as readonly Frame[]).map(({ subscription = -1 }) => connection.entries.get(subscription))
-    for (const entry of [...served, ...[...this.#entries.values()].filter(({ state }) => state === 'off')])
-      if (entry && this.#entries.delete(entry.subscriber)) this.#entries.set(entry.subscriber, entry)
+    const notPolled = [...this.#entries.values()].filter(({ state }) => state === 'off')
+    for (const entry of [...served, ...notPolled]) {
+      if (!entry) continue
+      // Deleting a key and setting it again moves the key to the end of the Map.
+      const wasListed = this.#entries.delete(entry.subscriber)
+      if (wasListed) this.#entries.set(entry.subscriber, entry)
+    }
+
     if (moved) this.#move(connection.server)
     else this.#disconnect(connection.server)
   }
 
-  /** Returns true if all frames were ordinary messages, which change no deadline and nothing that is requested. */
+  /**
+   * Handles the frames that have arrived on a connection. Returns true if all of them were ordinary messages that have
+   * changed no timeout and no subscription's state, so that the state machine can skip its evaluation.
+   */
   #receive(connection: FeedConnection, texts: readonly string[]): boolean {
     const fed = new Set<FeedEntry>()
     const { limitMs } = connection.exchange
     let messages = 0
     this.#liveness.received(connection)
+
     for (const received of texts) {
       if (this.#connection !== connection) break
       const text = expandFrame(received, connection.entries)
@@ -276,9 +313,14 @@ export class Feed {
       }
     }
     for (const { subscriber } of fed) this.network.notify(() => subscriber.received())
-    return messages === texts.length && connection.exchange.limitMs === limitMs && this.#reviewMs > this.network.now.ms
+
+    const wereAllMessages = messages === texts.length
+    const isTimeoutUnchanged = connection.exchange.limitMs === limitMs
+    const isReviewDue = this.#reviewMs <= this.network.now.ms
+    return wereAllMessages && isTimeoutUnchanged && !isReviewDue
   }
 
+  /** Handles a ping, or a list of nodes, which a node sends in place of a ping. */
   #pinged(connection: FeedConnection, frame: Frame): void {
     const { pool, now } = this.network
     if (frame.type === 'nodes') pool.takeList(frame as object)
@@ -305,6 +347,7 @@ export class Feed {
       connection.drop(entry)
       return false
     }
+
     if (frame.type === 'heartbeat') this.#liveness.shortenTimeouts(connection)
     entry.take(frame, text, cursor, transport)
     if (!connection.isLive) this.#worked(connection)
@@ -335,26 +378,33 @@ export class Feed {
     connection.drop(entry)
     entry.server = undefined
     this.review()
+
     const isBusy = code === 'overloaded' || code === tooFast
     // Check whether the connection is a WebSocket that authenticates by cookie. A WebSocket sends cookies only in its
     // handshake, so it must be reopened to pick up a login that has happened since.
     const hasOldCookies = connection.transport === 'ws' && connection.token === ''
     const servesOthers = [...connection.entries.values()].some((other) => other.server === server)
-    if (code === 'forbidden' && (tokens.canRenew || hasOldCookies) && !entry.hasRenewed) {
+    const isForbidden = code === 'forbidden'
+    const mayGetNewerCredentials = (tokens.canRenew || hasOldCookies) && !entry.hasRenewed
+    const mayTryAnotherNode = !entry.hasAppealed && (entry.wasServed || !servesOthers)
+
+    if (isForbidden && mayGetNewerCredentials) {
       entry.hasRenewed = true
       entry.awaitedCall = tokens.askForNewer(entry.callsBefore)
       if (hasOldCookies) this.#disconnect(server)
-    } else if (code === 'forbidden' && !entry.hasAppealed && (entry.wasServed || !servesOthers)) {
+    } else if (isForbidden && mayTryAnotherNode) {
       // Retry the forbidden subscription once at another node, where the API key may have different permissions. All
       // subscriptions share one connection and must move together. So a subscription that was never accepted gets this
       // retry only if the move disturbs no working subscription.
       for (const each of [entry, ...connection.entries.values()]) each.hasAppealed = true
       network.pool.denied(server, network.now.ms)
       this.#disconnect(undefined)
-    } else if (failure.isRefusal)
-      this.#end(entry, new RefusedError(code, reason, code === 'forbidden' ? 403 : 400, server))
-    else if (isBusy && servesOthers) {
-      const ms = hintMs + network.backoffMs(entry.failures++, hintMs)
+    } else if (failure.isRefusal) {
+      this.#end(entry, new RefusedError(code, reason, isForbidden ? 403 : 400, server))
+    } else if (isBusy && servesOthers) {
+      // Keep the connection for the other subscriptions, and request this subscription again later.
+      const ms = hintMs + network.backoffMs(entry.failures, hintMs)
+      entry.failures++
       entry.retryMs = network.now.ms + ms
       entry.wait(server, reason, ms)
     } else this.#failOver(connection, failure)
@@ -363,7 +413,9 @@ export class Feed {
   /** Handles an error frame with which the node ends the connection, or refuses a new token on a WebSocket. */
   #endedByNode(connection: FeedConnection, frame: Frame): void {
     const failure = parseErrorFrame(frame)
-    const isAboutToken = frame.id !== undefined || (failure.code === 'unauthorized' && connection.isLive)
+    // The client's only request with an `id` is `authenticate`.
+    const refusesNewToken = frame.id !== undefined
+    const isAboutToken = refusesNewToken || (failure.code === 'unauthorized' && connection.isLive)
     if (failure.code === 'moved') this.#move(connection.server)
     else if (isAboutToken && !failure.banned) {
       // The node has refused the credentials of an open connection. Discard the token if it is invalid, and reconnect
@@ -377,6 +429,7 @@ export class Feed {
     } else this.#failOver(connection, failure)
   }
 
+  /** Handles a failed connection. If it has never worked, the next transport may be tried at the same server. */
   #failed(connection: FeedConnection, failure: Failure): void {
     if (!connection.isLive && this.#transport.fallBack(failure)) {
       this.#disconnect(connection.server)
@@ -395,16 +448,24 @@ export class Feed {
     this.#disconnect(undefined)
     this.#transport.restore()
     failover.disconnected()
-    if (failure.isTimeout && connection.isLive && connection.transport === 'ws') this.#liveness.extendTimeouts()
+    const isLiveSocket = connection.isLive && connection.transport === 'ws'
+    if (failure.isTimeout && isLiveSocket) this.#liveness.extendTimeouts()
+
     const refusal = failover.failed(connection, failure)
-    // A ban ends the subscriptions even with a token function, because no token can help until the ban is lifted.
-    if (refusal && (failure.banned || !(refusal.status === 401 && tokens.canRenew))) {
-      if (!failover.retriesWithNewerToken(refusal, [...this.#entries.values()])) this.#endRefused(carried, refusal)
+    // With a token function, the client keeps trying new tokens after a 401. A ban is the exception, because no token
+    // can help until the ban is lifted.
+    const mayNewTokenHelp = refusal?.status === 401 && tokens.canRenew && !failure.banned
+    if (refusal && !mayNewTokenHelp) {
+      const isRetried = failover.retriesWithNewerToken(refusal, [...this.#entries.values()])
+      if (!isRetried) this.#endRefused(carried, refusal)
       return
     }
+
     // Do not tell the subscriptions' `onStatus` callbacks about a refusal while the client is still retrying it at
     // another node or with a newer token.
-    if (!refusal && failure.isRefusal && failure.isFromNode) return
+    const isRefusalRetried = !refusal && failure.isRefusal && failure.isFromNode
+    if (isRefusalRetried) return
+
     if (refusal) failover.retryRefusedToken(refusal, token)
     const ms = Math.max(0, failover.retryMs - network.now.ms)
     for (const entry of this.#entries.values()) entry.wait(server, failure.reason, ms)
@@ -418,9 +479,15 @@ export class Feed {
   #endRefused(carried: readonly FeedEntry[], refusal: RefusedError): void {
     const isAboutRequest = [400, 413].includes(refusal.status)
     const suspects = isAboutRequest ? carried.filter(({ server }) => server === undefined) : []
-    this.#unprovenMax = suspects.length > 1 ? suspects.length >> 1 : Number.POSITIVE_INFINITY
-    if (suspects.length > 1) return
-    for (const entry of suspects.length > 0 ? suspects : [...this.#entries.values()]) this.#end(entry, refusal)
+    if (suspects.length > 1) {
+      this.#unprovenMax = Math.floor(suspects.length / 2)
+      return
+    }
+
+    this.#unprovenMax = Number.POSITIVE_INFINITY
+    // Without a suspect, the refusal applies to all subscriptions.
+    const refused = suspects.length === 1 ? suspects : [...this.#entries.values()]
+    for (const entry of refused) this.#end(entry, refusal)
   }
 
   /**

@@ -91,52 +91,88 @@ export class ClientMachine {
     const network = this.#network
     network.now.ms = now.ms
     network.now.wall = now.wall
+
     if ('io' in input) {
-      // Most inputs are ordinary messages, after which there is nothing to evaluate.
-      if (!network.receive(input)) this.#evaluate()
-    } else if (input.type === 'tick' || 'call' in input) {
-      if (input.type === 'token') this.#tokens.received(input.call, input.token)
-      else if (input.type === 'tokenFailed') this.#tokens.failed(input.call, input.error)
+      // Most network inputs are ordinary messages, after which there is nothing to evaluate.
+      const wasRoutine = network.receive(input)
+      if (!wasRoutine) this.#evaluate()
+    } else if (input.type === 'token') {
+      this.#tokens.received(input.call, input.token)
       this.#evaluate()
-    } else this.#takeFromUser(input)
+    } else if (input.type === 'tokenFailed') {
+      this.#tokens.failed(input.call, input.error)
+      this.#evaluate()
+    } else if (input.type === 'tick') {
+      this.#evaluate()
+    } else {
+      this.#takeFromUser(input)
+    }
     return network.effects.splice(0)
   }
 
+  /** Records a call of the application, and requests an immediate `tick`, in which the call is acted on. */
   #takeFromUser(input: UserInput): void {
     const network = this.#network
-    if (input.type === 'subscribe') this.#feed.add(input.subscriber)
-    else if (input.type === 'unsubscribe') this.#feed.remove(input.subscriber)
-    else if (input.type === 'resume') this.#feed.review()
-    else if (input.type === 'check') {
-      this.#feed.check()
-      this.#tokens.retryMs = 0
-    } else if (input.type === 'page') this.#feed.setPage(input.state)
-    else if (input.type === 'publish') (input.publish.presence ? this.#presenceOutbox : this.#outbox).add(input.publish)
-    else if (input.type === 'cancel') this.#outbox.cancel(input.reason, input.publish)
-    else if (input.type === 'call') this.#calls.push(new ApiCall(network, this.#tokens, input.request, this.createId()))
-    else {
-      for (const call of this.#calls) call.cancel()
-      for (const outbox of [this.#outbox, this.#presenceOutbox]) outbox.cancel(new ClosedError())
-      this.#discovery.close()
+    switch (input.type) {
+      case 'publish': {
+        const outbox = input.publish.presence ? this.#presenceOutbox : this.#outbox
+        outbox.add(input.publish)
+        break
+      }
+      case 'cancel':
+        this.#outbox.cancel(input.reason, input.publish)
+        break
+      case 'subscribe':
+        this.#feed.add(input.subscriber)
+        break
+      case 'unsubscribe':
+        this.#feed.remove(input.subscriber)
+        break
+      case 'resume':
+        this.#feed.review()
+        break
+      case 'check':
+        this.#feed.check()
+        this.#tokens.retryMs = 0
+        break
+      case 'page':
+        this.#feed.setPage(input.state)
+        break
+      case 'call':
+        this.#calls.push(new ApiCall(network, this.#tokens, input.request, this.createId()))
+        break
+      default:
+        this.#close()
     }
     network.wakeAt = network.now.ms
   }
 
+  #close(): void {
+    for (const call of this.#calls) call.cancel()
+    this.#outbox.cancel(new ClosedError())
+    this.#presenceOutbox.cancel(new ClosedError())
+    this.#discovery.close()
+  }
+
+  /** Lets each component act on its state. The components register their next deadlines in `network.wakeAt`. */
   #evaluate(): void {
     const network = this.#network
     network.wakeAt = Number.POSITIVE_INFINITY
     network.expire()
+
     this.#feed.evaluate()
     this.#outbox.evaluate()
     this.#presenceOutbox.evaluate()
-    const open = new Map<string, unknown>()
-    for (const call of this.#calls) call.evaluate(open)
+    const earlierBans = new Map<string, unknown>()
+    for (const call of this.#calls) call.evaluate(earlierBans)
     this.#calls = this.#calls.filter(({ isOver }) => !isOver)
     this.#discovery.evaluate(!this.#outbox.isEmpty)
+
     // Cancel the state machine's wake-up timer if there are no subscriptions and no pending publishes. A subscription
     // that has just ended may have left a deadline behind.
-    if (this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#calls.length === 0)
-      network.wakeAt = Number.POSITIVE_INFINITY
+    const isIdle =
+      this.#feed.isEmpty && this.#outbox.isEmpty && this.#presenceOutbox.isEmpty && this.#calls.length === 0
+    if (isIdle) network.wakeAt = Number.POSITIVE_INFINITY
     network.watch()
   }
 }

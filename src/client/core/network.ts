@@ -16,8 +16,8 @@ export type ClientEffect =
       readonly headers: { readonly [name: string]: string }
       readonly body: string | undefined
       /**
-       * True if the response is expected to be an SSE stream. Its events are then passed to the client's state machine
-       * as they arrive, as inputs of type `frames`.
+       * True if the response is expected to be SSE (`text/event-stream`). Its events are then passed to the client's
+       * state machine as they arrive, as inputs of type `frames`.
        */
       readonly isStream: boolean
     }
@@ -78,7 +78,7 @@ export interface ExchangeListener {
   answered?(reply: HttpReply): void
   opened?(): void
   progress?(): void
-  /** Returns true if the frames were routine: they have changed nothing that the client would have to act on. */
+  /** Returns true if the frames were ordinary messages, after which the state machine has nothing to evaluate. */
   frames?(texts: readonly string[]): boolean
   failed(failure: Failure): void
 }
@@ -119,7 +119,10 @@ export const retryBudget = { burst: 3, refillMs: 2000, perSuccess: 0.1 }
  * step, the known nodes, and the open requests and sockets.
  */
 export class Network {
-  /** Both are changed in place. A new object for each step would survive a garbage collection in every idle client. */
+  /**
+   * The time and the effects of the current step. Both are modified in place, because an idle client would hold a new
+   * object until its next step, long enough for the garbage collector to have to copy that object.
+   */
   readonly now = { ms: 0, wall: 0 }
   readonly effects: ClientEffect[] = []
   /**
@@ -179,7 +182,9 @@ export class Network {
    */
   backoffMs(failures: number, hintMs = 0): number {
     const { firstMs, maxMs } = this.options.backoff
-    return this.random() * Math.min(maxMs, Math.max(hintMs, firstMs * 2 ** Math.min(failures, 30)))
+    const exponentialMs = firstMs * 2 ** Math.min(failures, 30)
+    const limitMs = Math.min(maxMs, Math.max(hintMs, exponentialMs))
+    return this.random() * limitMs
   }
 
   /**
@@ -188,7 +193,10 @@ export class Network {
    */
   reserveRetry(): number {
     const { burst, refillMs } = retryBudget
-    const waitMs = Math.min(this.options.backoff.maxMs, Math.max(this.budgetMs - this.now.ms, (1 - burst) * refillMs))
+    // A negative wait means that retries have accumulated. The bucket never holds more than `burst` of them.
+    const fullBucketWaitMs = (1 - burst) * refillMs
+    const uncappedWaitMs = Math.max(this.budgetMs - this.now.ms, fullBucketWaitMs)
+    const waitMs = Math.min(this.options.backoff.maxMs, uncappedWaitMs)
     // Randomize the refill time, so that clients that have exhausted their retry budgets together do not retry in
     // waves.
     this.budgetMs = this.now.ms + waitMs + refillMs * (0.5 + this.random())
@@ -225,7 +233,8 @@ export class Network {
   }
 
   #add(path: string, limitMs: number, listener: ExchangeListener, size = 0): Exchange {
-    const exchange = { io: ++this.#lastIo, path, listener, sinceMs: this.now.ms, limitMs, size }
+    this.#lastIo++
+    const exchange = { io: this.#lastIo, path, listener, sinceMs: this.now.ms, limitMs, size }
     this.#open.set(exchange.io, exchange)
     return exchange
   }
@@ -236,10 +245,15 @@ export class Network {
 
   /** Aborts a request or socket. Its listener is not called again. */
   abort(exchange: Exchange | undefined): void {
-    if (exchange && this.#open.delete(exchange.io)) this.effects.push({ type: 'abort', io: exchange.io })
+    if (!exchange) return
+    const wasOpen = this.#open.delete(exchange.io)
+    if (wasOpen) this.effects.push({ type: 'abort', io: exchange.io })
   }
 
-  /** Passes an input to its listener. Returns true if it was routine. See `ExchangeListener.frames`. */
+  /**
+   * Passes a network event to the listener of its request or socket. Returns true if the event brought only ordinary
+   * messages, after which the state machine has nothing to evaluate.
+   */
   receive(input: NetworkInput): boolean {
     const exchange = this.#open.get(input.io)
     if (!exchange) return false
@@ -262,12 +276,17 @@ export class Network {
    * little about the speed, so it only moves the estimate back towards the default.
    */
   measureUpload({ size }: Exchange, elapsedMs: number): void {
-    this.uploadRate = Math.max(size / Math.max(1, elapsedMs), Math.min(2 * this.uploadRate, assumedUploadRate))
+    const { attemptTimeoutMs } = this.options
+    const measuredRate = size / Math.max(1, elapsedMs)
+    const recoveredRate = Math.min(2 * this.uploadRate, assumedUploadRate)
+    this.uploadRate = Math.max(measuredRate, recoveredRate)
+
     // Update the maximum size of a publish request. It grows after a fast response, but shrinks only if a request of
     // that size would take longer than `attemptTimeoutMs`. A slow response may be due to latency rather than low
     // bandwidth, and smaller requests would then only reduce throughput.
-    const grownSize = (size / Math.max(1, elapsedMs)) * growthShare * this.options.attemptTimeoutMs
-    this.provenSize = Math.max(grownSize, Math.min(this.provenSize, this.uploadRate * this.options.attemptTimeoutMs))
+    const grownSize = measuredRate * growthShare * attemptTimeoutMs
+    const retainedSize = Math.min(this.provenSize, this.uploadRate * attemptTimeoutMs)
+    this.provenSize = Math.max(grownSize, retainedSize)
   }
 
   /** Aborts and fails the requests and sockets that have timed out. */
@@ -277,8 +296,11 @@ export class Network {
       this.abort(exchange)
       // Lower the estimated upload speed if a large request timed out, so that its retry gets more time instead of
       // timing out again.
-      if (exchange.size > this.uploadRate * (this.options.attemptTimeoutMs / 10))
-        this.uploadRate = Math.max(1, Math.min(this.uploadRate, assumedUploadRate) / 2)
+      const isLarge = exchange.size > this.uploadRate * (this.options.attemptTimeoutMs / 10)
+      if (isLarge) {
+        const halvedRate = Math.min(this.uploadRate, assumedUploadRate) / 2
+        this.uploadRate = Math.max(1, halvedRate)
+      }
       exchange.listener.failed({
         reason: `no response within ${exchange.limitMs / 1000} s`,
         inDoubt: true,

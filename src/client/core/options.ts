@@ -117,8 +117,8 @@ export const checkOptions = (what: string, given: object, known: readonly string
     const value: unknown = given[name as keyof object]
     if (value === undefined) continue
     if (!known.includes(name)) throw new TypeError(`${what} has no option ${name}: it has ${known.join(', ')}`)
-    if (name.endsWith('Ms') && !(typeof value === 'number' && value >= 0))
-      throw new TypeError(`${name} must be a number of milliseconds`)
+    const isDuration = typeof value === 'number' && value >= 0
+    if (name.endsWith('Ms') && !isDuration) throw new TypeError(`${name} must be a number of milliseconds`)
   }
 }
 

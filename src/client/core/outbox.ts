@@ -84,8 +84,11 @@ export class PublishCall {
 }
 
 /**
- * This and `PublishCall` are classes, because V8 watches how long the objects of each literal live. After one
- * backlog it would allocate them in the old generation, where they keep their payloads alive until a full collection.
+ * A message in the publish queue.
+ *
+ * `QueuedMessage` and `PublishCall` are classes instead of object literals, because V8 tracks how long the objects of
+ * each literal live. After one long backlog, V8 would allocate all later messages directly in the old generation, where
+ * they would keep their payloads alive until a full garbage collection.
  */
 class QueuedMessage {
   /**
@@ -208,10 +211,12 @@ export class Outbox {
   #batchCount = outboxLimits.batchCount
   /** The earliest time at which the publish queue is next scanned for timed-out messages. */
   #firstEndMs = Number.POSITIVE_INFINITY
+  /** True once the application's `onPublishRetry` has been called for the current outage. */
   #hasReported = false
   /**
-   * The end of the `lingerMs` interval of the wall clock in which the last request was sent. It is 0 if that request
-   * has failed or left messages behind, because a message must not linger twice.
+   * The time until which the next request waits for more messages. That is the next multiple of `lingerMs` on the wall
+   * clock after the last request was sent. It is 0 if that request has failed or has left messages in the queue,
+   * because those messages have lingered already.
    */
   #lingerEndMs = 0
   /**
@@ -236,14 +241,15 @@ export class Outbox {
 
   add(publish: PublishCall): void {
     const { network } = this
-    const { channel, options } = publish
-    const { traceparent, ttlMs, ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = options
-    if (this.#items.size >= outboxLimits.queueCount || this.#size >= outboxLimits.queueSize) {
+    const { ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = publish.options
+    const isQueueFull = this.#items.size >= outboxLimits.queueCount || this.#size >= outboxLimits.queueSize
+    if (isQueueFull) {
       network.notify(() =>
         publish.reject(new CarillonError('queue_full', 'too many messages are waiting to be published')),
       )
       return
     }
+
     // Switch to a new producer id if the client has been idle. The process may meanwhile have been snapshotted and
     // restored as many copies (Lambda SnapStart, CRIU). If the copies shared a producer id, the cluster would drop one
     // copy's messages as duplicates of another's. The client could not notice the loss, because a harmless retry by a
@@ -253,14 +259,10 @@ export class Outbox {
     const hasPaused = Math.abs(network.now.wall - this.#addedWallMs) > outboxLimits.pauseMs
     if (hasPaused && !network.options.isInPage) this.#retireProducer()
     this.#addedWallMs = network.now.wall
-    const target = `${Array.isArray(channel) ? '"channels":' : '"channel":'}${JSON.stringify(channel) ?? null}`
-    const { field = 'message', ...member } = publish.presence ?? {}
-    const more =
-      (traceparent ?? ttlMs ?? publish.presence)
-        ? toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member })
-        : ''
-    const text = `${target}${more},"${field}":`
-    const terms = (ack ?? minReplicas) === undefined ? '' : toMembers({ ack, min_replicas: minReplicas })
+
+    const text = encodeProperties(publish)
+    const hasTerms = (ack ?? minReplicas) !== undefined
+    const terms = hasTerms ? toMembers({ ack, min_replicas: minReplicas }) : ''
     const endMs = network.now.ms + timeoutMs
     this.#items.set(publish, new QueuedMessage(publish, text, terms, endMs))
     this.#size += text.length + publish.json.length
@@ -279,9 +281,15 @@ export class Outbox {
    * with UnknownOutcomeError instead.
    */
   cancel(error: unknown, publish?: PublishCall): void {
-    for (const item of publish ? [this.#items.get(publish)] : this.#items.values()) if (item) this.#reject(item, error)
+    if (publish) {
+      const item = this.#items.get(publish)
+      if (item) this.#reject(item, error)
+    } else {
+      for (const item of this.#items.values()) this.#reject(item, error)
+    }
   }
 
+  /** Rejects the messages that have timed out, and sends the next batches if they are due. */
   evaluate(): void {
     const { network } = this
     const failover = this.#failover
@@ -292,26 +300,41 @@ export class Outbox {
       this.#firstEndMs = Number.POSITIVE_INFINITY
       return
     }
+    // This makes the state machine run again when the next message may time out.
     network.isDue(this.#firstEndMs)
-    const attempt = this.#requests.length > 0 || this.#lingers() ? undefined : failover.next()
-    if (attempt) this.#send(attempt, this.#nextBatch(0))
+
+    if (this.#requests.length === 0 && !this.#lingers()) {
+      const attempt = failover.next()
+      if (attempt) this.#send(attempt, this.#nextBatch(0))
+    }
+    this.#pipelineSecondRequest()
+  }
+
+  /** If one request is in flight and a full batch is waiting, sends that batch without waiting for the response. */
+  #pipelineSecondRequest(): void {
     const [first, second] = this.#requests
-    // Pipeline a second request only if the last message of the first request has a sequence number, because the node
-    // uses that number to keep the two requests in order.
-    if (!first || second || !this.#mayOverlap || first.batch.at(-1)?.number === undefined) return
-    const batch = this.#items.size - first.open.size < first.batch.length ? [] : this.#nextBatch(first.open.size)
+    if (!first || second || !this.#mayOverlap) return
+    // The node keeps the two requests in order by their sequence numbers. So the first request must end, and the second
+    // must begin, with a message that has a sequence number instead of an idempotency key.
+    if (first.batch.at(-1)?.number === undefined) return
+    const waitingCount = this.#items.size - first.open.size
+    if (waitingCount < first.batch.length) return
+
+    const batch = this.#nextBatch(first.open.size)
     if (this.#isFull(batch, first) && batch[0]?.key === undefined) this.#send(first.attempt, batch, first)
   }
 
   /**
    * True if the next request should wait for more messages. At most one request is sent in each interval of `lingerMs`,
-   * unless a batch is full, or a message would lose more than half of its remaining time. The intervals are those of
+   * unless a batch is full, or a message would lose more than half of its remaining time. The intervals are aligned to
    * the wall clock, so that the requests of all publishers arrive together, and share a round of replication.
    */
   #lingers(): boolean {
     const { network } = this
     const isFull = this.#items.size >= this.#batchCount || this.#size >= this.#batchSize
-    const isUrgent = this.#firstEndMs - this.#lingerEndMs < this.#lingerEndMs - network.now.ms
+    const lingerLeftMs = this.#lingerEndMs - network.now.ms
+    const timeLeftAfterwardsMs = this.#firstEndMs - this.#lingerEndMs
+    const isUrgent = timeLeftAfterwardsMs < lingerLeftMs
     return !isFull && !isUrgent && !network.isDue(this.#lingerEndMs)
   }
 
@@ -323,45 +346,71 @@ export class Outbox {
 
   /** True if no further message could be added to this batch, so that there is no reason to delay sending it. */
   #isFull(batch: readonly QueuedMessage[], previous: PublishRequest): boolean {
-    return (
-      batch.length >= this.#batchCount || (batch.length > 0 && previous.open.size + batch.length < this.#items.size)
-    )
+    if (batch.length >= this.#batchCount) return true
+    // If the batch leaves messages in the queue, something else has ended it, such as the size limit.
+    const leavesRest = previous.open.size + batch.length < this.#items.size
+    return batch.length > 0 && leavesRest
   }
 
-  #send(attempt: Attempt, batch: readonly QueuedMessage[], previous?: PublishRequest): void {
-    if (batch.length === 0) return
-    const { network } = this
+  /**
+   * Returns the body of the request for a batch, and gives a sequence number to each message that needs one. `previous`
+   * is the request behind which this request is pipelined.
+   */
+  #encodeBatch(batch: readonly QueuedMessage[], previous: PublishRequest | undefined): string {
     const producer = this.#producer
-    const path = `${network.path}/publish`
-    const parts: string[] = []
+    const parts = ['{"messages":[']
     for (const item of batch) {
       if (item.key === undefined) item.number ??= producer.next++
-      const start = item.key === undefined ? ',{' : `,{"key":${JSON.stringify(item.key)},`
+      if (parts.length > 1) parts.push(',')
+      const start = item.key === undefined ? '{' : `{"key":${JSON.stringify(item.key)},`
       parts.push(start, item.text, item.publish.json, '}')
     }
-    const [sequence, ackedBelow] = [batch, previous?.batch].map((items) => items?.find(isNumbered)?.number)
-    const { wall, ms } = network.now
-    const leavesRest = batch.length + (previous?.open.size ?? 0) < this.#items.size
-    this.#lingerEndMs = this.lingerMs === 0 || leavesRest ? 0 : ms + this.lingerMs - (wall % this.lingerMs)
-    // Mix the wall-clock time and the monotonic time into the random producer id. Processes restored from one snapshot
-    // may generate identical random numbers, so randomness alone would not make the id unique.
-    if (sequence !== undefined) producer.id ||= `${this.createId()}-${Math.floor(wall)}-${Math.floor((ms % 1) * 1e6)}`
-    const numbering =
-      sequence === undefined ? '' : toMembers({ producer: producer.id, sequence, acked_below: ackedBelow })
-    parts[0] = `{"messages":[${parts[0]?.slice(1)}`
-    parts.push(`]${batch[0]?.terms}${numbering}}`)
-    const body = parts.join('')
-    const sentMs = network.now.ms
-    const failed = (failure: Failure): void =>
-      failure.partial
-        ? this.#resolve(request, failure.partial as PublishResponse, failure.errors)
-        : this.#failed(request, failure)
+    parts.push(`]${batch[0]?.terms}`)
+
+    const sequence = batch.find(isNumbered)?.number
+    if (sequence !== undefined) {
+      producer.id ||= this.#createProducerId()
+      const ackedBelow = previous?.batch.find(isNumbered)?.number
+      parts.push(toMembers({ producer: producer.id, sequence, acked_below: ackedBelow }))
+    }
+    parts.push('}')
+    return parts.join('')
+  }
+
+  /**
+   * Returns a new producer id. It includes the wall-clock time and the nanoseconds of the monotonic time, because
+   * processes that were restored from one snapshot may generate identical random numbers.
+   */
+  #createProducerId(): string {
+    const { wall, ms } = this.network.now
+    const nanoseconds = Math.floor((ms % 1) * 1e6)
+    return `${this.createId()}-${Math.floor(wall)}-${nanoseconds}`
+  }
+
+  /** Sends a batch as one request. `previous` is the request behind which this request is pipelined. */
+  #send(attempt: Attempt, batch: readonly QueuedMessage[], previous?: PublishRequest): void {
+    if (batch.length === 0) return
+    const { network, lingerMs } = this
+    const { wall, ms: sentMs } = network.now
+    const path = `${network.path}/publish`
+    const body = this.#encodeBatch(batch, previous)
+
+    const inFlightCount = batch.length + (previous?.open.size ?? 0)
+    const mayNextLinger = lingerMs > 0 && inFlightCount >= this.#items.size
+    this.#lingerEndMs = mayNextLinger ? sentMs + lingerMs - (wall % lingerMs) : 0
+
+    const failed = (failure: Failure): void => {
+      if (failure.partial) this.#resolve(request, failure.partial as PublishResponse, failure.errors)
+      else this.#failed(request, failure)
+    }
     const answered = (reply: HttpReply): void => {
       const response = parseJson(reply.text) as PublishResponse | undefined
       network.measureUpload(exchange, network.now.ms - sentMs)
       // Check the response's shape, because a proxy may respond with status 200 and a page of its own.
-      const last = (response?.versions ?? response?.message_ids)?.[batch.length - 1]
-      if (response && typeof last === (response.versions ? 'number' : 'string')) this.#resolve(request, response)
+      const results = response?.versions ?? response?.message_ids
+      const expectedType = response?.versions ? 'number' : 'string'
+      const hasAllResults = typeof results?.[batch.length - 1] === expectedType
+      if (response && hasAllResults) this.#resolve(request, response)
       else failed(parseErrorReply(path, reply))
     }
     const exchange = network.fetch(attempt, { path, body }, network.options.attemptTimeoutMs, { answered, failed })
@@ -369,6 +418,7 @@ export class Outbox {
     this.#requests.push(request)
   }
 
+  /** Rejects the messages that have timed out, and sets the time of the next scan. */
   #expire(): void {
     this.#firstEndMs = Number.POSITIVE_INFINITY
     for (const item of this.#items.values()) {
@@ -397,12 +447,13 @@ export class Outbox {
     let index = 0
     let expected: number | undefined
     for (const item of this.#items.values()) {
-      if (index++ < skip) continue
-      const neededMs = Math.min(
-        options.attemptTimeoutMs,
-        (item.publish.options.timeoutMs ?? options.publishTimeoutMs) / 2,
-      )
-      if (isBehind && !item.inDoubt && item.endMs - now.ms < neededMs) {
+      index++
+      if (index <= skip) continue
+
+      const timeoutMs = item.publish.options.timeoutMs ?? options.publishTimeoutMs
+      const neededMs = Math.min(options.attemptTimeoutMs, timeoutMs / 2)
+      const isAboutToTimeOut = item.endMs - now.ms < neededMs
+      if (isBehind && isAboutToTimeOut && !item.inDoubt) {
         // Stop here if the message that is about to be rejected already has a sequence number, and another request is
         // in flight. Rejecting such a message makes the client switch to a new producer id, which is unsafe until that
         // request has finished.
@@ -410,18 +461,24 @@ export class Outbox {
         this.#reject(item)
         continue
       }
+
+      // The first message is always taken, however large it is.
       const [first] = batch
       size += item.text.length + item.publish.json.length + itemOverhead
-      if (first && (batch.length >= this.#batchCount || item.terms !== first.terms || size > sizeMax)) break
-      // When resending messages from a refused batch, do not mix in newer messages. A newer message could be invalid
-      // too and get the batch refused again, so the older messages might never be stored.
-      if (first && this.#refusedBatch.has(first) && !this.#refusedBatch.has(item)) break
+      if (first) {
+        const exceedsLimit = batch.length >= this.#batchCount || size > sizeMax
+        if (exceedsLimit || item.terms !== first.terms) break
+        // When resending messages from a refused batch, do not mix in newer messages. A newer message could be invalid
+        // too and get the batch refused again, so the older messages might never be stored.
+        if (this.#refusedBatch.has(first) && !this.#refusedBatch.has(item)) break
+      }
+
       // End the batch if the next message's sequence number is not consecutive, because one request can carry only
       // consecutive numbers. Numbers are missing from the queue when a later request was confirmed before an earlier
       // one.
       if (item.key === undefined) {
         const number = item.number ?? Math.max(this.#producer.next, expected ?? 0)
-        if (number !== (expected ?? number)) break
+        if (expected !== undefined && number !== expected) break
         expected = number + 1
       }
       batch.push(item)
@@ -429,17 +486,21 @@ export class Outbox {
     return batch
   }
 
+  /** Ends a request that has not succeeded. `inDoubt` is true if a node may have stored its messages nevertheless. */
   #end(request: PublishRequest, inDoubt: boolean): void {
     this.#mayOverlap = false
     this.#lingerEndMs = 0
     this.#requests = this.#requests.filter((each) => each !== request)
+    this.network.abort(request.exchange)
+    if (!inDoubt) return
+
+    for (const item of request.batch) item.inDoubt = true
     // Forget the request size that earlier uploads have shown to be safe, so that the next batches are smaller. This
     // request may have timed out because it was too large.
-    if (inDoubt) this.network.provenSize = 0
-    this.network.abort(request.exchange)
-    if (inDoubt) for (const item of request.batch) item.inDoubt = true
+    this.network.provenSize = 0
   }
 
+  /** Handles a failed request: its messages stay in the queue for a retry, unless their refusal is final. */
   #failed(request: PublishRequest, failure: Failure): void {
     const { attempt, batch } = request
     const failover = this.#failover
@@ -448,11 +509,18 @@ export class Outbox {
     // have failed merely because the earlier request did, and its messages will be resent anyway.
     const [oldest] = this.#items.values()
     if (!oldest || !request.open.has(oldest)) return
+
     if (failure.isRefusal) this.#refusedBatch = request.open
-    const refusal = failover.failed(attempt, failure, Math.min(...batch.map(({ endMs }) => endMs)))
-    if (refusal && failover.retriesWithNewerToken(refusal, batch)) return
-    if (refusal) this.#refused(batch, refusal, failure)
-    else if (failover.rounds > 0 && !this.#hasReported) {
+    const firstEndMs = Math.min(...batch.map(({ endMs }) => endMs))
+    const refusal = failover.failed(attempt, failure, firstEndMs)
+    if (refusal) {
+      const isRetried = failover.retriesWithNewerToken(refusal, batch)
+      if (!isRetried) this.#refused(batch, refusal, failure)
+      return
+    }
+
+    const haveAllNodesFailed = failover.rounds > 0
+    if (haveAllNodesFailed && !this.#hasReported) {
       const { reason } = failover
       this.#hasReported = true
       this.network.notify(() => this.onRetry(reason))
@@ -466,18 +534,26 @@ export class Outbox {
   #refused(batch: readonly QueuedMessage[], refusal: RefusedError, { errors = [] }: Failure): void {
     // Select the per-message errors that are final. A `forbidden` error is final only if it is also the error of the
     // whole batch, because only in that case has the client already retried with a newer token.
-    const named = errors.filter(({ index, code }) => batch[index] && (code !== 'forbidden' || code === refusal.code))
-    this.#refuseNamed(batch, named, refusal.server)
-    if (named.length > 0) return
-    if (batch.length > 1 && causedByOne.has(refusal.status)) this.#batchCount = batch.length >> 1
-    else for (const item of batch) this.#refuseOne(item, refusal)
+    const isFinal = (code: string): boolean => code !== 'forbidden' || code === refusal.code
+    const named = errors.filter(({ index, code }) => batch[index] && isFinal(code))
+    if (named.length > 0) {
+      this.#refuseNamed(batch, named, refusal.server)
+    } else if (batch.length > 1 && causedByOne.has(refusal.status)) {
+      this.#batchCount = Math.floor(batch.length / 2)
+    } else {
+      for (const item of batch) this.#refuseOne(item, refusal)
+    }
   }
 
+  /** Handles the messages of a batch that a node has listed in `errors`, each with its own error. */
   #refuseNamed(batch: readonly QueuedMessage[], errors: readonly BatchError[], server: string): void {
-    for (const { index, code, message, status } of errors)
-      if (batch[index]) this.#refuseOne(batch[index], new RefusedError(code, message, status, server))
+    for (const { index, code, message, status } of errors) {
+      const item = batch[index]
+      if (item) this.#refuseOne(item, new RefusedError(code, message, status, server))
+    }
   }
 
+  /** Rejects a refused message, unless a retry under a new producer id can help. */
   #refuseOne(item: QueuedMessage, refusal: RefusedError): void {
     this.#failover.reset()
     // Detect a clone of this process, such as one restored from a snapshot. For a message without an idempotency key,
@@ -486,7 +562,8 @@ export class Outbox {
     const isTaken = refusal.code === 'key_conflict' && item.publish.options.key === undefined
     if (isTaken && !item.inDoubt && !item.isRenumbered) {
       if (item.number !== undefined) this.#retireProducer()
-      Object.assign(item, { key: undefined, isRenumbered: true })
+      item.key = undefined
+      item.isRenumbered = true
     } else this.#reject(item, refusal)
   }
 
@@ -505,20 +582,27 @@ export class Outbox {
     // two pipelined requests is refused, the node holds the second for a full second, waiting for messages that never
     // come.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
-    const open = batch.map((item, i) => !errors.some(({ index }) => index === i) && this.#remove(item))
+
+    // A message is resolved unless the node has refused it, or it has already timed out or been cancelled.
+    const shouldResolve = batch.map((item, i) => {
+      const isRefused = errors.some(({ index }) => index === i)
+      return !isRefused && this.#remove(item)
+    })
     // Replace the Map with a copy, to make garbage collection cheaper. When a Map grows, V8 links its old hash table to
     // the new one. If an old table has reached the old generation, this chain keeps all later messages alive until a
     // full collection, which costs a busy publisher a quarter of its time. A new Map starts a new chain. A large Map is
     // not copied, so that the work per message stays constant.
     if (this.#items.size <= 4 * batch.length) this.#items = new Map(this.#items)
     this.#refuseNamed(batch, errors, attempt.server)
+
     this.network.notify(() =>
       batch.forEach(({ publish }, i) => {
+        if (!shouldResolve[i]) return
         const published = versions ? { id: '', version: versions[i], replicas } : { id: ids?.[i] ?? '', replicas }
         // Tell the application that its message was a duplicate only if it supplied an idempotency key. Without a key,
         // a duplicate merely results from an automatic retry by this client.
         const isDuplicate = publish.options.key !== undefined && repeated.has(i)
-        if (open[i]) publish.resolve(isDuplicate ? { ...published, duplicate: true } : published)
+        publish.resolve(isDuplicate ? { ...published, duplicate: true } : published)
       }),
     )
     if (this.isEmpty) this.#hasReported = false
@@ -532,7 +616,9 @@ export class Outbox {
     if (item.number !== undefined) this.#retireProducer()
     const { publish, key } = item
     if (!this.#remove(item)) return
-    const request = this.#requests.find(({ open }) => open.delete(item))
+    const request = this.#requests.find(({ open }) => open.has(item))
+    request?.open.delete(item)
+
     const inDoubt = item.inDoubt || request !== undefined
     let error = reason ?? this.#failover.timedOut(inDoubt, key)
     if (reason !== undefined && inDoubt) error = new UnknownOutcomeError(messageOf(reason), key, { cause: reason })
@@ -553,12 +639,24 @@ export class Outbox {
     for (const item of this.#items.values()) {
       // Stop at the first queued message that was never sent. Messages get their sequence numbers when they are first
       // sent, in queue order, so the remaining messages have none.
-      if ((item.number ?? item.key ?? item.isRenumbered) === undefined) break
+      const wasNeverSent = item.number === undefined && item.key === undefined && !item.isRenumbered
+      if (wasNeverSent) break
       if (item.number !== undefined) item.key = `carillon:${this.#producer.id}:${item.number}`
       item.number = undefined
     }
     this.#producer = { id: '', next: 0 }
   }
+}
+
+/** Serializes the properties that precede a message's payload in a request. See `QueuedMessage.text`. */
+const encodeProperties = ({ channel, options, presence }: PublishCall): string => {
+  const { traceparent, ttlMs } = options
+  const { field = 'message', ...member } = presence ?? {}
+  const channelField = Array.isArray(channel) ? '"channels":' : '"channel":'
+  const target = `${channelField}${JSON.stringify(channel) ?? null}`
+  const hasOptional = traceparent ?? ttlMs ?? presence
+  const optional = hasOptional ? toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member }) : ''
+  return `${target}${optional},"${field}":`
 }
 
 const notJson = (what: string): RefusedError =>
@@ -568,18 +666,21 @@ const notJson = (what: string): RefusedError =>
  * A `JSON.stringify` replacer that refuses values that JSON would drop or distort, such as a Map. A Date becomes its
  * ISO string.
  */
-function unchanged(this: { readonly [name: string]: unknown }, name: string, value: unknown): unknown {
+function refuseLossyValue(this: { readonly [name: string]: unknown }, name: string, value: unknown): unknown {
   const original = this[name]
   // Validate the original value, not the result of its `toJSON` method, where that result would hide a problem:
   // `toJSON` turns a Buffer into a list of numbers, and an invalid Date into null.
-  const judged = ArrayBuffer.isView(original) || original instanceof Error || value === null ? original : value
+  const mayHideProblem = ArrayBuffer.isView(original) || original instanceof Error || value === null
+  const judged = mayHideProblem ? original : value
+  // The type's name is the `Map` in `[object Map]`.
   const kind = Object.prototype.toString.call(judged).slice(8, -1)
   const isFine = /^(Object|Array|String|Boolean|Null|Undefined)$/.test(kind) || Number.isFinite(judged)
   if (isFine) return value
+
+  const subject = name === '' ? 'is' : `has "${name}", which is`
+  const description = /Number|Date/.test(kind) ? judged : `of type ${kind}`
   const advice = /Array|View|Blob|File/.test(kind) ? ': send bytes as base64 text' : ''
-  throw notJson(
-    `${name === '' ? 'is' : `has "${name}", which is`} ${/Number|Date/.test(kind) ? judged : `of type ${kind}`}${advice}`,
-  )
+  throw notJson(`${subject} ${description}${advice}`)
 }
 
 /**
@@ -589,7 +690,9 @@ function unchanged(this: { readonly [name: string]: unknown }, name: string, val
 const isPlain = (value: unknown, depth: number): boolean => {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return true
   if (typeof value !== 'object') return Number.isFinite(value)
-  if (depth === 0 || !(Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype)) return false
+  if (depth === 0) return false
+  const isPlainContainer = Array.isArray(value) || Object.getPrototypeOf(value) === Object.prototype
+  if (!isPlainContainer) return false
   return Object.values(value).every((each) => isPlain(each, depth - 1))
 }
 
@@ -600,7 +703,7 @@ const isPlain = (value: unknown, depth: number): boolean => {
 export const encodeMessage = (message: unknown): string => {
   let json: string | undefined
   try {
-    json = isPlain(message, 4) ? JSON.stringify(message) : JSON.stringify(message, unchanged)
+    json = isPlain(message, 4) ? JSON.stringify(message) : JSON.stringify(message, refuseLossyValue)
   } catch (error) {
     throw error instanceof RefusedError ? error : notJson(`cannot be written as JSON: ${messageOf(error)}`)
   }
@@ -625,6 +728,8 @@ const isNumbered = ({ number }: QueuedMessage): boolean => number !== undefined
 /** Encodes the fields that are not undefined as JSON properties, each preceded by a comma. */
 const toMembers = (fields: { readonly [name: string]: unknown }): string => {
   let members = ''
-  for (const name in fields) if (fields[name] !== undefined) members += `,"${name}":${JSON.stringify(fields[name])}`
+  for (const name in fields) {
+    if (fields[name] !== undefined) members += `,"${name}":${JSON.stringify(fields[name])}`
+  }
   return members
 }

@@ -158,9 +158,11 @@ export class Pool {
     const proven = [...this.#nodes.values()].filter((node) => node.proven)
     const nodes = narrow(proven, ({ url }) => !besides.has(url))
     const healthy = nodes.filter((node) => isHealthy(node, nowMs))
-    const open = narrow(healthy, ({ wantsClients }) => wantsClients)
-    if (open.length > 0) return this.#twoChoices(narrow(open, isOpenObserver)).url
-    return nodes.reduce((a, b) => (b.avoidUntilMs < a.avoidUntilMs ? b : a)).url
+    const inRotation = narrow(healthy, ({ wantsClients }) => wantsClients)
+    const preferred = narrow(inRotation, isOpenObserver)
+    if (preferred.length > 0) return this.#twoChoices(preferred).url
+    // No node is healthy, so take the node whose back-off ends first.
+    return nodes.reduce((best, node) => (node.avoidUntilMs < best.avoidUntilMs ? node : best)).url
   }
 
   /** True if at least one node, not counting those listed in `besides`, is ready and has not failed recently. */
@@ -187,10 +189,15 @@ export class Pool {
     if (!node) return
     // Probe again all discovered nodes that have never responded to this client. The client needs another usable node,
     // because the failed node may have been its only source of the cluster's node list.
-    for (const other of this.#nodes.values()) if (!other.proven) this.toProbe.add(other.url)
+    for (const other of this.#nodes.values()) {
+      if (!other.proven) this.toProbe.add(other.url)
+    }
+
     const { firstMs, maxMs } = poolSettings.avoid
-    const windowMs = Math.min(maxMs, firstMs * 2 ** node.failures++)
-    node.avoidUntilMs = nowMs + Math.max(hintMs, windowMs * (0.5 + this.#random() / 2))
+    const windowMs = Math.min(maxMs, firstMs * 2 ** node.failures)
+    const jitteredMs = windowMs * (0.5 + this.#random() / 2)
+    node.avoidUntilMs = nowMs + Math.max(hintMs, jitteredMs)
+    node.failures++
   }
 
   /**
@@ -213,12 +220,18 @@ export class Pool {
    * behind a proxy, which a ready node signals by sending an empty list.
    */
   takeList({ ready, cluster, members, observers }: NodeList): boolean {
-    const listed = [...nodesIn(members), ...nodesIn(observers).map((each) => ({ ...each, observes: true }))]
-    if (typeof cluster === 'string' && (ready !== false || !this.#cluster)) this.#cluster = cluster
+    const observerNodes = nodesIn(observers).map((each) => ({ ...each, observes: true }))
+    const listed = [...nodesIn(members), ...observerNodes]
+    const isReady = ready !== false
+    // A node that is not ready may not have joined its cluster yet, so its cluster id never replaces a known id.
+    const mayTakeId = isReady || !this.#cluster
+    if (typeof cluster === 'string' && mayTakeId) this.#cluster = cluster
+
     // Treat the list as complete only if it is non-empty and comes from a ready node. A node that is still joining
     // knows only part of its cluster, and a node behind a proxy lists no nodes.
-    for (const url of this.learn(listed, ready !== false && listed.length > 0)) this.toProbe.add(url)
-    return ready !== false && listed.length === 0
+    const isComplete = isReady && listed.length > 0
+    for (const url of this.learn(listed, isComplete)) this.toProbe.add(url)
+    return isReady && listed.length === 0
   }
 
   /**
@@ -230,18 +243,22 @@ export class Pool {
     const reported = new Set<string>()
     for (const member of members) {
       const url = normal(member.url)
+      if (url === undefined) continue
       // If the cluster's node list has several entries with one URL, do not let an unavailable entry override an
       // earlier entry. A crashed node stays listed next to its replacement at the same URL, and must not make the
       // replacement look unavailable.
-      if (url === undefined || (reported.has(url) && !isAvailable(member))) continue
+      if (reported.has(url) && !isAvailable(member)) continue
       reported.add(url)
-      const node = this.#nodes.get(url) ?? (this.#isAllowed(url) ? this.#add(url, false) : undefined)
+
+      let node = this.#nodes.get(url)
+      if (!node && this.#isAllowed(url)) node = this.#add(url, false)
       if (!node) continue
       node.available = isAvailable(member)
       node.load = node.available ? (member.subscribers ?? 0) / (member.weight || 1) : undefined
       node.wantsClients = member.weight !== 0
       node.observes = member.observes === true
     }
+
     for (const node of this.#nodes.values()) {
       if (!isComplete || reported.has(node.url)) continue
       // Forget a discovered node that the cluster no longer lists, unless the client is currently using it.
@@ -250,7 +267,9 @@ export class Pool {
       node.available = true
       node.wantsClients = true
     }
-    return [...this.#nodes.values()].filter((node) => !node.proven && node.available).map(({ url }) => url)
+
+    const unprobed = [...this.#nodes.values()].filter((node) => !node.proven && node.available)
+    return unprobed.map(({ url }) => url)
   }
 
   /**
@@ -261,15 +280,24 @@ export class Pool {
     const nodes = [...this.#nodes.values()].filter((node) => isHealthy(node, nowMs))
     // Move to an observer only if the current URL is known to be a node's own, which is the case if the cluster has
     // reported a load figure for it. Any other URL belongs to a proxy, which the client must not bypass.
-    return (
-      nodes.some((node) => node.url === url && node.load !== undefined && !node.observes) && nodes.some(isOpenObserver)
-    )
+    const isAtMember = nodes.some((node) => node.url === url && node.load !== undefined && !node.observes)
+    return isAtMember && nodes.some(isOpenObserver)
   }
 
+  /** Adds a node. Returns undefined for a discovered node if the pool is full. */
   #add(url: string, given: boolean): PoolNode | undefined {
     if (!given && this.#nodes.size >= poolSettings.nodesMax) return undefined
-    const isNew = { load: undefined, available: true, observes: false, failures: 0, avoidUntilMs: 0 }
-    const node = { url, given, proven: given, wantsClients: true, ...isNew }
+    const node: PoolNode = {
+      url,
+      given,
+      proven: given,
+      wantsClients: true,
+      load: undefined,
+      available: true,
+      observes: false,
+      failures: 0,
+      avoidUntilMs: 0,
+    }
     this.#nodes.set(url, node)
     return node
   }
@@ -287,12 +315,15 @@ export class Pool {
   /** Picks two random nodes and prefers the one with less load ("the power of two choices", Mitzenmacher, 2001). */
   #twoChoices(nodes: readonly PoolNode[]): PoolNode {
     const first = Math.floor(this.#random() * nodes.length)
-    const second = (first + 1 + Math.floor(this.#random() * (nodes.length - 1))) % nodes.length
+    // The offset makes the second node differ from the first, unless there is only one node.
+    const offset = 1 + Math.floor(this.#random() * (nodes.length - 1))
     const a = nodes[first]
-    const b = nodes[second]
+    const b = nodes[(first + offset) % nodes.length]
     if (!a || !b) throw new RangeError('there is no node to choose')
-    const loadA = a.load ?? b.load ?? 0
-    const loadB = b.load ?? a.load ?? 0
-    return this.#random() * (loadA + loadB + 2) < loadB + 1 ? a : b
+
+    // A node with an unknown load counts as equally loaded. Each node's chance is proportional to the other's load.
+    const weightA = (b.load ?? a.load ?? 0) + 1
+    const weightB = (a.load ?? b.load ?? 0) + 1
+    return this.#random() * (weightA + weightB) < weightA ? a : b
   }
 }

@@ -20,23 +20,32 @@ const isValid = (token: unknown): token is string => typeof token === 'string' &
 /** Decodes the claims of a JSON Web Token without verifying it. Returns an empty object for any other kind of token. */
 const decodeClaims = (token: string): { readonly exp?: unknown; readonly iat?: unknown } => {
   try {
-    return parseJson(atob((token.split('.')[1] ?? '').replace(/-/g, '+').replace(/_/g, '/'))) ?? {}
+    const base64url = token.split('.')[1] ?? ''
+    const base64 = base64url.replace(/-/g, '+').replace(/_/g, '/')
+    return parseJson(atob(base64)) ?? {}
   } catch {
     return {}
   }
 }
 
 /**
- * Returns how many milliseconds a token remains valid, or Infinity if it has no expiry. Two rules guard against a wrong
- * clock on the device. The result never exceeds the token's total lifetime (`exp - iat`). And a token that seems to
- * have expired already is assumed to have its total lifetime left. So is a token that `isNew`, meaning that
- * it replaces a different token, but seems to have less than half of its lifetime left.
+ * Returns how many milliseconds a token remains valid, or Infinity if it has no expiry. `isNew` is true if the token
+ * replaces a different token. Three rules guard against a wrong clock on the device:
+ * 1. The result never exceeds the token's total lifetime (`exp - iat`).
+ * 2. A token that seems to have expired already is assumed to have its total lifetime left.
+ * 3. The same is assumed for a new token that seems to have less than half of its lifetime left.
  */
 const computeLifetimeMs = (token: string, wallMs: number, isNew: boolean): number => {
   const { exp, iat } = decodeClaims(token)
-  const wholeMs = (Number(exp) - Number(iat)) * 1000
-  const times = [Number(exp) * 1000 - wallMs, wholeMs].filter((ms) => ms > 0 && !(isNew && ms < wholeMs / 2))
-  return Math.min(...times)
+  // A missing claim makes these NaN, which is not plausible.
+  const totalMs = (Number(exp) - Number(iat)) * 1000
+  const leftMs = Number(exp) * 1000 - wallMs
+  const isPlausible = (ms: number): boolean => {
+    const isTooShort = isNew && ms < totalMs / 2
+    return ms > 0 && !isTooShort
+  }
+  // The minimum of no values is Infinity.
+  return Math.min(...[leftMs, totalMs].filter(isPlausible))
 }
 
 /**
@@ -97,8 +106,10 @@ export class Tokens {
    */
   get(): string | undefined {
     const { network } = this
-    if (this.#token === undefined || this.calls < this.#promised || network.isDue(this.#refreshMs)) this.#call()
-    else if (this.settled < this.#promised) this.#isCalling()
+    const owesNewerToken = this.calls < this.#promised
+    const needsCall = this.#token === undefined || owesNewerToken || network.isDue(this.#refreshMs)
+    if (needsCall) this.#call()
+    else if (this.settled < this.#promised) this.#checkCallTimeout()
     return network.isDue(this.#expiresMs) ? undefined : this.#token
   }
 
@@ -124,30 +135,35 @@ export class Tokens {
    * function. If a call with a number above `after` is already pending, no further call is made.
    */
   askForNewer(after = this.calls): number {
-    if (!this.canRenew || this.#promised > Math.max(after, this.settled)) return this.#promised
+    const isAlreadyPending = this.#promised > Math.max(after, this.settled)
+    if (!this.canRenew || isAlreadyPending) return this.#promised
     this.#isRefused = true
     this.#promised = this.calls + 1
     return this.#promised
   }
 
   /**
-   * True while a call of the token function is in progress. A call that has timed out is recorded as failed, and does
-   * not count.
+   * Records the running call of the token function as failed if it has timed out. Otherwise makes sure that the state
+   * machine runs again at the call's deadline.
    */
-  #isCalling(): boolean {
+  #checkCallTimeout(): void {
     const { network } = this
     if (this.#returnByMs !== undefined && network.isDue(this.#returnByMs))
       this.failed(this.calls, `it has not returned within ${network.options.attemptTimeoutMs / 1000} s`)
-    return this.#returnByMs !== undefined
   }
 
+  /** Calls the token function, unless a call is running or the back-off after a failure has not ended. */
   #call(): void {
     const { network } = this
-    const { attemptTimeoutMs } = network.options
-    if (this.#isCalling() || !network.isDue(this.retryMs)) return
-    this.#returnByMs = network.now.ms + attemptTimeoutMs
+    this.#checkCallTimeout()
+    const isCalling = this.#returnByMs !== undefined
+    if (isCalling || !network.isDue(this.retryMs)) return
+
+    this.calls++
+    this.#returnByMs = network.now.ms + network.options.attemptTimeoutMs
+    // This makes the state machine run again at the call's deadline.
     network.isDue(this.#returnByMs)
-    network.effects.push({ type: 'getToken', call: ++this.calls, isRefused: this.#isRefused })
+    network.effects.push({ type: 'getToken', call: this.calls, isRefused: this.#isRefused })
   }
 
   /** Accepts the result of a call of the token function, even if that call has already timed out. */
@@ -159,11 +175,15 @@ export class Tokens {
       this.failed(call, 'it must return the token as a string without spaces')
       return
     }
-    const lifetimeMs = computeLifetimeMs(token, wall, token !== (this.#token ?? token))
+
+    const isNew = this.#token !== undefined && token !== this.#token
+    const lifetimeMs = computeLifetimeMs(token, wall, isNew)
+    const marginMs = Math.min(marginMaxMs, lifetimeMs / 4)
     this.#token = token
     this.#givenBy = call
     this.#expiresMs = ms + lifetimeMs
-    this.#refreshMs = ms + Math.max(refreshMinMs, lifetimeMs - Math.min(marginMaxMs, lifetimeMs / 4))
+    this.#refreshMs = ms + Math.max(refreshMinMs, lifetimeMs - marginMs)
+
     this.settled = Math.max(this.settled, call)
     this.#isRefused = this.calls < this.#promised
     if (call === this.calls || this.settled >= this.#promised) this.#returnByMs = undefined
@@ -183,6 +203,7 @@ export class Tokens {
     this.reason = `the token function failed: ${messageOf(cause)}`
     if (this.#failures === 0)
       network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.reason, { cause }) })
-    this.retryMs = network.now.ms + network.backoffMs(this.#failures++)
+    this.retryMs = network.now.ms + network.backoffMs(this.#failures)
+    this.#failures++
   }
 }

@@ -21,8 +21,11 @@ export class TransportChoice {
   #level = 0
   /** The index of the most recent transport that worked, in the list of allowed transports. */
   #workingLevel = 0
+  /** How many more failed attempts are tolerated before the client falls back to the next transport. */
   #trust: number
+  /** How many times in a row the client has tried to return to the preferred transport. */
   #upgrades = 0
+  /** When the client next tries the preferred transport. */
   #upgradeMs = Number.POSITIVE_INFINITY
 
   constructor(private readonly network: Network) {
@@ -33,6 +36,7 @@ export class TransportChoice {
     return transportsFor[this.network.options.transport][this.#level] ?? 'poll'
   }
 
+  /** Records that the current transport works. If it is a fallback, schedules another try of the preferred one. */
   worked(): void {
     const delayMs = Math.min(upgradeDelay.maxMs, upgradeDelay.firstMs * 2 ** this.#upgrades)
     this.#trust = fullTrust
@@ -46,9 +50,16 @@ export class TransportChoice {
    * and returns true.
    */
   fallBack({ isFromNode, status, code, inDoubt }: Failure): boolean {
+    // Another transport cannot help if the error has a known cause, or if the server was not reached at all.
     const isExplained = isFromNode || status === 401 || code === tooFast
-    const hasArrived = inDoubt || status !== undefined
-    if (isExplained || !hasArrived || this.current === 'poll' || this.#trust-- > 0) return false
+    const mayHaveArrived = inDoubt || status !== undefined
+    if (isExplained || !mayHaveArrived) return false
+    if (this.current === 'poll') return false
+
+    if (this.#trust > 0) {
+      this.#trust--
+      return false
+    }
     this.#level++
     return true
   }
