@@ -14,16 +14,21 @@ const deltaFields = new Map([
   ['tool-input-delta', { id: 'toolCallId', text: 'inputTextDelta' }],
 ])
 
-/** Returns the text of `chunk`, if it is a delta that has nothing else to add to `previous`. */
+/** Returns the text of `chunk` if it is a delta of the same part as `previous`, and has no further fields. */
 const continuationOf = (previous: UiChunk, chunk: UiChunk): unknown => {
   const fields = deltaFields.get(chunk.type)
-  if (!fields || chunk.type !== previous.type || chunk[fields.id] !== previous[fields.id]) return undefined
-  return Object.values(chunk).filter((value) => value !== undefined).length === 3 ? chunk[fields.text] : undefined
+  if (!fields) return undefined
+  const isSamePart = chunk.type === previous.type && chunk[fields.id] === previous[fields.id]
+  if (!isSamePart) return undefined
+  const values = Object.values(chunk).filter((value) => value !== undefined)
+  const hasOnlyTypeIdAndText = values.length === 3
+  return hasOnlyTypeIdAndText ? chunk[fields.text] : undefined
 }
 
 /**
- * Also makes sure that the stream begins with a `start` that names its message. `useChat` would otherwise show a
- * replayed message a second time. A later `start` keeps that name, because a new one would split the message in two.
+ * Replaces each delta that continues the previous chunk by its text. Also makes sure that the stream begins with a
+ * `start` chunk that has a message id, because `useChat` would otherwise show a replayed message a second time. A later
+ * `start` chunk loses its message id, because a new id would split the message in two.
  */
 export const pack = (messageId: string): TransformStream<UiChunk, UiChunk | string> => {
   let previous: UiChunk | undefined

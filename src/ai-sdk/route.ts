@@ -45,7 +45,7 @@ export interface ChatRouteOptions<Message = AnyMessage> {
 /** Handlers for one URL: POST starts a response, GET finds the one to resume, and DELETE stops one. */
 export type ChatRoute = Record<'GET' | 'POST' | 'DELETE', (request: Request) => Promise<Response>>
 
-/** A message on a chat's channel, and the route's answer to POST and GET. */
+/** A message on a chat's channel, and the route's response to POST and GET. */
 export interface ResponseEntry {
   readonly channel: string
   /** True if the response adds to an earlier message of the assistant, as after a tool ran in the browser. */
@@ -59,13 +59,16 @@ export interface ResponseEntry {
 
 /** The longest chat id, which leaves room for the rest of a channel's name. */
 export const chatIdMax = 100
-/** The longest id of a message, as JSON. A response repeats it, so a huge one would evict the responses of others. */
+/**
+ * The longest id of a message, as JSON. The id is stored in the response's stream, so a huge id would evict the
+ * responses of other users.
+ */
 export const messageIdMax = 256
-/** The most characters of `calls`, as JSON, for the same reason. Larger ones are left out. */
+/** The maximum length of `ResponseEntry.calls` as JSON, for the same reason. A longer list is left out. */
 export const callsMax = 16_384
 /**
  * The most requests of one user that a route serves at a time. Each lookup takes one of the client's 1,000
- * subscriptions, and without a free one, the responses of all users fail.
+ * subscriptions. If one user could take them all, the responses of all users would fail.
  */
 export const requestsMax = 50
 
@@ -87,11 +90,14 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
     // The permission of the user `ann` would cover the channels of a user `ann:b`.
     if (typeof user !== 'string' || /[:*]/.test(user))
       throw new TypeError('user must return a number, or a string without : and *: encode it')
+
     const chatId = new URL(request.url).searchParams.get('id') ?? ''
-    if (!/^[\w.-]+$/.test(chatId) || chatId.length > chatIdMax)
+    const isValidChatId = /^[\w.-]+$/.test(chatId) && chatId.length <= chatIdMax
+    if (!isValidChatId)
       return refuse(400, `The chat's id must have 1 to ${chatIdMax} letters, digits, dots, hyphens or underscores.`)
-    if ([...serving].filter((each) => each.user === user).length >= requestsMax)
-      return refuse(429, 'Too many requests at a time. Try again.')
+    const requestsOfUser = [...serving].filter((each) => each.user === user)
+    if (requestsOfUser.length >= requestsMax) return refuse(429, 'Too many requests at a time. Try again.')
+
     const chat = { request, user, chatId, list: `response:${user}:${chatId}` }
     serving.add(chat)
     return serve(chat).finally(() => serving.delete(chat))
@@ -103,16 +109,21 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
     if (!body || !Array.isArray(messages)) return refuse(400, 'The body must be JSON with a list of messages.')
     if (messages.some((message) => JSON.stringify(message?.id ?? '').length > messageIdMax))
       return refuse(400, `The id of a message must have at most ${messageIdMax} characters.`)
+
+    // Find out whether the response continues an earlier message of the assistant.
     const id = crypto.randomUUID()
     const named = messages.findLast((message) => !body.messageId || message?.id === body.messageId)
     const continues = body.trigger === 'submit-message' && named?.role === 'assistant'
     const calls = [named?.parts].flat().filter((part) => part?.state === 'approval-responded')
     const entry = { channel: `${list}:${id}`, continues, calls: JSON.stringify(calls).length > callsMax ? [] : calls }
     const messageId = continues ? String(named.id) : id
+
     const aborter = new AbortController()
     const chunks = await respond({ ...chat, messages, messageId, body, signal: aborter.signal })
     if (chunks instanceof Response) return chunks
-    // This throws if `respond` has returned no stream. A writer that was open by then would send heartbeats forever.
+
+    // Pipe before opening the writer, because `pipeThrough` throws if `respond` has returned no stream. A writer that
+    // was already open would then send heartbeats forever.
     const packed = (chunks as ReadableStream<UiChunk>).pipeThrough(pack(messageId))
     const writer = writeStream(bus, entry.channel)
     writer.signal.addEventListener('abort', () => aborter.abort(writer.signal.reason))
@@ -120,6 +131,8 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
       if (error?.code !== 'stream_cancelled') onError(error)
     })
     waitUntil?.(stored)
+
+    // List the response on the chat's channel, so that GET and DELETE can find it.
     await bus.publish(list, entry).catch((error) => {
       writer.fail(error)
       throw error
@@ -127,8 +140,10 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
     return Response.json(entry)
   }
 
-  const readLast = async <Body extends object>(channel: string): Promise<Body | undefined> =>
-    (await bus.history<Body>(channel, { from: 'last' })).messages.at(-1)?.message
+  const readLast = async <Body extends object>(channel: string): Promise<Body | undefined> => {
+    const { messages } = await bus.history<Body>(channel, { from: 'last' })
+    return messages.at(-1)?.message
+  }
 
   const isOver = async ({ channel }: ResponseEntry): Promise<boolean> => {
     const last = await readLast<StreamMessage>(channel)
@@ -136,12 +151,14 @@ export const createChatRoute = <Message = AnyMessage>(options: ChatRouteOptions<
   }
 
   /**
-   * A finished response is replayed too, because it may have finished after the page loaded its messages. It replaces
-   * the stored message with its id. A continuation cannot do that, since it is only the end of a message.
+   * Finds the chat's newest response. A finished response is returned too, because it may have finished after the page
+   * loaded its messages. Its replay replaces the stored message that has the same id. A finished continuation is not
+   * returned, because it holds only the end of a message, and so cannot replace that message.
    */
   const find = async ({ list }: Chat): Promise<Response> => {
     const entry = await readLast<ResponseEntry>(list)
-    if (!entry || (entry.continues && (await isOver(entry)))) return noContent()
+    if (!entry) return noContent()
+    if (entry.continues && (await isOver(entry))) return noContent()
     return Response.json(entry, { headers: { 'cache-control': 'no-store' } })
   }
 

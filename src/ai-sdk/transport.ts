@@ -45,7 +45,7 @@ export class CarillonChatTransport {
     request: ChatRequest & { readonly messages: unknown; readonly trigger: string; readonly messageId?: unknown },
   ): Promise<Chunks> {
     const { chatId, body, messages, trigger, messageId } = request
-    // `stop` does not abort this request, because only its answer says what to cancel.
+    // `stop` does not abort this request, because only its response says what to cancel.
     const started = this.#ask('POST', request, { ...body, id: chatId, messages, trigger, messageId })
     return Promise.resolve(this.#read(request, started as Promise<ResponseEntry>, false))
   }
@@ -54,7 +54,7 @@ export class CarillonChatTransport {
   async reconnectToStream(request: ChatRequest): Promise<Chunks | null> {
     this.#newest.delete(request.chatId)
     const entry = await this.#ask('GET', request)
-    // React's strict mode stops the first attempt at once, which must not cancel the response.
+    // React's strict mode stops the first attempt immediately, which must not cancel the response.
     if (!entry || request.abortSignal?.aborted) return null
     this.resumeStreamIsReplay = !entry.continues
     return this.#read(request, Promise.resolve(entry), entry.continues)
@@ -73,18 +73,26 @@ export class CarillonChatTransport {
     const { bus, cancelOnStop = true } = this.#options
     const unpack = createUnpacker()
     const opened = entry.then(({ channel }) => readStream<UiChunk | string>(bus, channel, { signal }).getReader())
+
     const stop = async (): Promise<void> => {
-      // The SDK also aborts a resumed stream just before it resumes again.
+      // The SDK also aborts a resumed stream just before it resumes again, which must not cancel the response. So wait
+      // for `reconnectToStream`, which removes the chat from `#newest`.
       await Promise.resolve()
       if (this.#newest.has(chatId)) await this.#ask('DELETE', request, undefined, (await entry).channel)
     }
-    const onAbort = (): void => void stop().catch(console.error)
+    const onAbort = (): void => {
+      stop().catch(console.error)
+    }
     this.#newest.set(chatId, entry)
-    if (cancelOnStop) signal?.addEventListener('abort', onAbort)
-    if (cancelOnStop && signal?.aborted) onAbort()
+    if (cancelOnStop) {
+      signal?.addEventListener('abort', onAbort)
+      if (signal?.aborted) onAbort()
+    }
+
     return new ReadableStream({
       async pull(controller) {
-        const { done, value } = await (await opened).read().catch(rethrowAsAbort)
+        const reader = await opened
+        const { done, value } = await reader.read().catch(rethrowAsAbort)
         if (done) return controller.close()
         const chunk = unpack(value)
         // The SDK fails on the result of a tool call that it does not know, as after a reload. So repeat the call.
@@ -92,7 +100,9 @@ export class CarillonChatTransport {
         if (call) controller.enqueue(toInputChunk(call))
         controller.enqueue(isSeparate && chunk.type === 'start' ? { ...chunk, messageId: undefined } : chunk)
       },
-      cancel: () => void opened.then((reader) => reader.cancel()).catch(() => {}),
+      cancel: () => {
+        opened.then((reader) => reader.cancel()).catch(() => {})
+      },
     })
   }
 
@@ -102,7 +112,8 @@ export class CarillonChatTransport {
     const headers = new Headers(request.headers)
     if (body) headers.set('content-type', 'application/json')
     const content = body ? { body: JSON.stringify(body) } : { keepalive: true }
-    const response = await fetch(`${api}${api.includes('?') ? '&' : '?'}${query}`, { method, headers, ...content })
+    const separator = api.includes('?') ? '&' : '?'
+    const response = await fetch(`${api}${separator}${query}`, { method, headers, ...content })
     if (!response.ok) throw new Error((await response.text()) || `the chat route responded with ${response.status}`)
     return response.status === 204 ? undefined : ((await response.json()) as ResponseEntry)
   }

@@ -4,7 +4,7 @@
 /** A piece of a stream: text, or a JSON object. Adjacent strings may be joined or split on their way. */
 export type Chunk = string | object
 
-/** A message on a stream's channel: either one of its writer, or a cancellation, which has only `cancel`. */
+/** A message on a stream's channel. It comes from the writer, or else is a cancellation, which has only `cancel`. */
 export interface StreamMessage {
   /** The random id of the writer. */
   readonly writer?: string
@@ -17,7 +17,7 @@ export interface StreamMessage {
   readonly cancel?: true
 }
 
-/** A writer learns of a cancellation through the channel whose name is this prefix and its own channel. */
+/** The writer of the stream on the channel `x` learns of a cancellation through the channel `cancel:x`. */
 export const cancelPrefix = 'cancel:'
 
 const descriptions = {
@@ -42,9 +42,9 @@ export class StreamError extends Error {
 }
 
 /**
- * Follows the first writer of a channel, and accepts its messages only in an unbroken sequence. The sequence numbers
- * decide, because a gap event is neither certain after a restart of the cluster, nor proof that this stream lost
- * something.
+ * Follows the first writer of a channel, and accepts its messages only in an unbroken sequence. Loss is detected by the
+ * sequence numbers instead of gap events. A restart of the whole cluster loses messages without a gap, and a gap does
+ * not prove that this stream has lost anything.
  */
 export class Sequence {
   /** Set once no further chunk will follow. */
@@ -57,7 +57,7 @@ export class Sequence {
     return this.#next > 0
   }
 
-  /** What it means if no further message arrives. */
+  /** The error to report if no further message arrives. After a gap, the stream's end may have been lost. */
   get silence(): StreamErrorCode {
     if (!this.hasBegun) return 'stream_not_found'
     return this.#hasGap ? 'stream_incomplete' : 'stream_abandoned'
@@ -65,25 +65,38 @@ export class Sequence {
 
   /** Returns the chunks of the stream's next message, and undefined for any other message. */
   take({ writer, seq, chunks, end, cancel }: StreamMessage): readonly Chunk[] | undefined {
-    if (cancel === true) return this.#finish('stream_cancelled')
+    if (cancel === true) {
+      this.#finish('stream_cancelled')
+      return undefined
+    }
+
+    // Ignore foreign messages, and the messages of a second writer.
     if (typeof writer !== 'string' || typeof seq !== 'number') return undefined
     this.#writer ??= writer
-    // Both sides of a partition may have accepted a retried message.
-    if (writer !== this.#writer || seq < this.#next) return undefined
-    if (seq !== this.#next) return this.#finish('stream_incomplete')
+    if (writer !== this.#writer) return undefined
+    // Ignore a duplicate. Both sides of a network partition may have accepted a retried message.
+    if (seq < this.#next) return undefined
+
+    if (seq !== this.#next) {
+      this.#finish('stream_incomplete')
+      return undefined
+    }
+
     this.#next++
     this.#hasGap = false
     if (end !== undefined) this.#finish(end === 'done' ? end : 'stream_aborted')
     return Array.isArray(chunks) ? chunks : []
   }
 
+  /** Notes a gap. Once the stream has begun, the next message's `seq` shows whether anything was lost. */
   takeGap(reason: string): void {
     this.#hasGap = true
-    // The channel's first messages are gone. Whichever writer comes next may not be the first.
-    if (!this.hasBegun && (reason === 'evicted' || reason === 'purged')) this.#finish('stream_incomplete')
+    // If the channel's first messages are gone, the next message may come from a writer that was not the first.
+    const wereMessagesRemoved = reason === 'evicted' || reason === 'purged'
+    if (!this.hasBegun && wereMessagesRemoved) this.#finish('stream_incomplete')
   }
 
-  #finish(outcome: 'done' | StreamErrorCode): undefined {
+  #finish(outcome: 'done' | StreamErrorCode): void {
     this.outcome ??= outcome
   }
 }

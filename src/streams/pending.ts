@@ -9,6 +9,9 @@ interface Piece {
 
 const isLeadSurrogate = (code: number): boolean => code >= 0xd800 && code < 0xdc00
 
+/** Returns the length of the longest prefix of `text` that fits into `room`, and does not split a surrogate pair. */
+const findSplit = (text: string, room: number): number => (isLeadSurrogate(text.charCodeAt(room - 1)) ? room - 1 : room)
+
 export class PendingChunks {
   /** The total length of the chunks, in UTF-16 code units. */
   size = 0
@@ -16,13 +19,26 @@ export class PendingChunks {
 
   /** Serializes an object immediately, because its owner may change it later. Throws TypeError for other values. */
   add(chunk: Chunk): void {
-    const isObject = typeof chunk !== 'string'
-    const text: string | undefined = isObject ? JSON.stringify(chunk) : chunk
-    if (isObject && (!text?.startsWith('{') || ArrayBuffer.isView(chunk) || chunk instanceof ArrayBuffer))
-      throw new TypeError('a chunk must be a string or a JSON object: pipe bytes through a TextDecoderStream')
+    if (typeof chunk === 'string') this.#addText(chunk)
+    else this.#addObject(chunk)
+  }
+
+  /** Appends text, and joins it with any text just before it. */
+  #addText(text: string): void {
+    if (text === '') return
     const last = this.#pieces.at(-1)
-    if (!isObject && last?.isObject === false) last.text += text
-    else if (text !== '') this.#pieces.push({ text, isObject })
+    if (last && !last.isObject) last.text += text
+    else this.#pieces.push({ text, isObject: false })
+    this.size += text.length
+  }
+
+  #addObject(object: object): void {
+    const text: string | undefined = JSON.stringify(object)
+    // Binary data serializes as an object too, but would not arrive as bytes.
+    const isBinary = ArrayBuffer.isView(object) || object instanceof ArrayBuffer
+    if (isBinary || !text?.startsWith('{'))
+      throw new TypeError('a chunk must be a string or a JSON object: pipe bytes through a TextDecoderStream')
+    this.#pieces.push({ text, isObject: true })
     this.size += text.length
   }
 
@@ -35,9 +51,11 @@ export class PendingChunks {
     let room = sizeMax
     for (const piece of [...this.#pieces]) {
       const { text, isObject } = piece
-      if (text.length > room && taken.length > 0) break
-      const isSplit = text.length > room && !isObject
-      const length = isSplit ? room - Number(isLeadSurrogate(text.charCodeAt(room - 1))) : text.length
+      const fits = text.length <= room
+      if (!fits && taken.length > 0) break
+
+      const isSplit = !fits && !isObject
+      const length = isSplit ? findSplit(text, room) : text.length
       taken.push(isObject ? text : JSON.stringify(text.slice(0, length)))
       room -= length
       this.size -= length

@@ -12,11 +12,11 @@ export interface ReadOptions {
 
 export const readerLimits = {
   /**
-   * After this long without a message, the writer counts as dead. That is five heartbeats, and leaves it time to fail
-   * over from a node that hangs.
+   * After this long without a message, the writer counts as dead. That is five heartbeats, which leaves the writer time
+   * to fail over from a hung node.
    */
   silenceMs: 25_000,
-  /** How long a reader waits at least after it was offline, because its writer may be reconnecting, too. */
+  /** After an outage, a reader waits at least this long for a message, because the writer may be reconnecting too. */
   graceMs: 15_000,
   /** How often a reader checks for silence. */
   checkMs: 1000,
@@ -24,15 +24,18 @@ export const readerLimits = {
 
 type StreamEvent = BusEvent<StreamMessage>
 
-/** The stream calls `pull` only when its queue is empty, so an error never discards chunks that came before it. */
+/**
+ * The underlying source of the ReadableStream that `readStream` returns. A ReadableStream discards its queued chunks
+ * when it fails. But it calls `pull` only when its queue is empty, so throwing from `pull` loses no chunk.
+ */
 class Source<Item extends Chunk> {
   readonly #sequence = new Sequence()
-  /** Ends the subscription. Its reason is what a waiting `pull` throws. */
+  /** Aborting this ends the subscription, and makes a waiting `pull` throw the abort's reason. */
   readonly #stopped = new AbortController()
   #subscription: Subscription<StreamEvent> | undefined
   #events: AsyncIterator<StreamEvent> | undefined
   #timer: ReturnType<typeof setInterval> | undefined
-  /** When the current silence began, or Infinity while the application is not waiting. */
+  /** Since when the application has been waiting without a message of the writer. Infinity while it is not waiting. */
   #heardMs = Number.POSITIVE_INFINITY
   /** When the grace period ends, or Infinity while the reader is offline. */
   #graceEndMs = 0
@@ -48,33 +51,51 @@ class Source<Item extends Chunk> {
     if (signal?.aborted) this.cancel(signal.reason)
   }
 
+  /** Waits for the next message that has chunks or ends the stream, and passes its content to the controller. */
   async pull(controller: { enqueue(chunk: Item): void; close(): void }): Promise<void> {
     const { signal } = this.#stopped
     const sequence = this.#sequence
-    let chunks: readonly Chunk[] | undefined
     signal.throwIfAborted()
     this.#events ??= this.#subscribe()
+
+    let chunks: readonly Chunk[] = []
     this.#heardMs = performance.now()
-    while (!chunks?.length && !sequence.outcome) {
+    while (chunks.length === 0 && !sequence.outcome) {
       const { done, value: event } = await this.#events.next()
       signal.throwIfAborted()
       if (done) throw Object.assign(new Error('the client is closed'), { code: 'closed' })
-      chunks = event.type === 'gap' ? void sequence.takeGap(event.reason) : sequence.take(event.message)
-      if (chunks) this.#heardMs = performance.now()
+      chunks = this.#take(event)
     }
     this.#heardMs = Number.POSITIVE_INFINITY
-    for (const chunk of chunks ?? []) controller.enqueue(chunk as Item)
-    if (!sequence.outcome) return
-    this.cancel(sequence.outcome === 'done' ? undefined : new StreamError(sequence.outcome, this.channel))
-    if (sequence.outcome === 'done') controller.close()
-    else if (!chunks?.length) signal.throwIfAborted()
+    for (const chunk of chunks) controller.enqueue(chunk as Item)
+
+    if (sequence.outcome === 'done') {
+      this.cancel(undefined)
+      controller.close()
+    } else if (sequence.outcome) {
+      this.cancel(new StreamError(sequence.outcome, this.channel))
+      // If chunks were just queued, the next `pull` throws instead, after the application has read those chunks.
+      if (chunks.length === 0) signal.throwIfAborted()
+    }
+  }
+
+  /** Returns the chunks of an event. Each message of the writer, even a heartbeat, ends the current silence. */
+  #take(event: StreamEvent): readonly Chunk[] {
+    if (event.type === 'gap') {
+      this.#sequence.takeGap(event.reason)
+      return []
+    }
+    const chunks = this.#sequence.take(event.message)
+    if (!chunks) return []
+    this.#heardMs = performance.now()
+    return chunks
   }
 
   cancel(reason: unknown): void {
     this.#stopped.abort(reason)
   }
 
-  /** Subscribes at the first read, so that a stream that nobody reads holds nothing. */
+  /** Called at the first read, so that a stream that nobody reads holds no subscription and no timer. */
   #subscribe(): AsyncIterator<StreamEvent> {
     this.#subscription = this.bus.subscribe<StreamMessage>(this.channel, {
       from: 'earliest',
@@ -87,6 +108,7 @@ class Source<Item extends Chunk> {
     return this.#subscription[Symbol.asyncIterator]()
   }
 
+  /** Suspends the check for silence while the subscription is offline, and for a grace period after it reconnects. */
   #changed({ type }: SubscriptionStatus): void {
     if (type === 'ended') clearInterval(this.#timer)
     else if (type === 'waiting') this.#graceEndMs = Number.POSITIVE_INFINITY
@@ -108,9 +130,13 @@ class Source<Item extends Chunk> {
     const options = { from: this.#subscription?.cursor, signal: this.#stopped.signal }
     const newer = await this.bus.history(this.channel, options).catch(() => undefined)
     this.#isProbing = false
-    if (!newer) this.#graceEndMs = Math.max(this.#graceEndMs, performance.now() + readerLimits.graceMs)
-    else if (newer.messages.length === 0 && this.#isOverdue)
+
+    if (!newer) {
+      // No node has responded, so this reader is offline, and the silence says nothing about the writer.
+      this.#graceEndMs = Math.max(this.#graceEndMs, performance.now() + readerLimits.graceMs)
+    } else if (newer.messages.length === 0 && this.#isOverdue) {
       this.cancel(new StreamError(this.#sequence.silence, this.channel))
+    }
   }
 }
 

@@ -25,8 +25,8 @@ export interface StreamWriter<Item extends Chunk = Chunk> extends WritableStream
 
 export const writerLimits = {
   /**
-   * The most text in one message, in UTF-16 code units. A write waits while this much is unsent. 5,000 streams with
-   * `unconfirmedMax` such messages fit into the client's publish queue.
+   * The most text in one message, in UTF-16 code units. A write waits while this much is unsent. At this size, the
+   * client's publish queue has room for 5,000 streams with `unconfirmedMax` full messages each.
    */
   messageSize: 8192,
   /** The most messages of one stream that await their confirmation. Further chunks are merged meanwhile. */
@@ -34,13 +34,20 @@ export const writerLimits = {
   /** A writer that has sent nothing for this long sends a message without chunks, to show that it is alive. */
   heartbeatMs: 5000,
   mergeMaxMs: 1000,
-  /** How long a writer that subscribes late can still find a cancellation. */
+  /** The TTL of a cancellation, and so how long a writer that subscribes late can still find it. */
   cancellationMs: 60_000,
 }
 
+/** Returns a random id of up to 14 characters. */
+const createWriterId = (): string => {
+  const numbers = crypto.getRandomValues(new Uint32Array(2))
+  return [...numbers].map((number) => number.toString(36)).join('')
+}
+
+/** The underlying sink of the WritableStream that `writeStream` returns. */
 class Sink implements Writer {
   readonly aborter = new AbortController()
-  readonly #id = [...crypto.getRandomValues(new Uint32Array(2))].map((part) => part.toString(36)).join('')
+  readonly #id = createWriterId()
   #pending = new PendingChunks()
   #seq = 0
   #unconfirmed = 0
@@ -70,13 +77,16 @@ class Sink implements Writer {
       throw error
     }
     if (this.#pending.size >= writerLimits.messageSize) return this.#sendFullMessages()
-    if (!this.#hasSentChunk && this.#pending.size > 0 && this.#maySend) this.#send()
+    // The first chunk does not wait for the next tick, so that readers see the start of a response early.
+    const hasFirstChunk = !this.#hasSentChunk && this.#pending.size > 0
+    if (hasFirstChunk && this.#maySend) this.#send()
     return undefined
   }
 
   async close(): Promise<void> {
     this.#send('done')
-    // A missing permission must also fail a stream that is over before the node has refused its subscription.
+    // Wait for the node's response to the subscription for cancellations. Otherwise a missing permission would go
+    // unnoticed in short streams, and fail only long streams.
     await this.group.tried
     await this.#until(() => this.#unconfirmed === 0)
     this.group.remove(this)
@@ -96,7 +106,7 @@ class Sink implements Writer {
 
   fail(reason?: unknown): void {
     if (this.#isStored || this.aborter.signal.aborted) return
-    // The reason stays here, because it may hold details that readers must not see.
+    // The reason is not published, because it may hold details that readers must not see.
     this.#send('aborted')
     this.group.remove(this)
     this.aborter.abort(reason)
@@ -121,33 +131,44 @@ class Sink implements Writer {
     signal.throwIfAborted()
   }
 
+  /** Resolves when a message is confirmed or the stream fails. */
   #changed(): Promise<void> {
     return new Promise((resolve) => {
       this.#wake = resolve
     })
   }
 
+  /** Publishes the next message, with as many pending chunks as fit. Without chunks and `end`, it is a heartbeat. */
   #send(end?: StreamMessage['end']): void {
     if (this.#hasEnded) return
+    const seq = this.#seq++
     const chunks = this.#pending.take(writerLimits.messageSize)
-    const fields = `${chunks && `,"chunks":[${chunks}]`}${end ? `,"end":"${end}"` : ''}`
-    this.#hasSentChunk ||= chunks !== ''
-    this.#hasEnded = end !== undefined
+    let fields = `"writer":"${this.#id}","seq":${seq}`
+    if (chunks !== '') {
+      fields += `,"chunks":[${chunks}]`
+      this.#hasSentChunk = true
+    }
+    if (end) {
+      fields += `,"end":"${end}"`
+      this.#hasEnded = true
+    }
+
     this.#sentMs = performance.now()
     this.#unconfirmed++
-    const seq = this.#seq++
-    this.bus
-      .publishText(this.channel, `{"writer":"${this.#id}","seq":${seq}${fields}}`)
-      .then(this.#settled, (error) => {
-        // The abort takes the place of a refused message, so that readers report it instead of a missing one.
-        if (error.name === 'RefusedError' && !this.aborter.signal.aborted) {
-          this.#seq = seq
-          this.#pending = new PendingChunks()
-          this.#hasEnded = false
-        }
-        this.fail(error)
-        this.#settled()
-      })
+    this.bus.publishText(this.channel, `{${fields}}`).then(this.#settled, (error) => this.#publishFailed(seq, error))
+  }
+
+  /** Fails the stream, because the message with the number `seq` could not be published. */
+  #publishFailed(seq: number, error: Error): void {
+    // Make `fail` send its abort with the `seq` of the refused message. Readers then report `stream_aborted`, instead
+    // of a missing message.
+    if (error.name === 'RefusedError' && !this.aborter.signal.aborted) {
+      this.#seq = seq
+      this.#pending = new PendingChunks()
+      this.#hasEnded = false
+    }
+    this.fail(error)
+    this.#settled()
   }
 
   readonly #settled = (): void => {
@@ -172,9 +193,11 @@ export const writeStream = <Item extends Chunk = Chunk>(
   { mergeMs = 100, cancellable = true }: WriteOptions = {},
 ): StreamWriter<Item> => {
   if (typeof channel !== 'string') throw new TypeError('channel must be a name')
-  if (!(mergeMs >= 1 && mergeMs <= writerLimits.mergeMaxMs))
-    throw new TypeError(`mergeMs must be from 1 to ${writerLimits.mergeMaxMs}`)
-  const sink = new Sink(bus, channel, WriterGroup.of(bus, mergeMs, cancellable))
+  const isMergeInRange = mergeMs >= 1 && mergeMs <= writerLimits.mergeMaxMs
+  if (!isMergeInRange) throw new TypeError(`mergeMs must be from 1 to ${writerLimits.mergeMaxMs}`)
+
+  const group = WriterGroup.of(bus, mergeMs, cancellable)
+  const sink = new Sink(bus, channel, group)
   return Object.assign(new WritableStream<Item>(sink), { signal: sink.aborter.signal, fail: sink.fail.bind(sink) })
 }
 

@@ -26,10 +26,14 @@ export class WriterGroup {
   /** Returns the client's group with these options. The caller must `add` a writer to it. */
   static of(bus: Bus, mergeMs: number, isCancellable: boolean): WriterGroup {
     const groups = groupsByClient.get(bus) ?? new Map<string, WriterGroup>()
+    groupsByClient.set(bus, groups)
+
     const key = `${mergeMs} ${isCancellable}`
     const known = groups.get(key)
-    const group = known && !known.#closed.signal.aborted ? known : new WriterGroup(bus, mergeMs, isCancellable)
-    groupsByClient.set(bus, groups.set(key, group))
+    if (known && !known.#closed.signal.aborted) return known
+
+    const group = new WriterGroup(bus, mergeMs, isCancellable)
+    groups.set(key, group)
     return group
   }
 
@@ -52,10 +56,15 @@ export class WriterGroup {
     if (this.#writers.size === 0) this.#closed.abort()
   }
 
-  /** One pattern serves any number of streams, whereas a connection has at most 1,000 subscriptions. */
+  /**
+   * Subscribes to the cancellations of all streams, and resolves at the subscription's first status. A subscription for
+   * each stream would not scale, because a connection has at most 1,000 subscriptions.
+   */
   #watchCancellations(bus: Bus): Promise<void> {
     const take = ({ channel, message }: BusEvent): void => {
-      if (message?.cancel === true) this.#cancel(channel?.slice(cancelPrefix.length) ?? '')
+      if (message?.cancel !== true) return
+      const streamChannel = channel?.slice(cancelPrefix.length) ?? ''
+      this.#cancel(streamChannel)
     }
     let resolve = (): void => {}
     const onStatus = (status: SubscriptionStatus): void => {
@@ -69,13 +78,19 @@ export class WriterGroup {
     })
   }
 
+  /** Fails the stream on `channel`, and remembers the cancellation in case that stream has not begun yet. */
   #cancel(channel: string): void {
-    const [oldest = ''] = this.#cancelled.add(channel)
-    if (this.#cancelled.size > earlyCancellationsMax) this.#cancelled.delete(oldest)
-    for (const writer of this.#writers)
+    this.#cancelled.add(channel)
+    if (this.#cancelled.size > earlyCancellationsMax) {
+      const [oldest = ''] = this.#cancelled
+      this.#cancelled.delete(oldest)
+    }
+    for (const writer of this.#writers) {
       if (writer.channel === channel) writer.fail(new StreamError('stream_cancelled', channel))
+    }
   }
 
+  /** Fails all streams, because the subscription for cancellations has ended with an error. */
   #refuse(error: CarillonError): void {
     const advice = `allow "patterns" and subscribing to ${cancelPrefix}*, or pass { cancellable: false }`
     if (error.code === 'forbidden') error.message = `a stream's writer needs a permission: ${advice} (${error.message})`
