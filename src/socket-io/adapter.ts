@@ -111,14 +111,20 @@ export class CarillonAdapter extends Adapter {
         break
       case 'serverEvent': {
         const { args, request } = entry
-        this.nsp._onServerSideEmit(request ? [...args, (value: unknown) => this.#reply(request, [value])] : args)
+        if (request) {
+          const ack = (value: unknown): void => this.#reply(request, [value])
+          this.nsp._onServerSideEmit([...args, ack])
+        } else this.nsp._onServerSideEmit(args)
         break
       }
-      case 'claim':
+      case 'claim': {
+        const local = this.#byPid.get(entry.pid)
+        if (local) this.#release(local)
+        break
+      }
       case 'session': {
         const local = this.#byPid.get(entry.pid)
-        if (local && entry.type === 'claim') this.#release(local)
-        else if (local && entry.type === 'session' && entry.state === 'ended') this.#release(local, noOffset)
+        if (local && entry.state === 'ended') this.#release(local, noOffset)
         break
       }
       default:
@@ -139,7 +145,8 @@ export class CarillonAdapter extends Adapter {
   override broadcast(packet: Packet, opts: BroadcastOptions): void {
     // If the event expects an acknowledgement, send it only to this server's clients, because its acknowledgement id
     // has no meaning on other servers.
-    const target = toTarget(packet.id === undefined ? opts : { ...opts, flags: { ...opts.flags, local: true } })
+    const expectsAck = packet.id !== undefined
+    const target = toTarget(expectsAck ? { ...opts, flags: { ...opts.flags, local: true } } : opts)
     this.#emit(packet, target, undefined, (receivers, event, offset) => this.#write(receivers, event, offset))
   }
 
@@ -152,7 +159,12 @@ export class CarillonAdapter extends Adapter {
     const { peers, writer } = this.#shared
     const target = toTarget(opts)
     const others = peers.count
-    const request = peers.open(target.flags.timeout ?? 0, (ack) => onAck(writer.unpack(ack)[1]))
+    const request = peers.open(target.flags.timeout ?? 0, (packed) => {
+      // `#receiveEvent` packs an acknowledgement like an event, whose first element is a name.
+      const [, response] = writer.unpack(packed)
+      onAck(response)
+    })
+
     this.#emit(packet, target, request.id, (receivers, event, offset) => {
       // Put the acknowledgement id on the packet, because Socket.IO uses that id to remove the sockets' acknowledgement
       // callbacks after a timeout.
@@ -163,7 +175,9 @@ export class CarillonAdapter extends Adapter {
         // broadcast began. Servers may have come or gone since, so make exactly that many calls: report the total in
         // the last call, and zero in the others.
         for (let i = 0; i < others; i++) onCount(0)
-        if (!error) onCount(values.reduce((sum: number, count) => sum + Number(count), receivers.size))
+        if (error) return
+        const remoteCount = values.reduce((sum: number, count) => sum + Number(count), 0)
+        onCount(receivers.size + remoteCount)
       })
     })
   }
@@ -184,7 +198,10 @@ export class CarillonAdapter extends Adapter {
 
   override serverSideEmit(args: unknown[]): void {
     const ack = args.at(-1)
-    if (typeof ack !== 'function') return void this.#append({ type: 'serverEvent', args })
+    if (typeof ack !== 'function') {
+      this.#append({ type: 'serverEvent', args })
+      return
+    }
     const { id, expect, outcome } = this.#shared.peers.open(timeouts.requestMs)
     this.#append({ type: 'serverEvent', args: args.slice(0, -1), request: id }, () => expect())
     void outcome.then(({ values, error }) => ack(error ?? null, values))
@@ -209,7 +226,8 @@ export class CarillonAdapter extends Adapter {
    */
   override addAll(id: string, rooms: Set<Room>): void {
     const socket = this.nsp.sockets.get(id)
-    if (socket && !this.#locals.has(id) && rooms.has(id)) this.#connect(socket)
+    const isConnecting = !this.#locals.has(id) && rooms.has(id)
+    if (socket && isConnecting) this.#connect(socket)
     this.#change(this.#locals.get(id))
     super.addAll(id, rooms)
   }
@@ -245,9 +263,12 @@ export class CarillonAdapter extends Adapter {
     // Return null if the session cannot be recovered, or if it is already being recovered here: Socket.IO cannot tell
     // two sockets with the same id apart. Socket.IO accepts null, although its types do not say so.
     if (!replay || this.#restored.has(replay.session.sid)) return null as never
+
     const { sid, data } = replay.session
     this.#restored.set(sid, replay)
-    return { sid, pid, rooms: [...replay.rooms], data: decode(JSON.parse(encode({ data }))).data, missedPackets: [] }
+    // Give the socket a deep copy of the data, so that the application's changes do not alter the retained log entry.
+    const copy = decode(JSON.parse(encode({ data })))
+    return { sid, pid, rooms: [...replay.rooms], data: copy.data, missedPackets: [] }
   }
 
   /**
@@ -285,7 +306,10 @@ export class CarillonAdapter extends Adapter {
     // If this join, leave or disconnect targets sockets that have already disconnected, discard the events still queued
     // for them, because the rooms recorded for those sockets are now out of date. Their clients receive the discarded
     // events when they recover.
-    for (const [{ owed }, rooms] of this.#leaving) if (isTarget(call.opts, rooms)) owed.clear()
+    for (const [{ owed }, rooms] of this.#leaving) {
+      if (isTarget(call.opts, rooms)) owed.clear()
+    }
+
     const opts = { rooms: new Set(call.opts.rooms), except: new Set(call.opts.except) }
     if (call.type === 'disconnect') super.disconnectSockets(opts, call.close)
     else if (call.type === 'join') super.addSockets(opts, call.rooms)
@@ -303,40 +327,55 @@ export class CarillonAdapter extends Adapter {
     deliver: (receivers: ReadonlySet<Local>, event: AdapterEntry<'event'>, offset: string) => void,
   ): void {
     const receivers = this.#findReceivers(opts)
+    // This function sends the event early and without an offset, if a socket disconnects before the event is read back.
     const owed: Owed = (socket) => this.#write([{ socket }], decode(JSON.parse(text)), noOffset)
     const packed = { ...packet, data: this.#shared.writer.pack(packet.data) }
     const text = this.#append({ type: 'event', packet: packed, opts, request }, (entry, offset = noOffset) => {
       this.#emits.delete(owed)
-      for (const local of receivers) if (!local.owed.delete(owed)) receivers.delete(local)
+      for (const local of receivers) {
+        const wasStillOwed = local.owed.delete(owed)
+        if (!wasStillOwed) receivers.delete(local)
+      }
       if (entry?.type === 'event') deliver(receivers, entry, offset)
     })
     this.#emits.set(owed, { target: opts, receivers })
     for (const local of receivers) local.owed.add(owed)
   }
 
+  /** Sends another server's event to the matching sockets. For a broadcast with acknowledgements, also replies. */
   #receiveEvent(event: AdapterEntry<'event'>, offset: string): void {
     const { opts, request } = event
     const receivers = this.#findReceivers(opts)
     if (request === undefined) {
       // Also send this event to disconnecting clients that still have later events waiting to be sent. If they skipped
       // it, the later events would advance their recovery offset past this event, and a recovery would never replay it.
-      for (const [local, rooms] of this.#leaving) if (local.owed.size > 0 && isTarget(opts, rooms)) receivers.add(local)
+      for (const [local, rooms] of this.#leaving) {
+        if (local.owed.size > 0 && isTarget(opts, rooms)) receivers.add(local)
+      }
       this.#write(receivers, event, offset)
       return
     }
-    const onAck = (response: unknown): void =>
-      void this.#append({ type: 'reply', to: request, ack: this.#shared.writer.pack(['ack', response]) })
+
+    const onAck = (response: unknown): void => {
+      const ack = this.#shared.writer.pack(['ack', response])
+      this.#append({ type: 'reply', to: request, ack })
+    }
     this.#write(receivers, event, offset, onAck)
     this.#reply(request, [receivers.size])
   }
 
+  /** Returns this server's sockets that a broadcast selects. An empty list of rooms selects all sockets. */
   #findReceivers({ rooms, except }: BroadcastTarget): Set<Local> {
     const receivers = new Set<Local>()
-    for (const ids of rooms.length === 0 ? [this.#locals.keys()] : rooms.map((room) => this.rooms.get(room) ?? []))
+    const idsByRoom = rooms.length === 0 ? [this.#locals.keys()] : rooms.map((room) => this.rooms.get(room) ?? [])
+    for (const ids of idsByRoom) {
       for (const id of ids) {
         const local = this.#locals.get(id)
-        if (local && !except.some((room) => this.rooms.get(room)?.has(id))) receivers.add(local)
+        if (!local) continue
+        const isExcluded = except.some((room) => this.rooms.get(room)?.has(id))
+        if (!isExcluded) receivers.add(local)
       }
+    }
     return receivers
   }
 
@@ -350,7 +389,10 @@ export class CarillonAdapter extends Adapter {
     offset: string,
     onAck?: (response: unknown) => void,
   ): number | undefined {
-    const id = onAck ? this.nsp._ids++ : event.packet.id
+    let { id } = event.packet
+    if (onAck) id = this.nsp._ids++
+
+    // The packet is built and encoded only once, and only if there is a receiver.
     let packet: Packet | undefined
     let send: Owed | undefined
     for (const { socket } of receivers) {
@@ -370,8 +412,9 @@ export class CarillonAdapter extends Adapter {
    */
   #toPacket({ packet, opts, request }: AdapterEntry<'event'>, offset: string): Packet {
     const data = this.#shared.writer.unpack(packet.data)
-    const isPlain = this.#shared.history && packet.id === undefined && request === undefined
-    const hasOffset = isPlain && (!opts.flags.volatile || typeof data.at(-1) === 'string')
+    const expectsAck = packet.id !== undefined || request !== undefined
+    const isRecoverable = this.#shared.history !== undefined && !expectsAck
+    const hasOffset = isRecoverable && (!opts.flags.volatile || typeof data.at(-1) === 'string')
     return { type: packet.type, data: hasOffset ? [...data, offset] : data }
   }
 
@@ -395,6 +438,7 @@ export class CarillonAdapter extends Adapter {
     const key = sessionKey({ nsp: this.nsp.name, pid })
     // Wait until a newly started server has read the log's history. Otherwise the replay would skip events.
     if (!(await log.awaitHistory(timeouts.claimMs))) return undefined
+
     const { id, expect, outcome } = peers.open(timeouts.claimMs)
     let isStored = false
     this.#append({ type: 'claim', pid, request: id }, (entry) => {
@@ -408,7 +452,8 @@ export class CarillonAdapter extends Adapter {
     await log.drain()
     // Return the missed events only if this is still the client's latest recovery attempt. Otherwise the newer attempt
     // gets the session.
-    return history?.findTrail(key)?.claim === id ? history.replay(key, offset) : undefined
+    const isLatestClaim = history?.findTrail(key)?.claim === id
+    return isLatestClaim ? history?.replay(key, offset) : undefined
   }
 
   /** Keeps `cleanupEmptyChildNamespaces` from closing this namespace while a client is still connecting to it. */
@@ -417,27 +462,34 @@ export class CarillonAdapter extends Adapter {
     const removeAndCleanUp = nsp._remove
     nsp._remove = (socket) => {
       Object.getPrototypeOf(nsp)._remove.call(nsp, socket)
-      if (this.#claiming + nsp._preConnectSockets.size === 0) removeAndCleanUp.call(nsp, socket)
+      const isClientConnecting = this.#claiming > 0 || nsp._preConnectSockets.size > 0
+      if (!isClientConnecting) removeAndCleanUp.call(nsp, socket)
     }
   }
 
+  /** Registers a connecting socket, and routes its packets through the adapter, so that they keep their order. */
   #connect(socket: Socket): void {
     const { id: sid, pid } = socket
     const replay = this.#restored.get(sid)
     const epoch = Math.max(Date.now(), (replay?.session.epoch ?? 0) + 1)
     const local: Local = { socket, held: { nsp: this.nsp.name, sid, pid, epoch, source: socket }, owed: new Set() }
     this.#restored.delete(sid)
-    if (this.#isClosed || (replay && !this.#catchUp(local, replay))) {
+
+    const isAccepted = !this.#isClosed && (!replay || this.#catchUp(local, replay))
+    if (!isAccepted) {
       // Reject this connection, because the namespace is closed or the recovered session is out of date. Suppress all
       // packets, so that the client never sees the connection as accepted. It then reconnects and starts over.
       socket.packet = () => {}
       process.nextTick(() => socket.conn.close())
       return
     }
+
     socket.packet = (packet, flags) => {
       if (packet.type !== packetTypes.connect) return this.#sendInOrder(local, packet, flags)
       this.#shared.writer.prepare(this.nsp.name, packet)(socket)
-      for (const { offset, event } of replay?.missed.splice(0) ?? []) this.#sendOffset(socket, offset, event)
+      // The missed events directly follow the packet that confirms the connection.
+      const missed = replay?.missed.splice(0) ?? []
+      for (const { offset, event } of missed) this.#sendOffset(socket, offset, event)
     }
     this.#shared.writer.watch(socket.conn)
     this.#shared.sessions?.hold(local.held)
@@ -454,6 +506,8 @@ export class CarillonAdapter extends Adapter {
     const before = stateOf(replay)
     replay.advance()
     if (replay.hasEnded || stateOf(replay) !== before) return false
+
+    // The socket must also receive the events that this server has emitted and not yet read back from the log.
     for (const [owed, { target, receivers }] of this.#emits) {
       if (!isTarget(target, replay.rooms)) continue
       receivers.add(local)
@@ -472,9 +526,16 @@ export class CarillonAdapter extends Adapter {
     if (packet.type === packetTypes.disconnect) sendOwed(local)
     else this.#storeChanged()
     const send = writer.prepare(this.nsp.name, packet, flags)
-    if (local.owed.size === 0) return void send(local.socket)
+    if (local.owed.size === 0) {
+      send(local.socket)
+      return
+    }
+
     local.owed.add(send)
-    log.afterPending(() => local.owed.delete(send) && send(local.socket))
+    log.afterPending(() => {
+      const wasStillOwed = local.owed.delete(send)
+      if (wasStillOwed) send(local.socket)
+    })
   }
 
   /** Marks a socket's session as changed. All changes made in the same tick are written to the log as one entry. */
@@ -491,13 +552,15 @@ export class CarillonAdapter extends Adapter {
   #storeChanged(): void {
     for (const local of this.#changed) {
       const { socket, held, owed } = local
-      const mark: Owed = () => {}
       this.#changed.delete(local)
+      // This placeholder sends nothing, but makes later packets for the socket wait until the session is stored.
+      const mark: Owed = () => {}
       owed.add(mark)
       clearTimeout(local.timer)
       local.timer = setTimeout(() => this.#change(local), historyLimits.refreshMs).unref()
       this.#shared.sessions?.write(held, 'open', [...socket.rooms], (_, offset = noOffset) => {
-        if (owed.delete(mark)) this.#sendOffset(socket, offset)
+        const wasStillOwed = owed.delete(mark)
+        if (wasStillOwed) this.#sendOffset(socket, offset)
       })
     }
   }

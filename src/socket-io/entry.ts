@@ -80,8 +80,11 @@ export const sessionKey = ({ nsp, pid }: { readonly nsp: string; readonly pid: s
 /** The name of an event without content, which the adapter sends only to advance a client's recovery offset. */
 export const offsetEvent = 'carillon:offset'
 
-export const isTarget = ({ rooms, except }: BroadcastTarget, own: ReadonlySet<Room>): boolean =>
-  (rooms.length === 0 || rooms.some((room) => own.has(room))) && !except.some((room) => own.has(room))
+/** True if a broadcast selects a socket that is in the rooms `own`. */
+export const isTarget = ({ rooms, except }: BroadcastTarget, own: ReadonlySet<Room>): boolean => {
+  const isIncluded = rooms.length === 0 || rooms.some((room) => own.has(room))
+  return isIncluded && !except.some((room) => own.has(room))
+}
 
 export const randomId = (): string => randomBytes(9).toString('base64url')
 
@@ -113,6 +116,8 @@ export const encode = (object: object, createMarker = randomId): string => {
 export const decode = <Decoded extends object>(parsed: Decoded | [string, string]): Decoded => {
   if (!Array.isArray(parsed)) return parsed
   const [marker, json] = parsed
-  const isBytes = (value: unknown): value is string => typeof value === 'string' && value.startsWith(marker)
-  return JSON.parse(json, (_, value) => (isBytes(value) ? Buffer.from(value.slice(marker.length), 'base64') : value))
+  return JSON.parse(json, (_, value: unknown) => {
+    const isBytes = typeof value === 'string' && value.startsWith(marker)
+    return isBytes ? Buffer.from(value.slice(marker.length), 'base64') : value
+  })
 }

@@ -107,7 +107,10 @@ export class Replay {
       case 'join':
       case 'leave':
         if (!isTarget(entry.opts, this.rooms)) break
-        for (const room of entry.rooms) this.rooms[entry.type === 'join' ? 'add' : 'delete'](room)
+        for (const room of entry.rooms) {
+          if (entry.type === 'join') this.rooms.add(room)
+          else this.rooms.delete(room)
+        }
         break
       case 'disconnect':
         this.hasEnded ||= isTarget(entry.opts, this.rooms)
@@ -116,10 +119,14 @@ export class Replay {
     }
   }
 
+  /** Adds an event to `missed`, if such an event can be replayed and was meant for this session's socket. */
   #takeEvent(event: AdapterEntry<'event'>): void {
     const { uid, opts, packet, request } = event
-    const isReplayed = packet.id === undefined && request === undefined && !opts.flags.volatile
-    if (isReplayed && (!opts.flags.local || uid === this.#owner) && isTarget(opts, this.rooms)) this.#miss(event)
+    const expectsAck = packet.id !== undefined || request !== undefined
+    if (expectsAck || opts.flags.volatile) return
+    const wasLocalToOtherServer = opts.flags.local && uid !== this.#owner
+    if (wasLocalToOtherServer) return
+    if (isTarget(opts, this.rooms)) this.#miss(event)
   }
 
   #miss(event?: AdapterEntry<'event'>): void {
@@ -181,9 +188,14 @@ export class RecoveryHistory {
     this.#size += batch.text.length
     this.#byKey.set(batch.key, kept)
     for (const [index, entry] of entries.entries()) this.#note(entry, { kept, index })
-    const keptFrom = Date.now() - this.awayMs - historyLimits.refreshMs
-    while (this.#oldest && (this.#oldest.batch.at < keptFrom || this.#size > historyLimits.size))
+
+    // Drop the oldest batches while they are too old for any recovery, or the history is too large.
+    const retainedFrom = Date.now() - this.awayMs - historyLimits.refreshMs
+    while (this.#oldest) {
+      const isExpired = this.#oldest.batch.at < retainedFrom
+      if (!isExpired && this.#size <= historyLimits.size) break
       this.#drop(this.#oldest)
+    }
   }
 
   clear(): void {
@@ -199,20 +211,28 @@ export class RecoveryHistory {
     const kept = this.#byKey.get(key)
     const index = Number(digits)
     if (!kept || !entriesIn(kept)[index]) return undefined
+
+    // Start at the last entry at or before the offset that lists the session's rooms.
     const from = { kept, index }
-    const start = this.#trails.get(session)?.positions.findLast((each) => !isAfter(each.kept, each.index, from))
+    const positions = this.#trails.get(session)?.positions
+    const start = positions?.findLast((each) => !isAfter(each.kept, each.index, from))
     if (!start) return undefined
+
     const replay = new Replay(start, from)
     replay.advance()
-    return replay.hasEnded || Date.now() - replay.closedAt > this.awayMs ? undefined : replay
+    const hasExpired = Date.now() - replay.closedAt > this.awayMs
+    return replay.hasEnded || hasExpired ? undefined : replay
   }
 
   findTrail(key: string): Readonly<Trail> | undefined {
     return this.#trails.get(key)
   }
 
+  /** Updates a session's index if the entry claims the session, or lists its rooms. */
   #note(entry: AdapterEntry, position: RecoveryPosition): void {
-    if (entry.type !== 'claim' && !(entry.type === 'session' && entry.state === 'open')) return
+    if (entry.type !== 'claim' && entry.type !== 'session') return
+    if (entry.type === 'session' && entry.state !== 'open') return
+
     const key = sessionKey(entry)
     const trail = this.#trails.get(key) ?? { positions: [], epoch: 0, holders: [entry.uid] }
     if (entry.type === 'claim') {
@@ -220,7 +240,9 @@ export class RecoveryHistory {
       trail.claim = entry.request
     } else if (entry.epoch >= trail.epoch) {
       trail.epoch = entry.epoch
-      trail.holders = trail.holders.slice(Math.max(0, trail.holders.indexOf(entry.uid)))
+      // The server that has opened the session took it over from all earlier holders.
+      const openerIndex = trail.holders.indexOf(entry.uid)
+      trail.holders = trail.holders.slice(Math.max(0, openerIndex))
       trail.positions.push(position)
       position.kept.sessions.push(key)
       this.#trails.set(key, trail)

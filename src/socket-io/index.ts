@@ -75,10 +75,12 @@ class SocketIoServer implements Shared {
         error: onError,
       },
     )
+
     this.peers = new Peers(this.log)
     this.writer = new PacketWriter(io)
     this.history = awayMs === undefined ? undefined : new RecoveryHistory(awayMs)
     this.sessions = awayMs === undefined ? undefined : new Sessions(this.log, awayMs, onError)
+
     // Watch for nodes that leave the cluster only with the mesh backend, in which the embedded node has a peer address.
     // With JetStream, a NATS outage makes all other nodes seem to leave. Their Socket.IO servers would be considered
     // dead, and their clients would be recovered without the latest `socket.data`.
@@ -101,13 +103,22 @@ class SocketIoServer implements Shared {
    */
   readonly #peerLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
 
+  /** Passes an entry of another server to the adapter of its namespace. */
   #receive(entry: AdapterEntry, offset: string): void {
+    if (entry.type === 'reply') {
+      this.peers.takeReply(entry)
+      return
+    }
+
     const adapter = this.adapters.get(entry.nsp)
-    if (entry.type === 'reply') return void this.peers.takeReply(entry)
     const to = 'request' in entry ? entry.request : undefined
     try {
-      if (!to && 'opts' in entry)
-        for (const old of this.#draining) if (old.nsp.name === entry.nsp) old.receive(entry, offset)
+      // A closed adapter still applies entries that are addressed to sockets, but serves no requests.
+      if (!to && 'opts' in entry) {
+        for (const closed of this.#draining) {
+          if (closed.nsp.name === entry.nsp) closed.receive(entry, offset)
+        }
+      }
       adapter?.receive(entry, offset)
     } finally {
       // Reply to the other server's request here, if the namespace does not exist on this server, or if the request
@@ -123,7 +134,10 @@ class SocketIoServer implements Shared {
    * waiting for this server to confirm the handover.
    */
   #handOver(key: string): boolean {
-    return Boolean(this.sessions?.handOver(key) || this.history?.findTrail(key)?.holders.includes(this.log.uid))
+    const wasOwner = this.sessions?.handOver(key)
+    if (wasOwner) return true
+    const holders = this.history?.findTrail(key)?.holders ?? []
+    return holders.includes(this.log.uid)
   }
 
   async #close(): Promise<void> {
@@ -164,6 +178,8 @@ export const createAdapter = <Channels extends object>(
     const nsp = namespace as Namespace
     if (!nsp._preConnectSockets)
       throw new TypeError('the adapter requires Socket.IO 4.8: run "npm install socket.io@4.8"')
+
+    // Share one state among the namespaces of a server. If a closed server gets a main namespace again, start afresh.
     const known = servers.get(nsp.server)
     const isClosed = known?.adapters.size === 0
     const isNew = !known || (isClosed && nsp.name === '/')

@@ -176,7 +176,8 @@ export class Log {
   append(nsp: string, fields: EntryContent, returned: Returned = () => {}): string {
     const text = encode({ uid: this.uid, nsp, ...fields })
     this.#unsent.push(text)
-    this.#pending.set(this.#written++, returned)
+    this.#pending.set(this.#written, returned)
+    this.#written++
     if (!this.#isSending) setImmediate(() => void this.#send())
     this.#isSending = true
     return text
@@ -187,13 +188,16 @@ export class Log {
    * the shared log, or is considered lost.
    */
   afterPending(callback: () => void): void {
-    const last = this.#pending.get(this.#written - 1)
-    if (!last) callback()
-    else
-      this.#pending.set(this.#written - 1, (entry, offset) => {
-        last(entry, offset)
-        callback()
-      })
+    const lastNumber = this.#written - 1
+    const lastCallback = this.#pending.get(lastNumber)
+    if (!lastCallback) {
+      callback()
+      return
+    }
+    this.#pending.set(lastNumber, (entry, offset) => {
+      lastCallback(entry, offset)
+      callback()
+    })
   }
 
   /**
@@ -219,7 +223,8 @@ export class Log {
     // Start reading the log two minutes before the oldest time from which a client may recover. One extra minute is
     // needed because an idle session is written to the log only once a minute. The other is needed because a batch's
     // position key is computed from the batches of the preceding minute.
-    let from = `last:${Math.ceil((this.options.awayMs + 2 * logLimits.activeMs) / 1000)}s`
+    const historySeconds = Math.ceil((this.options.awayMs + 2 * logLimits.activeMs) / 1000)
+    let from = `last:${historySeconds}s`
     let refusedAt = Number.POSITIVE_INFINITY
     while (!this.#hasEnded) {
       const terms = { from, onError: this.listener.error }
@@ -239,15 +244,20 @@ export class Log {
     }
   }
 
+  /** Publishes one batch after another, at least `batchMs` apart, until no entry is unsent. */
   async #send(): Promise<void> {
     while (this.#unsent.length > 0) {
       const first = this.#written - this.#unsent.length
       // Send this server's first heartbeat in a batch of its own. The other servers respond to it with their own
       // heartbeats, which then precede this server's first request in the log. That way the server knows who must reply
       // to the request.
-      const text = `[${this.#unsent.splice(0, first === 0 ? 1 : this.#unsent.length)}]`
-      const pause = this.options.batchMs > 0 && sleep(this.options.batchMs)
-      if (!(await this.#publishPatiently(first, text))) this.#lose()
+      const count = first === 0 ? 1 : this.#unsent.length
+      const text = `[${this.#unsent.splice(0, count).join(',')}]`
+
+      const { batchMs } = this.options
+      const pause = batchMs > 0 ? sleep(batchMs) : undefined
+      const isStored = await this.#publishPatiently(first, text)
+      if (!isStored) this.#lose()
       await pause
     }
     this.#isSending = false
@@ -272,6 +282,7 @@ export class Log {
     return false
   }
 
+  /** Publishes a batch as one message, or as several if it is large. `first` is the number of its first entry. */
   #publish(first: number, text: string): Promise<unknown> {
     const { partSize } = logLimits
     const count = Math.ceil(text.length / partSize)
@@ -293,13 +304,23 @@ export class Log {
     if (this.#isLive || this.#hasEnded) return
     const parts = new Map<string, BatchPart[]>()
     const receive = ({ message: part }: { readonly message?: BatchPart | undefined }): void => {
-      const text = part && assemble(parts, part)
-      if (part && text !== undefined) {
-        const batch = { ...part, key: '', text }
-        this.#ahead.add(part.tag)
-        this.#passAll(batch, decodeEntries(batch), part.first)
-      } else if (!part || part.index === part.count - 1) void this.#shortcut?.close()
+      // An event without a message is a gap, so the shortcut may have missed entries.
+      if (!part) {
+        void this.#shortcut?.close()
+        return
+      }
+      const text = assemble(parts, part)
+      if (text === undefined) {
+        // If a batch is still incomplete after its last part, the shortcut has missed an earlier part.
+        const isLastPart = part.index === part.count - 1
+        if (isLastPart) void this.#shortcut?.close()
+        return
+      }
+      const batch = { ...part, key: '', text }
+      this.#ahead.add(part.tag)
+      this.#passAll(batch, decodeEntries(batch), part.first)
     }
+
     this.#shortcut = this.bus.subscribe<BatchPart>(this.options.channel, receive, {
       from,
       onError: this.listener.error,
@@ -307,6 +328,7 @@ export class Log {
     receive({ message: firstPart })
   }
 
+  /** Tells the listener that events were lost, and gives up on all entries that have not come back from the log. */
   #lose(): void {
     const pending = [...this.#pending.values()]
     this.#pending.clear()
@@ -315,6 +337,7 @@ export class Log {
     for (const returned of pending) returned()
   }
 
+  /** Handles an event of the main subscription: a part of a batch, or a gap. */
   #receive({ message: part }: BusEvent<BatchPart>): void {
     if (!part) {
       this.#parts.clear()
@@ -324,23 +347,31 @@ export class Log {
       if (this.#isLive) this.#lose()
       return
     }
+
     const { uid, node, at, first } = part
     const text = assemble(this.#parts, part)
     if (text === undefined) return
     const batch = { uid, node, at, key: this.#computeKey(part), text }
     const entries = decodeEntries(batch)
+
     // This server receives its own batches back from the channel. If the first batch to arrive is not the first that
     // the server published, the earlier batches were lost, so report the loss.
-    if (uid === this.uid && !this.#isLive && first > 0) this.#lose()
-    this.#isLive ||= uid === this.uid
+    const isFirstOwnBatch = uid === this.uid && !this.#isLive
+    if (isFirstOwnBatch) {
+      if (first > 0) this.#lose()
+      this.#isLive = true
+    }
+
     this.listener.keep(batch, entries)
     if (!this.#isLive) {
       if (!this.#shortcut) this.listener.batch(batch, entries, false)
       return
     }
-    const isPassed = this.#ahead.delete(part.tag)
-    if (!isPassed || this.#ahead.size === 0) this.#catchUp()
-    if (!isPassed) this.#passAll(batch, entries, first)
+
+    // The main subscription has caught up once no batch is left that only the shortcut has delivered.
+    const wasPassedByShortcut = this.#ahead.delete(part.tag)
+    if (!wasPassedByShortcut || this.#ahead.size === 0) this.#catchUp()
+    if (!wasPassedByShortcut) this.#passAll(batch, entries, first)
   }
 
   /**
@@ -355,10 +386,13 @@ export class Log {
     this.listener.caughtUp()
   }
 
+  /** Passes a live batch and each of its entries on. A batch from the shortcut has no key, and so no offsets. */
   #passAll(batch: EntryBatch, entries: readonly AdapterEntry[], first: number): void {
     this.listener.batch(batch, entries, true)
-    for (const [i, entry] of entries.entries())
-      this.#pass(entry, batch.key ? formatOffset(batch, i) : noOffset, first + i)
+    for (const [index, entry] of entries.entries()) {
+      const offset = batch.key ? formatOffset(batch, index) : noOffset
+      this.#pass(entry, offset, first + index)
+    }
   }
 
   /**
@@ -406,17 +440,24 @@ const assemble = (received: Map<string, BatchPart[]>, part: BatchPart): string |
   const before = received.get(part.uid) ?? []
   const parts = before[0]?.tag === part.tag ? [...before, part] : [part]
   const isLast = part.index === part.count - 1
-  if (isLast) received.delete(part.uid)
-  else received.set(part.uid, parts)
-  return isLast && parts.length === part.count ? parts.map(({ text }) => text).join('') : undefined
+  if (!isLast) {
+    received.set(part.uid, parts)
+    return undefined
+  }
+
+  received.delete(part.uid)
+  if (parts.length !== part.count) return undefined
+  return parts.map(({ text }) => text).join('')
 }
 
 /**
  * True if Carillon has refused a request for a reason that may be temporary, so that a retry makes sense. For example,
  * the nodes may briefly have run without the application's API key. False for an invalid or oversized request.
  */
-const mayPass = (error: unknown): boolean =>
-  Object(error).name === 'RefusedError' && !/^(bad_|too_large)/.test(Object(error).code)
+const mayPass = (error: unknown): boolean => {
+  const { name, code } = Object(error)
+  return name === 'RefusedError' && !/^(bad_|too_large)/.test(code)
+}
 
 export const decodeEntries = ({ text }: EntryBatch): readonly AdapterEntry[] =>
   (JSON.parse(text) as AdapterEntry[]).map(decode)

@@ -97,36 +97,51 @@ export class Peers {
     const outcome = new Promise<ServerReplies>((resolve) => {
       const finish = (error?: Error): void => {
         resolve(error ? { values, error } : { values })
+        // The acknowledgements of clients may follow the servers' replies, so keep such a request until its timeout.
         if (onAck && !error) return
         clearTimeout(timer)
         this.#requests.delete(id)
       }
-      const expire = (): void =>
-        finish(new Error(`timeout reached: missing ${this.#requests.get(id)?.missing?.size ?? 'all'} responses`))
+      const expire = (): void => {
+        const missingCount = this.#requests.get(id)?.missing?.size ?? 'all'
+        finish(new Error(`timeout reached: missing ${missingCount} responses`))
+      }
       const timer = setTimeout(expire, timeoutMs).unref()
       this.#requests.set(id, { values, onAck, finish })
     })
+
     const expect = (uids: readonly string[] = [...this.#peers.keys()]): void => {
-      const asked = uids.filter((uid) => this.#peers.has(uid))
       const request = this.#requests.get(id)
-      if (request) this.#excuse(Object.assign(request, { asked, missing: new Set(asked) }), '')
+      if (!request) return
+      request.asked = uids.filter((uid) => this.#peers.has(uid))
+      request.missing = new Set(request.asked)
+      if (request.missing.size === 0) request.finish()
     }
     return { id, expect, outcome }
   }
 
   /** Updates the list of servers from a batch of the log. Any batch from a known server counts as a heartbeat. */
   read({ uid, node, at }: EntryBatch, entries: readonly AdapterEntry[], isLive: boolean): void {
-    if (uid === this.log.uid) return void this.#noteOwnBatch()
+    if (uid === this.log.uid) {
+      this.#noteOwnBatch()
+      return
+    }
+    if (this.#isClosed) return
+
     const isNew = !this.#peers.has(uid)
     // Ignore a batch from an unknown server unless the batch contains a heartbeat. The last batches of a dead server
     // may arrive after it was removed, and must not add it again.
-    if (this.#isClosed || (isNew && !entries.some(({ type }) => type === 'heartbeat'))) return
+    if (isNew && !entries.some(({ type }) => type === 'heartbeat')) return
+    // Greet a new server with a heartbeat, so that it learns of this server immediately.
     if (isNew && isLive) this.beat()
-    const deadAt = (isLive ? Date.now() : at) + peerLimits.silenceMs
+
+    const lastSeenAt = isLive ? Date.now() : at
+    const deadAt = lastSeenAt + peerLimits.silenceMs
     if (deadAt > Date.now()) this.#peers.set(uid, { node, deadAt })
     // Remove a server that announces its shutdown (`goodbye`) only after the rest of its batch has been processed,
     // because the batch may still contain replies.
-    if (entries.some(({ type }) => type === 'goodbye')) queueMicrotask(() => this.remove((_, other) => other === uid))
+    const saysGoodbye = entries.some(({ type }) => type === 'goodbye')
+    if (saysGoodbye) queueMicrotask(() => this.remove((_, other) => other === uid))
   }
 
   takeReply({ uid, to, values, ack }: AdapterEntry<'reply'>): void {
@@ -163,9 +178,14 @@ export class Peers {
    * extended, so that the other servers' heartbeats have time to arrive.
    */
   #noteOwnBatch(): void {
-    const choose = this.#returnedAt === 0 ? Math.min : Math.max
-    if (this.#isStalled)
-      for (const peer of this.#peers.values()) peer.deadAt = choose(peer.deadAt, Date.now() + peerLimits.greetingMs)
+    if (this.#isStalled) {
+      const isStartUp = this.#returnedAt === 0
+      const greetingEndsAt = Date.now() + peerLimits.greetingMs
+      for (const peer of this.#peers.values()) {
+        if (isStartUp) peer.deadAt = Math.min(peer.deadAt, greetingEndsAt)
+        else peer.deadAt = Math.max(peer.deadAt, greetingEndsAt)
+      }
+    }
     this.#returnedAt = Date.now()
   }
 

@@ -66,12 +66,15 @@ export class Sessions {
       this.onError(new TypeError(text, { cause }))
       this.log.append(nsp, { ...head, state: 'ended' }, returned)
     }
+
     if (state === 'ended') this.#drop(held)
     if (state !== 'closed') return
     held.expiresAt = Date.now() + this.awayMs
     // Replace the reference to the socket with just its data, so that the socket can be freed. Do so only after the
     // application's `disconnect` listeners have run, because they may still replace `socket.data`.
-    queueMicrotask(() => Object.assign(held, { source: { data: source.data } }))
+    queueMicrotask(() => {
+      held.source = { data: source.data }
+    })
   }
 
   /**
@@ -89,10 +92,12 @@ export class Sessions {
     for (const key of this.#all.keys()) this.handOver(key)
   }
 
+  /** Makes all sessions of this server unrecoverable, because their clients may have missed events. */
   spoilAll(): void {
     for (const held of this.#all.values()) held.isSpoilt = true
   }
 
+  /** Writes a session to the log if its data has changed, and forgets the session if it has expired. */
   #check(held: HeldSession): void {
     if (takeSnapshot(held) !== held.snapshot) this.write(held, 'changed')
     if (held.expiresAt && held.expiresAt < Date.now()) this.#drop(held)
@@ -104,6 +109,7 @@ export class Sessions {
   }
 }
 
+/** Returns a text that changes whenever the session must be written to the log again. */
 const takeSnapshot = ({ source: { data }, isSpoilt }: HeldSession): string => {
   try {
     return encode({ data, isSpoilt }, () => 'bytes:')

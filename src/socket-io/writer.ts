@@ -64,16 +64,20 @@ export class PacketWriter {
 
   constructor(private readonly server: Namespace['server']) {}
 
+  /** Starts to observe a connection's flushes, which `prepare` needs to decide about volatile packets. */
   watch(connection: EngineConnection): void {
     if (this.#watched.has(connection)) return
     this.#watched.add(connection)
     connection.on('flush', (packets: readonly unknown[]) => {
       if (this.#flushed.size === 0) setImmediate(() => this.#flushed.clear())
       this.#flushed.add(connection)
+
       // Cork the socket, so that the events of a batch are written in one system call instead of one each.
-      const stream = packets.length > 1 ? connection.transport.socket?._socket : undefined
-      stream?.cork()
-      if (stream) process.nextTick(() => stream.uncork())
+      if (packets.length <= 1) return
+      const tcpSocket = connection.transport.socket?._socket
+      if (!tcpSocket) return
+      tcpSocket.cork()
+      process.nextTick(() => tcpSocket.uncork())
     })
   }
 
@@ -86,7 +90,8 @@ export class PacketWriter {
     const options = { preEncoded: true, compress }
     const chunks = encodeOnce.call(this.server, { ...packet, nsp }, options)
     return ({ conn, client }) => {
-      if (!volatile || conn.transport.writable || this.#flushed.has(conn)) client.writeToEngine(chunks, options)
+      const mustDrop = volatile && !conn.transport.writable && !this.#flushed.has(conn)
+      if (!mustDrop) client.writeToEngine(chunks, options)
     }
   }
 
