@@ -97,7 +97,7 @@ const coreLimitsFor = (options: Options): CoreOptions => ({
   presenceTimeoutMs: presenceTimeoutMsOf(options),
   presenceGraceMs: toMs(options.presenceGrace),
   retentionMs: toMs(options.retentionSeconds),
-  streamRetentionMs: toMs(options.jetstreamRetentionSeconds),
+  jetStreamRetentionMs: toMs(options.jetstreamRetentionSeconds),
   subscribersMax: Math.max(coreDefaults.subscribersMax, options.maxConnections),
 })
 

@@ -81,7 +81,7 @@ export const coreDefaults = {
    * `--jetstream-retention-seconds`: how long the messages of a channel stay readable in the JetStream stream, unless
    * the channel's retention rule has an age. 0 means that `retentionMs` applies.
    */
-  streamRetentionMs: 0,
+  jetStreamRetentionMs: 0,
   retentionBytes: 256 * 2 ** 20,
   /**
    * Publishes are refused while more than this many bytes of messages wait for acknowledgement by the other members.
@@ -114,7 +114,7 @@ export const coreDefaults = {
    * The maximum number of messages in one batch to a push connection. Further messages follow immediately in the
    * next batch.
    */
-  streamBatchMax: 1000,
+  pushBatchMax: 1000,
   /**
    * The maximum work that one engine step may spend on subscribers, in the units of `Results.work` (records skipped and
    * names compared). The remaining subscribers are served in later steps.

@@ -72,22 +72,23 @@ export interface ObserverStatus {
 }
 
 /** The status of the replicated log. The kind `mesh` means that the nodes replicate the log among themselves. */
-export type LogStatus = { readonly kind: 'mesh' } | StreamsStatus
+export type LogStatus = { readonly kind: 'mesh' } | JetStreamLogStatus
 
 /** The status of a node that uses JetStream as its log, with one JetStream stream for each tenant. */
-export interface StreamsStatus {
+export interface JetStreamLogStatus {
   readonly kind: 'jetstream'
   readonly state: 'connected' | 'away'
   /** Why the node is not ready. */
   readonly reason?: string
-  readonly streams: readonly StreamStatus[]
+  readonly streams: readonly JetStreamStatus[]
 }
 
 /**
  * The inherited fields describe the JetStream stream when it was last checked: its first and last sequence numbers, its
  * size in messages and in bytes, and its number of replicas.
  */
-export interface StreamStatus extends Pick<JetStreamDescription, 'first' | 'last' | 'messages' | 'bytes' | 'replicas'> {
+export interface JetStreamStatus
+  extends Pick<JetStreamDescription, 'first' | 'last' | 'messages' | 'bytes' | 'replicas'> {
   readonly tenant: string
   readonly stream: string
   /**

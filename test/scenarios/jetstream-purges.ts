@@ -17,10 +17,10 @@ const erasedMs = retentionMs + eraseLimits.graceMs + 2000
 
 const begin = (options: Partial<CoreOptions> = {}) => {
   const site = new SimulatedCluster()
-  const { streamRetentionMs = 86_400_000 } = options
-  site.log.maxAgeMs = (streamRetentionMs || retentionMs) + retentionMs
+  const { jetStreamRetentionMs = 86_400_000 } = options
+  site.log.maxAgeMs = (jetStreamRetentionMs || retentionMs) + retentionMs
   const stream = site.log.stream('main')
-  const start = (): SimulatedNode => site.start('node', { retentionMs, streamRetentionMs, ...options })
+  const start = (): SimulatedNode => site.start('node', { retentionMs, jetStreamRetentionMs, ...options })
   const node = start()
   const send = (messages: readonly NewMessage[], at = node): void => {
     at.publish(messages)
@@ -170,7 +170,7 @@ export const newChannelHasNoGap = scenario(
 )
 
 export const oldHoleSparesOthers = scenario('an erased message causes no gap and no fetch for other channels', () => {
-  const { site, start, publish, purge, now } = begin({ streamRetentionMs: 0 })
+  const { site, start, publish, purge, now } = begin({ jetStreamRetentionMs: 0 })
   publish('first')
   const before = now()
   publish('u')

@@ -22,7 +22,7 @@ import {
   type LogRequest,
   type TenantEvent,
 } from '../../core/jetstream-messages.js'
-import { makeStreamId, type NodeId } from '../../core/log/node-id.js'
+import { makeJetStreamId, type NodeId } from '../../core/log/node-id.js'
 import { messageOf } from '../../runtime/error-message.js'
 import { encodeBatch } from './codec.js'
 import {
@@ -86,7 +86,7 @@ export const formatSurveySubject = (prefix: string, to = 'all'): string => `${pr
  */
 const createStreamId = (name: string, created: string): NodeId => {
   const digest = createHash('sha256').update(`${name}\n${created}`).digest()
-  return makeStreamId(Date.parse(created), digest.readUIntBE(0, 6) % 2 ** 36)
+  return makeJetStreamId(Date.parse(created), digest.readUIntBE(0, 6) % 2 ** 36)
 }
 
 /**

@@ -141,14 +141,14 @@ export class LastValues {
    * Returns a copy of the message that is marked as a last value, with an expiry time counted from `clockMs`. If the
    * channel is not a last-value channel, the message is returned unchanged. JetStream uses this method instead of
    * `accept`, because there a message becomes a record only when it is committed. A purge marker lasts for at least
-   * `streamAgeMs`, so that it hides the purged messages for as long as the JetStream stream may hold them.
+   * `jetStreamAgeMs`, so that it hides the purged messages for as long as the JetStream stream may hold them.
    */
-  mark<Message extends NewMessage>(message: Message, clockMs: number, streamAgeMs: number): Message {
+  mark<Message extends NewMessage>(message: Message, clockMs: number, jetStreamAgeMs: number): Message {
     const { tenant, channel } = message
     if (!this.#isLastValue(tenant, channel)) return message
     const replacedMs = this.#channels.find(tenant, channel)?.value?.lastValue?.untilMs ?? 0
     const untilMs = Math.ceil(clockMs) + (this.#channels.rules.of(tenant, channel).lastsMs ?? 0)
-    const hiddenMs = isMarkerName(channel) ? Math.ceil(clockMs + streamAgeMs) : 0
+    const hiddenMs = isMarkerName(channel) ? Math.ceil(clockMs + jetStreamAgeMs) : 0
     return { ...message, lastValue: { untilMs: Math.max(untilMs, replacedMs, hiddenMs) } }
   }
 

@@ -31,7 +31,7 @@ export interface Retention {
    * The maximum age of the messages that are read back from the JetStream stream as history. Undefined for presence
    * channels.
    */
-  readonly streamAgeMs?: number
+  readonly jetStreamAgeMs?: number
 }
 
 type RetentionRule = Omit<Retention, 'ageMs'> & { readonly glob: Glob; readonly ageMs?: number }
@@ -84,11 +84,11 @@ export class RetentionRules {
 
   constructor(options: CoreOptions) {
     const { channelRetention, retentionCount, retentionMs: ageMs, presenceTimeoutMs } = options
-    const streamAgeMs = options.streamRetentionMs || ageMs
+    const jetStreamAgeMs = options.jetStreamRetentionMs || ageMs
     this.#rules = channelRetention
       .flatMap((text) => parseRetentionRule(text) ?? [])
-      .map((rule) => ({ ageMs, streamAgeMs: rule.ageMs ?? streamAgeMs, ...rule }))
-    this.usual = { count: retentionCount, ageMs, streamAgeMs, isState: false }
+      .map((rule) => ({ ageMs, jetStreamAgeMs: rule.ageMs ?? jetStreamAgeMs, ...rule }))
+    this.usual = { count: retentionCount, ageMs, jetStreamAgeMs, isState: false }
 
     // Retain presence records for two presence timeouts, so that the record of a user leaving a room lasts long enough.
     // A proxy may keep the user's old connection open for that long, and the node must not renew the membership for

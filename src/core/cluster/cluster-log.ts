@@ -10,7 +10,7 @@ import { auditOrigins } from '../channels/invariants.js'
 import { MessageStore } from '../delivery/message-store.js'
 import { UnknownOrigins } from '../delivery/read-position.js'
 import { type Lamport, type Now, ticksPerMs } from '../log/lamport-order.js'
-import { isStreamId, type NodeId } from '../log/node-id.js'
+import { isJetStreamId, type NodeId } from '../log/node-id.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { LogEnd } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
@@ -90,7 +90,7 @@ export abstract class ClusterLog {
     this.results = results
 
     const unknownOrigins = new UnknownOrigins({
-      originStatus: (id, seq) => (isStreamId(id) ? 'log_replaced' : this.tombstones.originStatus(id, seq)),
+      originStatus: (id, seq) => (isJetStreamId(id) ? 'log_replaced' : this.tombstones.originStatus(id, seq)),
       viewSince: () => this.viewSinceMs,
       latestMs: () => this.latestMs,
       graceMs: silenceMs + newsMs,

@@ -221,7 +221,7 @@ export class DeliveryBuilder {
 
   /** Yields all messages since `before` as deliveries for push subscriptions, split into batches of limited size. */
   *pages(subscription: WaitingSubscription, channels: readonly Channel[], before: Position): Generator<Delivery> {
-    const page = this.#page(this.context.options.streamBatchMax)
+    const page = this.#page(this.context.options.pushBatchMax)
     const at = this.ofSubscription(subscription, channels, before)
     for (let isFirst = true; ; isFirst = false) {
       const found = unread(channels, at, page)

@@ -59,7 +59,7 @@ export class DirectPush {
     }
 
     const { length } = messages
-    if (length === 0 || length > options.streamBatchMax || findGap([channel], this.#reading)) return undefined
+    if (length === 0 || length > options.pushBatchMax || findGap([channel], this.#reading)) return undefined
     const suitsAll = subscribers.every((each) => takesOnly(each, channel) && length <= each.limit)
     if (!suitsAll) return undefined
     return { messages: messages.reverse(), cursor: this.#cursor as string }

@@ -12,7 +12,7 @@
 import { missing } from '../../shared/missing.js'
 import type { Channel } from '../channels/channel.js'
 import type { Channels } from '../channels/channels.js'
-import { isStreamId } from '../log/node-id.js'
+import { isJetStreamId } from '../log/node-id.js'
 import type { Position } from '../log/record.js'
 import type { OriginLog } from '../log/record-store.js'
 import type { GapReason } from '../step.js'
@@ -136,7 +136,7 @@ export const excusedLosses = (
   const { origins, horizon, lastTime } = reading.orderedLog
   const { ages } = store.rules
   // JetStream discards no logs, and its cursors use this time for a `last:N` read that is unfinished.
-  const hasValues = store.lastValues.count > 0 && !origins.some(({ id }) => isStreamId(id))
+  const hasValues = store.lastValues.count > 0 && !origins.some(({ id }) => isJetStreamId(id))
 
   // Find the oldest message of each log, by the longest age limit among the subscriber's channels. Older messages
   // belong to channels with a still longer limit, which do not concern this subscriber.

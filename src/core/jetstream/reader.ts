@@ -1,9 +1,9 @@
-// Follows the stream of one tenant, and tracks how far this node's copy lags behind it. `JetStreamTenant` feeds the reader
-// with the events from NATS, and asks it whether subscribers may be served. The reader passes on every stream message
-// exactly once and in order, or reports the message as deleted.
+// Follows the stream of one tenant, and tracks how far this node's copy lags behind it. `JetStreamTenant` feeds the
+// reader with the events from NATS, and asks it whether subscribers may be served. The reader passes on every stream
+// message exactly once and in order, or reports the message as deleted.
 import { describeTenant, kindOf } from '../channels/names.js'
 import type { Delivery, JetStreamDescription, LogRequest, SavedValue, TenantEvent } from '../jetstream-messages.js'
-import type { StreamStatus } from '../status.js'
+import type { JetStreamStatus } from '../status.js'
 import { Patience } from './patience.js'
 import type { TenantContext } from './tenant-context.js'
 import { endOf } from './tenant-log.js'
@@ -91,7 +91,7 @@ interface JetStreamListener extends TenantContext {
  * read. A missing message is read again if it was lost in transit, or reported as a gap if the stream has deleted it.
  */
 export class JetStreamReader {
-  state: StreamStatus['state'] = 'opening'
+  state: JetStreamStatus['state'] = 'opening'
   /** The stream's state at the last check. Undefined before the first check, and if the tenant has no stream. */
   stream: JetStreamDescription | undefined
   /** True while this node tries to create the stream. */

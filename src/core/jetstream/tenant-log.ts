@@ -14,7 +14,7 @@ import { countMatches, listed } from '../delivery/unread.js'
 import type { JetStreamMessage, SavedValue } from '../jetstream-messages.js'
 import { formatPosition } from '../log/cursor.js'
 import type { Now } from '../log/lamport-order.js'
-import { isStreamId, makeStreamId, type NodeId } from '../log/node-id.js'
+import { isJetStreamId, makeJetStreamId, type NodeId } from '../log/node-id.js'
 import type { Block, Position } from '../log/record.js'
 import type { Entry, OriginLog } from '../log/record-store.js'
 import type { LogContext } from '../replicated-log.js'
@@ -31,13 +31,13 @@ const offsetsPerBatch = 1024
  * A placeholder id for a tenant that has no stream yet. A cursor with this id continues at the beginning of the
  * stream once it is created.
  */
-const noStream = makeStreamId(0, 0)
+const noStream = makeJetStreamId(0, 0)
 
 /**
  * A cursor that belongs to no existing JetStream stream. A subscriber that resumes from it receives a gap, and then
  * receives all messages, oldest first.
  */
-export const lostCursor = formatPosition({ time: 1, origins: [makeStreamId(0, 1)], seqs: [1] })
+export const lostCursor = formatPosition({ time: 1, origins: [makeJetStreamId(0, 1)], seqs: [1] })
 
 /** A committed message, together with the earlier message that it duplicates, if there is one. */
 export interface CommittedMessage {
@@ -75,7 +75,7 @@ export class TenantLog {
     serverMs: () => number,
   ) {
     const originStatus = (id: NodeId): OriginStatus => {
-      if (!isStreamId(id)) return 'log_replaced'
+      if (!isJetStreamId(id)) return 'log_replaced'
       this.metNewer ||= id > this.origin.id
       return id === noStream ? 'known' : 'replaced'
     }
@@ -178,8 +178,8 @@ export class TenantLog {
   }
 
   /**
-   * True for a member list whose writer had not read the room's current list. A NATS server that hangs can delay a write
-   * until another node has taken over as the announcer, and the old list would make new members leave again.
+   * True for a member list whose writer had not read the room's current list. A NATS server that hangs can delay a
+   * write until another node has taken over as the announcer, and the old list would make new members leave again.
    */
   #isOutdatedList({ tenant, channel }: Block, seen: number): boolean {
     if (!isPresenceName(channel) || kindOf(tenant) === 'leases') return false
@@ -231,7 +231,7 @@ export class TenantLog {
    */
   agedUpTo(request: Subscribe): number {
     const { retentionMs } = this.context.options
-    const isShortLived = this.#hasOnly(request, ({ streamAgeMs = 0 }) => streamAgeMs <= retentionMs)
+    const isShortLived = this.#hasOnly(request, ({ jetStreamAgeMs = 0 }) => jetStreamAgeMs <= retentionMs)
     return isShortLived ? Math.max(this.origin.agedUpTo, this.origin.expiredUpTo) : 0
   }
 

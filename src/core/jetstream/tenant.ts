@@ -18,7 +18,7 @@ import { detachBlock, sizeOfAll, splitAll } from '../log/block.js'
 import type { Block } from '../log/record.js'
 import type { LogContext } from '../replicated-log.js'
 import { OwnPublisher } from '../results.js'
-import type { StreamStatus } from '../status.js'
+import type { JetStreamStatus } from '../status.js'
 import type { Outcome, Publish, Subscribe, Subscriber } from '../step.js'
 import { Eraser } from './eraser.js'
 import { HistoryScheduler } from './history/scheduler.js'
@@ -402,7 +402,7 @@ export class JetStreamTenant {
     if (this.chargedTo instanceof JetStreamTenant) this.chargedTo.changed()
   }
 
-  status(): StreamStatus {
+  status(): JetStreamStatus {
     const { stream, state, next, isSteady: steady } = this.reader
     const { name = '', first = 0, last = 0, messages = 0, bytes = 0, replicas = 0 } = stream ?? {}
     const committed = Math.max(0, next - 1)
@@ -507,8 +507,10 @@ class StoreRequests implements PublishLog {
     // Store the messages individually rather than as blocks, because a read of old messages must be able to select
     // single messages.
     const single = splitAll(blocks).map(detachBlock)
-    const streamAgeMs = (reader.stream?.maxAgeMs ?? 0) + expiryLagMs
-    const fresh = hasValues ? single.map((message) => lastValues.mark(message, reader.serverMs, streamAgeMs)) : single
+    const jetStreamAgeMs = (reader.stream?.maxAgeMs ?? 0) + expiryLagMs
+    const fresh = hasValues
+      ? single.map((message) => lastValues.mark(message, reader.serverMs, jetStreamAgeMs))
+      : single
 
     const number = shared.takeNumber()
     const token = `${context.self}${number}`

@@ -31,16 +31,16 @@ export const makeNodeId = (wallMs: number, random: () => number): NodeId =>
  * The first character of the id of every JetStream stream, which distinguishes it from node ids. A node id begins with
  * a timestamp, which will not start with this character before the year 2248.
  */
-const streamMark = 'z'
+const jetStreamMark = 'z'
 
 /**
  * Returns the id of a JetStream stream: the prefix `z`, 7 characters for its creation time, and 6 for a digest of its
  * name.
  */
-export const makeStreamId = (createdMs: number, digest: number): NodeId =>
-  (streamMark + digits(createdMs, 7) + digits(digest, 6)) as NodeId
+export const makeJetStreamId = (createdMs: number, digest: number): NodeId =>
+  (jetStreamMark + digits(createdMs, 7) + digits(digest, 6)) as NodeId
 
-export const isStreamId = (id: NodeId): boolean => id.startsWith(streamMark)
+export const isJetStreamId = (id: NodeId): boolean => id.startsWith(jetStreamMark)
 
 export const parseNodeId = (text: unknown): NodeId | undefined =>
   typeof text === 'string' && form.test(text) ? (text as NodeId) : undefined
@@ -50,7 +50,7 @@ export const parseNodeId = (text: unknown): NodeId | undefined =>
  * clock.
  */
 export const startTimeOf = (id: NodeId): number => {
-  const timeDigits = id.slice(isStreamId(id) ? 1 : 0, 8)
+  const timeDigits = id.slice(isJetStreamId(id) ? 1 : 0, 8)
   let ms = 0
   for (const digit of timeDigits) ms = ms * 64 + alphabet.indexOf(digit)
   return ms

@@ -2,7 +2,7 @@
 // only the state's JSON. A `copy` record holds the version of the original update, a space, and the JSON. Copies are
 // written by the node that publishes member lists, and by clients that resend a state.
 import { ticksPerMs } from '../log/lamport-order.js'
-import { isStreamId, type NodeId, startTimeOf } from '../log/node-id.js'
+import { isJetStreamId, type NodeId, startTimeOf } from '../log/node-id.js'
 import type { Entry } from '../log/record-store.js'
 
 /** A room member's presence state, as read from one record. */
@@ -20,7 +20,7 @@ export interface PresenceState {
  * deleted JetStream stream would override newer updates.
  */
 export const computeVersion = (origin: NodeId | undefined, time: number): number =>
-  origin && isStreamId(origin) ? startTimeOf(origin) * ticksPerMs + time : time
+  origin && isJetStreamId(origin) ? startTimeOf(origin) * ticksPerMs + time : time
 
 /**
  * Reads a room member's presence state from a stored message. A republished state carries a version number that may

@@ -9,7 +9,7 @@ import { formatStreamName, formatSubject } from '../../../src/backend/jetstream/
 import { saveValues } from '../../../src/backend/jetstream/values.js'
 import { valueTenantOf } from '../../../src/core/channels/names.js'
 import type { SavedValue } from '../../../src/core/jetstream-messages.js'
-import { makeStreamId } from '../../../src/core/log/node-id.js'
+import { makeJetStreamId } from '../../../src/core/log/node-id.js'
 import { until, waitLimitMs } from '../../support/until.js'
 import { leaderOf, startNatsCluster } from './elections.js'
 import { type NatsServer, startNats } from './nats.js'
@@ -21,7 +21,7 @@ const stream = formatStreamName('carillon', valueTenantOf(tenant))
 const subjectOf = (channel?: string): string => formatSubject('carillon', valueTenantOf(tenant), channel)
 
 const valueAt = (channel: string, offset: number): SavedValue => ({
-  stream: makeStreamId(1e12, 1),
+  stream: makeJetStreamId(1e12, 1),
   offset,
   storedMs: 1,
   message: { tenant, channel, head: '', tail: '{}', lastValue: { untilMs: 2e12 } },

@@ -9,7 +9,7 @@ import {
   replaces,
   type SavedValue,
 } from '../../../src/core/jetstream-messages.js'
-import { makeStreamId, type NodeId } from '../../../src/core/log/node-id.js'
+import { makeJetStreamId, type NodeId } from '../../../src/core/log/node-id.js'
 
 interface Stored {
   readonly seq: number
@@ -43,7 +43,7 @@ export class FakeStream {
   readonly #known: Stored[] = []
 
   constructor(createdMs: number) {
-    this.id = makeStreamId(createdMs, createdMs % 4096)
+    this.id = makeJetStreamId(createdMs, createdMs % 4096)
   }
 
   /** Returns the `seq` of the message, and whether it was a duplicate. */

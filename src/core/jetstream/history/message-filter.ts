@@ -68,7 +68,7 @@ export class MessageFilter {
 
     // Last values are not taken from the JetStream stream. The read adds the current ones from memory.
     if (lastValue) return { channels: [], isPurged, isLost: !this.#hasStandIn(message, offset, ageMs) }
-    const isTooOld = names.every((name) => ageMs > (rules.of(tenant, name).streamAgeMs ?? ageMs))
+    const isTooOld = names.every((name) => ageMs > (rules.of(tenant, name).jetStreamAgeMs ?? ageMs))
     if (isTooOld) return { channels: [], isPurged, isTooOld, isLost: !this.#hasStandIn(message, offset, ageMs) }
     return { channels, isPurged }
   }

@@ -119,7 +119,7 @@ test('a subscriber gets the same answers as one that has too many channels for t
   const batches = fc.array(fc.array(published, { minLength: 1, maxLength: 12 }), { minLength: 1, maxLength: 3 })
   const property = fc.property(wanted, batches, ({ channels, kind, limit }, all) => {
     const [direct, general] = [[], upTo(directMax.channels).map(String)].map((unused) => {
-      const node = new SingleNode({ retentionCount: 3, streamBatchMax: 2, deliveryBytes: 300, channelRetention })
+      const node = new SingleNode({ retentionCount: 3, pushBatchMax: 2, deliveryBytes: 300, channelRetention })
       const { subscriber } = node.poll('now', [...channels, ...unused], { ...kind, limit })
       for (const batch of all)
         node.publish(batch.map((each) => message(each.channel, 'x'.repeat(each.size), each.more)))

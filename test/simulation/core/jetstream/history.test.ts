@@ -16,7 +16,7 @@ import { type MessageFields, message, SingleNode, textsOf } from '../../../suppo
 
 const range = (count: number, from = 0): number[] => Array.from({ length: count }, (_, i) => from + i)
 
-const streamRetentionMs = 300_000
+const jetStreamRetentionMs = 300_000
 
 /** A node whose rings keep nothing, unless the options say otherwise. */
 const begin = (options: Partial<CoreOptions> = { retentionBytes: 1 }) => {
@@ -162,7 +162,7 @@ test('last takes no page if the rings have enough, and holds a limited size othe
 })
 
 test('a time reaches back beyond the rings, and no further', (t) => {
-  const { site, node, send } = begin({ retentionMs: 1000, streamRetentionMs })
+  const { site, node, send } = begin({ retentionMs: 1000, jetStreamRetentionMs })
   for (const n of range(20)) {
     send(message('a', n))
     site.pass(1000, 500)
@@ -173,7 +173,7 @@ test('a time reaches back beyond the rings, and no further', (t) => {
 })
 
 test('a message lives as long as its ttl says, also after it has left the rings', (t) => {
-  const { site, node, send } = begin({ retentionMs: 1000, streamRetentionMs })
+  const { site, node, send } = begin({ retentionMs: 1000, jetStreamRetentionMs })
   send([message('a', 'short', { ttlMs: 2000 }), message('a', 'long', { ttlMs: 60_000 })])
   site.pass(5000, 250)
   t.strictSame(readAll(node, 'earliest', ['a']), ['long'])
@@ -433,7 +433,7 @@ test('a node that has loaded only recent messages reads the stream for last unle
   send(message('old', 'old'))
   site.pass(70_000, 1000)
   send([message('a', 2), message('a', 'expired', { ttlMs: 1 })])
-  const late = site.start('late', { retentionMs: 5000, streamRetentionMs })
+  const late = site.start('late', { retentionMs: 5000, jetStreamRetentionMs })
   site.pass(100)
   t.strictSame(readAll(late, { last: 1 }, ['a']), [2])
   t.strictSame(readAll(late, { last: 1 }, ['presence:none']), [])
@@ -599,7 +599,10 @@ test('a time beyond the retention time is served from the stream, even if the ch
   const { site, send } = withOld(1)
   site.pass(70_000, 1000)
   send(message('b', 1))
-  t.strictSame(readAll(site.start('late', { retentionMs: 5000, streamRetentionMs }), { recentMs: 80_000 }, ['a']), [0])
+  t.strictSame(
+    readAll(site.start('late', { retentionMs: 5000, jetStreamRetentionMs }), { recentMs: 80_000 }, ['a']),
+    [0],
+  )
   t.end()
 })
 

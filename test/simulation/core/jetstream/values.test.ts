@@ -7,7 +7,7 @@ import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../../src/core/jetstream/reader.js'
 import { saveLimits } from '../../../../src/core/jetstream/values.js'
 import { replaces } from '../../../../src/core/jetstream-messages.js'
-import { makeStreamId } from '../../../../src/core/log/node-id.js'
+import { makeJetStreamId } from '../../../../src/core/log/node-id.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import type { CoreOptions } from '../../../../src/core/options.js'
 import type { Delivery, From } from '../../../../src/core/step.js'
@@ -261,13 +261,13 @@ test('a user cannot exceed the quota by filling tenants in turn and then opening
 })
 
 test('a saved value is replaced only by a later one', (t) => {
-  const saved = { stream: makeStreamId(2, 0), offset: 5000, storedMs: hourMs, message: message('v', 1) }
+  const saved = { stream: makeJetStreamId(2, 0), offset: 5000, storedMs: hourMs, message: message('v', 1) }
   t.notOk(replaces(saved, saved))
   t.notOk(replaces({ ...saved, offset: 4000, storedMs: hourMs + 1000 }, saved))
-  t.notOk(replaces({ ...saved, offset: 6000, stream: makeStreamId(1, 0) }, saved))
+  t.notOk(replaces({ ...saved, offset: 6000, stream: makeJetStreamId(1, 0) }, saved))
   t.ok(replaces({ ...saved, offset: 6000, storedMs: 0 }, saved))
   t.ok(replaces({ ...saved, offset: 4000, storedMs: 2 * hourMs }, saved), 'after a power failure')
-  t.ok(replaces({ ...saved, offset: 4000, stream: makeStreamId(3, 0) }, saved))
+  t.ok(replaces({ ...saved, offset: 4000, stream: makeJetStreamId(3, 0) }, saved))
   t.end()
 })
 
@@ -484,7 +484,7 @@ test('nodes apply the ages that are shorter than that of the stream', (t) => {
 })
 
 test('channels without an age have --jetstream-retention-seconds', (t) => {
-  const { site, node, start, send } = begin({ streamRetentionMs: hourMs })
+  const { site, node, start, send } = begin({ jetStreamRetentionMs: hourMs })
   const before = now(node)
   send(message('a', 1))
   for (let i = 0; i < 30; i++) {

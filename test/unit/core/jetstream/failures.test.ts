@@ -421,7 +421,7 @@ test('a stream that keeps failing is opened again after pauses that double up to
 })
 
 test('a Tryton client with a cursor of another log gets only the messages of the retention time', (t) => {
-  const { site, node, store } = begin({ retentionMs: 1000, streamRetentionMs: 60_000, retentionBytes: 1 })
+  const { site, node, store } = begin({ retentionMs: 1000, jetStreamRetentionMs: 60_000, retentionBytes: 1 })
   const own = node.ask('now', ['a'])?.cursor ?? ''
   const { cursor } = new SingleNode().poll('now', ['a'], { waitMs: 0 })
   store('old')

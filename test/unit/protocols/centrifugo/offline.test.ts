@@ -52,7 +52,7 @@ const ages = {
   'the default age': { retentionMs: 300_000 },
   'the default age, with a small cache': { retentionMs: 300_000, retentionCount: 1 },
   'the age of a rule': { retentionMs: 100_000, channelRetention: ['a=100:300s'] },
-  'the age of the stream': { retentionMs: 100_000, streamRetentionMs: 300_000 },
+  'the age of the stream': { retentionMs: 100_000, jetStreamRetentionMs: 300_000 },
 }
 
 for (const [age, retention] of Object.entries(ages))
