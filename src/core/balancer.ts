@@ -34,7 +34,7 @@ export interface MixedLoad extends Load {
  * reconnect elsewhere.
  */
 export interface Moves {
-  streams: number
+  pushConnections: number
   polls: number
 }
 
@@ -166,7 +166,7 @@ export class MixedBalancer {
   /** Returns how many subscribers the node or worker `own` should move in this second. `loads` must include `own`. */
   check(own: MixedLoad, loads: readonly MixedLoad[], nowMs: number): Moves {
     return {
-      streams: this.#pushConnections.check(pushConnectionsOf(own), loads.map(pushConnectionsOf), nowMs),
+      pushConnections: this.#pushConnections.check(pushConnectionsOf(own), loads.map(pushConnectionsOf), nowMs),
       polls: this.#polls.check(pollsOf(own), loads.map(pollsOf), nowMs),
     }
   }

@@ -176,8 +176,8 @@ export class Results {
    * Sends one page of messages to these subscribers. For a long poll, the page is the response. For a push
    * subscription, it is the next part of the messages that the subscriber has missed.
    */
-  page(subscribers: readonly Subscriber[], delivery: Delivery, isStream = false): void {
-    this.#count(subscribers, delivery, isStream)
+  page(subscribers: readonly Subscriber[], delivery: Delivery, isPush = false): void {
+    this.#count(subscribers, delivery, isPush)
     this.emit({ type: 'page', subscribers, delivery })
   }
 
@@ -187,9 +187,9 @@ export class Results {
     this.emit({ type: 'push', subscribers, delivery })
   }
 
-  #count(subscribers: readonly Subscriber[], { messages }: Delivery, isStream: boolean): void {
+  #count(subscribers: readonly Subscriber[], { messages }: Delivery, isPush: boolean): void {
     const count = messages.length * subscribers.length
     this.counters.delivered += count
-    if (isStream) this.counters.delivered_to_streams += count
+    if (isPush) this.counters.delivered_to_streams += count
   }
 }

@@ -80,7 +80,7 @@ export interface Membership {
 
 /**
  * Asks for the messages of some channels, starting at `from`. A long poll or a read of history gets one `page`. A
- * push subscription (`isStream`) gets pages until it has caught up, and then a `push` for each new message.
+ * push subscription (`isPush`) gets pages until it has caught up, and then a `push` for each new message.
  */
 export interface Subscribe {
   readonly type: 'subscribe'
@@ -112,7 +112,7 @@ export interface Subscribe {
    * Makes the subscription last until the subscriber cancels it. The core emits `subscribed` once the subscriber has
    * caught up, and `push` from then on.
    */
-  readonly isStream?: true
+  readonly isPush?: true
   /** If true, the delivery of a poll for one channel includes `evictedId`. */
   readonly showsEvicted?: true
   /**

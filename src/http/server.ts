@@ -319,9 +319,12 @@ export class HttpServer {
    * Rebalances by ending the oldest push connections and polls. It picks only clients that will reconnect and
    * resume from their cursor, most likely at another node or worker process.
    */
-  move({ streams = 0, polls = 0 }: Partial<Moves>): void {
-    if (streams + polls === 0) return
-    const leaving = [...pickOldest([...this.pushRegistry.connections], streams), ...pickOldest(this.#polling(), polls)]
+  move({ pushConnections = 0, polls = 0 }: Partial<Moves>): void {
+    if (pushConnections + polls === 0) return
+    const leaving = [
+      ...pickOldest([...this.pushRegistry.connections], pushConnections),
+      ...pickOldest(this.#polling(), polls),
+    ]
     if (leaving.length === 0) return
 
     // Also close the idle keep-alive connections of browsers. A disconnected browser would otherwise reuse one, such as

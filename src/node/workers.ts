@@ -57,7 +57,7 @@ export class Workers implements Siblings {
   /** The counters of workers that have exited, so that the node's totals never decrease. */
   #past: Snapshot | undefined
   /** How many subscribers the workers together should disconnect at the next check, to shift load to other nodes. */
-  #surplus: Moves = { streams: 0, polls: 0 }
+  #surplus: Moves = { pushConnections: 0, polls: 0 }
   #timer: NodeJS.Timeout | undefined
   #fail: (why: string) => void = () => {}
   /** Resolves with the reason if the workers can't be started. */
@@ -209,7 +209,7 @@ export class Workers implements Siblings {
     const moves = new Map<SupervisedProcess, Moves>()
     for (const [i, load] of loads.toSorted((a, b) => b.subscribers - a.subscribers).entries()) {
       const own = load.balancer.check(load, loads, performance.now())
-      for (const kind of ['streams', 'polls'] as const) {
+      for (const kind of ['pushConnections', 'polls'] as const) {
         const part = Math.ceil(this.#surplus[kind] / (loads.length - i))
         this.#surplus[kind] -= part
         own[kind] = Math.max(part, own[kind])

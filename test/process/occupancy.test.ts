@@ -71,7 +71,7 @@ test('a reload, a move, a pause between polls and a rolling restart cause no eve
   await users[0]?.close()
   await untilUserIs(backend, 'ws', 'offline')
   await connectUser(t, urls, 'ws')
-  for (const node of nodes) node.http.server.move({ streams: 9, polls: 9 })
+  for (const node of nodes) node.http.server.move({ pushConnections: 9, polls: 9 })
   for (const [i, old] of nodes.entries()) {
     await old.close()
     const join = nodes.filter((node) => node !== old).map(({ address }) => address)

@@ -179,7 +179,7 @@ export const longPartitionSparesWaitingSubscriber = scenario(
     net.cut(a, b)
     net.until(() => a.view === 'a' && b.view === 'b')
     const from = { cursor: cluster.tip('b') }
-    const subscribers = [{ waitMs: 600_000 }, { isStream: true } as const].flatMap((terms) =>
+    const subscribers = [{ waitMs: 600_000 }, { isPush: true } as const].flatMap((terms) =>
       [['user:1'], ['user:2'], ['user:2', 'other']].map((names) => b.poll(from, names, terms)),
     )
     cluster.publish('a', message('other', 0), message('user:1', 1))

@@ -13,7 +13,7 @@ export const membership = (id: string, channel = room): Membership => ({ channel
 
 /** Opens a stream of this member. */
 export const enter = (node: SingleNode, id: string, channel = room): Subscriber =>
-  node.poll('now', [channel], { isStream: true, memberships: [membership(id, channel)] }).subscriber
+  node.poll('now', [channel], { isPush: true, memberships: [membership(id, channel)] }).subscriber
 
 export const listOf = (
   node: SingleNode,
@@ -39,7 +39,7 @@ export const leaveOf = (id: string, presenceSession: string, channel = room): Ow
 
 /** Opens a stream of Ann in this presence session. */
 export const openTab = (node: SingleNode, presenceSession: string): Subscriber =>
-  node.poll('now', [room], { isStream: true, memberships: [{ ...membership('ann'), presenceSession }] }).subscriber
+  node.poll('now', [room], { isPush: true, memberships: [{ ...membership('ann'), presenceSession }] }).subscriber
 
 /** Returns the lowest count of members during this time. */
 export const leastDuring = (node: SingleNode, ms: number): number => {
@@ -251,12 +251,13 @@ export const repeatIsOutdated = scenario('a repeated older state does not replac
   return replaced ?? shows(node, { n: 3 })
 })
 
-/** Returns a cluster in which Ann has been present at node c for a while, and a check that node a has always listed her. */
+/**
+ * Returns a cluster in which Ann has been present at node c for a while, and a check that node a has always listed her.
+ */
 const clusterWithAnn = () => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  const enterAt = (node: SimulatedNode) =>
-    node.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
+  const enterAt = (node: SimulatedNode) => node.poll('now', [room], { isPush: true, memberships: [membership('ann')] })
   const subscriber = enterAt(c)
   net.pass(12_000)
   let hasLeft = false
@@ -302,12 +303,12 @@ export const founderRestarts = scenario(
   () => {
     const net = new SimulatedNetwork()
     const [old, b] = net.start(['a', 'b']) as [SimulatedNode, SimulatedNode]
-    b.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
+    b.poll('now', [room], { isPush: true, memberships: [membership('ann')] })
     net.pass(12_000)
     net.kill(old)
     net.until(() => b.view === 'b')
     const a = net.add('a')
-    a.poll('now', [room], { isStream: true, memberships: [membership('bob')] })
+    a.poll('now', [room], { isPush: true, memberships: [membership('bob')] })
     net.pass(1900)
     const lists = a.deliveries.get(a.poll({ last: 1 }, [room]))?.messages ?? []
     return lists.some(({ tail }) => !tail.includes('ann')) ? 'a list without Ann is published' : undefined

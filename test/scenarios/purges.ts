@@ -32,7 +32,7 @@ export const purgeTakesOnlyEarlier = scenario(
     publish(a, 'u:1', 'u:10', 'r:1:x', 'r:10', 'v:1')
     send(a, [message('v:2', 'brief', { ttlMs: 60_000 })])
     const current = now(a)
-    const waiting = a.poll(current, toNames(['*']), { isStream: true })
+    const waiting = a.poll(current, toNames(['*']), { isPush: true })
     purge(b, ['u:1', 'r:1:*', 'v:*'])
     net.pass(10)
     const pushed = describe([a.pushes.get(waiting)])

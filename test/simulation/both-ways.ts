@@ -12,8 +12,8 @@ DirectPush.prototype.answer = function (channel) {
   const { builder, before } = this
   const { work } = builder.context.results
   for (const subscription of direct ? channel.subscribers : []) {
-    const { isStream, channels } = subscription
-    const general = isStream
+    const { isPush, channels } = subscription
+    const general = isPush
       ? [...builder.pages(subscription, channels, before)]
       : builder.offer(subscription, channels, before)
     deepStrictEqual([direct], general, differs)

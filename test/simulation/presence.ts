@@ -49,7 +49,8 @@ class Tab {
   servedSinceMs = notYet
   servedMs = never
   /**
-   * When each of its presence sessions ends at the latest, as `docs/guides/presence.md` promises. The last is the current one.
+   * When each of its presence sessions ends at the latest, as `docs/guides/presence.md` promises. The last is the
+   * current one.
    */
   readonly ends: { readonly closedMs: number; readonly isNoticed: boolean; leftMs: number; keeper?: Incarnation }[] = []
   isOpen = true
@@ -65,7 +66,7 @@ class Tab {
     private readonly presence: Presence,
     readonly id: string,
     private readonly name: string,
-    readonly isStream: boolean,
+    readonly isPush: boolean,
   ) {
     this.#connect()
   }
@@ -122,7 +123,10 @@ class Tab {
     })
   }
 
-  /** Remembers the member's latest update from any tab, and repeats it if a list shows an older state, as the client library does. */
+  /**
+   * Remembers the member's latest update from any tab, and repeats it if a list shows an older state, as the client
+   * library does.
+   */
   #read({ messages }: Delivery): void {
     const [update, list] = [this.#update, messages.at(-1)]
     const own = list && (JSON.parse(`{${list.tail}`).members as readonly Listed[]).find(({ id }) => id === this.id)
@@ -214,7 +218,7 @@ class Tab {
     const { world, prng } = this.presence
     if (!this.isOpen) return
     const host = prng.pick(world.hosts)
-    if (!this.isStream) {
+    if (!this.isPush) {
       this.#poll(host)
       return
     }

@@ -113,7 +113,7 @@ export class Subscription {
         from,
         limit,
         waitMs,
-        isStream: true,
+        isPush: true,
       })
     })
   }

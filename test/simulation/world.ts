@@ -36,7 +36,9 @@ const auditMs = 1000
 /** The greatest fraction by which a host's monotonic clock runs fast or slow. */
 export const driftMax = 1e-4
 
-/** Hosts with their lives, in virtual time. It carries out what engines ask for, as `Node` does; nothing else happens. */
+/**
+ * Hosts with their lives, in virtual time. It carries out what engines ask for, as `Node` does; nothing else happens.
+ */
 export class World {
   readonly schedule = new Schedule()
   readonly hosts: readonly Host[]
@@ -126,7 +128,9 @@ export class World {
     this.#witness?.changed()
   }
 
-  /** A life's id begins with the wall time of its start, and the younger life must have the greater: see `clockBack`. */
+  /**
+   * A life's id begins with the wall time of its start, and the younger life must have the greater: see `clockBack`.
+   */
   #setClock(host: Host): void {
     const behind = host.startedWall + 1 - host.wall(this.nowMs)
     if (behind > 0 && !this.scenario.clockBack) host.skewMs += behind
@@ -220,7 +224,7 @@ export class World {
   /** As in `LongPoll`, a deferred poll waits only for the rest of its time. */
   #resend(incarnation: Incarnation, poll: Subscribe): void {
     const waitMs = Math.max(0, (this.#pollEndsMs.get(poll.subscriber) as number) - this.nowMs)
-    this.input(incarnation, poll.isStream ? poll : { ...poll, waitMs })
+    this.input(incarnation, poll.isPush ? poll : { ...poll, waitMs })
   }
 
   #tell(incarnation: Incarnation, input: Input): void {

@@ -22,7 +22,7 @@ export class Deferrals {
         : effect.subscribers.flatMap((each) => {
             // As in `Stream.settle`, a stream takes this cursor only if it has been told that it is subscribed.
             const isCurrent = this.#subscribed.delete(each)
-            if (isCurrent || !this.#polls.get(each)?.isStream) this.#advance(each, effect.cursor)
+            if (isCurrent || !this.#polls.get(each)?.isPush) this.#advance(each, effect.cursor)
             return this.#polls.get(each) ?? []
           }),
     )

@@ -425,7 +425,7 @@ export class WaitingSubscription extends TimeoutNode {
     readonly untilMs: number,
     readonly lenient: boolean,
     readonly ahead: Cursor | undefined,
-    readonly isStream = false,
+    readonly isPush = false,
   ) {
     super()
     this.principal = subscriber.principal
@@ -433,7 +433,7 @@ export class WaitingSubscription extends TimeoutNode {
 
   /** True for a push subscription that has received all messages that this node has committed. */
   get isCurrent(): boolean {
-    return this.isStream && !this.isBehind
+    return this.isPush && !this.isBehind
   }
 
   join(): void {

@@ -33,7 +33,7 @@ const sendWork = 100
 
 /** Subscribers that are woken together and receive identical deliveries, so that the deliveries are built only once. */
 interface Group {
-  readonly isStream: boolean
+  readonly isPush: boolean
   readonly deliveries: readonly Delivery[]
   /**
    * The work that building the deliveries took. Each user in the group is charged the full amount, because the
@@ -108,7 +108,7 @@ export class Subscribers {
     if (this.awaitsPurge(request)) return
     if (!this.openPatterns(request)) return
 
-    if (request.isStream) this.#follow(request, start)
+    if (request.isPush) this.#follow(request, start)
     else this.#read(request, start)
   }
 
@@ -277,7 +277,7 @@ export class Subscribers {
   #openPushSubscription(request: Subscribe): WaitingSubscription | undefined {
     const { subscriber, channels } = request
     const known = subscriber.subscription
-    if (known instanceof WaitingSubscription && known.isStream) {
+    if (known instanceof WaitingSubscription && known.isPush) {
       const hasSameChannels =
         known.channels.length === channels.length && known.channels.every(({ name }, index) => name === channels[index])
       if (hasSameChannels) return known
@@ -356,7 +356,7 @@ export class Subscribers {
       for (const subscription of channel.subscribers.slice()) {
         const isWithinBudget = this.#charge(subscription, work, waking)
         if (!isWithinBudget) waking.deferred.push(subscription)
-        else if (subscription.isStream) results.push([subscription.subscriber], delivery)
+        else if (subscription.isPush) results.push([subscription.subscriber], delivery)
         else if (this.#takes(subscription, delivery)) results.page([subscription.subscriber], delivery)
       }
     } catch (error) {
@@ -397,7 +397,7 @@ export class Subscribers {
     const mustResubscribe = this.context.mustResubscribe?.(audience.channels, before)
     for (const subscription of audience.subscriptions) {
       if (subscription.isBehind) continue
-      const { principal, isStream } = subscription
+      const { principal, isPush } = subscription
       const key = groupKeyOf(subscription)
       let group = groups.get(key)
 
@@ -417,13 +417,13 @@ export class Subscribers {
       if (principal !== undefined) workByPrincipal.set(principal, spent + group.work + sendWork)
       const [delivery] = group.deliveries
       if (!delivery) continue
-      if (isStream || this.#takes(subscription, delivery)) group.subscribers.push(subscription.subscriber)
+      if (isPush || this.#takes(subscription, delivery)) group.subscribers.push(subscription.subscriber)
     }
 
-    for (const { isStream, deliveries, subscribers } of groups.values()) {
+    for (const { isPush, deliveries, subscribers } of groups.values()) {
       if (subscribers.length === 0) continue
       for (const delivery of deliveries) {
-        if (isStream) results.push(subscribers, delivery)
+        if (isPush) results.push(subscribers, delivery)
         else results.page(subscribers, delivery)
       }
     }
@@ -431,11 +431,11 @@ export class Subscribers {
 
   #createGroup(first: WaitingSubscription, channels: readonly Channel[], before: Position): Group {
     const { work } = this.#results
-    const { isStream } = first
-    const deliveries = isStream
+    const { isPush } = first
+    const deliveries = isPush
       ? [...this.builder.pages(first, channels, before)]
       : this.builder.offer(first, channels, before)
-    return { isStream, deliveries, work: this.#results.work - work, subscribers: [] }
+    return { isPush, deliveries, work: this.#results.work - work, subscribers: [] }
   }
 
   /** Sends the current cursor to each of the given push subscribers that has received all messages. */
@@ -522,7 +522,7 @@ export class Subscribers {
  */
 const groupKeyOf = (subscription: WaitingSubscription): number | WaitingSubscription => {
   if (subscription.ahead || subscription.gap) return subscription
-  return subscription.isStream ? 0 : subscription.limit
+  return subscription.isPush ? 0 : subscription.limit
 }
 
 const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)

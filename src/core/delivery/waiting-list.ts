@@ -50,11 +50,11 @@ export class Timeouts {
   }
 
   add(subscription: WaitingSubscription): void {
-    const bucket = subscription.isStream ? this.#pushSubscriptions : this.#openBucket(subscription)
+    const bucket = subscription.isPush ? this.#pushSubscriptions : this.#openBucket(subscription)
     link(bucket.last, subscription)
     link(subscription, bucket)
     this.size++
-    if (subscription.isStream) this.pushCount++
+    if (subscription.isPush) this.pushCount++
     else if (bucket.number < this.#soonest) this.#soonest = bucket.number
   }
 
@@ -75,7 +75,7 @@ export class Timeouts {
     link(last, next)
     link(subscription, subscription)
     this.size--
-    if (subscription.isStream) this.pushCount--
+    if (subscription.isPush) this.pushCount--
     const isBucketEmpty = next === last && next instanceof TimeoutBucket
     if (isBucketEmpty && next !== this.#recent) this.#buckets.delete(next.number)
   }

@@ -162,8 +162,8 @@ export class Leases {
   }
 
   /** Records that a subscriber is now a member of exactly the rooms that its poll names. */
-  hold({ subscriber, tenant, memberships = [], isStream }: Subscribe, nowMs: number): void {
-    const isNewConnection = isStream && !this.#bySubscriber.has(subscriber)
+  hold({ subscriber, tenant, memberships = [], isPush }: Subscribe, nowMs: number): void {
+    const isNewConnection = isPush && !this.#bySubscriber.has(subscriber)
     const reconnectingUntilMs = isNewConnection ? nowMs + this.options.presenceGraceMs : 0
     this.release(subscriber, true, nowMs)
     if (memberships.length === 0) return

@@ -309,7 +309,7 @@ export class PushSubscription implements ResultHandler {
       limit: options.pollLimitMax,
       bytes: options.pageBytes,
       waitMs: options.heartbeatIntervalMs,
-      isStream: true,
+      isPush: true,
     })
   }
 

@@ -31,7 +31,7 @@ test('the oldest SSE connection ends with the code moved, and the others stay', 
   await older.events.first(1)
   const newer = server.events('channel=a', [eventSource])
   await newer.events.first(1)
-  server.node.http.server.move({ streams: 1 })
+  server.node.http.server.move({ pushConnections: 1 })
   t.equal(JSON.parse((await older.events.nth(1)).data).error.code, 'moved')
   await server.publish('a', { n: 1 })
   t.equal((await newer.events.nth(1)).type, 'message')
@@ -50,7 +50,7 @@ test('clients that could not resume are never moved', async (t) => {
   for (const id of [null, 'an id of trytond'])
     void askAnew(testServer.port, '/main/bus', { channels: ['a'], last_message: id }, token)
   await until('all are connected', () => server.subscribers === 6)
-  server.move({ streams: 6, polls: 6 })
+  server.move({ pushConnections: 6, polls: 6 })
   t.equal(server.moved, 0)
 })
 
@@ -71,7 +71,7 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
     await bus.subscribe('a', ({ message }) => seen.push(message?.['n']), { onStatus }).ready
     for (let n = 1; n <= 3; n++) {
       await until('it is moved', () => {
-        server.move({ streams: 1, polls: 1 })
+        server.move({ pushConnections: 1, polls: 1 })
         return server.moved >= n
       })
       await testServer.publish('a', { n })
@@ -86,7 +86,7 @@ test('a moved member stays in its room, although it takes longer than the grace 
   const lists = server.events('channel=presence:r')
   const members = ['ann', 'bo'].map((member) => server.events(`channel=presence:r&member=${member}`, [eventSource]))
   await lists.events.find(({ data }) => data.includes('"count":2'))
-  server.node.http.server.move({ streams: 2 })
+  server.node.http.server.move({ pushConnections: 2 })
   await Promise.all(members.map(({ closed }) => closed))
   // A later member that closes its connection does leave, so the grace of the other two has passed by then.
   const later = server.events('channel=presence:r&member=cy')
@@ -107,11 +107,11 @@ test('a move closes the idle connections of browsers, and no others', async (t) 
   }
   const [idle, sending] = [await open(browser), await open(browser)]
   const spared = { backend: await open(), proxy: await open(browser, 'X-Forwarded-For: 192.0.2.1') }
-  server.node.http.server.move({ streams: 1 })
+  server.node.http.server.move({ pushConnections: 1 })
   t.equal((await idle.send('GET', '/livez').reply()).status, 200, 'nothing closes if nobody can move')
   sending.write('GET /livez HTTP/1.1\r\n')
   await server.events('channel=a', [eventSource]).events.first(1)
-  server.node.http.server.move({ streams: 1 })
+  server.node.http.server.move({ pushConnections: 1 })
   await idle.closed
   t.equal((await sending.write('Host: test\r\n\r\n').reply()).status, 200, 'a request that has begun')
   for (const [name, connection] of Object.entries(spared))

@@ -24,7 +24,7 @@ for (const transport of ['sse', 'poll'])
     await page.evaluate("bus.publish('other', {})")
     balancer.lay(added.http.port)
     await until('the page is moved', () => {
-      server.move({ streams: 1, polls: 1 })
+      server.move({ pushConnections: 1, polls: 1 })
       return server.moved > 0
     })
     await until('the page is at the other node', () => added.http.server.subscribers === 1)

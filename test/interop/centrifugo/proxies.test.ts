@@ -23,7 +23,7 @@ for (const proxy of proxies)
       await publish(other, 'a', { n: n++ })
       await subscription.numbers(n)
       const { length } = subscription.confirmations.items
-      if (action === 'move') home.http.server.move({ streams: 1 })
+      if (action === 'move') home.http.server.move({ pushConnections: 1 })
       else await home.close()
       await publish(other, 'a', { n: n++ })
       t.match(await subscription.confirmations.nth(length), { recovered: true }, action)

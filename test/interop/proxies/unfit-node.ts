@@ -83,7 +83,7 @@ export const serveBesideUnfitNode = async (t: Test, { proxy, fault, users, round
   let count = 1
   for (let round = 0; round < rounds; round++) {
     // Whatever the balancer decides, every client reconnects once, and so may meet the third node.
-    if (round === rounds / 2) for (const { http } of nodes) http.server.move({ streams: users, polls: users })
+    if (round === rounds / 2) for (const { http } of nodes) http.server.move({ pushConnections: users, polls: users })
     for (const script of scripts) script.tell(count++)
     await Promise.all([sleep(100), ...publishers.map((bus) => bus.publish('news', { n: count++ }))])
   }

@@ -8,7 +8,7 @@ test('deliveries are counted for each subscriber, and those to streams once more
   const node = new SingleNode()
   node.publish(message('a', 1))
   for (let n = 0; n < 2; n++) node.poll('now', ['a'])
-  node.poll('now', ['a'], { isStream: true })
+  node.poll('now', ['a'], { isPush: true })
   node.publish([2, 3].map((text) => message('a', text)))
   node.poll('earliest', ['a'])
   t.match(node.engine.status(node.now).counters, { delivered: 9, delivered_to_streams: 2 })

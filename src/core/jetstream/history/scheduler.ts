@@ -36,8 +36,8 @@ export class HistoryScheduler {
   constructor(readonly tenant: TenantContext) {}
 
   read(request: Subscribe, start: ReadPosition): void {
-    const { from, limit, bytes, isStream, lenientMs, channels, showsEvicted } = request
-    const key = JSON.stringify([from, limit, bytes, isStream, lenientMs, channels, showsEvicted])
+    const { from, limit, bytes, isPush, lenientMs, channels, showsEvicted } = request
+    const key = JSON.stringify([from, limit, bytes, isPush, lenientMs, channels, showsEvicted])
     const read = this.#reads.get(key) ?? this.#createRead(key, request, start)
     read.requests.set(request.subscriber, request)
     read.tip = this.tenant.log.origin.committed
@@ -160,11 +160,11 @@ export class HistoryScheduler {
       for (const request of requests.values()) subscribers.subscribe(read.continueInRings(request))
       return
     }
-    const { isStream } = read.request
-    if (!isStream) {
+    const { isPush } = read.request
+    if (!isPush) {
       for (const subscriber of requests.keys()) subscribers.cancel(subscriber)
     }
-    results.page([...requests.keys()], delivery, isStream)
+    results.page([...requests.keys()], delivery, isPush)
   }
 }
 

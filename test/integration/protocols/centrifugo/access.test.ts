@@ -351,7 +351,7 @@ test('a subscription whose token expires during its recovery leaves no subscribe
   context.node.step = (input) => {
     step(input)
     if (input.type !== 'subscribe') return
-    if (input.isStream) followed++
+    if (input.isPush) followed++
     else
       [...pushRegistry.addedSubscriptions]
         .find(({ grant }) => grant)

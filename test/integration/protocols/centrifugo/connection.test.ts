@@ -109,7 +109,7 @@ test('only a client behind a load balancer is moved, and it loses nothing', asyn
   const proxied = await PlainClient.connect(t, server.url, undefined, { headers: { 'x-forwarded-for': '127.0.0.2' } })
   const promising = new PlainClient(t, server.url, [], {}, '?resumes=1')
   await promising.call({ connect: {} })
-  server.node.http.server.move({ streams: 10 })
+  server.node.http.server.move({ pushConnections: 10 })
   for (const { closed } of [proxied, promising]) t.match(await closed, { code: 3011 })
   t.match(await direct.call({ subscribe: { channel: 'a' } }), { subscribe: Object })
 })

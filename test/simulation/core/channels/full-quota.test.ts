@@ -138,11 +138,11 @@ for (const readers of [2, 5])
       patternName(`job:${'*'.repeat(1 + (i % 8))}:${'*'.repeat(1 + (i >> 3))}`),
     )
     const subscribers = range(readers).map((i): Subscriber => ({ principal: `reader ${i}` }))
-    const bystander = node.poll('now', ['news'], { subscriber: { principal: 'bo' }, isStream: true }).subscriber
+    const bystander = node.poll('now', ['news'], { subscriber: { principal: 'bo' }, isPush: true }).subscriber
     const refused = range(500).filter((i) => {
       // The readers reconnect as soon as they are displaced.
       for (const subscriber of subscribers)
-        if (!subscriber.subscription) node.poll('now', patterns, { subscriber, isStream: true })
+        if (!subscriber.subscription) node.poll('now', patterns, { subscriber, isPush: true })
       node.pass(1)
       return publishAs(node, 'backend', `job:${i}:progress`)
     })
@@ -181,7 +181,7 @@ test('a new subscriber is charged for its share of the patterns that others have
   const channels = node.engine.channels[0] as Channels
   const name = patternName('inbox:*')
   const subscribe = (principal: string): Subscriber =>
-    node.poll('now', [name], { subscriber: { principal }, isStream: true }).subscriber
+    node.poll('now', [name], { subscriber: { principal }, isPush: true }).subscriber
   const [, stream] = [subscribe('creator'), subscribe('stream')]
   const pattern = channels.find('main', name) as Pattern
   const checks = t.capture(channels.usage, 'check')

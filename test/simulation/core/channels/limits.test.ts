@@ -71,9 +71,9 @@ test('subscribersMax limits waiting subscribers, but not polls that do not wait'
 test('subscriptionsMax counts each subscriber once for each of its channels', (t) => {
   const node = new SingleNode({ subscriptionsMax: 4 })
   const poll = node.poll('now', ['a', 'b'])
-  const stream = node.poll('now', ['a', 'c'], { isStream: true })
+  const stream = node.poll('now', ['a', 'c'], { isPush: true })
   t.equal(node.gauge('subscriptions'), 4)
-  for (const more of [{}, { isStream: true }] as const) {
+  for (const more of [{}, { isPush: true }] as const) {
     const refused = node.poll('now', ['a'], more).subscriber
     t.match(node.effects.at(-1), { type: 'refuse', subscriber: refused, code: 'overloaded', limit: 'subscriptions' })
   }
@@ -90,7 +90,7 @@ test('a subscriber that returns to an idle channel and opens new ones receives m
     const node = new SingleNode()
     const idle = node.poll('now', ['a', 'b'])
     node.step({ type: 'cancel', subscriber: idle.subscriber })
-    const polls = [node.poll('now', names), node.poll('now', names, { isStream: true })]
+    const polls = [node.poll('now', names), node.poll('now', names, { isPush: true })]
     for (const name of names) node.publish(message(name, name))
     t.strictSame(polls[0]?.texts, [names[0]])
     const pushed = node.effects.flatMap((effect) => (effect.type === 'push' ? textsOf(effect.delivery) : []))
@@ -118,7 +118,7 @@ test('maxMemory refuses new channels by the name of the limit, and all memory is
   const takers = [
     (i: number) => node.publish(message(`c${i}`, i)),
     (i: number) => node.poll('now', [`r${i}`]),
-    (i: number) => node.poll('now', [`s${i}`], { isStream: true }),
+    (i: number) => node.poll('now', [`s${i}`], { isPush: true }),
   ]
   node.publish(message('a', 1))
   for (const take of takers) {

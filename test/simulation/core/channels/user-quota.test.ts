@@ -92,9 +92,9 @@ test('a wide pattern passes the messages of others in slices', (t) => {
   t.end()
 })
 
-for (const isStream of [false, true]) {
-  const kind = isStream ? 'streams' : 'polls'
-  const more = { limit: 1000, waitMs: 1000, ...(isStream && { isStream }) }
+for (const isPush of [false, true]) {
+  const kind = isPush ? 'push subscriptions' : 'polls'
+  const more = { limit: 1000, waitMs: 1000, ...(isPush && { isPush }) }
 
   test(`${kind} that each need an answer of their own are deferred, and lose nothing`, (t) => {
     const node = new SingleNode()
@@ -269,7 +269,7 @@ test('ordinary users are refused only when the memory is full, as if there were 
   for (let user = 0; !refusal; user++, node.effects = []) {
     const principal = `user ${user}`
     for (const i of range(20))
-      refusal ??= node.poll('now', [`${user}:${i}`], { subscriber: { principal }, isStream: true }).refusal
+      refusal ??= node.poll('now', [`${user}:${i}`], { subscriber: { principal }, isPush: true }).refusal
     refusal ??= join(
       node,
       principal,

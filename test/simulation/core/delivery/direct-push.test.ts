@@ -12,7 +12,7 @@ import { message, SingleNode, textsOf } from '../../../support/single-node.js'
 const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i)
 
 const follow = (node: SingleNode, channels: readonly string[], principal?: string): Subscriber =>
-  node.poll('now', channels, { isStream: true, subscriber: { principal } }).subscriber
+  node.poll('now', channels, { isPush: true, subscriber: { principal } }).subscriber
 
 const answersFor = ({ effects }: SingleNode, subscriber: Subscriber): Delivery[] =>
   effects.flatMap((effect) => ('delivery' in effect && effect.subscribers.includes(subscriber) ? effect.delivery : []))
@@ -59,7 +59,7 @@ test('beyond each limit of the direct push, the work of the step is counted', (t
 test('a stream that is still reading old messages is not pushed a new one', (t) => {
   const node = new SingleNode()
   node.publish([message('a', 1), message('a', 2)])
-  const { subscriber } = node.poll('earliest', ['a'], { isStream: true, limit: 1 })
+  const { subscriber } = node.poll('earliest', ['a'], { isPush: true, limit: 1 })
   node.publish(message('a', 3))
   t.strictSame(answersFor(node, subscriber).map(textsOf), [[1]])
   t.end()
@@ -112,7 +112,7 @@ test('a subscriber gets the same answers as one that has too many channels for t
   })
   const wanted = fc.record({
     channels: fc.subarray([...names, patternName('b*')], { minLength: 1, maxLength: 2 }),
-    kind: fc.constantFrom({}, { isStream: true as const }),
+    kind: fc.constantFrom({}, { isPush: true as const }),
     limit: fc.constantFrom(1, 100),
   })
   const channelRetention = ['state=newest', 'value=newest:30d']

@@ -97,7 +97,7 @@ test('waiting subscribers that a burst overtakes continue from the stream, and s
 
 test('a stream that is deferred keeps its subscription while it reads old messages', (t) => {
   const { node } = begin({ retentionCount: 2, subscribersMax: 1 })
-  const terms = { waitMs: 60_000, isStream: true } as const
+  const terms = { waitMs: 60_000, isPush: true } as const
   const stream = node.poll('now', ['a'], terms)
   const { subscription } = stream
   node.publish(range(10).map((n) => message('a', n)))
@@ -188,7 +188,7 @@ test('a later watcher reads only the current list of a room', (t) => {
   for (const id of ['ann', 'bob', 'cy']) {
     node.poll('now', [channel], {
       waitMs: 60_000,
-      isStream: true,
+      isPush: true,
       memberships: [{ channel, id, entry: `{"id":"${id}"}` }],
     })
     site.pass(1500)

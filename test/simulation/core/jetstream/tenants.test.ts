@@ -13,7 +13,7 @@ import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support
 import { message, messageText, textsOf } from '../../../support/single-node.js'
 
 const room = 'presence:room'
-const forever = { waitMs: 1e9, isStream: true } as const
+const forever = { waitMs: 1e9, isPush: true } as const
 
 const publish = (node: SimulatedNode, tenant: string, principal?: string) => {
   const publisher = node.publish(message('a', 1, { tenant }), { principal })

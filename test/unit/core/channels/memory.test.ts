@@ -26,7 +26,7 @@ const measureGrowth = (node: SingleNode, action: () => unknown): number => {
 test('accounts, channels, messages and matches each count once', (t) => {
   const node = new SingleNode({ retentionMs: 1000 })
   const costOf = (channel: string): number => measureGrowth(node, () => node.publish(message(channel, 1)))
-  node.poll('now', [patternName('m*')], { isStream: true })
+  node.poll('now', [patternName('m*')], { isPush: true })
   const idle = node.gauge('memory_bytes')
   const withChannel = costs.message + costs.channel + 1
   t.strictSame(['a', 'a', 'b', 'm'].map(costOf), [
@@ -157,7 +157,7 @@ test('polls of ever new channels take no more memory, even between two sweeps', 
 test('a channel that a subscriber keeps open stays charged to the user who created it', (t) => {
   const node = new SingleNode({ retentionMs: 1000 })
   node.publish(message('a', 1), { principal: 'ann' })
-  node.poll('now', ['a'], { isStream: true })
+  node.poll('now', ['a'], { isPush: true })
   node.pass(15_000)
   t.equal(node.gauge('channels'), 0)
   node.publish(message('a', 2), { principal: 'bo' })

@@ -44,7 +44,7 @@ test('a pattern sees its own tenant only', (t) => {
 
 test('a pattern is removed a minute after its last subscriber has left', (t) => {
   const node = new SingleNode({ retentionMs: 1000 })
-  const stream = node.poll('now', [patternName('a*')], { isStream: true })
+  const stream = node.poll('now', [patternName('a*')], { isPush: true })
   node.publish(message('a1', 1))
   node.pass(61_000)
   node.step({ type: 'cancel', subscriber: stream.subscriber })

@@ -55,8 +55,8 @@ test('a deferred poll that was ahead of its node gets nothing twice', (t) => {
 test('a stream that adds or replaces a channel gets the messages of its new channels', (t) => {
   for (const channels of [['a', 'b'], ['b']]) {
     const node = new SingleNode()
-    const { subscriber } = node.poll('now', ['a'], { isStream: true })
-    node.poll('now', channels, { subscriber, isStream: true })
+    const { subscriber } = node.poll('now', ['a'], { isPush: true })
+    node.poll('now', channels, { subscriber, isPush: true })
     for (const channel of ['a', 'b']) node.publish(message(channel, 1))
     t.strictSame(
       node.effects.flatMap((each) => (each.type === 'push' ? each.delivery.messages[0]?.channel : [])),
@@ -70,7 +70,7 @@ test('a stream that asks for the last messages of too many channels is refused, 
   const node = new SingleNode({ lastChannelsMax: 1 })
   node.publish([message('a', 1), message('b', 2)])
   node.effects = []
-  t.equal(node.poll({ last: 1 }, [patternName('*')], { isStream: true }).refusal, 'bad_request')
+  t.equal(node.poll({ last: 1 }, [patternName('*')], { isPush: true }).refusal, 'bad_request')
   t.equal(node.effects.length, 1)
   t.equal(node.engine.waiting, 0)
   t.end()

@@ -120,7 +120,7 @@ test('adopted records stay within the limit on idempotency keys', (t) => {
 test('a horizon gives a gap to the polls and streams that wait before it, and to no others', (t) => {
   const bare = new BareStore()
   bare.commit([message('other', 0)], 1, 100)
-  const waiting = [bare.wait('now', ['a']), bare.wait('now', ['a'], { isStream: true })]
+  const waiting = [bare.wait('now', ['a']), bare.wait('now', ['a'], { isPush: true })]
   const raise = (horizon: number) => {
     const before = bare.log.position()
     bare.store.raiseHorizon(horizon, before)

@@ -22,7 +22,7 @@ const begin = (options: Partial<CoreOptions> = {}, replicas = 3) => {
   const stream = site.log.stream('main')
   const node = site.start('one', options)
   site.pass(1000)
-  const subscriber = node.poll('now', ['a'], { isStream: true, waitMs: 60_000 })
+  const subscriber = node.poll('now', ['a'], { isPush: true, waitMs: 60_000 })
   const store = (text: unknown, aheadMs = 0): void => {
     const batch = { token: 'other', seen: 0, messages: [message('a', text)] }
     stream.store(`${text}`, site.now.wall + aheadMs, 0, { batch })
@@ -364,7 +364,7 @@ test('a subscriber that is refused, or that polls again, gets no old messages fo
   node.listen()
   node.deliveries.clear()
   const refused = node.poll('earliest', ['a'])
-  for (const from of ['earliest', 'now'] as const) node.poll(from, ['a'], { subscriber, isStream: true })
+  for (const from of ['earliest', 'now'] as const) node.poll(from, ['a'], { subscriber, isPush: true })
   node.listen()
   t.equal(node.refusals.get(refused)?.code, 'overloaded')
   t.equal(node.deliveries.size, 0)

@@ -57,8 +57,8 @@ test('the heartbeat of a stream has a cursor of its own tenant', (t) => {
   const node = site.start('one')
   node.publish([message('a', 1, { tenant: 'other' })])
   node.listen()
-  const subscriber = node.poll('now', ['a'], { isStream: true, waitMs: 1000 })
-  const other = node.poll('now', ['a'], { isStream: true, waitMs: 1000, tenant: 'other' })
+  const subscriber = node.poll('now', ['a'], { isPush: true, waitMs: 1000 })
+  const other = node.poll('now', ['a'], { isPush: true, waitMs: 1000, tenant: 'other' })
   node.listen()
   node.hear({ type: 'refreshCursors', subscribers: [subscriber, other] })
   t.strictSame(

@@ -12,7 +12,7 @@ const trackerOf = (node: SimulatedNode) => node.engine.occupancy as OccupancyTra
 
 /** Connects Ann, and returns a function that disconnects her. */
 const connectAnn = (node: SimulatedNode): (() => void) => {
-  const subscriber = node.poll('now', [room], { isStream: true, waitMs: 600_000, memberships: [membership('ann')] })
+  const subscriber = node.poll('now', [room], { isPush: true, waitMs: 600_000, memberships: [membership('ann')] })
   const names = trackerOf(node).enter('main', [], 'ann')
   return () => {
     node.hear({ type: 'cancel', subscriber })
@@ -90,7 +90,7 @@ test('a member list that NATS stores after the list of the next announcer is dro
   cluster.pass(1000)
   const b = cluster.start('b')
   const join = (node: SimulatedNode, id: string) =>
-    node.poll('now', [room], { isStream: true, waitMs: 600_000, memberships: [membership(id)] })
+    node.poll('now', [room], { isPush: true, waitMs: 600_000, memberships: [membership(id)] })
   const ann = join(b, 'ann')
   cluster.pass(5000)
   const ask = cluster.log.ask.bind(cluster.log)
@@ -126,7 +126,7 @@ test('a new node waits for the renewal of leases that a full stream has dropped'
     stream.isFull = true
   }
   const b = cluster.start('b', options)
-  b.poll('now', [room], { isStream: true, waitMs: 600_000, memberships: [membership('ann', 'presence:other')] })
+  b.poll('now', [room], { isPush: true, waitMs: 600_000, memberships: [membership('ann', 'presence:other')] })
   const { table } = trackerOf(b)
   const knowsLeases: boolean[] = []
   const announce = cluster.log.onAnnouncement

@@ -7,7 +7,7 @@ import { noInfo } from '../../../../src/core/status.js'
 import { SimulatedCluster, type SimulatedNode } from '../../../scenarios/support/jetstream-cluster.js'
 import { message } from '../../../support/single-node.js'
 
-const forever = { waitMs: 1e9, isStream: true } as const
+const forever = { waitMs: 1e9, isPush: true } as const
 
 /** A node with a subscriber in each of these tenants. Together, their streams have `bytes`. */
 const busySite = (tenants = ['main'], bytes = tenantLimits.standbyBytes) => {

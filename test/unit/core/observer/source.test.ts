@@ -178,7 +178,7 @@ test('an observer that has fallen behind wakes its subscribers once for many com
     from: 'now',
     limit: 1000,
     waitMs: 1,
-    isStream: true,
+    isPush: true,
   })
   for (const message of late) step({ type: 'received', from: a.id, message })
   t.strictSame(pushes, [collectedMax])

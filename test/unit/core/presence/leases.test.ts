@@ -114,7 +114,7 @@ test("two nodes with different info for one member do not overwrite each other's
 
 test('a stream that changes its rooms leaves the former ones', (t) => {
   const [node, subscriber] = withAnn()
-  node.poll('now', ['a'], { subscriber, isStream: true, memberships: [] })
+  node.poll('now', ['a'], { subscriber, isPush: true, memberships: [] })
   node.pass(12_000)
   t.equal(listOf(node)?.count, 0)
   t.end()
@@ -143,7 +143,7 @@ for (const attempts of [1, 3])
     for (let i = 0; i < attempts; i++) {
       const subscriber = openTab(node, 'tab')
       node.pass(1000)
-      node.poll('now', [room], { subscriber, isStream: true, memberships: inTab })
+      node.poll('now', [room], { subscriber, isPush: true, memberships: inTab })
       node.pass(8000)
       node.step({ type: 'cancel', subscriber })
     }
@@ -175,7 +175,7 @@ for (const [what, connect] of Object.entries({
     const subscriber = openTab(node, 'tab')
     node.pass(6000)
     // A stream that catches up subscribes once for each page, which is not another attempt.
-    node.poll('now', [room], { subscriber, isStream: true, memberships: inTab })
+    node.poll('now', [room], { subscriber, isPush: true, memberships: inTab })
     node.pass(4000)
     return subscriber
   },
@@ -249,7 +249,7 @@ test('a stream waits for the stored leases before it writes its own, but no long
     () => undefined,
     () => {},
   )
-  const request = { subscriber: { subscription: {} }, tenant: 'main', isStream: true, memberships: inTab }
+  const request = { subscriber: { subscription: {} }, tenant: 'main', isPush: true, memberships: inTab }
   leases.hold(request as Partial<Subscribe> as Subscribe, 0)
   const writesAt = (nowMs: number): boolean => {
     const out = new OwnPublishes()
@@ -374,7 +374,7 @@ test('a state in a new stream has a higher version than those in the deleted str
     const site = new SimulatedCluster()
     site.ms = ms
     const node = site.start('one')
-    node.poll('now', [room], { isStream: true, memberships: [membership('ann')] })
+    node.poll('now', [room], { isPush: true, memberships: [membership('ann')] })
     for (let n = 0; n < updates; n++) node.publish(stateOf('ann', { n }))
     site.pass(3000)
     return Number(node.ask({ last: 1 }, [room])?.messages[0]?.tail.match(/"state_version":(\d+)/)?.[1])
@@ -412,7 +412,7 @@ test('a stream that starts without a cursor gets the current list, but no other 
   const [node] = withAnn()
   node.publish(message('a', 1))
   node.effects = []
-  node.poll('now', ['a', room, 'presence:empty'], { isStream: true })
+  node.poll('now', ['a', room, 'presence:empty'], { isPush: true })
   t.strictSame(
     node.effects.flatMap((each) => (each.type === 'push' ? each.delivery.messages[0]?.channel : [])),
     [room],
@@ -450,7 +450,7 @@ const roomsOf = (count: number): string[] => Array.from({ length: count }, (_, i
 /** Opens a stream on which Eve joins these rooms. */
 const enterAll = (node: SingleNode, rooms: readonly string[], info = 0): Subscriber => {
   const memberships = rooms.map((name) => ({ ...membership('eve', name), entry: JSON.stringify({ id: 'eve', info }) }))
-  return node.poll('now', rooms, { subscriber: { principal: 'eve' }, isStream: true, memberships }).subscriber
+  return node.poll('now', rooms, { subscriber: { principal: 'eve' }, isPush: true, memberships }).subscriber
 }
 
 /** The units that a user may spend in this many seconds. */
@@ -481,7 +481,7 @@ const withFullRooms = (rooms: readonly string[]): SingleNode => {
   const entryOf = (id: number): string => JSON.stringify({ id: `${id}`, info: 'x'.repeat(500) })
   for (const channel of rooms) {
     const memberships = Array.from({ length: 99 }, (_, id) => ({ channel, id: `${id}`, entry: entryOf(id) }))
-    node.poll('now', [channel], { isStream: true, memberships })
+    node.poll('now', [channel], { isPush: true, memberships })
   }
   node.pass(3000)
   return node
