@@ -56,7 +56,7 @@ const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
   capacity: a.capacity + b.capacity,
   reached: [...new Set([...a.reached, ...b.reached])],
   maxima: plus(a.maxima, b.maxima),
-  streams: plus(a.streams, b.streams),
+  pushConnections: plus(a.pushConnections, b.pushConnections),
   delivered: plus(a.delivered, b.delivered),
 })
 
@@ -93,6 +93,6 @@ export const endedWorker = ({ version, status, traffic }: Snapshot): Snapshot =>
     capacity: 0,
     reached: [],
     maxima: {},
-    streams: {},
+    pushConnections: {},
   },
 })

@@ -32,7 +32,7 @@ export interface Traffic {
   /** The values of the per-process limits on clients, by name. */
   readonly maxima: Numbers
   /** The number of open push connections, by transport. */
-  readonly streams: Numbers
+  readonly pushConnections: Numbers
   /** The number of messages delivered on push connections, by transport. */
   readonly delivered: Numbers
 }
@@ -88,7 +88,7 @@ const delivered = ({ status, traffic }: Snapshot): Series[] => {
 
 const subscribers = ({ status, traffic }: Snapshot): Series[] => {
   const { subscribers: all = 0, streams = 0 } = status.gauges
-  return [['poll', all - streams], ...Object.entries(traffic.streams)]
+  return [['poll', all - streams], ...Object.entries(traffic.pushConnections)]
 }
 
 const gaps = ({ status: { counters } }: Snapshot): Series[] => {

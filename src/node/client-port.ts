@@ -162,7 +162,7 @@ export class ClientPort {
           connections: context.options.maxConnections,
           memory: max_memory,
         },
-        streams: byTransport('open'),
+        pushConnections: byTransport('open'),
         delivered: byTransport('delivered'),
       },
     }

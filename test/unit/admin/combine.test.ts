@@ -36,7 +36,7 @@ const snapshotOf = (name: string, n: number): Snapshot => ({
     capacity: 1,
     reached: ['streaming_connections'],
     maxima: { streaming_connections: 2 },
-    streams: { sse: n, ws: 0 },
+    pushConnections: { sse: n, ws: 0 },
     delivered: { sse: 0, ws: n },
   },
 })
@@ -69,7 +69,7 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
     capacity: 3,
     reached: ['streaming_connections'],
     maxima: { streaming_connections: 6 },
-    streams: { sse: 5, ws: 0 },
+    pushConnections: { sse: 5, ws: 0 },
     delivered: { sse: 0, ws: 5 },
   })
   t.end()
@@ -78,6 +78,6 @@ test('a node counts its messages once, and the clients of all its workers', (t) 
 test('the counters of an ended worker still count, but its clients do not', (t) => {
   const { status, traffic } = plusWorker(snapshotOf('node', 1), endedWorker(snapshotOf('x', 2)))
   t.match(status, { counters: { delivered: 3 }, gauges: { subscribers: 1 } })
-  t.match(traffic, { requests: 3, connections: 1, streams: { sse: 1 }, delivered: { ws: 3 } })
+  t.match(traffic, { requests: 3, connections: 1, pushConnections: { sse: 1 }, delivered: { ws: 3 } })
   t.end()
 })

@@ -78,7 +78,7 @@ const snapshot: Snapshot = {
     capacity: 0,
     reached: [],
     maxima: {},
-    streams: { sse: 3, ws: 4 },
+    pushConnections: { sse: 3, ws: 4 },
     delivered: { sse: 10, ws: 50 },
   },
 }
