@@ -359,6 +359,7 @@ export class Engine {
     const { maxMemory, maxChannels, retentionBytes } = this.#options
     const limits = { max_memory: maxMemory, max_channels: maxChannels, max_retained_bytes: retentionBytes }
     const dedupKeys = { keys: budgets.keys.dedupRecords, producers: budgets.producers.dedupRecords }
+
     const gauges = {
       ...kept,
       ...capacities,
@@ -373,6 +374,7 @@ export class Engine {
       revocations_usage: this.revocations.quota.usageBelow(0),
       purges_usage: this.#usage.markers.usageBelow(0),
     }
+
     for (const { subscribers, channels } of this.#log.stores) {
       gauges.streams += subscribers.pushCount
       gauges.channels += channels.size

@@ -242,7 +242,8 @@ export class Channels extends ChannelRegistry {
    */
   #fillRings(run: Run): Channel[] {
     const channels: Channel[] = []
-    const pass = this.#pass++
+    const pass = this.#pass
+    this.#pass++
     for (const entry of run) {
       const { channelRef } = entry
       if (channelRef instanceof Channel && channelRef.metIn === pass) channelRef.ring.push(entry)

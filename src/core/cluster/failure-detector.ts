@@ -337,8 +337,9 @@ export class FailureDetector {
       // the peer is either an earlier incarnation of this node, or a running duplicate, in which case one of the two
       // nodes will stop.
       const superseded = peer.state.name === this.options.name || owners.get(peer.state.name) !== peer
-      if (superseded && !peer.superseded && !peer.isNew) replaced.push(peer)
-      else if (!superseded && (peer.superseded || peer.isNew)) fresh.push(peer)
+      const wasDialled = !peer.superseded && !peer.isNew
+      if (superseded && wasDialled) replaced.push(peer)
+      else if (!superseded && !wasDialled) fresh.push(peer)
       peer.superseded = superseded
       peer.isNew = false
     }

@@ -173,9 +173,10 @@ export class Tombstones {
     return this.#dead(members, view, nowMs).flatMap((origin) => {
       const { id, received: seq, time: lastTime, retirement } = origin
       const end = this.#ends.get(id)
+      if (retirement || seq === 0 || !end?.later) return []
       const isOld = this.#ageMsOf(lastTime) > originRetentions * this.options.retentionMs
-      const isDue = end?.later && isOld && seq > 0 && !retirement && !this.#isNews(origin, nowMs)
-      return isDue ? { id, seq, after: [...end.after], lastTime, time: 0 } : []
+      if (!isOld || this.#isNews(origin, nowMs)) return []
+      return { id, seq, after: [...end.after], lastTime, time: 0 }
     })
   }
 

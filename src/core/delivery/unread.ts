@@ -197,7 +197,8 @@ const first = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }
   let left = bytes
   for (const entry of entries) {
     left -= bytesOf(entry)
-    reading.hasMore = found.length >= limit || (left < 0 && found.length > 0)
+    const isTooLarge = left < 0 && found.length > 0
+    reading.hasMore = found.length >= limit || isTooLarge
     if (reading.hasMore) break
     found.push(entry)
   }
@@ -275,6 +276,7 @@ const readDense = (channels: readonly Channel[], reading: ReadPosition, page: Pa
   // Do not read the log sequentially if any of the channels holds a last value. A last value that was copied out of a
   // dead node's log must be delivered at the position of the original message, not at the copy's position in the log.
   if (recordsAfter(reading) < channels.length || channels.some(({ hasValue }) => hasValue)) return undefined
+
   const followed = new Set<unknown>(channels)
   const heads = firstUnread(reading)
   const found: Entry[] = []
@@ -282,9 +284,11 @@ const readDense = (channels: readonly Channel[], reading: ReadPosition, page: Pa
   let skipped = 0
   for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
     if (entry.channelRef instanceof SharedChannels || skipped > found.length) return undefined
-    if (entry.kept && followed.has(entry.channelRef) && reading.wants(entry, page.step.nowMs)) {
+    const isFollowed = entry.kept && followed.has(entry.channelRef)
+    if (isFollowed && reading.wants(entry, page.step.nowMs)) {
       left -= entry.contentBytes
-      reading.hasMore = found.length >= page.limit || (left < 0 && found.length > 0)
+      const isTooLarge = left < 0 && found.length > 0
+      reading.hasMore = found.length >= page.limit || isTooLarge
       if (reading.hasMore) break
       found.push(entry)
     } else {

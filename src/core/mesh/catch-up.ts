@@ -440,7 +440,9 @@ export class CatchUp {
   dropOrphans(members: readonly NodeId[]): void {
     if (this.#heldTarget) return
     const committedBy = this.#committedBy
-    if (this.mesh.isCaughtUp || !committedBy || members.some((id) => committedBy.includes(id))) return
+    if (this.mesh.isCaughtUp || !committedBy) return
+    const hasWitness = members.some((id) => committedBy.includes(id))
+    if (hasWitness) return
     this.#committedBy = undefined
     this.mesh.clear()
   }

@@ -134,6 +134,11 @@ export class Proposal {
     this.movedMs = startedMs
   }
 
+  /** True if a response for the view `id` from the node `from` belongs to this proposal. */
+  concerns(id: ViewId, from: NodeId): boolean {
+    return sameView(this.id, id) && this.members.includes(from)
+  }
+
   /** The members that have not yet responded to the current phase of the proposal. */
   get silent(): NodeId[] {
     const responded = this.sync ? this.synced : this.states

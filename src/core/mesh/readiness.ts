@@ -2,6 +2,7 @@
 
 import type { Refusal } from '../../shared/errors.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
+import type { PeerState } from '../cluster/failure-detector.js'
 import type { CoreOptions } from '../options.js'
 import { type NamedNode, sameView } from '../peer-messages.js'
 import type { Dialled } from '../step.js'
@@ -116,9 +117,9 @@ export class Readiness {
 
     // This node has caught up once it shares a view with a ready member.
     const { view } = viewChange
-    this.mesh.isCaughtUp = detector
-      .living(now.ms)
-      .some(({ id, state }) => state.ready && view.members.includes(id) && sameView(state.view, view.id))
+    const isReadyMember = ({ id, state }: PeerState): boolean =>
+      state.ready && view.members.includes(id) && sameView(state.view, view.id)
+    this.mesh.isCaughtUp = detector.living(now.ms).some(isReadyMember)
     return false
   }
 
@@ -127,11 +128,13 @@ export class Readiness {
     const { detector, options, now, self } = this.mesh
     // A ready node that has fallen silent may still be running. Founding a cluster without it could create a second
     // one.
-    const mayReturn = [...detector.all()].some(
-      (peer) =>
-        peer.state.ready && !peer.superseded && detector.isRunning(peer, now.ms, silences * options.suspectTimeoutMs),
-    )
-    return !mayReturn && !this.#isNew && this.#isAlone && detector.living(now.ms).every(({ id }) => id > self)
+    const waitMs = silences * options.suspectTimeoutMs
+    const mayReturn = (peer: PeerState): boolean =>
+      peer.state.ready && !peer.superseded && detector.isRunning(peer, now.ms, waitMs)
+    if ([...detector.all()].some(mayReturn)) return false
+
+    const hasSearched = !this.#isNew && this.#isAlone
+    return hasSearched && detector.living(now.ms).every(({ id }) => id > self)
   }
 
   /** True during the first `bootstrapMs`, in which a running cluster and this node are expected to find each other. */

@@ -337,7 +337,8 @@ export class ViewChange {
   }
 
   onPropose(from: NodeId, id: ViewId, members: readonly NodeId[]): void {
-    if (from !== id.proposer || !members.includes(this.mesh.self) || !members.includes(from)) return
+    if (from !== id.proposer) return
+    if (!members.includes(this.mesh.self) || !members.includes(from)) return
     if (this.mesh.detector.get(from)?.superseded) return
 
     const isOutsideViewChange = !this.frozen || this.isCopying
@@ -389,7 +390,7 @@ export class ViewChange {
 
   onNack(from: NodeId, id: ViewId, ballot: number): void {
     const proposal = this.#proposal
-    if (!proposal || !sameView(proposal.id, id) || !proposal.members.includes(from)) return
+    if (!proposal?.concerns(id, from)) return
     this.#ballot = Math.max(this.#ballot, ballot)
     if (ballot < id.ballot) this.mesh.detector.get(from)?.rejected(this.#nowMs, excludeLeastMs, excludeMostMs)
     this.#abandon(retryAfterNackMs)
@@ -397,7 +398,7 @@ export class ViewChange {
 
   onState(from: NodeId, state: State): void {
     const proposal = this.#proposal
-    if (!proposal || proposal.sync || !sameView(proposal.id, state.id) || !proposal.members.includes(from)) return
+    if (!proposal?.concerns(state.id, from) || proposal.sync) return
     proposal.states.set(from, state)
     proposal.movedMs = this.#nowMs
     if (proposal.silent.length > 0) return
@@ -455,7 +456,7 @@ export class ViewChange {
 
   onSynced(from: NodeId, id: ViewId): void {
     const proposal = this.#proposal
-    if (!proposal?.sync || !sameView(proposal.id, id) || !proposal.members.includes(from)) return
+    if (!proposal?.concerns(id, from) || !proposal.sync) return
     proposal.synced.add(from)
     proposal.movedMs = this.#nowMs
     if (proposal.silent.length > 0) return
@@ -469,7 +470,8 @@ export class ViewChange {
    */
   onInstall(from: NodeId, id: ViewId): void {
     const sync = this.#sync
-    if (!sync || !this.#synced || !sameView(id, sync.id) || !sync.members.includes(from)) return
+    if (!sync || !this.#synced) return
+    if (!sameView(id, sync.id) || !sync.members.includes(from)) return
 
     this.view = { id: sync.id, members: sync.members }
     this.frozen = false

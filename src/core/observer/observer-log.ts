@@ -459,10 +459,13 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   status(now: Now): LogState {
     const { self, options, store, forwards, viewMembers, source, staging, serves: ready, refusals } = this
     const own = { ...knownMember(self, options), ...ownStatus, ready, in_view: false, ...this.info }
+
+    // An observer does not monitor each member. It shows all members as alive while its own lag is small.
     const behindMs = Math.round(now.ms - this.#completeMs)
     const state = behindMs > options.suspectTimeoutMs ? 'suspect' : 'alive'
     const member = { ...ownStatus, self: false, ready: true, state, heard_ms: behindMs } as const
     const others = viewMembers.map((known) => ({ ...known, ...member }))
+
     return {
       state: this.#state,
       view: { id: '', members: viewMembers.map(({ name }) => name) },
