@@ -116,7 +116,8 @@ class Dial {
       })
       socket.on('error', (error) => {
         const code = codeOf(error)
-        this.#failure ??= { code: this.#isSecure && !isAnswer(code) ? 'CERTIFICATE_REFUSED' : code }
+        const isResetAfterTls = this.#isSecure && !isAnswer(code)
+        this.#failure ??= { code: isResetAfterTls ? 'CERTIFICATE_REFUSED' : code }
       })
       socket.on('close', (code) => settle(this.#failure ?? { code }))
     })
@@ -208,8 +209,13 @@ const expired = (endMs = Number.POSITIVE_INFINITY): string =>
 export const dial = async (dependencies: DialDependencies): Promise<DialFailure | undefined> => {
   const attempt = new Dial(dependencies)
   const failure = await attempt.run()
-  const hasExpired = failure?.code === 'CERT_HAS_EXPIRED'
-  if (!failure || (!hasExpired && (isAnswer(failure.code) || !attempt.isCutOff))) return failure
+  if (!failure) return undefined
+
+  const hasExpired = failure.code === 'CERT_HAS_EXPIRED'
+  const mayLackTls = !isAnswer(failure.code) && attempt.isCutOff
+  if (!hasExpired && !mayLackTls) return failure
+
+  // These two failures are ambiguous. A second connection, which only starts TLS, finds their cause.
   const server = await detectTls(dependencies)
   if (hasExpired) return { ...failure, reason: expired(server?.certificateEndMs) }
   return server ? { code: 'TLS_MISSING' } : failure

@@ -130,8 +130,10 @@ export class Dialer {
   #dialShared(): void {
     const { self, connect, linked } = this.dependencies
     if (self.observes) return
-    for (const { seed, own, peer, address, ip } of this.#targets.values())
-      if (seed && !own && peer && linked(peer)) void connect(address, ip)
+    for (const { seed, own, peer, address, ip } of this.#targets.values()) {
+      const mayBeLoadBalancer = seed && !own
+      if (mayBeLoadBalancer && peer && linked(peer)) void connect(address, ip)
+    }
   }
 
   /**
@@ -139,16 +141,25 @@ export class Dialer {
    * dialled, unless a node was found at that address.
    */
   async #lookUp(address: string): Promise<void> {
+    const host = parseAddress(address)?.host ?? ''
+    // `ips` is undefined after a temporary DNS failure, and empty if the name does not exist.
     const ips = await this.dependencies
-      .resolve(parseAddress(address)?.host ?? '')
+      .resolve(host)
       .catch((error): string[] | undefined => (isTemporary(error) ? undefined : []))
     this.#unresolved.delete(address)
-    if (ips) this.#failing.delete(address)
-    else this.#failing.add(address)
-    for (const target of this.#targets.values())
-      if (target.address === address && target.ip && ips && !ips.includes(target.ip) && !target.peer)
-        this.#remove(target)
-    for (const ip of ips ?? []) this.#add(address, true, ip)
+
+    if (ips) {
+      this.#failing.delete(address)
+      for (const target of this.#targets.values()) {
+        if (target.address !== address || !target.ip) continue
+        const isGoneFromDns = !ips.includes(target.ip)
+        if (isGoneFromDns && !target.peer) this.#remove(target)
+      }
+      for (const ip of ips) this.#add(address, true, ip)
+    } else {
+      this.#failing.add(address)
+    }
+
     if (!this.#closed) this.#report()
   }
 
@@ -158,7 +169,10 @@ export class Dialer {
    */
   learn(peer: NodeId, address: string): void {
     const target = this.#targets.get(address) ?? this.#add(address, false)
-    if (!target || (target.peer !== undefined && target.peer > peer)) return
+    if (!target) return
+    const belongsToLaterPeer = target.peer !== undefined && target.peer > peer
+    if (belongsToLaterPeer) return
+
     this.#assign(target, peer, true)
     if (!target.dialling && !target.timer) this.#schedule(target, 0)
   }
@@ -214,7 +228,8 @@ export class Dialer {
    */
   async #dialBeside({ address, ip, own }: DialTarget, peer: NodeId): Promise<void> {
     const outcome = await this.dependencies.connect(address, ip)
-    if (outcome.type === 'nobody' && own && !this.#closed) this.dependencies.step({ type: 'refused', peer })
+    const hasPeerEnded = outcome.type === 'nobody' && own
+    if (hasPeerEnded && !this.#closed) this.dependencies.step({ type: 'refused', peer })
   }
 
   close(): void {
@@ -230,8 +245,10 @@ export class Dialer {
 
   #add(address: string, seed: boolean, ip?: string): DialTarget | undefined {
     const key = keyOf(address, ip)
-    const full = this.#targets.size >= this.dependencies.options.addressesMax
-    if (this.#closed || full || this.#targets.has(key) || !canDial(address)) return undefined
+    const isFull = this.#targets.size >= this.dependencies.options.addressesMax
+    if (this.#closed || isFull) return undefined
+    if (this.#targets.has(key) || !canDial(address)) return undefined
+
     const initial = { own: false, attempts: 0, dialling: false, isTried: false, refusal: undefined, timer: undefined }
     const target: DialTarget = { address, seed, ip, peer: undefined, ...initial }
     this.#targets.set(key, target)
@@ -249,22 +266,28 @@ export class Dialer {
   #report(): void {
     const targets = [...this.#targets.values()]
     const seeds = targets.filter(({ seed }) => seed)
+
     // Report an error only if all `--join` addresses lead to observers, through which a node cannot join. Reaching some
     // observers is normal, because one DNS name may cover both members and observers.
-    const hasNoMember =
-      !this.#hasFoundSelf && seeds.every(({ peer, isTried }) => (peer ? this.dependencies.cannotJoin(peer) : isTried))
+    const leadsToNoMember = ({ peer, isTried }: DialTarget): boolean =>
+      peer ? this.dependencies.cannotJoin(peer) : isTried
+    const hasNoMember = !this.#hasFoundSelf && seeds.every(leadsToNoMember)
     const refusals = targets.flatMap(({ address, seed, peer, refusal }): DialRefusal[] => {
       const error = peer && this.#incompatible.get(peer)
       if (error) return [{ address, reason: error.reason, incompatible: peer }]
-      const reason = seed && peer && hasNoMember ? observerOnly : refusal
+      const isObserverOnly = seed && peer && hasNoMember
+      const reason = isObserverOnly ? observerOnly : refusal
       return reason ? [{ address, reason }] : []
     })
-    // A name that fails temporarily may hide a running cluster. Once this node has found a peer, that name is
-    // treated like an unreachable node, because some resolvers fail in this way for a stopped container.
+
+    // A host name whose DNS lookup fails temporarily may belong to a running cluster, so this node waits for DNS. It
+    // stops waiting once it has found any peer, because some resolvers also report a temporary failure for the name of
+    // a stopped container.
     const awaitsDns = this.#failing.size > 0 && targets.every(({ peer }) => !peer)
     // Until every `--join` address has been tried, this node does not know whether a cluster exists. Other addresses do
     // not matter here, because they can only have been learned from an existing cluster.
     const isUndecided = this.#unresolved.size > 0 || awaitsDns || seeds.some(({ isTried }) => !isTried)
+
     const report = JSON.stringify([refusals, isUndecided])
     if (report === this.#reported) return
     this.#reported = report
@@ -302,17 +325,21 @@ export class Dialer {
       this.#schedule(target, blockedMs)
       return
     }
+
     target.dialling = true
     target.attempts++
     const outcome = await this.dependencies.connect(target.address, target.ip)
     target.dialling = false
-    if (this.#targets.get(keyOf(target.address, target.ip)) === target) this.#handleOutcome(target, outcome)
+
+    const isStillWanted = this.#targets.get(keyOf(target.address, target.ip)) === target
+    if (isStillWanted) this.#handleOutcome(target, outcome)
   }
 
   #handleOutcome(target: DialTarget, outcome: DialOutcome): void {
     target.isTried = true
     target.refusal = outcome.type === 'refused' ? outcome.reason : undefined
-    this.#hasFoundSelf ||= outcome.type === 'self'
+    if (outcome.type === 'self') this.#hasFoundSelf = true
+
     // Stop dialling an address that leads to this node itself, unless it comes from `--join`. A `--join` address may be
     // a load balancer, which can route the next attempt to another node.
     if (outcome.type === 'self' && !target.seed) {
@@ -321,13 +348,16 @@ export class Dialer {
     }
     if (outcome.type === 'found') this.#assign(target, outcome.peer, outcome.own && !target.ip)
     this.#report()
+
     const { peer } = target
     if (peer !== undefined && this.dependencies.linked(peer)) {
       target.attempts = 0
       return
     }
     this.#retry(target)
-    if (outcome.type !== 'nobody' || peer === undefined || !target.own) return
+
+    const hasPeerEnded = outcome.type === 'nobody' && target.own
+    if (!hasPeerEnded || peer === undefined) return
     this.#clearIncompatible(peer)
     this.dependencies.step({ type: 'refused', peer })
   }

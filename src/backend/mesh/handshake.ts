@@ -80,7 +80,8 @@ export class PeerHandshake {
    */
   proof(): Uint8Array {
     const secret = this.#provenSecret ?? this.#secrets[0]
-    return packValue(proof.pack({ mac: secret ? this.#mac(secret, this.role) : new Uint8Array() }))
+    const mac = secret ? this.#mac(secret, this.role) : new Uint8Array()
+    return packValue(proof.pack({ mac }))
   }
 
   /**
@@ -93,12 +94,15 @@ export class PeerHandshake {
     const role = otherRole(this.role)
     const known = this.#secrets.filter((secret) => isSame(theirs.mac, this.#mac(secret, role)))
     this.#provenSecret = known[0]
-    const open = this.#secrets.length === 0 && theirs.mac.length === 0
-    return this.#provenSecret || open ? undefined : new PeerError(closeCodes.wrongSecret, secretsDiffer)
+
+    const neitherHasSecret = this.#secrets.length === 0 && theirs.mac.length === 0
+    if (this.#provenSecret || neitherHasSecret) return undefined
+    return new PeerError(closeCodes.wrongSecret, secretsDiffer)
   }
 
   #mac(secret: Uint8Array, role: Role): Uint8Array {
-    const [dialler, accepter] = this.role === 'dial' ? [this.hello, this.#theirHello] : [this.#theirHello, this.hello]
+    const dialler = this.role === 'dial' ? this.hello : this.#theirHello
+    const accepter = this.role === 'dial' ? this.#theirHello : this.hello
     const mac = createHmac('sha256', secret).update(role)
     for (const part of [dialler, accepter]) mac.update(encodeLength(part)).update(part)
     return mac.digest()

@@ -36,8 +36,17 @@ export interface LinkEvents {
  * Returns the size of a WebSocket frame's header for a payload of this size. Frames from the dialling side also carry a
  * mask.
  */
-const headerBytes = (bytes: number, isMasked: boolean): number =>
-  (bytes < 126 ? 2 : bytes < 65_536 ? 4 : 10) + (isMasked ? 4 : 0)
+const headerBytes = (bytes: number, isMasked: boolean): number => {
+  const maskBytes = isMasked ? 4 : 0
+  if (bytes < 126) return 2 + maskBytes
+  if (bytes < 65_536) return 4 + maskBytes
+  return 10 + maskBytes
+}
+
+/** The first byte of a WebSocket frame that holds a whole binary message: the FIN bit, and opcode 2. */
+const finalBinaryFrame = 0x82
+/** The bit in the second byte of a WebSocket frame that says that a mask follows the length. */
+const maskBit = 0x80
 
 /**
  * For a payload of up to this many bytes, copying the header and the payload into one buffer is cheaper than the two
@@ -52,8 +61,9 @@ const createFrame = (payload: Uint8Array, isMasked: boolean): Buffer => {
   const { length } = payload
   const start = headerBytes(length, isMasked)
   const frame = Buffer.allocUnsafe(start + length)
-  frame[0] = 0x82
-  frame[1] = (isMasked ? 0x80 : 0) | Math.min(length, 126)
+  frame[0] = finalBinaryFrame
+  // The length 126 means that the real length follows in the next two bytes.
+  frame[1] = (isMasked ? maskBit : 0) | Math.min(length, 126)
   if (length >= 126) frame.writeUInt16BE(length, 2)
   if (isMasked) frame.writeUInt32BE(0, start - 4)
   frame.set(payload, start)
@@ -142,7 +152,8 @@ export class Link {
    */
   get wantsAnother(): boolean {
     if (this.isOutdated) return this.open
-    return this.isQuiet && this.open && (this.#silentChecks < eagerChecks || this.#silentChecks % 4 === 0)
+    const isDue = this.#silentChecks < eagerChecks || this.#silentChecks % 4 === 0
+    return this.isQuiet && this.open && isDue
   }
 
   /** The number of bytes in this link's send queue. */

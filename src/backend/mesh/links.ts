@@ -74,6 +74,7 @@ export class Links {
     // Every connection attempt adds a listener to this signal, so turn off the warning about too many listeners.
     setMaxListeners(0, this.#abort.signal)
     this.#refusals = new RefusalLog(options.reportMs, report)
+
     this.#listener = new PeerListener(dependencies, {
       accepted: (peer) => this.#accept(peer),
       refused: (from, reason, code) => this.#refusals.add(from, reason, code),
@@ -85,11 +86,12 @@ export class Links {
       blockedMs: (peer) => this.#blockedMs(peer),
       connect: (address, ip) => this.#connect(address, ip),
     })
+
     this.#events = {
-      message: ({ peer }, message) =>
-        message.type === 'survey'
-          ? dependencies.surveyed?.(peer.id, message)
-          : step({ type: 'received', from: peer.id, message }),
+      message: ({ peer }, message) => {
+        if (message.type === 'survey') dependencies.surveyed?.(peer.id, message)
+        else step({ type: 'received', from: peer.id, message })
+      },
       receiving: ({ peer }) => step({ type: 'receiving', from: peer.id }),
       broken: ({ peer }, { code, reason }) => this.hangup(peer.id, code, reason),
       full: ({ peer }) => report({ event: 'peer_too_slow', detail: { peer: peer.name, id: peer.id } }),
@@ -114,9 +116,12 @@ export class Links {
       // the settings would lose it.
       this.#tls = { ...this.#tls, ...tls }
     }
+
     const before = this.#trust
     this.#trust = listTrusted(this.dependencies.secrets, this.#tls)
-    if (before.every((proof) => this.#trust.includes(proof))) return
+    const isAllStillTrusted = before.every((credential) => this.#trust.includes(credential))
+    if (isAllStillTrusted) return
+
     this.#trustRemovedMs = performance.now()
     this.dependencies.report({ event: 'peer_trust_removed', detail: { links: this.#links.size } })
     for (const link of this.#open) link.endMs = Math.min(link.endMs, this.#endMsFor(link.peer.observes))
@@ -130,7 +135,8 @@ export class Links {
    */
   #endMsFor(isObserver: boolean): number {
     const { self, options } = this.dependencies
-    return this.#trustRemovedMs + (isObserver || self.observes ? 0 : options.proveAgainMs)
+    const graceMs = isObserver || self.observes ? 0 : options.proveAgainMs
+    return this.#trustRemovedMs + graceMs
   }
 
   /** Adds the addresses of `--join` or `--observe`, which are dialled for as long as the node runs. */
@@ -159,8 +165,9 @@ export class Links {
     const links = to.flatMap((peer) => this.#links.get(peer) ?? [])
     if (links.length === 0) return
     const bytes = encode(message)
-    if (bytes.length <= this.dependencies.options.frameBytes) for (const link of links) this.#count(link.send(bytes))
-    else {
+    if (bytes.length <= this.dependencies.options.frameBytes) {
+      for (const link of links) this.#count(link.send(bytes))
+    } else {
       // Log and drop a message that exceeds the frame size limit. The peer would close the link on receiving it, and
       // again after each retransmission.
       const detail = { type: message.type, bytes: bytes.length }
@@ -178,6 +185,7 @@ export class Links {
     const now = performance.now()
     for (const [id, until] of this.#blockedUntil) if (until <= now) this.#blockedUntil.delete(id)
     this.#blockedUntil.set(peer, now + this.dependencies.options.blockedMs)
+
     const link = this.#links.get(peer)
     if (!link) return
     this.#refusals.add(link.peer.address, reason, code)
@@ -211,6 +219,7 @@ export class Links {
     const { options, protocols } = this.dependencies
     const agreed = agree(protocols, announced)
     const handshake = this.#createHandshake('accept', agreed instanceof PeerError ? protocols.max : agreed)
+
     const greeting = new HandshakeExchange({
       socket,
       raw,
@@ -228,6 +237,7 @@ export class Links {
         },
       },
     })
+
     if (agreed instanceof PeerError) greeting.refuse(agreed)
     return (refusal) => greeting.refuse(refusal)
   }
@@ -235,7 +245,8 @@ export class Links {
   async #connect(address: string, ip?: string): Promise<DialOutcome> {
     const sinceMs = performance.now()
     let reached: Hello | undefined
-    let greeting = false
+    let isInProgress = false
+
     const failure = await dial({
       ...this.dependencies,
       address,
@@ -246,19 +257,23 @@ export class Links {
       met: (hello) => {
         reached = hello
         const old = this.#links.get(hello.id)
-        const taken = (old !== undefined && !old.isQuiet && !old.isOutdated) || this.#inProgress.has(hello.id)
-        const refusal = this.#reasonToRefuse(hello.id) ?? (taken ? alreadyLinked : undefined)
-        greeting = refusal === undefined
-        if (greeting) this.#inProgress.add(hello.id)
+        const hasWorkingLink = old !== undefined && !old.isQuiet && !old.isOutdated
+        const refusal = this.#reasonToRefuse(hello.id)
+        if (refusal) return refusal
+        if (hasWorkingLink || this.#inProgress.has(hello.id)) return alreadyLinked
+
+        isInProgress = true
+        this.#inProgress.add(hello.id)
         // The old link to this peer was authenticated before a secret or CA was removed. Close it now, or the peer
         // would keep it and refuse the new link. The interruption is short, because the new link needs only one more
         // round trip.
-        if (greeting && old?.isOutdated) old.abort(closeCodes.doubled)
-        return refusal
+        if (old?.isOutdated) old.abort(closeCodes.doubled)
+        return undefined
       },
       greeted: (connection) => this.#dialled(connection, sinceMs),
     })
-    if (greeting && reached) this.#inProgress.delete(reached.id)
+
+    if (isInProgress && reached) this.#inProgress.delete(reached.id)
     return this.#outcome(address, reached, failure)
   }
 
@@ -291,7 +306,8 @@ export class Links {
    */
   #admit(peer: NodeId, decide: (refusal?: PeerError) => void): void {
     const old = this.#links.get(peer)
-    if (!old?.peer.dialled || old.isQuiet || peer < this.dependencies.self.id) decide()
+    const newLinkWins = !old?.peer.dialled || old.isQuiet || peer < this.dependencies.self.id
+    if (newLinkWins) decide()
     else old.probe((alive) => decide(alive ? alreadyLinked : undefined))
   }
 
@@ -302,17 +318,18 @@ export class Links {
   #dialled(connection: PeerConnection, sinceMs: number): void {
     const { socket, peer } = connection
     const old = this.#links.get(peer.id)
-    if (old?.open && !old.isQuiet && peer.id < this.dependencies.self.id) socket.close(closeCodes.doubled)
+    const oldLinkWins = old?.open && !old.isQuiet && peer.id < this.dependencies.self.id
+    if (oldLinkWins) socket.close(closeCodes.doubled)
     else this.#addLink(connection, sinceMs)
   }
 
   #outcome(address: string, reached: Hello | undefined, failure: DialFailure | undefined): DialOutcome {
     if (reached?.id === this.dependencies.self.id) return { type: 'self' }
-    if (reached && (!failure || failure.code === closeCodes.doubled)) {
-      return { type: 'found', peer: reached.id, own: reached.address === address }
-    }
-    if (!failure || unreported.has(failure.code))
-      return { type: failure?.code === 'ECONNREFUSED' ? 'nobody' : 'failed' }
+    const isLinked = !failure || failure.code === closeCodes.doubled
+    if (reached && isLinked) return { type: 'found', peer: reached.id, own: reached.address === address }
+    if (failure?.code === 'ECONNREFUSED') return { type: 'nobody' }
+    if (!failure || unreported.has(failure.code)) return { type: 'failed' }
+
     const reason = failure.reason ?? describeCloseCode(failure.code)
     this.#refusals.add(address, reason, failure.code)
     return isAnswer(failure.code) ? { type: 'refused', reason } : { type: 'failed' }
@@ -336,12 +353,16 @@ export class Links {
       connection.socket.terminate()
       return
     }
+
+    // A connection that was opened before a secret or CA was removed may have been authenticated with it.
     const { id, name, address, observes, dialled, protocol } = connection.peer
-    const endMs = sinceMs <= this.#trustRemovedMs ? this.#endMsFor(observes) : Number.POSITIVE_INFINITY
+    const isOutdated = sinceMs <= this.#trustRemovedMs
+    const endMs = isOutdated ? this.#endMsFor(observes) : Number.POSITIVE_INFINITY
     if (endMs <= performance.now()) {
       connection.socket.close(closeCodes.tryLater)
       return
     }
+
     const old = this.#links.get(id)
     const link = new Link(connection, this.dependencies.options, this.#events)
     link.endMs = endMs
@@ -352,6 +373,7 @@ export class Links {
       this.#unlink(old, closeCodes.doubled)
     }
     this.#links.set(id, link)
+
     const isAmongMembers = !observes && !this.dependencies.self.observes
     if (isAmongMembers) this.dial(id, address)
     this.#dialer.linked(id)
@@ -377,10 +399,12 @@ export class Links {
   #closed(link: Link, code: number): void {
     const { id } = link.peer
     this.#open.delete(link)
+
     if (this.#links.get(id) === link && code === closeCodes.badFrame)
       this.#dialer.markIncompatible(id, 'it cannot read a frame of this node')
     if (this.#links.get(id) === link) this.#unlink(link, code)
     if (!this.#links.has(id)) this.#dialer.unlinked(id)
+
     if (this.#open.size > 0) return
     clearInterval(this.#checkTimer)
     this.#checkTimer = undefined
@@ -398,8 +422,9 @@ export class Links {
   #replaceLinks(): void {
     const nowMs = performance.now()
     for (const link of this.#open) if (link.endMs <= nowMs) link.abort(closeCodes.tryLater)
-    for (const [peer, link] of this.#links)
+    for (const [peer, link] of this.#links) {
       if (link.wantsAnother && this.#blockedMs(peer) === 0) this.#dialer.again(peer)
+    }
   }
 }
 

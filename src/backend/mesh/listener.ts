@@ -90,6 +90,7 @@ export class PeerListener {
     this.#on = on
     this.#sockets = new WebSocketServer({ noServer: true, clientTracking: false, ...socketOptions(options) })
     this.#sockets.on('headers', (headers) => headers.push(`${protocolHeader}: ${announce(protocols)}`))
+
     const plain = { maxHeaderSize: options.preauthBytes }
     const refuse = (_request: IncomingMessage, response: ServerResponse): void => {
       response
@@ -99,6 +100,7 @@ export class PeerListener {
     this.#server = tls
       ? createSecureServer({ ...plain, ...peerPort(tls), handshakeTimeout: options.preauthMs }, refuse)
       : createServer(plain, refuse)
+
     if (tls) this.#server.on('connection', (raw) => this.#awaitTls(raw))
     this.#server.on('tlsClientError', (error: NodeJS.ErrnoException, raw: TLSSocket) =>
       on.refused(raw.remoteAddress ?? '', tlsFailure(error, raw), closeCodes.wrongSecret),
@@ -132,16 +134,19 @@ export class PeerListener {
   async close(): Promise<void> {
     for (const { raw } of [...this.#beforeTls.values(), ...this.#unauthenticated.values()]) raw.destroy()
     const servers = [this.#server, ...this.#others].filter(({ listening }) => listening)
-    await Promise.all(servers.map((server) => new Promise<void>((resolve) => server.close(() => resolve()))))
+    const closeServer = (server: NetServer): Promise<void> => new Promise((resolve) => server.close(() => resolve()))
+    await Promise.all(servers.map(closeServer))
   }
 
   /** Tracks a connection during its TLS handshake. Such connections have the same limit as unauthenticated peers. */
   #awaitTls(raw: Socket): void {
-    const oldest = this.#beforeTls.size >= this.#options.unauthenticatedMax && oldestOfBusiest(this.#beforeTls.values())
+    const isFull = this.#beforeTls.size >= this.#options.unauthenticatedMax
+    const oldest = isFull ? oldestOfBusiest(this.#beforeTls.values()) : undefined
     if (oldest) {
       this.#beforeTls.delete(oldest.ends)
       oldest.raw.destroy()
     }
+
     const ends = describeEndpoints(raw)
     this.#beforeTls.set(ends, { raw, from: raw.remoteAddress ?? '', ends, sinceMs: performance.now() })
     raw.on('close', () => this.#beforeTls.delete(ends))
@@ -152,6 +157,7 @@ export class PeerListener {
     this.#beforeTls.delete(describeEndpoints(raw))
     raw.setNoDelay(true)
     if (this.#unauthenticated.size >= this.#options.unauthenticatedMax) this.#makeSpace()
+
     const timer = setTimeout(() => this.#unauthenticated.get(raw)?.refuse(tooSlow), this.#options.preauthMs)
     const from = raw.remoteAddress ?? ''
     this.#unauthenticated.set(raw, {
@@ -235,8 +241,16 @@ const tlsFailure = ({ code, message }: NodeJS.ErrnoException, { authorizationErr
 /** Returns the oldest connection from the address that has the most connections. */
 const oldestOfBusiest = <Waiting extends { readonly from: string }>(all: Iterable<Waiting>): Waiting | undefined => {
   const byAddress = new Map<string, Waiting[]>()
-  for (const waiting of all) byAddress.set(waiting.from, [...(byAddress.get(waiting.from) ?? []), waiting])
-  return [...byAddress.values()].reduce((most, each) => (each.length > most.length ? each : most), [])[0]
+  for (const waiting of all) {
+    const earlier = byAddress.get(waiting.from) ?? []
+    byAddress.set(waiting.from, [...earlier, waiting])
+  }
+
+  let busiest: Waiting[] = []
+  for (const connections of byAddress.values()) {
+    if (connections.length > busiest.length) busiest = connections
+  }
+  return busiest[0]
 }
 
 const plain = (status: number): string =>

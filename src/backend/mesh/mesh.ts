@@ -148,6 +148,7 @@ export class Mesh implements Backend {
     const isAlone = this.#links.peers.length === 0 && (waits || !this.#joinAddresses.some(isKnown))
     const option = this.#observes ? '--observe' : '--join'
     const effect = waits ? 'waits for a DNS server' : 'runs alone'
-    return `${name} does not resolve${isAlone ? `; this node ${effect}` : ''}: check ${option} and DNS`
+    const consequence = isAlone ? `; this node ${effect}` : ''
+    return `${name} does not resolve${consequence}: check ${option} and DNS`
   }
 }
