@@ -26,15 +26,23 @@ export class BinaryWriter {
   integer(value: number): void {
     const bytes = this.#reserve(integerBytes)
     let rest = value
-    for (; rest >= 128; rest = Math.floor(rest / 128)) bytes[this.#at++] = 128 | (rest & 127)
+    while (rest >= 128) {
+      bytes[this.#at++] = 128 | (rest & 127)
+      rest = Math.floor(rest / 128)
+    }
     bytes[this.#at++] = rest
   }
 
   text(value: string): void {
-    if (value.length <= shortBytes && this.#shortAscii(value)) return
+    if (value.length <= shortBytes) {
+      const isWritten = this.#shortAscii(value)
+      if (isWritten) return
+    }
+
     const length = Buffer.byteLength(value)
     this.integer(length)
-    this.#at += this.#reserve(length).write(value, this.#at)
+    const bytes = this.#reserve(length)
+    this.#at += bytes.write(value, this.#at)
   }
 
   block(value: Uint8Array): void {
@@ -60,7 +68,8 @@ export class BinaryWriter {
   }
 
   #reserve(length: number): Buffer {
-    if (this.#at + length > this.#bytes.length) this.#bytes = Buffer.concat([this.bytes], 2 * (this.#at + length))
+    const needed = this.#at + length
+    if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.bytes], 2 * needed)
     return this.#bytes
   }
 }
@@ -77,12 +86,15 @@ export class BinaryReader {
 
   integer(max = Number.MAX_SAFE_INTEGER): number {
     let value = 0
-    for (let i = 0, weight = 1; i < integerBytes; i++, weight *= 128) {
+    let weight = 1
+    for (let i = 0; i < integerBytes; i++) {
       const byte = this.bytes[this.#at++]
       if (byte === undefined) throw badFrame('cut off')
       value += (byte & 127) * weight
-      if (byte < 128 && value <= max) return value
-      if (byte < 128) break
+      const isLastByte = byte < 128
+      if (isLastByte && value <= max) return value
+      if (isLastByte) break
+      weight *= 128
     }
     throw badFrame(`expected an integer up to ${max}`)
   }

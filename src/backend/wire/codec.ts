@@ -141,8 +141,8 @@ const outcome: Field<Outcome> = {
     return value.errors ? [value.ok, rest, errors.pack(value.errors)] : [value.ok, rest]
   },
   parse: (raw) => {
-    const [ok, rest, named] = array(raw, 2, 3)
-    const more = named !== undefined && { errors: errors.parse(named) }
+    const [ok, rest, rawErrors] = array(raw, 2, 3)
+    const more = rawErrors === undefined ? undefined : { errors: errors.parse(rawErrors) }
     return flag.parse(ok)
       ? { ok: true, ...accepted.parse(rest), ...more }
       : { ok: false, ...refused.parse(rest), ...more }
@@ -155,7 +155,10 @@ const viewId = struct<ViewId>({ ballot: count, proposer: nodeId })
 const closed = list(struct<ClosedLog>({ origin: nodeId, seq: count, view: viewId }), originsMax)
 
 const floorRow = struct({ tenant: tenantName, channel: channelName, seq: count, id: text(idBytes) })
-/** Every floor has the layout of a channel's floor. The other kinds have these tags in place of a tenant. */
+/**
+ * All kinds of floors are encoded as a `floorRow`. A floor of the kind `expired` or `prefix` has no tenant, so the
+ * tenant field holds one of these tags, which identifies the kind.
+ */
 const floorTags = { expired: '\u0004', prefix: '\u0005' }
 
 const floor: Field<Floor> = {
@@ -208,7 +211,9 @@ const batchHeadBytes = 96
  */
 const encodeBatch = ({ view, ackVector, first, records }: RecordBatch): Uint8Array => {
   const blocks = packRecords(records, first - 1)
-  const writer = new BinaryWriter(blocks.reduce((sum, { length }) => sum + length, batchHeadBytes))
+  const capacity = blocks.reduce((sum, { length }) => sum + length, batchHeadBytes)
+  const writer = new BinaryWriter(capacity)
+
   writer.integer(batchTag)
   writer.integer(view.ballot)
   writer.text(view.proposer)
@@ -224,8 +229,10 @@ const parseBatch = (bytes: Uint8Array): RecordBatch => {
   const reader = new BinaryReader(parseBlock(bytes))
   if (reader.integer() !== batchTag) throw badFrame('expected a batch')
   const view = { ballot: reader.integer(), proposer: nodeId.parse(reader.text(64)) }
+
   const ackVector: number[] = []
   for (let left = reader.integer(nodesMax); left > 0; left--) ackVector.push(reader.integer())
+
   const first = reader.integer()
   const blocks: Buffer[] = []
   for (let left = reader.integer(2); left > 0; left--) blocks.push(reader.block())
@@ -252,7 +259,8 @@ const pagePart: Field<PagePart> = {
     const part = range.parse(first)
     const records = parseRecords(second, part.after)
     const last = records.at(-1)
-    const [seq, time] = last ? [lastSeqOf(last), lastTimeOf(last)] : [part.after, 0]
+    const seq = last ? lastSeqOf(last) : part.after
+    const time = last ? lastTimeOf(last) : 0
     if (seq > part.to || time > part.time) throw badFrame('records beyond the announced end')
     return { ...part, records }
   },
@@ -266,8 +274,8 @@ const direct: Field<Direct> = {
   pack: (message) => (message.type === 'batch' ? encodeBatch(message) : pack(message)),
   parse: (raw) => {
     const message = raw instanceof Uint8Array ? parseBatch(raw) : parse(raw)
-    if (message.type === 'relay' || message.type === 'survey' || isOfObserver(message))
-      throw badFrame(`a message ${message.type} in a relay`)
+    const cannotBeRelayed = message.type === 'relay' || message.type === 'survey' || isOfObserver(message)
+    if (cannotBeRelayed) throw badFrame(`a message ${message.type} in a relay`)
     return message
   },
 }

@@ -45,9 +45,14 @@ const meanings = new Map<number | string, string>([
  */
 const silence = /^(E(CONN|HOST|NET|PIPE|TIMEDOUT|NOTFOUND|AI_|ADDR)|socket hang up$)/
 
+/** The code that a WebSocket reports if its connection has ended without a close frame (RFC 6455, section 7.4.1). */
+const abnormalClosure = 1006
+
 /** True if this close code or error proves that some server has responded at the dialled address. */
-export const isAnswer = (code: number | string): boolean =>
-  typeof code === 'number' ? code !== closeCodes.goingAway && code !== 1006 : !silence.test(code)
+export const isAnswer = (code: number | string): boolean => {
+  if (typeof code === 'string') return !silence.test(code)
+  return code !== closeCodes.goingAway && code !== abnormalClosure
+}
 
 const otherTls = 'only one of the two nodes uses TLS, or no node is at that address: check --tls-cert and --join'
 

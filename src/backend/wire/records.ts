@@ -89,6 +89,10 @@ const has = {
   columns: 65_536,
 }
 
+/** The bits of the integer with which an encoded log position begins. Each bit says that a part is included. */
+const positionHasOrigins = 1
+const positionHasTime = 2
+
 /**
  * The optional integer fields of a message's deduplication key (its idempotency key or producer id), each with its
  * maximum value.
@@ -115,8 +119,10 @@ const flagsOf = (record: StampedBlock, before: StampedBlock): number => {
   if (record.seq !== lastSeqOf(before) + 1) flags |= has.hole
   if (record.batchRemaining !== undefined) flags |= has.batchRemaining
   if (record.tenant !== before.tenant) flags |= has.tenant
-  if (number !== undefined && (dedupKey !== before.dedupKey || number - countOf(before) !== before.number))
-    flags |= has.number
+  if (number !== undefined) {
+    const continuesNumbering = dedupKey === before.dedupKey && number - countOf(before) === before.number
+    if (!continuesNumbering) flags |= has.number
+  }
   if (record.since !== undefined) flags |= has.since
   if (record.preceding !== undefined) flags |= has.preceding
   if (record.ttlMs !== undefined) flags |= has.ttlMs
@@ -138,6 +144,8 @@ class RowWriter extends BinaryWriter {
     this.integer(record.time - lastTimeOf(before))
     this.integer(record.head.length + record.tail.length)
     this.#channel(record.channel)
+
+    // The optional fields follow in the order of their flags.
     if (record.ageMs !== undefined) this.integer(record.ageMs)
     if (record.position && flags & has.position) this.#position(record.position)
     if (flags & has.hole) this.integer(record.seq - lastSeqOf(before) - 1)
@@ -188,9 +196,14 @@ class RowWriter extends BinaryWriter {
     const [origins, ...seqs] = isShared(position) ? position : [position.origins, ...position.seqs]
     const isNew = origins !== this.#origins && !sameIds(origins, this.#origins)
     this.#origins = origins
-    this.integer((isNew ? 1 : 0) | (isShared(position) ? 0 : 2))
-    if (isNew) this.integer(origins.length)
-    if (isNew) for (const origin of origins) this.text(origin)
+
+    const originsBit = isNew ? positionHasOrigins : 0
+    const timeBit = isShared(position) ? 0 : positionHasTime
+    this.integer(originsBit | timeBit)
+    if (isNew) {
+      this.integer(origins.length)
+      for (const origin of origins) this.text(origin)
+    }
     for (const seq of seqs) this.integer(seq)
     if (!isShared(position)) this.integer(position.time)
   }
@@ -218,6 +231,8 @@ class RowReader extends BinaryReader {
     const channel = this.#channel()
     const { tenant } = before
     const record: Mutable<StampedBlock> = { tenant, channel, head: '', tail, seq: lastSeqOf(before) + 1, time }
+
+    // The optional fields follow in the order of their flags.
     if (flags & has.samePosition && before.position) record.position = before.position
     if (flags & has.ageMs) record.ageMs = this.integer()
     if (flags & has.position) record.position = this.#position()
@@ -232,12 +247,17 @@ class RowReader extends BinaryReader {
     if (publisher) record.publisher = publisher
     if (flags & has.lastValue) record.lastValue = this.#lastValue(record)
     if (flags & has.columns) record.columns = this.#columns(flags, record)
+
+    // Check that the fields are consistent with each other.
     const { dedupKey, number, since = 0, preceding = 0 } = record
     const highest = Math.max(record.seq, time, number ?? 0) + (countOf(record) - 1)
-    if (time === lastTimeOf(before) || record.tenant === '' || highest > Number.MAX_SAFE_INTEGER)
+    const repeatsTime = time === lastTimeOf(before)
+    const overflows = highest > Number.MAX_SAFE_INTEGER
+    if (repeatsTime || record.tenant === '' || overflows)
       throw badFrame('a record with an invalid time, number or tenant')
-    if ((number !== undefined) !== (dedupKey !== undefined && dedupKey.digest === undefined))
-      throw badFrame('a sequence number without a producer, or a producer without one')
+    const hasNumber = number !== undefined
+    const hasProducer = dedupKey !== undefined && dedupKey.digest === undefined
+    if (hasNumber !== hasProducer) throw badFrame('a sequence number without a producer, or a producer without one')
     if (since + preceding > (number ?? 0)) throw badFrame('record details that contradict each other')
     return record
   }
@@ -247,12 +267,17 @@ class RowReader extends BinaryReader {
     const untilMs = this.integer()
     const seq = this.integer()
     if (seq === 0) return { untilMs }
-    return { untilMs, original: { seq, time: this.integer(time), origin: { id: nodeId.parse(this.text(64)) } } }
+    const originalTime = this.integer(time)
+    const id = nodeId.parse(this.text(64))
+    return { untilMs, original: { seq, time: originalTime, origin: { id } } }
   }
 
   #columns(flags: number, { channel, tail, dedupKey }: StampedBlock): NonNullable<Block['columns']> {
-    if (flags & (has.head | has.lastValue | has.since | has.preceding) || dedupKey?.digest !== undefined)
+    const singleMessageFlags = has.head | has.lastValue | has.since | has.preceding
+    const hasIdempotencyKey = dedupKey?.digest !== undefined
+    if (flags & singleMessageFlags || hasIdempotencyKey)
       throw badFrame('a block of several messages with the details of a single one')
+
     const channels = [channel]
     const lengths = [0]
     let left = tail.length
@@ -291,17 +316,24 @@ class RowReader extends BinaryReader {
   }
 
   #position(): PositionSource {
-    const bits = this.integer(3)
-    if (bits & 1) this.#origins = Array.from({ length: this.integer(originsMax) }, () => nodeId.parse(this.text(64)))
-    if (bits & 1 && !ascends(this.#origins)) throw badFrame('origins out of order')
+    const bits = this.integer(positionHasOrigins | positionHasTime)
+    if (bits & positionHasOrigins) {
+      const length = this.integer(originsMax)
+      this.#origins = Array.from({ length }, () => nodeId.parse(this.text(64)))
+      if (!ascends(this.#origins)) throw badFrame('origins out of order')
+    }
+
     const origins = this.#origins
     const seqs = origins.map(() => this.integer())
-    return bits & 2 ? { time: this.integer(), origins, seqs } : sharePosition(origins, seqs)
+    return bits & positionHasTime ? { time: this.integer(), origins, seqs } : sharePosition(origins, seqs)
   }
 
   #dedupKey(): DedupKey {
     const dedupKey: Mutable<DedupKey> = { user: this.text(nameBytes), key: this.text(nameBytes, 1) }
-    for (const [field, max] of dedupKeyFields) if (this.integer(1) === 1) dedupKey[field] = this.integer(max)
+    for (const [field, max] of dedupKeyFields) {
+      const isPresent = this.integer(1) === 1
+      if (isPresent) dedupKey[field] = this.integer(max)
+    }
     return dedupKey
   }
 }
@@ -319,9 +351,12 @@ export const packRecords = (records: readonly StampedBlock[], after: number): Ui
     rows.row(record, before)
     before = record
   }
+
+  // The payloads of a single block of several messages are already contiguous, and need not be copied.
   const { columns, tail } = before
   const isWhole = records.length === 1 && columns && tail instanceof Piece
-  return [rows.bytes, isWhole ? tail.bytes.subarray(tail.at, tail.at + tail.length) : joinContent(records)]
+  const content = isWhole ? tail.bytes.subarray(tail.at, tail.at + tail.length) : joinContent(records)
+  return [rows.bytes, content]
 }
 
 export const parseBlock = (raw: unknown): Buffer => {
@@ -339,6 +374,7 @@ export const parseRecords = (raw: unknown, after: number): StampedBlock[] => {
   const [first, second] = array(raw, 2, 2)
   const rows = new RowReader(parseBlock(first))
   const content = parseBlock(second)
+
   const records: StampedBlock[] = []
   let before = startAfter(after)
   let at = 0
@@ -379,7 +415,10 @@ export const messageList = (max: number): Field<readonly Owned<Block>[]> => ({
   },
   parse: (raw) => {
     const records = array(parseRecords(raw, 0), 1, max) as readonly StampedBlock[]
-    return records.map(({ seq: _seq, time: _time, ...message }) => ({ ...message, tail: message.tail.toString() }))
+    return records.map(({ seq: _seq, time: _time, ...message }) => {
+      const tail = message.tail.toString()
+      return { ...message, tail }
+    })
   },
 })
 

@@ -50,12 +50,16 @@ class Scan {
   #value(depth: number): void {
     const byte = this.bytes[this.#at++]
     if (byte === undefined) throw badFrame('cut off')
-    if (++this.#items > itemsMax) throw badFrame('too many values')
-    if (byte < 0x80 || byte >= marker.negative) return
+    this.#items++
+    if (this.#items > itemsMax) throw badFrame('too many values')
+
+    const isSmallInteger = byte < 0x80 || byte >= marker.negative
+    if (isSmallInteger) return
+    if (byte === marker.nil || byte === marker.no || byte === marker.yes) return
     if (byte < marker.fixarray) throw badFrame('a map')
     if (byte < marker.fixstr) this.#array(byte - marker.fixarray, depth)
     else if (byte < marker.nil) this.#text(byte - marker.fixstr)
-    else if (byte !== marker.nil && byte !== marker.no && byte !== marker.yes) this.#marked(byte, depth)
+    else this.#marked(byte, depth)
   }
 
   /**
@@ -78,7 +82,10 @@ class Scan {
    */
   #length(width: number): number {
     let length = 0
-    for (let i = 0; i < width; i++) length = length * 256 + (this.bytes[this.#at++] ?? Number.POSITIVE_INFINITY)
+    for (let i = 0; i < width; i++) {
+      const byte = this.bytes[this.#at++] ?? Number.POSITIVE_INFINITY
+      length = length * 256 + byte
+    }
     return length
   }
 

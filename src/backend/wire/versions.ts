@@ -22,8 +22,11 @@ export const protocolHeader = 'Carillon-Protocol'
 export const announce = ({ min, max }: Protocols): string => `${min}-${max}`
 
 const parseRange = (header: unknown): Protocols | undefined => {
-  const [, min, max] = /^(\d{1,6})-(\d{1,6})$/.exec(String(header)) ?? []
-  return Number(min) <= Number(max) ? { min: Number(min), max: Number(max) } : undefined
+  const match = /^(\d{1,6})-(\d{1,6})$/.exec(String(header))
+  if (!match) return undefined
+  const min = Number(match[1])
+  const max = Number(match[2])
+  return min <= max ? { min, max } : undefined
 }
 
 const inWords = ({ min, max }: Protocols): string => (min === max ? `protocol ${min}` : `protocols ${min} to ${max}`)
