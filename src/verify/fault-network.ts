@@ -115,12 +115,18 @@ export class ProxyNetwork implements FaultyNetwork {
     for (const other of others) {
       if (kind === 'hold') this.#held.add(wayOf(other, node))
       if (kind === 'hold' || kind === 'one way') this.#held.add(wayOf(node, other))
-      if (kind === 'delay') for (const way of [wayOf(node, other), wayOf(other, node)]) this.#delays.set(way, ms)
+      if (kind === 'delay') {
+        this.#delays.set(wayOf(node, other), ms)
+        this.#delays.set(wayOf(other, node), ms)
+      }
       if (kind === 'refuse') this.#proxies.get(other)?.refuse(new Set([node]))
     }
     if (kind !== 'refuse') return
+
+    // Also refuse connections to the node. If the node is cut off from all other nodes, close its port altogether.
     const own = this.#proxies.get(node)
-    if (others.length < this.#proxies.size - 1) own?.refuse(new Set(others))
+    const keepsSomeLinks = others.length < this.#proxies.size - 1
+    if (keepsSomeLinks) own?.refuse(new Set(others))
     else {
       this.#closed = own
       own?.close()
@@ -236,13 +242,16 @@ class FaultProxy {
 
   /** Forwards the data that was held back. Called after the link faults have changed. */
   flush(): void {
-    for (const { pipes } of this.#connections) for (const pipe of pipes) pipe.flush()
+    for (const { pipes } of this.#connections) {
+      for (const pipe of pipes) pipe.flush()
+    }
   }
 
   #cut({ sockets }: ProxiedConnection): void {
-    for (const socket of sockets)
+    for (const socket of sockets) {
       if (socket.writable) socket.resetAndDestroy()
       else socket.destroy()
+    }
   }
 
   #identify(incoming: Socket): void {

@@ -42,8 +42,10 @@ export const planFaults = <Node>(
   nodes: readonly Node[],
   { kinds, random, mayOverlap }: Pick<FaultsOptions, 'kinds' | 'random' | 'mayOverlap'>,
 ): PlannedFault<Node>[] => {
-  const count =
-    mayOverlap !== false && nodes.length > 2 && random.chance(overlapChance) ? random.whole(2, nodes.length - 1) : 1
+  const canOverlap = mayOverlap !== false && nodes.length > 2
+  const overlaps = canOverlap && random.chance(overlapChance)
+  const count = overlaps ? random.whole(2, nodes.length - 1) : 1
+
   const faults: PlannedFault<Node>[] = []
   let left = kinds
   for (const node of random.shuffled(nodes).slice(0, count)) {
@@ -126,11 +128,14 @@ export class FaultInjector {
     const { recorder, network } = this.options
     await sleep(afterMs)
     if (this.#stop.signal.aborted) return
+
     this.injected++
     const cut = kind === 'cut' ? this.#createCut(node.name, network?.kinds ?? []) : undefined
-    const details = cut ? describeCut(cut, lastsMs) : kind === 'pause' && { how: `${lastsMs} ms` }
+    const pauseDetails = kind === 'pause' ? { how: `${lastsMs} ms` } : undefined
+    const details = cut ? describeCut(cut, lastsMs) : pauseDetails
     const fault = { type: 'fault', fault: kind, node: node.name, ...details } as const
     recorder.add({ ...fault, phase: 'begin' })
+
     if (cut) {
       network?.cut(cut)
       await sleep(lastsMs)
@@ -146,6 +151,7 @@ export class FaultInjector {
       await node.start()
       await network?.up(node.name)
     }
+
     recorder.add({ ...fault, phase: 'end' })
   }
 

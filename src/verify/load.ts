@@ -61,11 +61,14 @@ export class RunClients {
     for (let i = 0; i < subscribers; i++) {
       const own = random.fork(`subscriber ${i}`)
       // The first subscriber reads all channels, the third reads only one, and each other reads a random subset.
-      const channels = i === 0 ? names : own.some(names, 1, i === 2 ? 1 : names.length)
+      const mostChannels = i === 2 ? 1 : names.length
+      const channels = i === 0 ? names : own.some(names, 1, mostChannels)
       this.#read(`s${i + 1}`, channels, own)
     }
+
     const based = Promise.all(this.#subscribers.map((subscriber) => subscriber.based))
-    await Promise.race([based, new Promise((resolve) => signal.addEventListener('abort', resolve, { once: true }))])
+    const aborted = new Promise((resolve) => signal.addEventListener('abort', resolve, { once: true }))
+    await Promise.race([based, aborted])
     this.#publishing = Promise.all(this.#publishers.map((publisher) => publisher.run()))
   }
 
@@ -84,17 +87,25 @@ export class RunClients {
     const { context, random } = this.options
     const { targets, channels } = context
     for (const node of targets) this.#read(`all at ${node.name}`, channels, random.fork(`all at ${node.name}`), node)
+
     const last = this.#publisher('last')
     const mode = { retry: true, minReplicas: 1, repeat: false }
     for (const name of channels) {
       if (signal.aborted) return undefined
-      if (!(await last.publish(lastOf(name), name, mode))) return `no node accepted the last message of ${name}`
+      const isAcknowledged = await last.publish(lastOf(name), name, mode)
+      if (!isAcknowledged) return `no node accepted the last message of ${name}`
     }
+
+    // Wait until all subscribers have finished, or until no message has been delivered for `silenceMs`.
     const over = new AbortController()
     const allRead = Promise.all(this.#reading).then(() => over.abort())
     const ended = AbortSignal.any([signal, over.signal])
-    for (let before = -1; !ended.aborted && before < this.delivered; await sleep(silenceMs, ended))
-      before = this.delivered
+    let deliveredBefore = -1
+    while (!ended.aborted && deliveredBefore < this.delivered) {
+      deliveredBefore = this.delivered
+      await sleep(silenceMs, ended)
+    }
+
     this.halt()
     await allRead
     return undefined
@@ -109,7 +120,8 @@ export class RunClients {
   #publisher(name: string, isProducer = false): CheckedPublisher {
     const { context, random, rate, publishers, messages } = this.options
     const onMessage = (): void => {
-      if (++this.published === messages) this.#allPublished.abort()
+      this.published++
+      if (this.published === messages) this.#allPublished.abort()
     }
     const everyMs = (1000 * publishers) / rate
     const own = random.fork(`publisher ${name}`)
@@ -118,11 +130,11 @@ export class RunClients {
 
   #read(name: string, channels: readonly string[], random: Prng, onlyNode?: VerifiedNode): void {
     const { context } = this.options
-    const wanted =
-      this.#hasPatterns && this.#subscribers.length % 2 === 1
-        ? withPattern(channels, context, random)
-        : { channels, ending: undefined }
-    const onMessage = (): void => void this.delivered++
+    const usesPattern = this.#hasPatterns && this.#subscribers.length % 2 === 1
+    const wanted = usesPattern ? withPattern(channels, context, random) : { channels, ending: undefined }
+    const onMessage = (): void => {
+      this.delivered++
+    }
     const subscriber = new CheckedSubscriber({ name, context, ...wanted, random, onlyNode, onMessage })
     this.#subscribers.push(subscriber)
     this.#reading.push(subscriber.run())

@@ -82,13 +82,17 @@ export class CheckedPublisher {
       // that it does not flood the nodes.
       dueMs = Math.max(dueMs + random.wait(everyMs), performance.now() - 1000)
       await sleep(Math.max(0, dueMs - performance.now()))
+
       const channel = random.pick(context.channels)
       const also = random.pick(context.channels)
       const isShared = also !== channel && random.chance(0.2)
       const mode = { ...this.#randomMode(), ...(isShared && { also }) }
+      this.#count++
+      const isAcknowledged = await this.publish(`${name}-${this.#count}`, channel, mode)
+
       // After giving up on a message, switch to a new producer id (the id under which messages are numbered for
       // deduplication), as the client libraries do.
-      if (await this.publish(`${name}-${++this.#count}`, channel, mode)) this.#numbering.sequence++
+      if (isAcknowledged) this.#numbering.sequence++
       else this.#numbering = { producer: randomUUID(), sequence: 0 }
       onMessage()
     }
@@ -113,7 +117,9 @@ export class CheckedPublisher {
     for (;;) {
       const { outcome, isFinal } = await this.#try(message, channel, text, mode)
       if (outcome === 'acknowledged') break
-      if (!mode.retry || isFinal || this.#halted || performance.now() > end) return false
+      const mayRetry = mode.retry && !isFinal
+      const mustStop = this.#halted || performance.now() > end
+      if (!mayRetry || mustStop) return false
       await sleep(this.options.random.between(retryMs.least, retryMs.most))
     }
     if (mode.repeat) await this.#try(message, channel, text, mode)
@@ -134,21 +140,29 @@ export class CheckedPublisher {
     const { name, context, random, isProducer } = this.options
     const node: VerifiedNode = random.pick(context.targets)
     const by = random.chance(0.2) ? 'ws' : 'http'
-    const attemptNumber = this.#tries++
+    const attemptNumber = this.#tries
+    this.#tries++
+
     // Include the channel name in the idempotency key to make the key unique to this test run. Other runs on the same
     // nodes use the same message names, but different channels.
-    const keyed = retry || random.chance(0.3) ? { key: `${channel}/${message}` } : {}
+    const hasKey = retry || random.chance(0.3)
+    const keyed = hasKey ? { key: `${channel}/${message}` } : {}
     const dedupKey = isProducer ? this.#numbering : keyed
     const least = minReplicas > 1 ? { minReplicas } : {}
     const sum = computeChecksum(text)
     const sent = { message, try: attemptNumber, publisher: name, node: node.name, by, channel, sum } as const
     context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...dedupKey, ...least })
+
     const terms = minReplicas > 1 ? `,"min_replicas":${minReplicas}` : ''
     // Shuffle the message's list of channels, to test that a node recognizes a retry as a duplicate even if the
     // channels are in a different order.
     const target = also ? { channels: random.shuffled([channel, also]) } : { channel }
-    const body = `${JSON.stringify({ ...target, ...dedupKey }).slice(0, -1)},"message":${text}${terms}}`
-    const outcome = await (by === 'ws' ? bySocket : byHttp)(context, node, body)
+    // Build the body as text, because serializing the payload again would change its bytes.
+    const unclosedJson = JSON.stringify({ ...target, ...dedupKey }).slice(0, -1)
+    const body = `${unclosedJson},"message":${text}${terms}}`
+
+    const send = by === 'ws' ? bySocket : byHttp
+    const outcome = await send(context, node, body)
     const { isFinal: _, ...result } = outcome
     context.recorder.add({ type: 'result', message, try: attemptNumber, ...result })
     return outcome

@@ -72,7 +72,9 @@ export class CheckedRoom {
       recorder.add({ type: 'members', isOccupancy: true, watcher: `the watcher at ${node}`, members: [...occupied] })
     record()
     this.#connect([url], 'poll').watchChannels(`${room}:*`, ({ type, channel }) => {
-      occupied[type === 'occupied' ? 'add' : 'delete'](channel.slice(room.length + 1))
+      const member = channel.slice(room.length + 1)
+      if (type === 'occupied') occupied.add(member)
+      else occupied.delete(member)
       record()
     })
   }
@@ -88,7 +90,10 @@ export class CheckedRoom {
     const isRight = ({ members }: Presence): boolean =>
       members.length === present.size && members.every(({ id }) => present.has(id))
     const endMs = performance.now() + presenceTimes.expire + presenceTimes.slack
-    while (!signal.aborted && performance.now() < endMs && !this.#watchers.every(isRight)) await sleep(100)
+    while (!signal.aborted && performance.now() < endMs) {
+      if (this.#watchers.every(isRight)) return
+      await sleep(100)
+    }
   }
 
   async close(): Promise<void> {
@@ -109,6 +114,8 @@ export class CheckedRoom {
     for (;;) {
       await sleep(random.between(stayMs.least, stayMs.most), signal)
       if (signal.aborted) return
+
+      // Choose what the member does next. To change tabs, it opens the new tab before it closes the old tab.
       const member = `${slot}-${count}`
       const action = random.pick(['reload', 'change tabs', 'leave'] as const)
       const next = action === 'change tabs' ? await this.#open(member, random) : undefined
@@ -116,6 +123,8 @@ export class CheckedRoom {
       const sendsLeave = (leaves || next !== undefined) && random.chance(0.5)
       if (next && sendsLeave) await sleep(overlapMs, signal)
       if (signal.aborted) return
+
+      // Close the current tab.
       const { transport, servers } = tab
       const node = targets.find(({ url }) => servers.size === 1 && servers.has(url))?.name
       recorder.add({ type: 'member', member, phase: leaves ? 'left' : 'closed', transport, sendsLeave, node })
@@ -123,6 +132,8 @@ export class CheckedRoom {
       void tab.room.close({ grace: !sendsLeave })
       this.#clients.delete(tab.client)
       await tab.client.close()
+
+      // Continue in the new tab, or else open a tab for the reloaded page or for the next member.
       if (leaves) {
         this.#present.delete(member)
         count++
@@ -138,7 +149,10 @@ export class CheckedRoom {
     const urls = targets.map(({ url }) => url)
     const client = this.#connect(urls, transport)
     const servers = new Set<string>()
-    const onStatus = (status: SubscriptionStatus): unknown => status.type !== 'ended' && servers.add(status.server)
+    const onStatus = (status: SubscriptionStatus): void => {
+      if (status.type !== 'ended') servers.add(status.server)
+    }
+
     const room = client.presence(this.context.room, { member, onStatus })
     client.subscribe(`${this.context.room}:${member}`, () => {})
     const connected = room.ready.then(() => {

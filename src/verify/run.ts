@@ -90,18 +90,21 @@ class Verification {
     const { nodes, tenant, token, seed } = options
     this.#random = new Prng(seed)
     this.#recorder = new Recorder(options.history)
+
     const targets = 'plans' in nodes ? nodes.plans : nodes.targets
     const room = createPrefix()
     const channels = Array.from({ length: options.channels }, (_, i) => `${room}-${i}`)
     const members = targets.filter(({ observes }) => !observes).map(({ name }) => name)
     const path = busPathOf(tenant)
     this.#context = { targets, members, room, channels, path, token, recorder: this.#recorder, texts: new Map() }
+
     if ('plans' in nodes) {
       this.#cluster = new LocalCluster(nodes.plans, ({ name }) => this.#recordCrashes(name))
       this.#network = nodes.network
       this.#room = new CheckedRoom(this.#context, tenant, this.#random.fork('room'))
     }
     this.#viewMonitor = new ViewMonitor(this.#context)
+
     this.#recorder.add({
       type: 'start',
       format: 1,
@@ -185,15 +188,18 @@ class Verification {
     await this.options.guests?.start(this.#context)
     await this.#load.start(signal, await this.#allowsPatterns())
     this.#room?.start(durationMs)
+
     this.#phase = 'running'
     this.#runningMs = performance.now()
     this.#faults = this.#createFaults()
     const striking = this.#faults?.run()
     await sleep(durationMs, AbortSignal.any([signal, this.#load.enough]))
+
     this.#faults?.stop()
     if (signal.aborted) this.#load.halt()
     await this.#load.stop()
     if (!signal.aborted) await striking
+
     this.#phase = 'draining'
     if (signal.aborted) return undefined
     const apart = await this.#viewMonitor.waitForOneView(this.#cluster ? formMs : durationMs, signal)

@@ -52,9 +52,9 @@ export class CheckedSubscriber {
   constructor(private readonly options: SubscriberOptions) {
     const { name: subscriber, context, ending, onlyNode } = options
     const pattern = ending === undefined ? undefined : `${context.room}-*${ending}`
-    const channels = context.channels.filter(
-      (channel) => options.channels.includes(channel) || (ending !== undefined && channel.endsWith(ending)),
-    )
+    const matchesPattern = (channel: string): boolean => ending !== undefined && channel.endsWith(ending)
+    const channels = context.channels.filter((channel) => options.channels.includes(channel) || matchesPattern(channel))
+
     this.#patterns = pattern ? [pattern] : []
     const from = onlyNode ? 'earliest' : 'now'
     this.#cursor = from
@@ -80,18 +80,25 @@ export class CheckedSubscriber {
     if (!onlyNode && random.chance(0.8)) this.#node = random.pick(context.targets)
     // A subscription in Centrifugo's protocol has exactly one channel.
     const isSingle = channels.length === 1 && this.#patterns.length === 0
-    const transport = isSingle && random.chance(0.5) ? 'centrifugo' : random.pick(['poll', 'sse', 'ws'] as const)
-    let left = random.pick([1, 1, 1, 2, 5, 20, 100])
+    const usesCentrifugo = isSingle && random.chance(0.5)
+    const transport = usesCentrifugo ? 'centrifugo' : random.pick(['poll', 'sse', 'ws'] as const)
+
+    let responsesLeft = random.pick([1, 1, 1, 2, 5, 20, 100])
     const current = new AbortController()
     this.#current = current
     const timer = setTimeout(() => current.abort(), random.between(100, 2000))
+
     const at = { subscriber, node: this.#node.name, transport }
     context.recorder.add({ type: 'read', ...at, cursor: this.#cursor })
     const route = { server: this.#node.url, path: context.path, token: context.token, signal: current.signal }
     const wanted = { channels, patterns: this.#patterns, from: this.#cursor, limit: random.pick([1, 3, 10, 500]) }
+
     try {
       for await (const entries of transports[transport]({ ...route, ...wanted, isMessageId: this.#isAtMessage })) {
-        if (!this.#handle(entries, at) || --left === 0 || this.#missing.size === 0) return
+        const isFullyHandled = this.#handle(entries, at)
+        if (!isFullyHandled) return
+        responsesLeft--
+        if (responsesLeft === 0 || this.#missing.size === 0) return
       }
     } catch (error) {
       if (current.signal.aborted) return
@@ -110,8 +117,11 @@ export class CheckedSubscriber {
   #handle(entries: readonly ReceivedEntry[], at: SubscriberLocation): boolean {
     const { random } = this.options
     const count = random.chance(0.05) ? random.whole(1, entries.length) : entries.length
-    const [{ event, cursor } = {}] = entries
-    if (at.transport === 'poll' && !event && cursor !== undefined && this.#cursor !== 'now')
+
+    // An empty response to a poll from a cursor means that the node has no further messages for this subscriber.
+    const cursor = entries[0]?.cursor
+    const isEmptyPoll = at.transport === 'poll' && !entries[0]?.event
+    if (isEmptyPoll && cursor !== undefined && this.#cursor !== 'now')
       this.options.context.recorder.add({ type: 'position', ...at, cursor, isEnd: true })
     for (const entry of entries.slice(0, count)) this.#handleEntry(entry, at)
     return count === entries.length

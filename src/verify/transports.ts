@@ -53,7 +53,8 @@ const poll: CheckedTransport = async function* ({ server, path, token, channels,
     const page = JSON.parse(text)
     const gaps = page.gap ? [{ event: createEvent({ ...page, type: 'gap' }, undefined) }] : []
     cursor = page.cursor
-    yield [...gaps, ...extractElements(text, 'messages').map((each) => parseEntry('message', each)), { cursor }]
+    const messages = extractElements(text, 'messages').map((each) => parseEntry('message', each))
+    yield [...gaps, ...messages, { cursor }]
   }
 }
 
@@ -88,27 +89,36 @@ const ws: CheckedTransport = async function* (reading) {
   for await (const text of converse(openSocket(server, reading), request, signal)) yield [parseEntry(undefined, text)]
 }
 
-/** Reads one channel by Centrifugo's protocol. It resumes by offset or by epoch, as an SDK in the same state would. */
+/**
+ * Reads one channel by Centrifugo's protocol. Like a Centrifugo SDK, it resumes from the offset of the last message
+ * that it received. If its cursor is not a message id, it resumes by sending the cursor as the epoch.
+ */
 const centrifugo: CheckedTransport = async function* ({ server, path, token, channels, from, isMessageId, signal }) {
   const [channel] = channels
   const position = isMessageId ? { offset: computeOffset(from) } : { epoch: from }
   const subscribe = { channel, recover: from !== 'now', ...position }
   const commands = `${JSON.stringify({ id: 1, connect: { token } })}\n${JSON.stringify({ id: 2, subscribe })}`
   const socket = new WebSocket(server.replace(/^http/, 'ws') + path.replace(/bus$/, 'connection/websocket'))
-  // The payload's text lies between its field name and the offset, which follows it in every publication.
+
+  // Cut the payload out of the publication's text, because parsing the payload would change its bytes. In every
+  // publication, the field `offset` directly follows the field `data`.
   const toEntry = (text: string): ReceivedEntry => {
-    const payload = text.slice(text.indexOf('"data":') + '"data":'.length, text.lastIndexOf(',"offset":'))
-    const late = text.slice(text.lastIndexOf(',"offset":')).includes('"late"') ? '"late":true,' : ''
+    const payloadStart = text.indexOf('"data":') + '"data":'.length
+    const payloadEnd = text.lastIndexOf(',"offset":')
+    const payload = text.slice(payloadStart, payloadEnd)
+    const late = text.slice(payloadEnd).includes('"late"') ? '"late":true,' : ''
     return parseEntry('message', `{"channel":${JSON.stringify(channel)},${late}"message":${payload}}`)
   }
+
   for await (const text of converse(socket, commands, signal)) {
     const { error, subscribe: result, push } = JSON.parse(text)
     if (error || push?.unsubscribe) throw new Error(error?.message ?? push.unsubscribe.reason)
     if (result?.was_recovering && !result.recovered) throw new Error(notRecovered)
     if (push) yield [toEntry(text)]
-    else if (result?.publications?.length)
-      yield extractElements(text.slice(text.indexOf('{', 1), -1), 'publications').map(toEntry)
-    else if (result) yield [{ cursor: result.epoch }]
+    else if (result?.publications?.length) {
+      const resultText = text.slice(text.indexOf('{', 1), -1)
+      yield extractElements(resultText, 'publications').map(toEntry)
+    } else if (result) yield [{ cursor: result.epoch }]
   }
 }
 

@@ -8,8 +8,9 @@ import { type RunContext, sleep, type VerifiedNode } from './context.js'
 const everyMs = 150
 const timeoutMs = 1000
 /**
- * Nodes agree if they report the same view id, which names a list of cluster members. While a stream of a node on
- * JetStream is interrupted, an id with this prefix is recorded for that node, so that it agrees with no other.
+ * The prefix of the view id that is recorded for a node that is not up to date with one of its JetStream streams. The
+ * node's name follows the prefix. Nodes agree only if they report the same view id, so such a node agrees with no other
+ * node.
  */
 const interrupted = 'interrupted at '
 
@@ -68,7 +69,8 @@ export class ViewMonitor {
       .map(({ name }) => {
         const { view, members, ready } = this.#reported.get(name) ?? silent
         if (view.startsWith(interrupted)) return `${name} is not up to date with a stream of NATS`
-        return `${name} ${view === '' ? 'is unreachable' : `${ready ? 'is' : 'is not'} ready, with ${members.join(', ')}`}`
+        if (view === '') return `${name} is unreachable`
+        return `${name} ${ready ? 'is' : 'is not'} ready, with ${members.join(', ')}`
       })
       .join('; ')
   }
@@ -92,7 +94,8 @@ export class ViewMonitor {
       const reported = await this.#ask(target)
       const before = this.#reported.get(target.name)
       this.#reported.set(target.name, { ...reported, askedMs })
-      if (!target.observes && (!before || !same(before, reported)))
+      const hasChanged = !before || !same(before, reported)
+      if (hasChanged && !target.observes)
         this.context.recorder.add({ type: 'view', node: target.name, since, ...reported })
       since = asked
       await sleep(everyMs)
@@ -106,12 +109,12 @@ export class ViewMonitor {
       // Record a leader election in NATS JetStream as a cluster membership change, because both stall message delivery.
       // The checks then tolerate delays, including a presence member that is wrongly dropped because its earlier leave
       // arrived late. They do not tolerate the anomalies of a network partition. A node that is lagging or loading a
-      // stream looks the same as an election, so the test result states how long this condition lasted.
+      // JetStream stream looks the same as an election, so the test result states how long this condition lasted.
       const isInterrupted = log?.kind === 'jetstream' && log.streams.some(({ steady }) => !steady)
       if (view) return { view: isInterrupted ? interrupted + name : view.id, members: view.members, ready }
       this.isRefused = true
     } catch (error) {
-      this.isRefused ||= error instanceof RefusedError
+      if (error instanceof RefusedError) this.isRefused = true
     }
     return silent
   }

@@ -40,7 +40,9 @@ const measureShare = (spans: readonly Span[], period: Span): number => {
     covered += Math.max(0, end - Math.max(from, reached))
     reached = Math.max(reached, end)
   }
-  return covered && covered / (period.to - period.from)
+  // Return early, so that a period of length zero causes no division by zero.
+  if (covered === 0) return 0
+  return covered / (period.to - period.from)
 }
 
 /** Returns the periods in which all nodes were ready and reported the same view, with every node in it. */
@@ -55,6 +57,7 @@ const connectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): 
       return view?.ready && view.view === first?.view && nodes.every((other) => view.members.includes(other))
     })
   }
+
   for (const view of views) {
     if (since !== undefined) spans.push({ from: since, to: Math.max(since, view.since) })
     said.set(view.node, view)
@@ -90,6 +93,8 @@ export class ConnectedPeriods {
     const views = lines.filter((line) => line.type === 'view')
     this.#whole = connectedSpans(nodes, views)
     this.faults = this.#buildPeriods(lines.filter((line) => line.type === 'fault'))
+
+    // A membership change is the time between two periods in which the cluster was whole.
     const changes = this.#whole.map(({ to }, i) => ({
       from: to,
       to: this.#whole[i + 1]?.from ?? Number.POSITIVE_INFINITY,
@@ -98,7 +103,11 @@ export class ConnectedPeriods {
       .filter(({ from, to }) => nodes.every((node) => this.dead(from, to).has(node)))
       .map(({ from, to }) => ({ from: this.deaths(from, to)[0]?.from ?? from, to }))
     this.disturbances = [...changes, ...this.faults.map(({ outage }) => outage)].sort((a, b) => a.from - b.from)
-    const cuts = this.faults.filter(({ begin }) => !begin.mild && (begin.fault === 'pause' || begin.fault === 'cut'))
+
+    const cuts = this.faults.filter(({ begin }) => {
+      const isolatesNode = begin.fault === 'pause' || begin.fault === 'cut'
+      return isolatesNode && !begin.mild
+    })
     this.#splits = [...cuts.map(({ outage }) => outage), ...this.#apart(nodes, views)]
     this.#hasMajority = hasMajority === true
     this.#views = views
@@ -177,9 +186,13 @@ export class ConnectedPeriods {
     const isDead = (node: string, at: number): boolean =>
       this.#deaths.some(({ begin, outage }) => begin.node === node && meets(outage, at, at))
     const causes = this.faults.filter(({ begin }) => !begin.mild && nodes.includes(begin.node))
+    const isDuringFault = ({ at }: ViewEvent): boolean => causes.some(({ outage }) => meets(outage, at, at))
+    const lacksRunningNode = ({ members, at }: ViewEvent): boolean =>
+      nodes.some((node) => !members.includes(node) && !isDead(node, at))
+
     return views
-      .filter(({ at }) => causes.some(({ outage }) => meets(outage, at, at)))
-      .filter(({ ready, members, at }) => ready && nodes.some((node) => !members.includes(node) && !isDead(node, at)))
+      .filter(isDuringFault)
+      .filter((view) => view.ready && lacksRunningNode(view))
       .map(({ since, at }) => ({ from: since, to: this.connectedAfter(at) }))
   }
 }

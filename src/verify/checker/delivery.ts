@@ -48,9 +48,10 @@ export const phantoms = ({ messages, subscribers, deliveries }: HistoryIndex): F
 /** Checks that every message arrives with exactly the bytes that were published. */
 export const alterations = ({ messages, deliveries }: HistoryIndex): Finding => {
   const known = deliveries.filter(({ message }) => messages.has(message))
-  return check('altered', known, ({ message, sum, text }) =>
-    sum === messages.get(message)?.sum ? undefined : `with changed content${text === undefined ? '' : `: ${text}`}`,
-  )
+  return check('altered', known, ({ message, sum, text }) => {
+    if (sum === messages.get(message)?.sum) return undefined
+    return text === undefined ? 'with changed content' : `with changed content: ${text}`
+  })
 }
 
 /** Checks that no subscriber receives the same id twice, or the same message under two ids. */
@@ -58,18 +59,23 @@ export const doubles = (index: HistoryIndex): Finding => {
   let checked = 0
   let twice = 0
   const violations: Violation[] = []
-  for (const subscriber of index.subscribers.values())
+  for (const subscriber of index.subscribers.values()) {
     for (const [name, deliveries] of subscriber.of) {
       checked += deliveries.length
       const first = deliveries[0]
       const last = deliveries.at(-1)
       if (!first || !last || deliveries.length < 2) continue
+
       const message = index.messages.get(name)
-      const isOneId = new Set(deliveries.map(({ id }) => id)).size < deliveries.length
-      const how = `${deliveries.length} times, ${isOneId ? '' : 'under several ids, '}first at ${formatSeconds(first.at)}`
-      if (!isOneId && message && index.mayHaveTwoIds(message)) twice++
+      const distinctIds = new Set(deliveries.map(({ id }) => id))
+      const repeatsId = distinctIds.size < deliveries.length
+      const isExcused = !repeatsId && message && index.mayHaveTwoIds(message)
+      const idsNote = repeatsId ? '' : 'under several ids, '
+      const how = `${deliveries.length} times, ${idsNote}first at ${formatSeconds(first.at)}`
+      if (isExcused) twice++
       else violations.push(found('duplicated', last, how))
     }
+  }
   return { checked, violations, excused: { 'accepted on both sides of a partition': twice } }
 }
 
@@ -79,10 +85,14 @@ interface Ids {
   readonly given: Map<string, number>
 }
 
-const isOne = (index: HistoryIndex, { acknowledged, given }: Ids): boolean => {
+/** True if all ids that publishers and subscribers have seen for a message denote the same position in the log. */
+const hasOneId = (index: HistoryIndex, { acknowledged, given }: Ids): boolean => {
   if (acknowledged.size > 1) return false
+  if (given.size === 0) return true
+
   const bases = acknowledged.size > 0 ? acknowledged : given
-  return given.size === 0 || [...bases.keys()].some((base) => [...given.keys()].every((id) => index.covers(id, base)))
+  const isCoveredByAll = (base: string): boolean => [...given.keys()].every((id) => index.covers(id, base))
+  return [...bases.keys()].some(isCoveredByAll)
 }
 
 /** Checks that all clients see the same id for a message, and that no two messages share an id. */
@@ -93,15 +103,18 @@ export const identities = (index: HistoryIndex): Finding => {
   const add = (at: number, messages: readonly string[], what: string): void => {
     violations.push({ kind: 'id mismatch', at, messages, what })
   }
+
   let twice = 0
   for (const [name, known] of ids) {
     const message = index.messages.get(name)
     const all = new Map([...known.given, ...known.acknowledged])
     const at = Math.max(0, ...all.values())
-    if (!isOne(index, known)) {
+
+    if (!hasOneId(index, known)) {
       if (message && index.mayHaveTwoIds(message)) twice++
       else add(at, [name], `${name} has the ids ${[...all.keys()].join(' and ')}`)
     }
+
     for (const id of all.keys()) {
       const owner = owners.get(id)
       if (owner !== undefined) add(at, [owner, name], `${owner} and ${name} share the id ${id}`)
@@ -122,10 +135,16 @@ const collectIds = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
     ids.set(message, known)
     if (!known[kind].has(id)) known[kind].set(id, at)
   }
-  for (const { name, acknowledged } of index.messages.values())
-    for (const { result } of acknowledged) if (result.id !== undefined) note(name, 'acknowledged', result.id, result.at)
-  for (const { message, id, at, late } of index.deliveries)
-    if (!late && index.periods.isConnected(index.messages.get(message)?.sentAt ?? at, at))
-      note(message, 'given', id, at)
+
+  for (const { name, acknowledged } of index.messages.values()) {
+    for (const { result } of acknowledged) {
+      if (result.id !== undefined) note(name, 'acknowledged', result.id, result.at)
+    }
+  }
+  for (const { message, id, at, late } of index.deliveries) {
+    if (late) continue
+    const sentAt = index.messages.get(message)?.sentAt ?? at
+    if (index.periods.isConnected(sentAt, at)) note(message, 'given', id, at)
+  }
   return ids
 }

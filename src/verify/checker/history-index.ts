@@ -119,12 +119,16 @@ export class SubscriberHistory {
     if (line.type === 'read') this.hops++
     if (line.type === 'done') this.complete = line.complete
     if (line.type === 'read' || line.type === 'done' || line.type === 'failed') return
+
+    // Each of the remaining events gives the subscriber a cursor.
     if (this.basedAt === Number.POSITIVE_INFINITY) this.basedAt = line.at
     this.firstAt = Math.min(this.firstAt, line.at)
     if (line.type === 'position' && line.isEnd) this.ends.push(line)
     if (line.type === 'position') return
+
     this.events.push(line)
     if (line.type === 'gap') return
+
     const before = this.of.get(line.message)
     if (before) before.push(line)
     else this.of.set(line.message, [line])
@@ -165,9 +169,11 @@ class OrderGraph {
   constructor(chains: readonly SubscriberHistory[], vertexOf: (delivery: Deliver) => string | undefined) {
     const vertices = new Map<string, DeliveryVertex>()
     for (const chain of chains) this.#add(vertices, sequenceOf(chain), vertexOf)
+
     let ready = [...vertices].filter(([, { before }]) => before === 0).map(([name]) => name)
     while (vertices.size > 0) {
       if (ready.length === 0) {
+        // Every remaining vertex has a predecessor, so the graph has a cycle. Continue with the earliest delivery.
         const [name, { first }] = [...vertices].reduce((a, b) => (b[1].first.at < a[1].first.at ? b : a))
         this.circle ??= first
         ready = [name]
@@ -286,9 +292,11 @@ export class HistoryIndex {
     const mine = parseCursor(id, originsMax)
     const theirs = parseCursor(other, originsMax)
     if (!mine || !theirs || mine.time !== theirs.time) return id === other
-    return theirs.origins.every(
-      (origin, i) => (mine.seqs[mine.origins.indexOf(origin)] ?? 0) >= (theirs.seqs[i] ?? missing()),
-    )
+    return theirs.origins.every((origin, i) => {
+      const mySeq = mine.seqs[mine.origins.indexOf(origin)] ?? 0
+      const theirSeq = theirs.seqs[i] ?? missing()
+      return mySeq >= theirSeq
+    })
   }
 
   /**

@@ -59,7 +59,8 @@ class SubscriberProgress {
    */
   covers(message: CheckedMessage): boolean {
     const { channels, basedAt, complete } = this.chain
-    if (!message.channels.some((channel) => channels.has(channel)) || basedAt > message.sentAt) return false
+    const isSubscribed = message.channels.some((channel) => channels.has(channel))
+    if (!isSubscribed || basedAt > message.sentAt) return false
     return complete || this.#isPast(message, this.#far)
   }
 
@@ -70,10 +71,12 @@ class SubscriberProgress {
    */
   hasGapFor(message: CheckedMessage): boolean {
     const { periods } = this.index
-    return this.#gaps.some(
-      ({ at, far }) =>
-        message.sentAt <= at && (!this.#isPast(message, far) || !periods.isConnected(message.sentAt, at)),
-    )
+    return this.#gaps.some(({ at, far }) => {
+      const wasPublished = message.sentAt <= at
+      if (!wasPublished) return false
+      // After a network partition, a message may belong before the position that the subscriber has already reached.
+      return !this.#isPast(message, far) || !periods.isConnected(message.sentAt, at)
+    })
   }
 
   /**
@@ -83,8 +86,9 @@ class SubscriberProgress {
   beganTooLate({ sentAt }: CheckedMessage): boolean {
     const { basedAt, firstAt } = this.chain
     const { periods } = this.index
+    if (Number.isFinite(basedAt)) return false
     const isWiped = periods.wipes.some(({ from, to }) => sentAt < to && from < firstAt)
-    return !Number.isFinite(basedAt) && (isWiped || periods.deaths(sentAt, firstAt).length >= deadKept)
+    return isWiped || periods.deaths(sentAt, firstAt).length >= deadKept
   }
 
   /**
@@ -93,7 +97,11 @@ class SubscriberProgress {
    * one list.
    */
   #isPast({ name }: CheckedMessage, far: readonly number[]): boolean {
-    return this.paths.some((path, i) => (path.get(name) ?? Number.POSITIVE_INFINITY) < (far[i] ?? -1))
+    return this.paths.some((path, i) => {
+      const position = path.get(name) ?? Number.POSITIVE_INFINITY
+      const reached = far[i] ?? -1
+      return position < reached
+    })
   }
 }
 
@@ -151,10 +159,13 @@ export const losses = (index: HistoryIndex): Finding => {
   let died = 0
   let reported = 0
   let evicted = 0
+
   for (const message of index.messages.values()) {
     const delivered = progresses.flatMap(({ chain }) => chain.of.get(message.name)?.[0] ?? [])
     const { acknowledged } = message
     if (acknowledged.length === 0 && delivered.length === 0) continue
+
+    // Narrow the subscribers down to those that should have received the message, and lack it without an excuse.
     const covering = progresses.filter((progress) => progress.covers(message))
     checked += covering.length
     const missing = covering.filter(({ chain }) => !chain.of.has(message.name))
@@ -163,13 +174,16 @@ export const losses = (index: HistoryIndex): Finding => {
     reported += missing.length - unreported.length
     evicted += unreported.length - silent.length
     if (silent.length === 0) continue
+
     const hasDied = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithItsNodes(index, delivered)
     // Check whether all cluster members were down at once after the message was sent. Such an outage invalidates all
     // cursors, so every subscriber must receive a gap event. Losing the message without that notice is a violation.
     const isWiped = index.periods.wipes.some(({ to }) => message.sentAt < to)
-    if (hasDied && !isWiped && !index.start.hasMajority) died++
+    const isExcused = hasDied && !isWiped && !index.start.hasMajority
+    if (isExcused) died++
     else violations.push(...silent.map((progress) => describeLoss(message, progress, delivered)))
   }
+
   return {
     checked,
     violations,
@@ -194,14 +208,19 @@ const deafMs = 10_000 + 4000 + 2500
 export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Finding => {
   const violations: Violation[] = []
   let checked = 0
-  for (const { name: subscriber, ends, deliveries } of subscribers.values())
+  for (const { name: subscriber, ends, deliveries } of subscribers.values()) {
     for (const { message: name, at } of deliveries) {
       const { sentAt = 0, acknowledgedAt = at } = messages.get(name) ?? {}
-      const end = at > acknowledgedAt + deafMs ? ends.findLast((each) => each.at < at) : undefined
+      const dueAt = acknowledgedAt + deafMs
+      // For an overdue delivery, find the last response before it that told the subscriber that it was up to date.
+      const end = at > dueAt ? ends.findLast((each) => each.at < at) : undefined
       checked++
-      if (!end || end.at <= acknowledgedAt + deafMs || !periods.isConnected(sentAt, end.at)) continue
+      if (!end || end.at <= dueAt) continue
+      if (!periods.isConnected(sentAt, end.at)) continue
+
       const what = `${end.node} told ${subscriber} at ${formatSeconds(end.at)} that it was up to date, but was missing ${name}`
       violations.push({ kind: 'stale read', at: end.at, what, messages: [name], subscriber })
     }
+  }
   return { checked, violations }
 }

@@ -46,6 +46,7 @@ export const oneOrder = (index: HistoryIndex): Finding => {
     checked += one.deliveries.length
     for (const other of sequences.slice(i + 1)) violations.push(...breaks(index, one, other))
   })
+
   const { circle } = index.order
   // Also report a cycle in the combined order, because some contradictions appear only among three or more subscribers.
   if (circle && violations.length === 0)
@@ -64,7 +65,9 @@ const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly
   deliveries.flatMap((delivery) => {
     const { subscriber, message, late, at } = delivery
     const sentAt = messages.get(message)?.sentAt
-    if (!late || sentAt === undefined || !periods.isConnected(sentAt - 1000, at)) return []
+    if (!late || sentAt === undefined) return []
+    const mayBePartitioned = !periods.isConnected(sentAt - 1000, at)
+    if (mayBePartitioned) return []
     return [disorder(delivery, delivery, `${subscriber} received ${message} marked as late, without a partition`)]
   })
 
@@ -75,9 +78,16 @@ const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly
 const isSameIncarnation = (index: HistoryIndex, a: CheckedMessage, b: CheckedMessage): boolean => {
   const first = a.attempts[0]
   const second = b.attempts[0]
-  if (!first || !second || a.attempts.length > 1 || b.attempts.length > 1) return false
-  if (first.sent.node !== second.sent.node || a.acknowledged.length + b.acknowledged.length < 2) return false
-  return index.start.nodes.includes(first.sent.node) && !index.periods.dead(a.sentAt, b.settledAt).has(first.sent.node)
+  if (!first || !second) return false
+
+  const wasRetried = a.attempts.length > 1 || b.attempts.length > 1
+  const areBothAcknowledged = a.acknowledged.length + b.acknowledged.length >= 2
+  if (wasRetried || !areBothAcknowledged) return false
+
+  const { node } = first.sent
+  if (node !== second.sent.node) return false
+  const isMember = index.start.nodes.includes(node)
+  return isMember && !index.periods.dead(a.sentAt, b.settledAt).has(node)
 }
 
 /** True if message `a` was acknowledged before message `b` was sent, and no partition can have reordered them. */

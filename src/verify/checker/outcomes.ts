@@ -25,13 +25,16 @@ const wrongIn = (
   const { replicas = 1, duplicate, id } = result
   if (replicas < (sent.minReplicas ?? 1)) return `with ${replicas} replicas, though ${sent.minReplicas} were requested`
   if (id === undefined) return 'without an id'
+
   const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
   if (duplicate && others.length === 0) return 'as a duplicate, though its key or sequence number was new'
   if (duplicate || takenAt > sent.at) return undefined
+
   // A retried publish must normally be reported as a duplicate. Tolerate a missing duplicate flag if the cluster may
   // have been partitioned, or if all nodes that knew the original message were killed.
   const isWiped = index.periods.wipes.some(({ from }) => from >= takenAt && from <= sent.at)
-  if (isWiped || !index.periods.isConnected(message.sentAt, result.at) || diedWithAll(index, message)) return undefined
+  const mayBePartitioned = !index.periods.isConnected(message.sentAt, result.at)
+  if (isWiped || mayBePartitioned || diedWithAll(index, message)) return undefined
   return 'as new, though its key or sequence number was used before'
 }
 
@@ -43,7 +46,7 @@ export const outcomes = (index: HistoryIndex): Finding => {
   const known = knownAt(index)
   const violations: Violation[] = []
   let checked = 0
-  for (const message of index.messages.values())
+  for (const message of index.messages.values()) {
     for (const attempt of message.attempts) {
       checked++
       const what = wrongIn(index, message, attempt, known.get(message.name) ?? Number.POSITIVE_INFINITY)
@@ -52,6 +55,7 @@ export const outcomes = (index: HistoryIndex): Finding => {
       const acknowledged = `${node} acknowledged ${message.name} (try ${attempt.sent.try})`
       violations.push({ kind: 'wrong outcome', at, messages: [message.name], what: `${acknowledged} ${what}` })
     }
+  }
   return { checked, violations }
 }
 

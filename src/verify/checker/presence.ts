@@ -68,9 +68,11 @@ class RoomHistory {
       if (!this.#present.has(member)) this.#present.set(member, at)
     } else {
       this.#closed.set(member, change)
-      this.#goneAt.set(member, Math.max(this.#goneAt.get(member) ?? 0, this.#leaseEndOf(change)))
-      if (change.sendsLeave && !this.isOccupancy)
+      const goneAt = this.#goneAt.get(member) ?? 0
+      this.#goneAt.set(member, Math.max(goneAt, this.#leaseEndOf(change)))
+      if (change.sendsLeave && !this.isOccupancy) {
         for (const { to } of this.#disturbancesAt(at)) this.#noteLate(member, to)
+      }
     }
     if (phase === 'left') this.#present.delete(member)
   }
@@ -106,7 +108,8 @@ class RoomHistory {
   #checkLeave({ watcher, at }: MemberList, member: string): void {
     if (!this.#present.has(member)) return
     const from = at - presenceTimes.heal - slack
-    const wasAway = this.#isAway(member, at) || (this.#lateAt.get(member) ?? Number.NEGATIVE_INFINITY) > from
+    const lateAt = this.#lateAt.get(member) ?? Number.NEGATIVE_INFINITY
+    const wasAway = this.#isAway(member, at) || lateAt > from
     const isWiped = this.periods.wipes.some((wipe) => wipe.from <= at && wipe.to >= from)
     if (wasAway || isWiped || this.periods.mayBeSplit(from, at)) this.excused++
     else this.#report('false leave', at, watcher, member, 'leave, although it was present')
@@ -123,9 +126,12 @@ class RoomHistory {
       if (closed?.phase === 'left' && this.#isOverdue(this.#goneAt.get(member) ?? missing(), at))
         this.#report('stale member', at, watcher, member, `as present, although it left at ${formatSeconds(closed.at)}`)
     }
-    for (const [member, joinedAt] of this.#present)
-      if (!members.includes(member) && this.#isOverdue(Math.max(since, joinedAt) + presenceTimes.join, at))
+
+    for (const [member, joinedAt] of this.#present) {
+      const dueAt = Math.max(since, joinedAt) + presenceTimes.join
+      if (!members.includes(member) && this.#isOverdue(dueAt, at))
         this.#report('false leave', at, watcher, member, `as absent, although it joined at ${formatSeconds(joinedAt)}`)
+    }
   }
 
   /**
@@ -135,7 +141,8 @@ class RoomHistory {
    */
   #leaseEndOf({ at, transport, sendsLeave, node }: MemberChange): number {
     if (this.isOccupancy) {
-      // A node that fails while it still lists a channel keeps it occupied for the presence timeout.
+      // If a node fails before it has reported a channel as vacated, the channel stays occupied for the presence
+      // timeout.
       const failures = this.periods.disturbances.filter(({ from }) => from <= at + presenceTimes.expire)
       return Math.max(at, ...failures.map(({ to }) => to)) + presenceTimes.expire
     }
@@ -155,7 +162,12 @@ class RoomHistory {
   #isOverdue(dueAt: number, at: number): boolean {
     const after = (due: number, ms: number): number =>
       this.periods.disturbances.reduce((end, { from, to }) => (from <= due ? Math.max(end, to + ms) : end), due)
-    return at > dueAt + slack && at > after(after(dueAt, presenceTimes.recover) + slack, presenceTimes.heal + slack)
+    const isPastNormalDeadline = at > dueAt + slack
+    if (!isPastNormalDeadline) return false
+
+    const changedBy = after(dueAt, presenceTimes.recover) + slack
+    const deliveredBy = after(changedBy, presenceTimes.heal + slack)
+    return at > deliveredBy
   }
 
   #report(kind: ViolationKind, at: number, watcher: string, member: string, how: string): void {
@@ -175,7 +187,10 @@ export const presence = ({ presenceLines, periods, end }: HistoryIndex, isOccupa
   const rooms = new RoomHistory(periods, isOccupancy)
   for (const line of presenceLines) {
     if (line.type === 'member') rooms.change(line)
-    else if (isOccupancy === (line.isOccupancy ?? false)) rooms.show(line)
+    else {
+      const listsOccupancy = line.isOccupancy ?? false
+      if (listsOccupancy === isOccupancy) rooms.show(line)
+    }
   }
   if (end?.complete) rooms.end(end.at)
   const { violations, checked, excused } = rooms
@@ -188,5 +203,8 @@ export const presence = ({ presenceLines, periods, end }: HistoryIndex, isOccupa
   }
 }
 
-/** Checks the same for the watchers of occupancy, which see each member's own channel. */
+/**
+ * Applies the rules of `presence` to channel occupancy. Each member of the room also subscribes to a channel of its
+ * own, and watchers must see that channel as occupied while the member is present.
+ */
 export const occupancy = (index: HistoryIndex): Finding => presence(index, true)

@@ -29,18 +29,23 @@ interface Wait {
 
 const longest = (values: readonly number[]): number => values.reduce((a, b) => Math.max(a, b), 0)
 
-const median = (values: readonly number[]): number => values.toSorted((a, b) => a - b)[values.length >> 1] ?? 0
+const median = (values: readonly number[]): number => {
+  const sorted = values.toSorted((a, b) => a - b)
+  return sorted[Math.floor(sorted.length / 2)] ?? 0
+}
 
 /** Returns for each message the longest time that it took to reach a subscriber that was already waiting for it. */
 const measureWaits = (index: HistoryIndex): readonly { readonly message: CheckedMessage; readonly ms: number }[] => {
   const waits = new Map<CheckedMessage, number>()
-  for (const subscriber of index.subscribers.values())
+  for (const subscriber of index.subscribers.values()) {
     for (const [name, [delivery]] of subscriber.of) {
       const message = index.messages.get(name)
+      if (!message || !delivery) continue
       // Skip subscribers that started after the message was published, because they were not waiting for it.
-      if (!message || !delivery || subscriber.basedAt > message.sentAt || !Number.isFinite(subscriber.basedAt)) continue
+      if (subscriber.basedAt > message.sentAt || !Number.isFinite(subscriber.basedAt)) continue
       waits.set(message, Math.max(waits.get(message) ?? 0, delivery.at - message.sentAt))
     }
+  }
   return [...waits].map(([message, ms]) => ({ message, ms }))
 }
 
@@ -171,9 +176,14 @@ export const judge = (lines: readonly HistoryRecord[]): Verdict => {
   const index = new HistoryIndex(lines)
   const findings = rules.map((rule) => rule(index))
   const violations = findings.flatMap((finding) => finding.violations)
+
   const excused: { [name: string]: number } = {}
-  for (const finding of findings)
-    for (const [name, count] of Object.entries(finding.excused ?? {})) if (count > 0) excused[name] = count
+  for (const finding of findings) {
+    for (const [name, count] of Object.entries(finding.excused ?? {})) {
+      if (count > 0) excused[name] = count
+    }
+  }
+
   const publishes = lines.filter(({ type }) => type === 'publish')
   return {
     ok: violations.length === 0,

@@ -53,7 +53,8 @@ const linesMax = 12
 const describeOutcome = ({ result }: PublishAttempt): string => {
   if (!result) return 'no outcome'
   const { outcome, at, id, replicas, duplicate, why } = result
-  const words = outcome === 'acknowledged' ? `${replicas} replicas${duplicate ? ', duplicate' : ''}, id ${id}` : why
+  const duplicateNote = duplicate ? ', duplicate' : ''
+  const words = outcome === 'acknowledged' ? `${replicas} replicas${duplicateNote}, id ${id}` : why
   return `${outcome} at ${formatSeconds(at)}${words ? ` (${words})` : ''}`
 }
 
@@ -70,6 +71,7 @@ export const collectEvidence = (index: HistoryIndex, violation: Violation): read
   const names = [...new Set(violation.messages)]
   const attempts = names.flatMap((name) => index.messages.get(name)?.attempts ?? [])
   const publishes = attempts.map((attempt) => ({ at: attempt.sent.at, text: attemptText(attempt) }))
+
   // In the evidence for a violation, list the deliveries to the affected subscriber before those to other subscribers.
   const subscribers = [...index.subscribers.values()].toSorted(
     (a, b) => Number(b.name === violation.subscriber) - Number(a.name === violation.subscriber),
@@ -78,11 +80,13 @@ export const collectEvidence = (index: HistoryIndex, violation: Violation): read
     const deliveries = subscribers.flatMap((subscriber) => subscriber.of.get(name) ?? [])
     return deliveries.slice(0, linesMax / 2).map((delivery) => ({ at: delivery.at, text: deliveryText(delivery) }))
   })
+
   const from = Math.min(violation.at, ...publishes.map(({ at }) => at))
   const faults = index.periods.near(from, violation.at).map(({ begin, to }) => ({
     at: begin.at,
     text: `${formatSeconds(begin.at)}  ${begin.fault} ${begin.node}${begin.how ? ` (${begin.how})` : ''}, until ${formatSeconds(to)}`,
   }))
+
   return [...publishes.slice(0, linesMax / 2), ...received, ...faults.slice(-linesMax / 2)]
     .toSorted((a, b) => a.at - b.at)
     .map(({ text }) => text)
