@@ -79,10 +79,14 @@ const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick
   const error = Math.sqrt(estimateError(earlier) + estimateError(later))
   const runs = Math.min(earlier.length, later.length)
   const floor = Math.max(ratios.noiseMin, 1 + drift / runs)
-  const noise = Math.max(floor, Math.exp((2.4 + 4 / (earlier.length + later.length - 3)) * error))
+  const quantile = 2.4 + 4 / (earlier.length + later.length - 3)
+  const noise = Math.max(floor, Math.exp(quantile * error))
+
   const distance = Math.min(...later) - Math.max(...earlier)
-  if (Math.exp(Math.abs(rise)) > noise || (runs > runsMin && Math.exp(distance) >= ratios.apart))
-    return { noise, verdict: rise > 0 ? 'slower' : 'faster' }
+  const exceedsNoise = Math.exp(Math.abs(rise)) > noise
+  const isEveryRunWorse = runs > runsMin && Math.exp(distance) >= ratios.apart
+  if (exceedsNoise || isEveryRunWorse) return { noise, verdict: rise > 0 ? 'slower' : 'faster' }
+
   const mayHide = Math.exp(rise + 2 * error) >= Math.max(ratios.hiddenMax, 1 + threshold / 100)
   return { noise, verdict: mayHide ? 'too noisy to compare' : 'within the noise' }
 }
@@ -105,12 +109,15 @@ export const compareResults = (result: BenchResult, baseline: BenchResult, thres
       // Results are compared as logarithms, so 0 needs special handling. A time of 0 was too short to measure, and is
       // skipped. A throughput of 0 is replaced by a tiny rate, so that it counts as very slow.
       const toCost = (value: number) => (value > 0 || sign < 0 ? sign * Math.log(value || stalledRate) : [])
-      const [earlier = [], later = []] = [earlierRows[row] ?? [], steps].map((each) =>
-        collect(each, figure).flatMap(toCost),
-      )
+      const earlier = collect(earlierRows[row] ?? [], figure).flatMap(toCost)
+      const later = collect(steps, figure).flatMap(toCost)
+
       // Do not compare the CPU time of external nodes (`--server`), because it includes their work for real users.
       const isForeign = figure === 'CPU µs/msg' && result.settings.server.length > 0
-      if (Math.min(earlier.length, later.length) < runsMin || (isSearch && row > 0) || isForeign) return []
+      const hasTooFewRuns = Math.min(earlier.length, later.length) < runsMin
+      const isKillStepOfSearch = isSearch && row > 0
+      if (hasTooFewRuns || isKillStepOfSearch || isForeign) return []
+
       const before = Math.exp(sign * average(earlier))
       const now = Math.exp(sign * average(later))
       const rate = isSearch ? undefined : steps[0]?.rate
@@ -142,7 +149,7 @@ export const readBaseline = async (file: string): Promise<BenchReport> => {
   const report = parseJson(text) as BenchReport | null | undefined
   const isWhole = (result: BenchResult): boolean =>
     result?.settings && result.runs?.every?.((run) => run?.steps?.length > 0)
-  if (report?.format === reportFormat && report.machine && report.results?.[0] && report.results.every(isWhole))
-    return report
+  const hasCurrentFormat = report?.format === reportFormat && report.machine
+  if (hasCurrentFormat && report.results?.[0] && report.results.every(isWhole)) return report
   throw new CommandError(2, `${file} is not a report from this version of carillon bench. Create one with --save.`)
 }

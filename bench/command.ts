@@ -114,13 +114,16 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
   const { overload, overloadDuration = overloadDefaults.seconds } = flags
   const usual = workloads[workload]
   const isVisiting = usual.operation === 'visit'
-  const subscribers =
-    flags.subscribers ?? (overload && workload === 'connect' ? overloadDefaults.connecting : usual.subscribers)
+  const defaultSubscribers = overload && workload === 'connect' ? overloadDefaults.connecting : usual.subscribers
+  const subscribers = flags.subscribers ?? defaultSubscribers
   const hasSecret = server.length === 0 || Boolean(process.env['CARILLON_JWT_SECRET']?.trim())
   if (flags.tokens && !hasSecret) refuse('--tokens with --server requires the signing secret in CARILLON_JWT_SECRET')
   const channels = flags.channels ?? usual.channels ?? Math.max(1, subscribers)
+
+  // Refuse a load that could harm the real users of running nodes or of an external system.
   const shared = server.length > 0 ? server : sharedVariables.filter((name) => process.env[name])
-  const isHeavy = rate === 'search' || (workload === 'catch-up' && historyLength * channels * size > historyBytesMax)
+  const hasLargeHistory = workload === 'catch-up' && historyLength * channels * size > historyBytesMax
+  const isHeavy = rate === 'search' || hasLargeHistory
   if (shared.length > 0 && overload && !flags.allowOverload)
     refuse(`--overload slows down real users of ${shared.join(', ')}. Add --allow-overload to run it anyway.`)
   if (shared.length > 0 && isHeavy && !flags.allowOverload)
@@ -128,12 +131,15 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
       `${rate === 'search' ? 'a capacity search' : 'this much history'} overloads ${shared.join(', ')} and may evict the ` +
         'messages of real users. Set a fixed --rate, add --allow-overload, or start new nodes with --nodes 3.',
     )
+
+  // Refuse flags that contradict each other.
   if (kill && nodes < 2) refuse('--kill requires --nodes 2 or more')
   if (kill && overload) refuse('--kill cannot be used with --overload')
   if (flags.overloadDuration && !overload) refuse('--overload-duration requires --overload, such as --overload 3')
   if (isVisiting && subscribers === 0) refuse(`${workload} requires --subscribers 1 or more`)
   if (workload === 'app' && flags.transport === 'bus')
     refuse('the app workload does not support --transport bus: use another workload, such as channels')
+
   return {
     workload,
     server,
@@ -144,7 +150,8 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     transport: workload === 'catch-up' ? 'poll' : (flags.transport ?? 'ws'),
     tokens: flags.tokens ?? hasSecret,
     keys,
-    // `catch-up` awaits each publish of its history, so lingering would only delay its start, by 1,000 intervals.
+    // Ignore `--linger` for `connect` and `catch-up`, which measure no publishes. `catch-up` fills its channels in
+    // 1,000 consecutive rounds of publishes, so lingering in each round would only delay its start.
     ...(flags.linger && !isVisiting && { linger: flags.linger }),
     subscribers,
     channels,
@@ -186,7 +193,8 @@ const checkServers = async (urls: readonly string[]): Promise<void> => {
     await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: answerMs }))
     // Check that the given nodes form one cluster: they must all report the same oldest member. Skip the check if a
     // proxy blocks `/cluster`; the benchmark report then still shows how many replicas each message had.
-    const { view_ids: ids } = JSON.parse((await askCluster([url], answerMs).catch(() => ({ text: '{}' }))).text)
+    const { text } = await askCluster([url], answerMs).catch(() => ({ text: '{}' }))
+    const { view_ids: ids } = JSON.parse(text)
     if (ids?.[0]) clusters.set(ids[0], url)
   }
   if (clusters.size > 1)
@@ -211,6 +219,7 @@ const measureAll = async (plans: readonly Settings[], repeat: number, show: (tex
   const results = plans.map((settings) => ({ settings, runs: [] as Run[] }))
   const line = new ProgressLine()
   let cluster: LocalCluster | undefined
+
   // Load generators and nodes that are still starting need no cleanup: they exit when their IPC channel to this process
   // closes.
   const interrupt = (signal: NodeJS.Signals): void => {
@@ -219,13 +228,16 @@ const measureAll = async (plans: readonly Settings[], repeat: number, show: (tex
     process.exit(signal === 'SIGINT' ? 130 : 1)
   }
   process.once('SIGINT', interrupt).once('SIGTERM', interrupt)
+
   // Interleave the workloads, so that a temporary load on the machine does not distort all runs of one workload.
-  for (let round = 1; round <= repeat; round++)
+  for (let round = 1; round <= repeat; round++) {
     for (const { settings, runs } of results) {
       const { server, rate, maxP99 } = settings
       const goal = rate === 'search' ? `: searching for the highest rate with p99 below ${maxP99} ms` : ''
-      show(wrapped(`${describeTitle(settings)}${repeat > 1 ? `, run ${round} of ${repeat}` : ''}${goal}`))
+      const runNumber = repeat > 1 ? `, run ${round} of ${repeat}` : ''
+      show(wrapped(`${describeTitle(settings)}${runNumber}${goal}`))
       show(formatHeader(settings))
+
       try {
         line.show('starting the nodes')
         cluster = server.length > 0 ? undefined : await startNodes(settings)
@@ -233,7 +245,8 @@ const measureAll = async (plans: readonly Settings[], repeat: number, show: (tex
           line.end()
           show(formatRow(formatSteps([step])))
         }
-        runs.push(await new Runner(settings, { cluster, onPhase: (text) => line.show(text), onStep }).run())
+        const runner = new Runner(settings, { cluster, onPhase: (text) => line.show(text), onStep })
+        runs.push(await runner.run())
       } finally {
         line.end()
         show('')
@@ -241,6 +254,7 @@ const measureAll = async (plans: readonly Settings[], repeat: number, show: (tex
       }
       if (runs.some(({ faults }) => isFaulty(faults))) return results.filter((result) => result.runs.length > 0)
     }
+  }
   return results
 }
 
@@ -269,19 +283,23 @@ const findRegression = (comparisons: readonly Comparison[], threshold: number): 
 
 const bench = async (given: readonly string[], flags: BenchFlags, command: Command): Promise<void> => {
   const server = chooseServers(flags, command)
-  const plans = (server.length > 0 ? [server.length] : flags.nodes).flatMap((nodes) =>
+  const clusterSizes = server.length > 0 ? [server.length] : flags.nodes
+  const plans = clusterSizes.flatMap((nodes) =>
     parseWorkloads(given).map((workload) => resolveSettings(workload, nodes, server, flags)),
   )
   const isCompared = (flags.save ?? flags.baseline) !== undefined
   const repeat = flags.repeat ?? (isCompared ? comparedRuns : 1)
   if (isCompared && repeat < runsMin) refuse(`--save and --baseline require --repeat ${runsMin} or more`)
+
+  // Check the files and the nodes before the measurement, which may take a long time.
   await checkWritable('--html', flags.html)
   await checkWritable('--save', flags.save)
   if (await isSameFile(flags.html, flags.baseline)) refuse('--html would overwrite the baseline: choose another file')
   const saved = flags.baseline === undefined ? undefined : await readBaseline(flags.baseline)
   const baselines = plans.map((settings) => saved && findBaseline(saved, settings))
   const machine = readMachine()
-  if (saved && (saved.machine.cpu !== machine.cpu || saved.machine.cores !== machine.cores))
+  const isOtherMachine = saved && (saved.machine.cpu !== machine.cpu || saved.machine.cores !== machine.cores)
+  if (isOtherMachine)
     say(wrapped(`carillon: the baseline is from another machine (${saved.machine.cores} × ${saved.machine.cpu})`))
   await checkServers(server)
   const variables = server.length > 0 ? [] : listVariables()
@@ -297,9 +315,11 @@ const bench = async (given: readonly string[], flags: BenchFlags, command: Comma
   const defect = results.map(findDefect).find(Boolean)
   const comparisons = results.flatMap((result) => result.comparisons)
   const regression = findRegression(comparisons, flags.threshold)
+
   await print(flags.json ? json : results.map((result) => formatResult(result, report)).join('\n\n\n'))
   if (flags.html !== undefined) await writeFile(flags.html, renderPage(results, report))
   if (defect) throw new CommandError(1, `${defect}${flags.save === undefined ? '' : ' (nothing was saved)'}`)
+
   // Never overwrite the baseline with a worse result, or the next CI run would pass despite the regression. This
   // applies even to a slowdown too small to fail the comparison, because small slowdowns would add up unnoticed.
   const verdicts = comparisons.map(({ verdict }) => verdict)

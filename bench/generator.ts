@@ -65,7 +65,9 @@ const checkMs = 10
  */
 const spreadMs = 500
 
-const send = (reply: GeneratorReply): void => void process.send?.(reply)
+const send = (reply: GeneratorReply): void => {
+  process.send?.(reply)
+}
 const fail = (error: unknown): void => send({ error: messageOf(error) })
 
 const createTally = (offer: Offer) => ({
@@ -119,12 +121,14 @@ class LoadGenerator implements Calls {
     this.#watchStalls()
     const { urls, observers, through, publishers, generators, index } = job
     const isMine = (client: number): boolean => client % generators === index
+
     const members = urls.slice(0, urls.length - observers)
     for (const id of upTo(publishers).filter(isMine))
       this.#publishers[id] = this.#createClient(rotate(members, id % through), process.env['CARILLON_TOKEN'])
     this.#published = upTo(countLanes(job)).fill(0)
     this.#lanes = upTo(countLanes(job)).filter((lane) => isMine(lane % publishers))
     if (job.workload === 'catch-up') await this.#publishHistory()
+
     if (this.#isVisiting) return
     for (const id of upTo(job.subscribers).filter(isMine)) {
       const subscriber = this.#subscribe(id, (mark, arrivedAt) => this.#countDelivery(mark[2], arrivedAt))
@@ -144,6 +148,7 @@ class LoadGenerator implements Calls {
     const pendingMax = this.#isVisiting
       ? subscribers / generators
       : Math.min(limits.pendingMax, limits.pendingBytesMax / size)
+
     // Give each load generator a different time offset, so that at low rates they do not all send at the same instant.
     const phase = index / generators
     const total = Math.ceil(((rate + laterRate) * seconds) / 2 - phase)
@@ -152,19 +157,34 @@ class LoadGenerator implements Calls {
     // Round up to whole milliseconds, which is the resolution of timers. Otherwise operations would always start late
     // and distort the latency.
     const planTime = (i: number): number => Math.ceil(startAt + planSeconds(i + phase) * 1000)
+    const endAt = startAt + seconds * 1000
+
     this.#tally = createTally(offer)
     let started = 0
-    while (started < total && clock() < startAt + seconds * 1000 + limits.graceMs) {
+    while (started < total && clock() < endAt + limits.graceMs) {
       await sleep(Math.max(1, Math.ceil(planTime(started) - clock())))
-      for (const now = clock(); started < total && planTime(started) <= now; started++)
-        if (this.#pending < pendingMax)
-          this.#track(this.#isVisiting ? this.#visit(planTime(started)) : this.#publish(planTime(started)))
-        else if (offer.laterRate) this.#note('skipped', planTime(started))
+
+      // Start the operations that are due. If too many are pending, the rest wait, or are skipped with `--overload`.
+      const now = clock()
+      while (started < total) {
+        const plannedAt = planTime(started)
+        const isDue = plannedAt <= now
+        if (!isDue) break
+        if (this.#pending < pendingMax) {
+          const operation = this.#isVisiting ? this.#visit(plannedAt) : this.#publish(plannedAt)
+          this.#track(operation)
+        } else if (offer.laterRate) this.#note('skipped', plannedAt)
         else break
-      this.#tally.counts.wasCapped ||= this.#pending >= pendingMax && started < total && planTime(started) <= clock()
+        started++
+      }
+
+      const isFull = this.#pending >= pendingMax
+      const isHeldBack = isFull && started < total && planTime(started) <= clock()
+      if (isHeldBack) this.#tally.counts.wasCapped = true
     }
+
     if (started < total) this.#note('skipped', clock(), total - started)
-    await sleep(Math.max(0, startAt + seconds * 1000 - clock()))
+    await sleep(Math.max(0, endAt - clock()))
     await this.#finishPending()
     return { published: this.#published, failed: this.#failed }
   }
@@ -177,19 +197,26 @@ class LoadGenerator implements Calls {
       while (failed.get(lane)?.has(last)) last--
       return last
     })
+
     let behind = this.#subscribers
     const isDrained = (): boolean => {
       behind = behind.filter(({ check }) => !check.isComplete(published))
       return behind.length === 0
     }
-    if (!(await this.#waitUntil(isDrained, limits.stallMs))) for (const subscriber of behind) subscriber.failOver?.()
+    const hasDrained = await this.#waitUntil(isDrained, limits.stallMs)
+    if (!hasDrained) {
+      for (const subscriber of behind) subscriber.failOver?.()
+    }
     await this.#waitUntil(isDrained, limits.waitLimitMs - limits.stallMs)
     const waiting = behind.find(({ check }) => !check.hasGap)
     if (waiting) await this.#confirmLoss(waiting, published)
+
     const listReconnects = () => this.#subscribers.flatMap((each) => (kill ? measureReconnect(each, kill) : []))
     await this.#waitUntil(() => listReconnects().every(Number.isFinite), limits.waitLimitMs)
+
     for (const { check } of this.#subscribers) check.countMissing(published)
     for (const { check } of this.#subscribers) check.excuse(failed)
+
     const { counts, stalls, timeline, replicas, latency, acknowledgement, cpu } = this.#tally
     const { user, system } = process.cpuUsage(cpu)
     const times = { latency: pack(latency), acknowledgement: pack(acknowledgement), reconnectMs: listReconnects() }
@@ -250,10 +277,12 @@ class LoadGenerator implements Calls {
    * overload is only counted; any other failure is thrown.
    */
   async #publish(plannedAt: number): Promise<void> {
-    const lane = this.#lanes[this.#operations++ % this.#lanes.length] ?? 0
+    const lane = this.#lanes[this.#operations % this.#lanes.length] ?? 0
+    this.#operations++
     const n = (this.#published[lane] ?? 0) + 1
     this.#published[lane] = n
     this.#note('offered')
+
     try {
       const result = await this.#send(lane, n, plannedAt)
       if (result) this.#tally.replicas.add(result.replicas)
@@ -262,9 +291,13 @@ class LoadGenerator implements Calls {
       // Every publish must succeed while the channels are filled for the `catch-up` workload, because its subscribers
       // expect to read a complete history.
       if (!overloadCodes.test(code) || this.#isVisiting) throw error
-      this.#failed.set(lane, (this.#failed.get(lane) ?? new Set<number>()).add(n))
-      return this.#note(code === 'outcome_unknown' ? 'unknown' : 'rejected', plannedAt)
+      const failedInLane = this.#failed.get(lane) ?? new Set<number>()
+      failedInLane.add(n)
+      this.#failed.set(lane, failedInLane)
+      this.#note(code === 'outcome_unknown' ? 'unknown' : 'rejected', plannedAt)
+      return
     }
+
     this.#note('confirmed')
     this.#tally.counts.published++
     record(this.#tally.acknowledgement, clock() - plannedAt)
@@ -272,7 +305,10 @@ class LoadGenerator implements Calls {
     else this.#note(clock() - plannedAt > this.#job.maxP99 ? 'slow' : 'timely', plannedAt)
   }
 
-  /** A function of its own, so that the message does not stay in memory while its confirmation is awaited. */
+  /**
+   * Creates a message and passes it to the client library. This code is separate from `#publish`, whose local variables
+   * stay in memory while it awaits the acknowledgement. The message can thus be garbage-collected earlier.
+   */
   #send(lane: number, n: number, plannedAt: number) {
     const { prefix, channels, publishers, size, keys } = this.#job
     const message = createMessage([lane, n, plannedAt], size)
@@ -293,12 +329,17 @@ class LoadGenerator implements Calls {
   async #visit(plannedAt: number): Promise<void> {
     const { counts } = this.#tally
     let read = 0
-    const subscriber = this.#subscribe(this.#operations++, () => read++)
+    const id = this.#operations
+    this.#operations++
+    const subscriber = this.#subscribe(id, () => {
+      read++
+    })
     this.#note('offered')
     this.#note('sent')
     await subscriber.ready
     this.#note('confirmed')
     subscriber.close()
+
     counts.delivered += read
     // If the subscriber read no messages at all, count the channel's whole history as evicted rather than lost. A node
     // stops sending gap events (notices of missed messages) for a channel whose last message expired several times
@@ -330,8 +371,8 @@ class LoadGenerator implements Calls {
   }
 
   /**
-   * Records the times for which this process has blocked its own event loop, as in a garbage collection. Only CPU time
-   * counts, so waiting for a core does not.
+   * Records each period in which this process has blocked its own event loop, for example by a garbage collection. A
+   * period counts only as far as the process used CPU time, so time spent waiting for a free core is not recorded.
    */
   #watchStalls(): void {
     let last = { at: clock(), cpu: process.cpuUsage() }
@@ -349,7 +390,8 @@ class LoadGenerator implements Calls {
    */
   #note(event: LoadEvent, at = clock(), count = 1): void {
     const { offer, timeline } = this.#tally
-    const i = Math.max(0, Math.min(intervals, Math.floor(((at - offer.startAt) / 1000 / offer.seconds) * intervals)))
+    const elapsedShare = (at - offer.startAt) / 1000 / offer.seconds
+    const i = Math.max(0, Math.min(intervals, Math.floor(elapsedShare * intervals)))
     timeline[event][i] = (timeline[event][i] ?? 0) + count
   }
 
@@ -374,8 +416,12 @@ class LoadGenerator implements Calls {
     let checks = 0
     while (!isDone()) {
       const now = this.#tally.counts.delivered - this.#pending
-      if (now !== progress) [progress, checks] = [now, 0]
-      if (checks++ > quietMs / checkMs) return false
+      if (now !== progress) {
+        progress = now
+        checks = 0
+      }
+      if (checks > quietMs / checkMs) return false
+      checks++
       await sleep(checkMs)
     }
     return true
@@ -398,7 +444,7 @@ class LoadGenerator implements Calls {
       fail(`${host} refused the load at its limit "${limit}": ${reason}. ${adviseOnLimit(limit)}`)
     else if (code === 'unauthorized' || code === 'forbidden')
       fail(`${host} refused the load: ${reason}. ${accessAdvice}`)
-    // Ignore errors without an HTTP status. They arrive on an open streaming connection, and may only ask the client to
+    // Ignore errors without an HTTP status. They arrive on an open push connection, and may only ask the client to
     // reconnect.
     else if (isRefusal && status) fail(`${host} refused the load: ${reason}`)
   }

@@ -67,15 +67,25 @@ export const slices = 50
 export type Stall = { readonly slice: number; readonly ms: number }
 
 /**
- * True if a load generator's own stalls explain the latency above `limitMs`, in most of the intervals that exceed it. A
- * message may also be delayed by a stall that began just before or after the interval in which it was due. Only the two
- * longest stalls count, one for the publish and one for the delivery, because a long step has long intervals.
+ * True if the load generators, rather than the nodes, caused the high latency of a load step. That is the case if most
+ * intervals with a latency above `limitMs` would have met the limit without the generators' own stalls.
+ *
+ * The stalls of an interval include those of its two neighbours, which may have delayed the same message. An interval
+ * may contain many stalls, but only the two longest are subtracted: one for a message's publish, and one for its
+ * delivery.
  */
 export const isStalledByGenerator = (all: readonly Pick<Counts, 'course' | 'stalls'>[], limitMs: number): boolean => {
   const stalls = all.flatMap((each) => each.stalls).toSorted((a, b) => b.ms - a.ms)
-  const near = (i: number) => sum(stalls.flatMap(({ slice, ms }) => (Math.abs(slice - i) <= 1 ? ms : [])).slice(0, 2))
-  const rests = all.flatMap(({ course }) => course.flatMap((ms, i) => (ms > limitMs ? ms - near(i) : [])))
-  return rests.filter((ms) => ms <= limitMs).length > rests.length / 2
+  const sumStallsNear = (interval: number): number => {
+    const near = stalls.filter(({ slice }) => Math.abs(slice - interval) <= 1)
+    return sum(near.slice(0, 2).map(({ ms }) => ms))
+  }
+
+  const withoutStalls = all.flatMap(({ course }) =>
+    course.flatMap((ms, i) => (ms > limitMs ? ms - sumStallsNear(i) : [])),
+  )
+  const explained = withoutStalls.filter((ms) => ms <= limitMs)
+  return explained.length > withoutStalls.length / 2
 }
 
 /** The remote procedures that `carillon bench` calls in each generator process. */
@@ -117,8 +127,9 @@ export class Generators {
   constructor(count: number) {
     // Give the load generator a large V8 young generation. Garbage collections are then rarer, so most messages have
     // been acknowledged and can be freed before a collection would have to copy them.
-    // Also turn off pretenuring. The library avoids it for publishes, but a thousand clients in one heap still teach V8
-    // to allocate some short-lived objects in the old generation, which makes each collection three times as long.
+    //
+    // Also turn off V8's pretenuring. With a thousand clients in one heap, V8 would otherwise allocate some short-lived
+    // objects directly in the old generation, which makes each garbage collection three times as long.
     const args = ['--max-semi-space-size=64', '--no-allocation-site-pretenuring', ...process.execArgv, program]
     const plan = { name: 'generator', command: process.execPath, args, env: process.env }
     this.#processes = Array.from({ length: count }, (_, i) => {

@@ -85,7 +85,10 @@ const renderTable = (title: string, [titles = [], ...rows]: Table): readonly Htm
   if (rows.length === 0) return []
   const head = el('tr', {}, ...titles.map((text) => el('th', {}, text)))
   const renderCell = (text: string, i: number): Html => el('td', { 'data-title': titles[i] }, text)
-  const body = rows.map((row) => el('tr', isFailedRow(row) ? { class: 'bad' } : {}, ...row.map(renderCell)))
+  const body = rows.map((row) => {
+    const attributes = isFailedRow(row) ? { class: 'bad' } : {}
+    return el('tr', attributes, ...row.map(renderCell))
+  })
   const table = el('table', { class: 'stacked' }, el('thead', {}, head), el('tbody', {}, ...body))
   return [el('div', { class: 'card' }, el('h3', {}, title), table)]
 }
@@ -118,14 +121,13 @@ const listCharts = (result: Judged): readonly ReportChart[] => {
     // If the benchmark measured the same rate several times, the chart shows only the best of those measurements.
     return [...new Map(worstFirst.map((step) => [step.rate, step])).values()]
   }
+
   const rates = [result, baseline].flatMap(listSteps).map(({ rate }) => rate)
   const rateMax = topOf(Math.max(...rates))
   const overRate = (of: BenchResult | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
     listSteps(of)
       .map(({ rate, latency }) => ({ x: rate / rateMax, value: latency?.[name] }))
       .toSorted((a, b) => a.x - b.x)
-  const [now, before] = [result, baseline].map((of) => of && findHeadline(of))
-  const shown = findTypical(result).steps.find(({ killMs }) => killMs) ?? now
   const rateChart = {
     title: 'Latency by rate',
     labels: [0, 0.5, 1].map((share) => `${whole(rateMax * share)}/s`),
@@ -136,6 +138,9 @@ const listCharts = (result: Judged): readonly ReportChart[] => {
       { name: 'p99 limit', style: 'limit', dots: spaceEvenly([settings.maxP99, settings.maxP99]) },
     ],
   }
+
+  const now = findHeadline(result)
+  const before = baseline && findHeadline(baseline)
   const spreadOut = (step: Step | undefined): readonly Dot[] => spaceEvenly(Object.values(step?.latency ?? {}))
   const distribution = {
     title: `Latency distribution at ${whole(now?.rate ?? 0)}/s`,
@@ -145,13 +150,17 @@ const listCharts = (result: Judged): readonly ReportChart[] => {
       { name: `baseline at ${whole(before?.rate ?? 0)}/s`, style: 'baseline', dots: spreadOut(before) },
     ],
   }
+
+  const shown = findTypical(result).steps.find(({ killMs }) => killMs) ?? now
   const course = {
     title: `Maximum latency over time at ${whole(shown?.rate ?? 0)}/s`,
     labels: [0, 500, 1000].map((ms) => duration(settings.duration * ms)),
     lines: [{ name: '', style: '', dots: spaceEvenly(shown?.course ?? []) }],
     killX: shown?.killMs && Math.min(1, shown.killMs / 1000 / settings.duration),
   }
-  return [...(new Set(rates).size > 1 ? [rateChart] : []), distribution, course]
+
+  const hasSeveralRates = new Set(rates).size > 1
+  return hasSeveralRates ? [rateChart, distribution, course] : [distribution, course]
 }
 
 /** Renders a chart. Returns an empty list if there is no data. */
@@ -159,12 +168,15 @@ const renderChart = ({ title, labels, lines: all, killX }: ReportChart): readonl
   const lines = all.filter(({ dots }) => dots.some(({ value }) => value))
   const powers = lines.flatMap(({ dots }) => dots.flatMap(({ value }) => (value ? Math.log10(value) : [])))
   if (powers.length === 0) return []
+
+  // The vertical axis covers whole powers of ten.
   const bottom = Math.floor(Math.min(...powers))
   const decades = Math.floor(Math.max(...powers)) + 1 - bottom
   const paths = lines.map(({ style, dots }) => {
     const scaled = dots.flatMap(({ x, value }) => (value ? { x, value: Math.log10(value) - bottom } : []))
     return el('path', { class: `line ${style}`, d: drawPaths(scaled, decades).line })
   })
+
   const levels = upTo(decades + 1)
   const grid = el('path', { class: 'grid', d: levels.map((i) => `M0 ${(100 * i) / decades}H100`).join('') })
   const axis = (name: string, texts: readonly string[]): Html =>
@@ -174,6 +186,7 @@ const renderChart = ({ title, labels, lines: all, killX }: ReportChart): readonl
     paths.push(el('path', { class: 'line limit', d: `M${(100 * killX).toFixed(1)} 0V100` }))
     keys.push(el('span', { class: 'key limit' }, 'node killed'))
   }
+
   const scale = levels.map((i) => duration(10 ** (bottom + decades - i)))
   const frame = { viewBox: '0 0 100 100', preserveAspectRatio: 'none', role: 'img', 'aria-label': title }
   const caption = el('figcaption', { class: 'row' }, el('h3', {}, title), ...keys)

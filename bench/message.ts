@@ -30,8 +30,11 @@ export const scanMarks = (text: string, onMark: (mark: Mark) => void): void => {
   let at = 0
   const readNumber = (): number => {
     let number = 0
-    for (let digit = text.charCodeAt(at++) - zero; digit >= 0 && digit <= 9; digit = text.charCodeAt(at++) - zero)
+    let digit = text.charCodeAt(at++) - zero
+    while (digit >= 0 && digit <= 9) {
       number = number * 10 + digit
+      digit = text.charCodeAt(at++) - zero
+    }
     return number
   }
   for (at = text.indexOf(markStart); at >= 0; at = text.indexOf(markStart, at)) {
@@ -60,8 +63,9 @@ export const noFaults = (): DeliveryFaults => ({ lost: 0, repeated: 0, reordered
 
 export const sumFaults = (all: readonly DeliveryFaults[]): DeliveryFaults => {
   const total = noFaults()
-  for (const faults of all)
+  for (const faults of all) {
     for (const name of Object.keys(total) as (keyof DeliveryFaults)[]) total[name] += faults[name]
+  }
   return total
 }
 
@@ -122,8 +126,11 @@ export class SequenceCheck {
    * at the end of a load step, because the publisher may run in another process.
    */
   excuse(failed: FailedPublishes): void {
-    for (const { lane, first, last, fault } of this.#holes.splice(0))
-      for (let n = first; n <= last; n++) if (failed.get(lane)?.has(n)) this.faults[fault]--
+    for (const { lane, first, last, fault } of this.#holes.splice(0)) {
+      for (let n = first; n <= last; n++) {
+        if (failed.get(lane)?.has(n)) this.faults[fault]--
+      }
+    }
   }
 
   /**

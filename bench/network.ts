@@ -8,7 +8,7 @@ import { type Connect, type FetchEffect, type Io, type Open, subprotocol, type T
 import { describeNetworkError } from '../src/client/node-errors.js'
 
 /**
- * A failed request or streaming connection. If a node refused it because of a limit, `limit` is the name of that limit.
+ * A failed request or push connection. If a node refused it because of a limit, `limit` is the name of that limit.
  */
 export interface Trouble extends Failure {
   readonly url: string
@@ -49,6 +49,15 @@ const readBuffer = Buffer.allocUnsafe(2 ** 16)
 
 const opcodes = { text: 1, close: 8, ping: 9, pong: 10 }
 
+/**
+ * Returns the size of an unmasked WebSocket frame's header, given the length field in its second byte. The values 126
+ * and 127 mean that the real length follows in two or eight more bytes.
+ */
+const frameHeaderBytes = (shortLength: number): number => {
+  if (shortLength < 126) return 2
+  return shortLength === 126 ? 4 : 10
+}
+
 /** An HTTP/1.1 connection that carries one request at a time, an SSE response, or a WebSocket. */
 class LeanConnection {
   readonly #socket: Socket
@@ -70,9 +79,9 @@ class LeanConnection {
     const port = Number(server.port) || (isTls ? 443 : 80)
     const options = { host, port, onread: { buffer: readBuffer, callback } }
     // The TLS server name (SNI) must not be an IP address.
-    this.#socket = isTls
-      ? connectTls({ ...options, servername: /^[\d.]+$|:/.test(host) ? '' : host })
-      : connect(options)
+    const isIpAddress = /^[\d.]+$|:/.test(host)
+    const servername = isIpAddress ? '' : host
+    this.#socket = isTls ? connectTls({ ...options, servername }) : connect(options)
     this.#socket.setNoDelay()
     this.#socket.on('error', (error) => this.#fail(error)).on('close', () => this.#fail('the connection was closed'))
   }
@@ -94,7 +103,12 @@ class LeanConnection {
   #read(bytes: string): void {
     const exchange = this.#exchange
     this.#input += bytes
-    if (!exchange || (exchange.head === '' && !this.#readHead(exchange))) return
+    if (!exchange) return
+    if (exchange.head === '') {
+      const isHeadComplete = this.#readHead(exchange)
+      if (!isHeadComplete) return
+    }
+
     if (exchange.status === 101) this.#readFrames(exchange)
     else this.#readBody(exchange)
   }
@@ -115,14 +129,19 @@ class LeanConnection {
     const { effect, status, length, head, tell } = exchange
     let isComplete = length !== undefined && this.#input.length >= length
     if (isComplete) exchange.body = this.#consume(0, this.#input.length)
+
+    // Without a content length, the body arrives in chunks. Each chunk begins with a line that gives its size.
     while (length === undefined && !isComplete) {
       const start = this.#input.indexOf('\r\n') + 2
       const size = Number.parseInt(this.#input, 16)
-      if (!(start > 1 && this.#input.length >= start + size + 2)) break
+      const isChunkComplete = start > 1 && this.#input.length >= start + size + 2
+      if (!isChunkComplete) break
       exchange.body += this.#consume(start, size, 2)
       isComplete = size === 0
     }
-    if (effect.type === 'fetch' && effect.isStream && status === 200) {
+
+    const isSse = effect.type === 'fetch' && effect.isStream && status === 200
+    if (isSse) {
       const lines = exchange.body.split('\n')
       exchange.body = lines.pop() ?? ''
       const data = lines.filter((line) => line.startsWith('data: ')).map((line) => line.slice('data: '.length))
@@ -145,14 +164,17 @@ class LeanConnection {
     while (this.#input.length >= 2) {
       const opcode = this.#input.charCodeAt(0) & 15
       const short = this.#input.charCodeAt(1)
-      const start = short < 126 ? 2 : short === 126 ? 4 : 10
+      const start = frameHeaderBytes(short)
       let size = short < 126 ? short : 0
       for (let i = 2; i < start; i++) size = size * 256 + this.#input.charCodeAt(i)
-      if (!(this.#input.length >= start + size)) break
+      // `size` is NaN while the header is incomplete.
+      const isFrameComplete = this.#input.length >= start + size
+      if (!isFrameComplete) break
+
       const payload = this.#consume(start, size)
       if (opcode === opcodes.text) texts.push(payload)
       else if (opcode === opcodes.ping) this.#sendFrame(opcodes.pong, Buffer.from(payload, 'latin1'))
-      else isClosed ||= opcode === opcodes.close
+      else if (opcode === opcodes.close) isClosed = true
     }
     this.#passFrames(exchange, texts)
     if (isClosed) this.#fail('the node closed the WebSocket')

@@ -58,7 +58,11 @@ const findRecovery = (all: readonly Timeline[]): number | undefined =>
   upTo(recoveryIntervalsMax).find((i) => {
     const count = (names: readonly LoadEvent[], to?: number): number => countEvents(all, names, drop + i, to)
     const isTimely = count(['timely'], drop + i + 1) > 0 && count(['slow'], drop + i + 1) === 0
-    return isTimely && count(['skipped', 'rejected', 'unknown']) === 0 && count(['slow']) * 99 <= count(['timely'])
+    if (!isTimely) return false
+
+    const hasLaterFailure = count(['skipped', 'rejected', 'unknown']) > 0
+    const staysWithinP99 = count(['slow']) * 99 <= count(['timely'])
+    return !hasLaterFailure && staysWithinP99
   })
 
 export type OverloadResult = Readonly<ReturnType<typeof judgeOverload>>

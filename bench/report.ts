@@ -37,7 +37,8 @@ export type Table = readonly (readonly string[])[]
 /** Formats a number with three significant digits, or more if it is large. */
 export const formatFigure = (value: number | undefined): string => {
   if (value === undefined || !Number.isFinite(value)) return '-'
-  return value >= 100 || Number.isInteger(value) ? whole(value) : value.toFixed(value < 10 ? 2 : 1)
+  if (value >= 100 || Number.isInteger(value)) return whole(value)
+  return value.toFixed(value < 10 ? 2 : 1)
 }
 
 const formatPercent = (share: number): string => `${Math.round(share * 100)}%`
@@ -162,9 +163,11 @@ export const describeCheck = ({ runs }: BenchResult): string => {
   const unchecked = sum(runs.map((run) => run.unchecked))
   const { lost, repeated, reordered, evicted } = faults
   if (checked + lost + evicted === 0) return 'No messages were received, so message loss was not checked.'
+
+  const lossWords = evicted > 0 ? 'lost silently' : 'lost'
   const found = isFaulty(faults)
     ? `${whole(lost)} lost, ${whole(repeated)} duplicated, ${whole(reordered)} out of order`
-    : `none ${evicted > 0 ? 'lost silently' : 'lost'}, duplicated or out of order`
+    : `none ${lossWords}, duplicated or out of order`
   const gaps = evicted > 0 ? ` Subscribers fell behind and received gaps for ${whole(evicted)} evicted messages.` : ''
   const rest = unchecked > 0 ? ` ${formatCount(unchecked, 'message')} had no subscriber and could not be checked.` : ''
   return `Checked ${formatCount(checked, 'message')}: ${found}.${gaps}${rest}`
@@ -176,21 +179,31 @@ export const describeCheck = ({ runs }: BenchResult): string => {
  */
 const describeReplicas = (steps: readonly Step[]): string => {
   const replicas = steps.flatMap((step) => step.replicas)
+  if (replicas.length === 0) return ''
   const fewest = Math.min(...replicas)
   const most = Math.max(...replicas)
-  return replicas.length === 0 ? '' : `${fewest < most ? `${fewest} to ` : ''}${formatCount(most, 'replica')}`
+  const rangeStart = fewest < most ? `${fewest} to ` : ''
+  return `${rangeStart}${formatCount(most, 'replica')}`
 }
 
 /** Describes the maximum latency. With `--kill`, gives separate values for before and after the node was killed. */
 const describePause = (steps: readonly Step[], { duration }: Settings): string => {
-  const parts = steps.flatMap(({ course, killMs }) =>
-    killMs ? course.map((ms, i) => ({ ms, isBefore: ((i + 1) * duration * 1000) / course.length + ms < killMs })) : [],
-  )
+  const parts = steps.flatMap(({ course, killMs }) => {
+    if (!killMs) return []
+    return course.map((ms, i) => {
+      const intervalEndMs = ((i + 1) * duration * 1000) / course.length
+      return { ms, isBefore: intervalEndMs + ms < killMs }
+    })
+  })
   const intro = 'The maximum latency was'
   if (parts.length === 0) return `${intro} ${formatFigure(Math.max(...collect(steps, 'max ms')))} ms.`
-  const [before, after] = [true, false]
-    .map((side) => Math.max(0, ...parts.filter(({ isBefore }) => isBefore === side).map(({ ms }) => ms)))
-    .map((ms) => (ms > 0 ? `${formatFigure(ms)} ms` : 'unknown'))
+
+  const formatLongest = (some: typeof parts): string => {
+    const longestMs = Math.max(0, ...some.map(({ ms }) => ms))
+    return longestMs > 0 ? `${formatFigure(longestMs)} ms` : 'unknown'
+  }
+  const before = formatLongest(parts.filter(({ isBefore }) => isBefore))
+  const after = formatLongest(parts.filter(({ isBefore }) => !isBefore))
   return `A node was killed during the last step. ${intro} ${before} before the kill, and ${after} after it.`
 }
 
@@ -244,9 +257,11 @@ export const listNotes = (result: Judged): readonly string[] => {
   const replicas = describeReplicas(steps)
   const fate = settings.server.length > 0 ? 'stopped responding or was replaced' : 'crashed or lost a worker'
   const { generatorShare } = findHeadline(result) ?? {}
+  const lacksMetrics = shown.length > 0 && tabulateNodes(result).length === 0
+
+  // A note that does not apply evaluates to a falsy value, and is dropped at the end.
   return [
-    shown.length > 0 &&
-      tabulateNodes(result).length === 0 &&
+    lacksMetrics &&
       'Could not read /metrics. To see CPU, memory and load per node, set CARILLON_TOKEN to an admin API key.',
     hasUnlistedNodes(settings, steps) &&
       'CPU, memory and load cover only the nodes in --server, not the whole cluster.',
@@ -271,6 +286,8 @@ export const summarize = (result: BenchResult): string => {
   if (result.runs.some(({ faults }) => isFaulty(faults)))
     return 'No result: messages were lost, duplicated or reordered.'
   if (hasCrash(result)) return 'No result: a node crashed.'
+
+  // Describe the throughput and the latency.
   const run = findTypical(result)
   const best = findBest(run)
   const headline = findHeadline(result) as Step
@@ -283,12 +300,15 @@ export const summarize = (result: BenchResult): string => {
     : ''
   const scope = result.runs.every(hasFailed) ? 'Every step' : 'Every step of the median run'
   const warning = hasFailed(run) ? `${scope} failed (${headline.overload}). In the last step, ` : ''
-  const subject = hasUnlistedNodes(result.settings, steps)
-    ? `${warning ? 'the' : 'The'} cluster`
-    : formatCount(nodes, 'node')
+  const theCluster = warning ? 'the cluster' : 'The cluster'
+  const subject = hasUnlistedNodes(result.settings, steps) ? theCluster : formatCount(nodes, 'node')
   const sentence = `${warning}${subject} ${did} per second at p50 ${p50} ms and p99 ${p99} ms${replicas}`
+
+  // Name the bottleneck, judging by the failed steps just above the best rate.
+  const bestRate = best?.rate ?? 0
   const failed = run.steps
-    .filter((step) => step.overload && step.overload !== 'brief stall' && step.rate > (best?.rate ?? 0))
+    .filter((step) => step.overload && step.overload !== 'brief stall')
+    .filter((step) => step.rate > bestRate)
     .toSorted((a, b) => a.rate - b.rate)
   if (!failed[0] || warning) return `${sentence}.`
   const nearest = failed.slice(0, searchLimits.failuresMax)
@@ -312,7 +332,10 @@ const alignStep = (cells: readonly string[]): string =>
 export const formatHeader = (settings: Settings): string => bold(alignStep(listTitles(settings).map(toHeader)))
 
 /** Returns one line of the table of steps. A failed step is red. */
-export const formatRow = (cells: readonly string[]): string => (isFailedRow(cells) ? red : String)(alignStep(cells))
+export const formatRow = (cells: readonly string[]): string => {
+  const line = alignStep(cells)
+  return isFailedRow(cells) ? red(line) : line
+}
 
 /**
  * Returns the final terminal output of a benchmark, ending with a one-sentence summary. It has a table only for the

@@ -86,8 +86,9 @@ export const selectRows = ({ settings, runs }: BenchResult): readonly (readonly 
  * charts and the table of nodes show this run.
  */
 export const findTypical = ({ runs }: BenchResult): Run => {
-  const sorted = runs.toSorted((a, b) => (findBest(a)?.throughput ?? 0) - (findBest(b)?.throughput ?? 0))
-  return sorted[sorted.length >> 1] as Run
+  const bestThroughput = (run: Run): number => findBest(run)?.throughput ?? 0
+  const sorted = runs.toSorted((a, b) => bestThroughput(a) - bestThroughput(b))
+  return sorted[Math.floor(sorted.length / 2)] as Run
 }
 
 /**

@@ -157,18 +157,30 @@ export class Runner {
     const { settings, options } = this
     const { rate, warmup, kill, overload, overloadDuration = 0 } = settings
     const prefix = `bench-${randomBytes(3).toString('hex')}-`
+
     options.onPhase('connecting the clients')
     this.#firstUsages = await this.#readUsages(0)
     await this.#generators.start()
     await this.#generators.call('prepare', (index) => ({ ...settings, index, urls: this.#urls, prefix }))
+
     const first = rate === 'search' ? chooseFirstRate(settings) : (rate[0] ?? 0)
     options.onPhase('warming up')
     if (warmup > 0) await this.#measure(first, warmup, false)
-    const capacity = rate === 'search' ? await searchRate((each) => this.#keepsUp(each), first) : (rate.at(-1) ?? 0)
-    if (rate !== 'search') for (const [i, each] of rate.entries()) await this.#step(each, kill && i === rate.length - 1)
-    // The load step in which a node is killed runs at half the highest sustained rate, so that the remaining nodes have
-    // capacity for the killed node's clients.
-    else if (kill && capacity > 0) await this.#step(capacity / 2, true)
+
+    let capacity: number
+    if (rate === 'search') {
+      capacity = await searchRate((each) => this.#keepsUp(each), first)
+      // The load step in which a node is killed runs at half the highest sustained rate, so that the remaining nodes
+      // have capacity for the killed node's clients.
+      if (kill && capacity > 0) await this.#step(capacity / 2, true)
+    } else {
+      capacity = rate.at(-1) ?? 0
+      for (const [i, each] of rate.entries()) {
+        const isLast = i === rate.length - 1
+        await this.#step(each, kill && isLast)
+      }
+    }
+
     if (!overload || capacity === 0) return
     options.onPhase(`offering ${overload} × the capacity, and then half the capacity`)
     await this.#measure(capacity * overload, 2 * overloadDuration, false, capacity)
@@ -182,14 +194,19 @@ export class Runner {
   async #keepsUp(rate: number, excusesPause = true): Promise<boolean> {
     const { overload, otherCores } = await this.#step(rate, false, excusesPause)
     if (overload === 'brief stall') return this.#keepsUp(rate, false)
-    return !overload || (otherCores > 0 && this.#disturbed++ < searchLimits.disturbedMax && this.#keepsUp(rate))
+    if (!overload) return true
+
+    const mayRepeat = otherCores > 0 && this.#disturbed < searchLimits.disturbedMax
+    if (!mayRepeat) return false
+    this.#disturbed++
+    return this.#keepsUp(rate)
   }
 
   async #step(rate: number, hasKill: boolean, excusesPause = false): Promise<Step> {
     this.options.onPhase(`measuring at ${rate.toLocaleString('en-US')} per second`)
     let step = await this.#measure(rate, this.settings.duration, hasKill)
-    if (excusesPause && step.overload === 'p99 too high' && isOnePause(step.course, this.settings.maxP99))
-      step = { ...step, overload: 'brief stall' }
+    const isBriefStall = step.overload === 'p99 too high' && isOnePause(step.course, this.settings.maxP99)
+    if (excusesPause && isBriefStall) step = { ...step, overload: 'brief stall' }
     this.#result.steps.push(step)
     this.options.onStep(step)
     return step
@@ -204,6 +221,8 @@ export class Runner {
     const { settings } = this
     const before = await this.#readUsages(seconds)
     const machineBefore = readMachineTimes()
+
+    // Generate the load, and wait for the outstanding messages.
     const startAt = clock() + leadMs
     const killing = hasKill ? this.#killAfter(leadMs + seconds * 500) : undefined
     const laterRate = capacity && capacity / 2
@@ -214,32 +233,43 @@ export class Runner {
     const timelines = counts.map(({ timeline }) => timeline)
     const total = (name: 'published' | 'delivered' | 'cpuMs') => sum(counts.map((each) => each[name]))
     const elapsedMs = Math.max(seconds * 1000, ...counts.map(({ endedAt }) => endedAt - startAt))
+
+    // Determine the resources that the machine and each node have used.
     const machine = readMachineTimes()
     const machineBusy = 1 - (machine.idle - machineBefore.idle) / (machine.all - machineBefore.all)
     const after = await this.#readUsages(seconds)
     const nodes = this.#urls.map((url, i) => {
       const usage = after[i] as NodeUsage
       const { died } = this.#result
-      const { incarnation, cpuMs } = (i === kill?.index && kill.usage) || usage
+      const usageBeforeKill = i === kill?.index ? kill.usage : undefined
+      const { incarnation, cpuMs } = usageBeforeKill ?? usage
       if (incarnation !== this.#firstUsages[i]?.incarnation && !died.includes(url)) died.push(url)
       return compareUsages(url, before[i] as NodeUsage, { ...usage, incarnation, cpuMs }, elapsedMs)
     })
     const nodesMs = sum(nodes.map(({ cores }) => cores)) * elapsedMs
+
+    // Merge the measurements of all load generators.
     const messages = total(settings.subscribers > 0 ? 'delivered' : 'published')
     const latency = mergeTimes(counts.map((each) => each.latency))
     const course = upTo(slices).map((i) => Math.max(...counts.map((each) => each.course[i] ?? 0)))
-    let overload: Overload | undefined
     const acknowledgement = mergeTimes(counts.map((each) => each.acknowledgement))
     // If some messages go to channels without subscribers, apply the latency limit to publish acknowledgements as well,
     // because those messages have no delivery latency to measure.
     const isSparse = total('delivered') < total('published')
-    const p99 = Math.max(latency?.p99 ?? 0, (isSparse && acknowledgement?.p99) || 0)
+    const acknowledgementP99 = isSparse ? (acknowledgement?.p99 ?? 0) : 0
+    const p99 = Math.max(latency?.p99 ?? 0, acknowledgementP99)
+
+    // Decide whether the cluster has kept up. If several symptoms apply, the last one below is reported.
+    let overload: Overload | undefined
     if (!hasKill && p99 > settings.maxP99) overload = 'p99 too high'
-    if (countEvents(timelines, ['skipped']) > 0 || (!hasKill && hasGrowingBacklog(course, seconds)))
-      overload = 'backlog'
+    const hasSkipped = countEvents(timelines, ['skipped']) > 0
+    const isFallingBehind = !hasKill && hasGrowingBacklog(course, seconds)
+    if (hasSkipped || isFallingBehind) overload = 'backlog'
     if (countEvents(timelines, ['rejected', 'unknown']) > 0) overload = 'unconfirmed'
-    if (this.#check(counts, ledger)) overload = 'evicted'
+    const hasEvicted = this.#check(counts, ledger)
+    if (hasEvicted) overload = 'evicted'
     if (capacity) this.#overload = judgeOverload(timelines, capacity, rate, seconds / 2)
+
     const times = counts.flatMap(({ reconnectMs }) => reconnectMs).toSorted((a, b) => a - b)
     const generatorCores = counts.map(({ cpuMs }) => cpuMs / elapsedMs)
     const isStalled = overload === 'p99 too high' && isStalledByGenerator(counts, settings.maxP99)
@@ -348,10 +378,13 @@ export const judgeUtilization = (
   { cores, machineBusy, generatorCores, isStalled, nodes }: Utilization,
   { server, workers }: Pick<Settings, 'server' | 'workers'>,
 ): Pick<Step, 'bottleneck' | 'otherCores'> => {
-  const ownCores = sum(generatorCores) + (server.length > 0 ? 0 : sum(nodes.map((node) => node.cores || 0)))
+  const ownNodeCores = server.length > 0 ? 0 : sum(nodes.map((node) => node.cores || 0))
+  const ownCores = sum(generatorCores) + ownNodeCores
   const usedCores = Math.max(ownCores, (machineBusy || 0) * cores)
   const isGeneratorFull = Math.max(...generatorCores) >= saturation
-  const isMachineFull = usedCores >= cores * saturation || (isGeneratorFull && cores - usedCores < saturation)
+  const lacksFreeCore = cores - usedCores < saturation
+  const isMachineFull = usedCores >= cores * saturation || (isGeneratorFull && lacksFreeCore)
+
   const fullNode = nodes.find((node) => node.cores >= saturation * Math.max(1, workers))
   const nodeLimit = fullNode && `the CPU of the node at ${new URL(fullNode.url).host}`
   let bottleneck = nodeLimit
@@ -362,6 +395,7 @@ export const judgeUtilization = (
     const also = nodeLimit ? ` and ${nodeLimit}` : ''
     bottleneck = `the load generator's own ${isGeneratorFull ? 'CPU time' : 'pauses'}${also}: ${advice}`
   }
+
   // The CPU time of unrelated programs is computed as the machine's total minus the benchmark's own usage. Compute it
   // only if the usage of every node is known. Otherwise a crashed node, or an external node on this machine, would be
   // mistaken for an unrelated program.

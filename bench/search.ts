@@ -62,18 +62,23 @@ export const isOnePause = (course: readonly number[], limitMs: number): boolean 
 export const searchRate = async (keepsUp: (rate: number) => Promise<boolean>, first: number): Promise<number> => {
   const { factorMin, factorMax, failuresMax, descentsMax, rateMax } = searchLimits
   const round = (rate: number): number => Math.min(rateMax, Number(rate.toPrecision(3)))
+
+  // Lower the rate until the cluster sustains it.
   let best = round(first)
   for (let tried = 1; !(await keepsUp(best)); tried++) {
     if (tried === descentsMax) return 0
     best = round(best / factorMax ** 2)
   }
+
+  // Raise the rate until even the smallest increment fails repeatedly.
   let factor = factorMax
   let failures = 0
   let wasGood = false
   while (failures < failuresMax && best < rateMax) {
     const rate = round(best * factor)
     const isGood = await keepsUp(rate)
-    failures = isGood || factor > factorMin ? 0 : failures + 1
+    const failedAtSmallestIncrement = !isGood && factor <= factorMin
+    failures = failedAtSmallestIncrement ? failures + 1 : 0
     if (isGood) best = rate
     if (!isGood) factor = Math.max(factorMin, Math.sqrt(factor))
     else if (wasGood) factor = Math.min(factorMax, factor ** 2)

@@ -57,8 +57,11 @@ export const subscribeWith = (client: Client, { channels, check, onMessage }: Be
       onMessage(message.mark, clock())
     }
   }
+  const close = (): void => {
+    void client.close()
+  }
   const { ready } = client.subscribe<{ mark: Mark }>(channels, onEvent, { onStatus })
-  return { check, ready, subscribed, close: () => void client.close() }
+  return { check, ready, subscribed, close }
 }
 
 /** The connection settings of a `MinimalSubscriber`, the benchmark's lightweight alternative to the client library. */
@@ -162,16 +165,24 @@ export class MinimalSubscriber implements BenchSubscriber {
       if (text.includes('gap"')) check.hasGap = true
       scanMarks(text, take)
     }
+
     // Search the last two received frames for the subscription's resume cursor. The last frame alone is not enough,
     // because it may be an error, which has no cursor.
     const text = texts.slice(-2).join('')
     // Resume from the id of the last message, since a message id is a valid cursor. If a `cursor` field follows that
     // message, use that newer cursor.
     const tail = text.slice(Math.max(0, text.lastIndexOf('"message_id"')))
-    const cursor = /^"(?:cursor|message_id)":"([^"]+)"/.exec(tail.slice(Math.max(0, tail.lastIndexOf('"cursor"'))))?.[1]
+    const cursorField = tail.slice(Math.max(0, tail.lastIndexOf('"cursor"')))
+    const cursor = /^"(?:cursor|message_id)":"([^"]+)"/.exec(cursorField)?.[1]
     this.#cursor = cursor ?? this.#cursor
-    if (tail.includes('"error":{')) this.failOver()
-    else if (!this.#isReady && cursor !== undefined && !tail.includes('"more":true')) {
+
+    if (tail.includes('"error":{')) {
+      this.failOver()
+      return
+    }
+    if (this.#isReady) return
+    const hasCaughtUp = cursor !== undefined && !tail.includes('"more":true')
+    if (hasCaughtUp) {
       this.#isReady = true
       this.subscribed.push({ server: this.#server, at: arrivedAt })
       this.#ready.settle()

@@ -40,9 +40,11 @@ export const readProcess = (pid: number | undefined): ProcessUsage | undefined =
       .split(' ')
     const resident = /^VmRSS:\s+(\d+) kB$/m.exec(read('status'))?.[1]
     const ticks = Number(fields[11]) + Number(fields[12])
+
     // Some Linux kernels have no `children` file in /proc. The process is then treated as having no child processes.
     const list = `task/${pid}/children`
-    const children = (existsSync(`/proc/${pid}/${list}`) && read(list).match(/\d+/g)) || []
+    const childrenText = existsSync(`/proc/${pid}/${list}`) ? read(list) : ''
+    const children = childrenText.match(/\d+/g) ?? []
     const others = children.flatMap((child) => readProcess(Number(child)) ?? [])
     return {
       incarnation: `processes ${pid} ${children}`,
@@ -66,15 +68,16 @@ export const readUsage = async (url: string, pid: number | undefined, seconds: n
   const question = { path: '/metrics', token: tokenOfUser(), timeoutMs: metricsTimeoutMs }
   const answer = await askNode(url, question).catch((error: Error) => error)
   const text = answer instanceof Error ? '' : answer.text
+
   // Treat a node as unresponsive only if the metrics request got no response. A node that denies access to its metrics
   // is still running.
   const start = answer instanceof AttemptFailed ? 'silent' : /^process_start_time_seconds.*/m.exec(text)
   const read = (name: string): number => {
-    const values = [...text.matchAll(new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'gm'))].map(([, value]) =>
-      Number(value),
-    )
+    const sample = new RegExp(`^${name}(?:\\{.*\\})? (\\S+)$`, 'gm')
+    const values = [...text.matchAll(sample)].map(([, value]) => Number(value))
     return values.length > 0 ? sum(values) : Number.NaN
   }
+
   const isStale = seconds <= workerMetricsSeconds && text.includes('process="')
   return {
     incarnation: `${pid ?? start}`,

@@ -1,7 +1,7 @@
 // Measures the CPU time per message of Carillon and of other servers. Requires Linux and the Debian packages
 // libnginx-mod-nchan, nats-server and redis-server. The clients are plain sockets, so that all servers get equal load.
 
-import { spawn } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -70,7 +70,10 @@ const untilAnswer = async (port: number, request: string, wanted: RegExp): Promi
   for (let attempt = 0; attempt < 200; attempt++) {
     let response = ''
     const socket = connect(port, host).on('error', () => {})
-    socket.on('data', (chunk) => (response += chunk)).write(request)
+    socket.on('data', (chunk) => {
+      response += chunk
+    })
+    socket.write(request)
     await sleep(300)
     socket.destroy()
     if (wanted.test(response)) return
@@ -81,7 +84,11 @@ const untilAnswer = async (port: number, request: string, wanted: RegExp): Promi
 /** Starts one process of a program for each list of arguments. Resolves when the `ready` callback has resolved. */
 const spawnAll = async (program: string, args: string[][], port: number, ready: () => Promise<void>) => {
   const children = args.map((each) => spawn(program, each, { stdio: 'ignore' }))
-  const stop = () => Promise.all(children.map((child) => child.kill() && once(child, 'exit')))
+  const stopChild = async (child: ChildProcess): Promise<void> => {
+    const wasRunning = child.kill()
+    if (wasRunning) await once(child, 'exit')
+  }
+  const stop = () => Promise.all(children.map(stopChild))
   process.once('exit', stop)
   await Promise.all(children.map((child) => once(child, 'spawn')))
   await ready()
@@ -159,7 +166,7 @@ const natsGreeting = 'CONNECT {"verbose":false}\r\nSUB ack 1\r\n'
 const natsRequest = (subject: string, body: string): string => `PUB ${subject} ack ${body.length}\r\n${body}\r\n`
 
 /**
- * A NATS JetStream stream with three in-memory replicas. A message is acknowledged once two replicas have stored it.
+ * A JetStream stream with three in-memory replicas. A message is acknowledged once two replicas have stored it.
  */
 const nats: ComparedServer = {
   name: 'NATS JetStream',
@@ -209,6 +216,7 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
   const message = `{"text":"${'x'.repeat(size - 23)}",${ending}}`
   const sockets = new Set<Socket>()
   const counts = { published: 0, delivered: 0 }
+
   const open = (first: string, isComplete: (text: string) => boolean, onResponse: (text: string) => string): Socket => {
     const socket = connect({ port, host, noDelay: true }).setEncoding('latin1')
     let received = ''
@@ -220,9 +228,11 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
       if (next !== '') socket.write(next)
     })
     socket.write(first)
-    sockets.add(socket.on('close', () => sockets.delete(socket)))
+    socket.on('close', () => sockets.delete(socket))
+    sockets.add(socket)
     return socket
   }
+
   /**
    * One callback per publisher, to be called for each acknowledgement or delivery of that publisher's current message.
    * Once all of these have arrived, the callback publishes the next message.
@@ -231,7 +241,8 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
     let channel = id
     let missing = 1
     const next = (): string => {
-      if (--missing > 0) return ''
+      missing--
+      if (missing > 0) return ''
       channel = channel + publishers < channels ? channel + publishers : id
       missing = 1 + subscribers / channels
       counts.published++
@@ -243,6 +254,7 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
       if (request !== '') socket.write(request)
     }
   })
+
   let isRunning = true
   const subscribe = (channel: number, before = ''): void => {
     let last = before
@@ -259,9 +271,12 @@ const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
       return transport === 'poll' ? request() : ''
     })
     // Subscribe again if the server closes the connection. A Carillon worker does that when it has too many clients.
-    socket.on('end', () => isRunning && subscribe(channel, last))
+    socket.on('end', () => {
+      if (isRunning) subscribe(channel, last)
+    })
   }
   for (let i = 0; i < subscribers; i++) subscribe(i % channels)
+
   const end = (): void => {
     isRunning = false
     for (const socket of sockets) socket.destroy()
@@ -344,7 +359,10 @@ const compare = async (name: keyof typeof comparisons, seconds: Seconds): Promis
   const rows: string[][] = []
   for (const load of loads) {
     const row = [load.name]
-    for (const server of servers) row.push((await measure(server, load, seconds)).toFixed(1))
+    for (const server of servers) {
+      const microseconds = await measure(server, load, seconds)
+      row.push(microseconds.toFixed(1))
+    }
     rows.push(row)
   }
   const head = ['CPU µs per message', ...servers.map((server) => server.name)]

@@ -10,7 +10,11 @@ const subscribers = new Map<string, Set<WebSocket>>()
 const last = new Map<string, Buffer>()
 
 const server = createServer((request, response) => {
-  if (request.headers.authorization !== `Bearer ${apiKey}`) return void response.writeHead(401).end()
+  if (request.headers.authorization !== `Bearer ${apiKey}`) {
+    response.writeHead(401).end()
+    return
+  }
+
   const chunks: Buffer[] = []
   request.on('data', (chunk) => chunks.push(chunk))
   request.on('end', () => {
@@ -25,7 +29,8 @@ const server = createServer((request, response) => {
 new WebSocketServer({ server }).on('connection', (socket, { headers }) => {
   const [channel] = verify(headers.authorization?.slice('Bearer '.length) ?? '').subscribe
   const sockets = subscribers.get(channel) ?? new Set()
-  subscribers.set(channel, sockets.add(socket))
+  sockets.add(socket)
+  subscribers.set(channel, sockets)
   socket.on('error', () => {}).on('close', () => sockets.delete(socket))
   if (last.has(channel)) socket.send(last.get(channel) ?? '', { binary: false })
 })
