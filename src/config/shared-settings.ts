@@ -24,7 +24,8 @@ const digest = (value: unknown): number =>
  */
 export const identifyCluster = ({ cluster, jetstream, jetstreamPrefix }: Options, { secrets }: Secrets): string[] => {
   if (jetstream !== '') return [`${digest(jetstreamPrefix)}`]
-  return (secrets.length > 0 ? secrets : [[]]).map((secret) => `${digest(cluster)}-${digest([...secret])}`)
+  const accepted = secrets.length > 0 ? secrets : [[]]
+  return accepted.map((secret) => `${digest(cluster)}-${digest([...secret])}`)
 }
 
 /**
@@ -38,47 +39,88 @@ const readEntries = ({ files }: Secrets, file: string, variable = ''): readonly 
 
 export const trackingSettings = '--track-channels or --track-users'
 
-/**
- * Returns the digest of each setting that must be equal on all nodes, by name. Nodes compare the digests by position,
- * so add new settings at the end to stay compatible with older versions. If `checksAccess` is false, this node does not
- * apply the access-control options, and they are not compared.
- */
-export const digestSettings = (options: Options, secrets: Secrets, checksAccess: boolean): Map<string, number> => {
-  const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, webhookUrl } = options
-  const webhookSecrets = readEntries(secrets, options.webhookSecretFile)
-  const access = (value: unknown): number => (checksAccess ? digest(value) : irrelevant)
-  const jwt = (value: unknown): number => (auth === 'jwt' ? access(value) : irrelevant)
-  const apiKeys = secrets.apiKeys.map((line) => line.split(/\s+/).sort()).sort()
-  return new Map([
-    // Compare only the kind of authentication and not its URL, because each node may use a different Tryton server
-    // (trytond).
-    ['--auth', access(auth.split('=')[0])],
-    ['the keys that verify tokens', jwt([readEntries(secrets, jwtKeyFile || jwtSecretFile, jwtSecret), jwksUrl])],
-    ['--jwt-issuer', jwt(options.jwtIssuer)],
-    ['--jwt-audience', jwt(options.jwtAudience)],
-    ['--revoked-tokens', jwt(readEntries(secrets, options.revokedTokens))],
-    ['the API keys', auth === 'none' ? irrelevant : access(apiKeys)],
-    ['--cors-origin', access(options.corsOrigin.toSorted())],
-    ['--retention-seconds', digest(options.retentionSeconds)],
-    ['--retention-count', digest(options.retentionCount)],
-    ['--retention-bytes', digest(options.retentionBytes)],
-    ['--channel-retention', digest(options.channelRetention)],
-    ['--max-message-bytes', digest(options.maxMessageBytes)],
-    ['--quorum', options.observe.length > 0 ? irrelevant : digest(options.quorum)],
-    [trackingSettings, digest([options.trackChannels.toSorted(), options.trackUsers])],
-    ['--webhook-url or its secrets', webhookUrl === '' ? irrelevant : digest([webhookUrl, webhookSecrets])],
-    [
-      '--jetstream-retention-seconds',
-      options.jetstream === '' ? irrelevant : digest(options.jetstreamRetentionSeconds),
-    ],
-  ])
+interface SharedSetting {
+  /** The name of the setting in warnings. */
+  readonly name: string
+  /** Marks an auth setting: if it differs between nodes, one node refuses a client that another node accepts. */
+  readonly decidesAccess?: true
+  /** Returns the value to compare, or undefined if the setting has no effect on this node. */
+  read(options: Options, secrets: Secrets): unknown
 }
 
+/** The settings that a node applies only if it checks the access of clients itself. */
+const authSettings: readonly SharedSetting[] = [
+  // Compare only the kind of authentication and not its URL, because each node may use a different Tryton server
+  // (trytond).
+  { name: '--auth', decidesAccess: true, read: ({ auth }) => auth.split('=')[0] },
+  {
+    name: 'the keys that verify tokens',
+    decidesAccess: true,
+    read: ({ auth, jwtKeyFile, jwtSecretFile, jwtSecret, jwksUrl }, secrets) =>
+      auth === 'jwt' ? [readEntries(secrets, jwtKeyFile || jwtSecretFile, jwtSecret), jwksUrl] : undefined,
+  },
+  {
+    name: '--jwt-issuer',
+    decidesAccess: true,
+    read: ({ auth, jwtIssuer }) => (auth === 'jwt' ? jwtIssuer : undefined),
+  },
+  {
+    name: '--jwt-audience',
+    decidesAccess: true,
+    read: ({ auth, jwtAudience }) => (auth === 'jwt' ? jwtAudience : undefined),
+  },
+  {
+    name: '--revoked-tokens',
+    read: ({ auth, revokedTokens }, secrets) => (auth === 'jwt' ? readEntries(secrets, revokedTokens) : undefined),
+  },
+  {
+    name: 'the API keys',
+    decidesAccess: true,
+    read: ({ auth }, { apiKeys }) =>
+      auth === 'none' ? undefined : apiKeys.map((line) => line.split(/\s+/).sort()).sort(),
+  },
+  { name: '--cors-origin', decidesAccess: true, read: ({ corsOrigin }) => corsOrigin.toSorted() },
+]
+
 /**
- * The positions in `digestSettings` of the auth settings: those that, if they differ, make one node refuse a client
- * that another node accepts. The list of revoked tokens is not among them.
+ * All settings that must be equal on all nodes. Nodes compare the digests by position, so add new settings at the end
+ * of this list to stay compatible with older versions.
  */
-const accessPositions = [0, 1, 2, 3, 5, 6]
+const sharedSettings: readonly SharedSetting[] = [
+  ...authSettings,
+  { name: '--retention-seconds', read: ({ retentionSeconds }) => retentionSeconds },
+  { name: '--retention-count', read: ({ retentionCount }) => retentionCount },
+  { name: '--retention-bytes', read: ({ retentionBytes }) => retentionBytes },
+  { name: '--channel-retention', read: ({ channelRetention }) => channelRetention },
+  { name: '--max-message-bytes', read: ({ maxMessageBytes }) => maxMessageBytes },
+  { name: '--quorum', read: ({ observe, quorum }) => (observe.length > 0 ? undefined : quorum) },
+  { name: trackingSettings, read: ({ trackChannels, trackUsers }) => [trackChannels.toSorted(), trackUsers] },
+  {
+    name: '--webhook-url or its secrets',
+    read: ({ webhookUrl, webhookSecretFile }, secrets) =>
+      webhookUrl === '' ? undefined : [webhookUrl, readEntries(secrets, webhookSecretFile)],
+  },
+  {
+    name: '--jetstream-retention-seconds',
+    read: ({ jetstream, jetstreamRetentionSeconds }) => (jetstream === '' ? undefined : jetstreamRetentionSeconds),
+  },
+]
+
+/**
+ * Returns the digest of each setting that must be equal on all nodes, by name. If `checksAccess` is false, this node
+ * does not apply the access-control options, and they are not compared.
+ */
+export const digestSettings = (options: Options, secrets: Secrets, checksAccess: boolean): Map<string, number> => {
+  const digests = new Map<string, number>()
+  for (const setting of sharedSettings) {
+    const isApplied = checksAccess || !authSettings.includes(setting)
+    const value = isApplied ? setting.read(options, secrets) : undefined
+    digests.set(setting.name, value === undefined ? irrelevant : digest(value))
+  }
+  return digests
+}
+
+const accessPositions = sharedSettings.flatMap(({ decidesAccess }, position) => (decidesAccess ? [position] : []))
 
 /**
  * Returns a string that represents the node's access-control settings, for comparing them between nodes. The string is
