@@ -79,8 +79,8 @@ const presenceTimeoutMsOf = (options: Options): number =>
   toMs(Math.min(options.presenceTimeout, options.retentionSeconds))
 
 /**
- * Returns the options that have the name of one of these limits. Such an option sets that limit directly. The core's
- * `name` and `url` are no limits: the node sets them when it knows its ports.
+ * Returns the options that have the same name as one of these limits. Such an option sets that limit directly. `name`
+ * and `url` are left out, because the node sets them later, when it knows its ports.
  */
 const selectSameNames = <Part extends object>(options: Options, limits: Part) => {
   const entries = Object.entries(options).filter(([name]) => name in limits && name !== 'name' && name !== 'url')

@@ -34,9 +34,11 @@ const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Pr
   const key = await read(tlsKey)
   const [own] = certificatesIn(cert)
   if (!own) return refuse(tlsCert, 'holds no certificate (--tls-cert)')
+
   const privateKey = privateKeyIn(key)
   if (!privateKey) return refuse(tlsKey, 'holds no private key, or one with a passphrase (--tls-key)')
   if (!own.checkPrivateKey(privateKey)) refuse(tlsKey, `does not belong to ${tlsCert} (--tls-key, --tls-cert)`)
+
   const ca = peerCa === '' ? undefined : await read(peerCa)
   if (ca !== undefined && !certificatesIn(ca).some(isAuthority)) refuse(peerCa, 'holds no CA certificate (--peer-ca)')
   try {
@@ -91,6 +93,7 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   if (isPem(text)) refuse(name, 'must not be a certificate or a key')
   if (name === 'apiKey' && text !== '') checkApiKey(text, name)
   if (file === '') return text === '' ? [] : [text]
+
   const lines = (await read(file)).split('\n').map((line) => line.trim())
   const found = lines.filter((line) => line !== '')
   if (found.length === 0) refuseSecret(name, file, 'is missing')
@@ -99,6 +102,7 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
   if (found.some((line) => /(?:^|\s)#/.test(line)))
     refuse(file, 'has a comment, but each line counts as a secret: no line may begin with #, or have # after a space')
   if (found.some(isPem)) refuseSecret(name, file, 'must not be a certificate or a key')
+
   for (const each of found) {
     const rule = brokenRule(name, each)
     if (rule) refuseSecret(name, file, rule)
@@ -135,16 +139,17 @@ const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogi
   }
 }
 
-/** A secret of the Standard Webhooks specification: 24 to 64 bytes in base64. Its libraries do not need the prefix. */
+/** A secret of the Standard Webhooks specification: 24 to 64 bytes in base64. The prefix `whsec_` is optional. */
 const webhookSecret = /^(?:whsec_)?((?:[A-Za-z0-9+/]{4}){8,21}(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?)$/
 
 const readWebhookKeys = async (file: string, read: ReadFile): Promise<readonly Uint8Array[]> => {
   if (file === '') return []
   const rule = `must be 24 to 64 bytes in base64: make one with "echo whsec_$(openssl rand -base64 32) > ${file}"`
   const lines = (await read(file)).trim().split(/\s*\n\s*/)
-  return lines.map((line) =>
-    Buffer.from(webhookSecret.exec(line)?.[1] ?? refuse(`each line of ${file}`, rule), 'base64'),
-  )
+  return lines.map((line) => {
+    const base64 = webhookSecret.exec(line)?.[1] ?? refuse(`each line of ${file}`, rule)
+    return Buffer.from(base64, 'base64')
+  })
 }
 
 /**
@@ -180,14 +185,19 @@ export const rereadSecrets = async (options: Options, before: Secrets): Promise<
   const secrets = await readSecrets(options)
   const { tls, jwt } = secrets
   const oldEnds = before.tls ? certificateEnds(before.tls) : []
-  for (const [i, { option, endMs }] of (tls ? certificateEnds(tls) : []).entries())
-    if (endMs < Math.min(Date.now(), oldEnds[i]?.endMs ?? 0))
-      refuse(`the new certificate of ${option}`, `expired on ${formatDay(endMs)}`)
+  const newEnds = tls ? certificateEnds(tls) : []
+  for (const [i, { option, endMs }] of newEnds.entries()) {
+    const isExpired = endMs < Date.now()
+    const endsSooner = endMs < (oldEnds[i]?.endMs ?? 0)
+    if (isExpired && endsSooner) refuse(`the new certificate of ${option}`, `expired on ${formatDay(endMs)}`)
+  }
+
   if (!(jwt instanceof RemoteKeys)) return secrets
   const old = before.jwt instanceof RemoteKeys ? before.jwt : undefined
   jwt.adopt(old?.known)
   // If the JWKS URL is new, fetch its keys now. A failure then aborts the reload, instead of replacing working keys
   // with none.
-  if (!jwt.known && (!old || old.known)) await jwt.fetch()
+  const hadWorkingKeys = !old || old.known
+  if (!jwt.known && hadWorkingKeys) await jwt.fetch()
   return secrets
 }

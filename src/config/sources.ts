@@ -130,8 +130,9 @@ export const readConfig = (file: string): Partial<Options> => {
     throw badOption(`${file}: a config file must be a .toml or .json file`)
   const text = read(file)
   const content = parse(file, text)
-  if (typeof content !== 'object' || content === null || Array.isArray(content))
-    throw badOption(`${file}: must contain option names and their values`)
+  const isObject = typeof content === 'object' && content !== null && !Array.isArray(content)
+  if (!isObject) throw badOption(`${file}: must contain option names and their values`)
+
   const given: { [name: string]: unknown } = {}
   for (const [key, raw] of Object.entries(content)) {
     const location = `${file}:${findLine(key, text)}`
@@ -218,7 +219,11 @@ const withoutLogins = (servers: string): string => servers.replace(/[^/,]*@/g, '
  */
 export const planReload = (before: Options, after: Options): Reload => {
   const changed = optionNames.filter((name) => JSON.stringify(before[name]) !== JSON.stringify(after[name]))
-  const isSwitched = (name: OptionName): boolean => (before[name] === '') !== (after[name] === '')
+  const isSwitched = (name: OptionName): boolean => {
+    const wasSet = before[name] !== ''
+    const isSet = after[name] !== ''
+    return wasSet !== isSet
+  }
   const fixed = certificateGroups.filter((group) => group.some(isSwitched)).flat()
   const canTake = (name: OptionName): boolean =>
     name === 'jetstream'
@@ -226,6 +231,7 @@ export const planReload = (before: Options, after: Options): Reload => {
       : specOf(name).reload === true && !fixed.includes(name)
   const taken = changed.filter(canTake)
   const left = changed.filter((name) => !canTake(name))
+
   for (const names of protections) {
     const lost = names.find((name) => before[name] !== '')
     if (lost && names.every((name) => after[name] === ''))

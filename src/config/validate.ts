@@ -44,13 +44,15 @@ const isDatabase = (value: string): boolean => {
 
 /** True for a list of NATS servers in the form that NATS clients accept. */
 const isServers = (value: unknown, range: Range): boolean =>
-  isText(value) &&
-  inRange(value.length, range) &&
-  /^(?:nats|tls):\/\//.test(value) &&
-  value.split(',').every((each) => {
-    const text = each.includes('://') ? each : `nats://${each}`
-    return URL.canParse(text) && /^(?:nats|tls):$/.test(new URL(text).protocol) && new URL(text).hostname !== ''
-  })
+  isText(value) && inRange(value.length, range) && /^(?:nats|tls):\/\//.test(value) && value.split(',').every(isServer)
+
+/** True for one NATS server. Its scheme may be left out. */
+const isServer = (server: string): boolean => {
+  const url = server.includes('://') ? server : `nats://${server}`
+  if (!URL.canParse(url)) return false
+  const { protocol, hostname } = new URL(url)
+  return /^(?:nats|tls):$/.test(protocol) && hostname !== ''
+}
 
 const isWord = (value: unknown, range: Range): boolean =>
   isText(value) && inRange(value.length, range) && /^[\w-]+$/.test(value)
@@ -186,8 +188,10 @@ const distance = (a: string, b: string): number => {
   for (let i = 1; i <= a.length; i++) {
     const next = [i]
     for (let j = 1; j <= b.length; j++) {
-      const change = (row[j - 1] ?? missing()) + (a[i - 1] === b[j - 1] ? 0 : 1)
-      next.push(Math.min(change, (row[j] ?? missing()) + 1, (next[j - 1] ?? missing()) + 1))
+      const replacement = (row[j - 1] ?? missing()) + (a[i - 1] === b[j - 1] ? 0 : 1)
+      const removal = (row[j] ?? missing()) + 1
+      const insertion = (next[j - 1] ?? missing()) + 1
+      next.push(Math.min(replacement, removal, insertion))
     }
     row = next
   }
@@ -202,7 +206,8 @@ export const didYouMean = (written: string, names: readonly string[]): string =>
   if (written.length > comparedMax) return ''
   const distances = names.map((name) => distance(written.toLowerCase(), name.toLowerCase()))
   const least = Math.min(...distances)
-  return least <= Math.max(1, written.length / 3) ? `; did you mean ${names[distances.indexOf(least)]}?` : ''
+  const isSimilar = least <= Math.max(1, written.length / 3)
+  return isSimilar ? `; did you mean ${names[distances.indexOf(least)]}?` : ''
 }
 
 export const isWildcard = (host: string): boolean => host === '0.0.0.0' || host === '::'
@@ -237,18 +242,25 @@ const peerOf = ({ jetstream, peerListen }: Options): Address | undefined =>
 const refuseOpenAccess = (options: Options): void => {
   const client = parseAddress(options.listen)
   const peer = peerOf(options)
-  if (client && !isLoopback(client.host) && !options.insecure && options.auth === 'none') {
+  const isClientPortPublic = client !== undefined && !isLoopback(client.host)
+  const isPeerPortPublic = peer !== undefined && !isLoopback(peer.host)
+  const hasApiKeys = options.apiKey !== '' || options.apiKeyFile !== ''
+  const authenticatesPeers = options.secret !== '' || options.secretFile !== '' || options.peerCa !== ''
+
+  if (isClientPortPublic && !options.insecure && options.auth === 'none') {
     const advice = 'require tokens with --auth jwt, listen on 127.0.0.1 behind a proxy, or accept it with --insecure'
     refuse('listen', `${options.listen} is open to other machines, and everyone may publish and read: ${advice}`)
   }
-  if (options.auth === 'none' && (options.apiKey !== '' || options.apiKeyFile !== '')) {
+  if (options.auth === 'none' && hasApiKeys) {
     refuse('apiKeyFile', 'and apiKey (CARILLON_API_KEY) have no effect without --auth: everyone may publish')
   }
+
   if (options.apiKey !== '' && options.apiKeyFile !== '') refuse('apiKeyFile', 'and apiKey are mutually exclusive')
   if (options.proxyHops > 0 && options.trustProxy.length > 0)
     refuse('proxyHops', 'and trustProxy are mutually exclusive')
   if (options.secret !== '' && options.secretFile !== '') refuse('secretFile', 'and secret are mutually exclusive')
-  if (peer && !isLoopback(peer.host) && options.secret === '' && options.secretFile === '' && options.peerCa === '') {
+
+  if (isPeerPortPublic && !authenticatesPeers) {
     const advice = 'create one with "openssl rand -base64 32 > secret" and give each node --secret-file secret'
     refuse('peerListen', `${options.peerListen} is open to other machines, and needs a secret: ${advice}`)
   }
@@ -261,20 +273,24 @@ const refuseOpenAccess = (options: Options): void => {
 }
 
 const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
-  if ((tlsCert === '') !== (tlsKey === ''))
+  const hasCertificate = tlsCert !== ''
+  const hasKey = tlsKey !== ''
+  if (hasCertificate !== hasKey)
     refuse('tlsCert', 'and tlsKey must be set together: give both --tls-cert and --tls-key')
-  if (peerCa !== '' && tlsCert === '')
+  if (peerCa !== '' && !hasCertificate)
     refuse('peerCa', 'needs tlsCert and tlsKey: nodes authenticate each other with their certificates')
 }
 
 const refuseIncompleteWebhooks = ({ webhookUrl, webhookSecretFile, trackUsers, trackChannels }: Options): void => {
-  if ((webhookUrl === '') !== (webhookSecretFile === ''))
+  const hasUrl = webhookUrl !== ''
+  const hasSecret = webhookSecretFile !== ''
+  if (hasUrl !== hasSecret)
     refuse(
       'webhookUrl',
       'and webhookSecretFile must be set together: give both --webhook-url and --webhook-secret-file',
     )
-  if (webhookUrl !== '' && !trackUsers && trackChannels.length === 0)
-    refuse('webhookUrl', 'has no effect without --track-users or --track-channels')
+  const tracksOccupancy = trackUsers || trackChannels.length > 0
+  if (hasUrl && !tracksOccupancy) refuse('webhookUrl', 'has no effect without --track-users or --track-channels')
 }
 
 const jwtKeys = ['jwtSecret', 'jwtSecretFile', 'jwtKeyFile', 'jwksUrl'] as const
@@ -308,11 +324,13 @@ const refuseContradictions = (options: Options): void => {
     refuse('quorum', 'has no effect with jetstream (--jetstream): the replicas of its streams need a majority')
   if (workers !== 0 && jetstream !== '')
     refuse('workers', 'has no effect with jetstream (--jetstream): start more nodes on other ports instead')
-  if (options.stateFile !== '' && (jetstream !== '' || observe.length > 0))
+  const isMeshMember = jetstream === '' && observe.length === 0
+  if (options.stateFile !== '' && !isMeshMember)
     refuse(
       'stateFile',
       '(--state-file) must be removed with --jetstream or --observe: NATS or the members save the state',
     )
+
   if (keptSeconds > 0 && keptSeconds < retentionSeconds)
     refuse(
       'jetstreamRetentionSeconds',
@@ -329,11 +347,14 @@ const refuseContradictions = (options: Options): void => {
 export const resolveOptions = (given: Partial<Options>): Options => {
   const entries = Object.entries(given).filter(([, value]) => value !== undefined) as [OptionName, unknown][]
   for (const [name, value] of entries) {
-    if (!optionNames.includes(name))
-      refuse(name, `is not an option${didYouMean(name, optionNames) || `; there are ${optionNames.join(', ')}`}`)
+    if (!optionNames.includes(name)) {
+      const hint = didYouMean(name, optionNames) || `; there are ${optionNames.join(', ')}`
+      refuse(name, `is not an option${hint}`)
+    }
     const rule = brokenRule(name, value)
     if (rule) refuse(name, `${rule}, not ${displayed(name, value)}`)
   }
+
   const options = { ...defaults, ...Object.fromEntries(entries) }
   refuseOpenAccess(options)
   refuseIncompleteTls(options)

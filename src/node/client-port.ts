@@ -65,6 +65,7 @@ export class ClientPort {
     this.server = new HttpServer({ node, options, authenticator, tls })
     const { context, pushRegistry } = this.server
     this.admin = new Admin(context, () => this.state(), parts, inspected && createInspection(this.server, inspected))
+
     context.router.add([
       ...nativeRoutes(pushRegistry, this.admin.directory),
       ...occupancyRoutes(authenticator !== undefined),
@@ -73,6 +74,7 @@ export class ClientPort {
       ...(inspected ? [revokeRoute, purgeRoute].map((route) => route(this.server, inspected.surveys)) : []),
       ...this.admin.clientPortRoutes,
     ])
+
     const addPort = (address: Address, routes: readonly Route[], tls?: Tls): void => {
       const own = { ...options, ...privateLimits }
       const server = new HttpServer({ node, options: own, tls, privateCounters: context.counters })
@@ -132,6 +134,7 @@ export class ClientPort {
     const { context, connections, pushRegistry, subscribers } = this.server
     const { requests, refusals, cuts, limits } = context.counters
     const status = context.node.status()
+
     const connectionCapacity = Math.ceil(context.options.maxConnections * (1 - capacityMargin)) - connections.size
     const { capacity_memory = 0, capacity_subscribers = 0, max_memory = 0 } = status.gauges
     const capacities = {
@@ -141,6 +144,7 @@ export class ClientPort {
       subscribers: capacity_subscribers,
     }
     const capacity = Math.max(0, Math.min(...Object.values(capacities)))
+
     const byTransport = (name: keyof TransportCounts): Numbers =>
       Object.fromEntries([...pushRegistry.counts].map(([transport, counts]) => [transport, counts[name]]))
     return {

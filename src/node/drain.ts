@@ -36,6 +36,7 @@ export const handOver = async (node: NodeHandle, limitMs: number): Promise<void>
   if (isOnlySource(node)) node.report({ event: 'handover_incomplete', detail: { reason: incompleteHandover } })
 }
 
+/** True if a joining node still has to copy the retained messages, and no other ready member can supply them. */
 export const isOnlySource = (node: NodeHandle): boolean => {
   const others = node.ready ? node.status().members.filter(({ self }) => !self) : []
   const hasSuccessor = others.some(({ state, ready }) => state === 'partitioned' && !ready)
@@ -44,11 +45,15 @@ export const isOnlySource = (node: NodeHandle): boolean => {
 
 /** Logs the bans and last values that are lost if this member stops, because it is the last and has no state file. */
 export const reportDiscarded = (node: NodeHandle, { channels, revocations, durable }: Engine): void => {
-  const count = durable ? (channels[0]?.lastValues.count ?? 0) - (channels[0]?.purges.count ?? 0) : 0
+  if (!durable) return
+  const [store] = channels
+  const count = (store?.lastValues.count ?? 0) - (store?.purges.count ?? 0)
   if (count === 0) return
+
   // The members that have agreed on a membership without this node appear to it as partitioned.
   const running = node.status().members.filter(({ state }) => state === 'alive' || state === 'partitioned')
   if (running.some(({ self, ready }) => !self && ready)) return
+
   const revoked = [...revocations.byUser.values()].flat().length
   const remedy = 'set --state-file to keep them when all nodes stop'
   node.report({ event: 'state_discarded', detail: { last_values: count - revoked, revocations: revoked, remedy } })
@@ -59,7 +64,8 @@ export const reportDiscarded = (node: NodeHandle, { channels, revocations, durab
  * would flood the other nodes with reconnecting clients.
  */
 export const endSubscribers = async (count: number, step: (input: Input) => void, limitMs: number): Promise<void> => {
-  for (let left = Math.min(count * subscriberMs, limitMs) / groupMs; left > 1; left--) {
+  const durationMs = Math.min(count * subscriberMs, limitMs)
+  for (let left = durationMs / groupMs; left > 1; left--) {
     step({ type: 'drain', share: 1 / left })
     await sleep(groupMs)
   }

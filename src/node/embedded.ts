@@ -168,9 +168,11 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
       throw new TypeError('attach does not work with a server of node:http2: give the node `listen`, or use HTTP/1.1')
     if (typeof server?.closeAllConnections !== 'function')
       throw new TypeError('attach needs the HTTP server: the result of app.listen(), or fastify.server')
+
     if (!/^(\/[\w.~-]+)+\/?$/.test(path)) refuse('path must be a path such as /push')
     if (!http.server.context.authenticator && !config.options.insecure)
       refuse('everyone who reaches the server could publish and read: give the node authenticate, auth or insecure')
+
     http.isReachable = true
     attach(http.server, server, path.replace(/\/$/, ''))
   }
@@ -195,6 +197,7 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
     const now = new Map(inView.map(({ id, name }) => [id as string, name]))
     this.#members = now
     this.#isReady = this.#inner.ready && !this.#closing
+
     this.#events.emit('checked')
     for (const [id, name] of before) if (!now.has(id)) this.#events.emit('peerLeft', name)
     for (const [id, name] of now) if (!before.has(id)) this.#events.emit('peerJoined', name)
@@ -213,6 +216,7 @@ const resolveEmbeddedOptions = (given: GivenOptions & Partial<Pick<Options, 'wor
   if (own.authenticate && typeof own.authenticate !== 'function') refuse('authenticate must be a function')
   if (own.authenticate && auth !== 'none') refuse('authenticate and auth are mutually exclusive')
   if (join.length > 0 && !peerListen) refuse('join needs peerListen: the other nodes must reach this one')
+
   const options = resolveOptions({
     ...(given as Partial<Options>),
     logLevel: given.logLevel ?? (own.logger ? 'info' : 'warn'),

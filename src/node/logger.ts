@@ -38,8 +38,10 @@ const names = new Map([
 
 const hiddenFields = new Set(['level', 'time', 'msg', 'at'])
 
-const field = ([name, value]: [string, unknown]): string =>
-  `${name}=${typeof value === 'string' && !/[\s"=]/.test(value) ? value : JSON.stringify(value)}`
+const field = ([name, value]: [string, unknown]): string => {
+  const needsNoQuotes = typeof value === 'string' && !/[\s"=]/.test(value)
+  return `${name}=${needsNoQuotes ? value : JSON.stringify(value)}`
+}
 
 /** Converts a JSON line of pino to text: `12:34:56.789 info  linked peer=node-2`. */
 export const asText = (line: string): string => {
@@ -50,7 +52,8 @@ export const asText = (line: string): string => {
     .filter(([name]) => !hiddenFields.has(name) && (name !== 'id' || entry.peer === undefined))
     .map(field)
   const message = String(entry.msg).replaceAll('_', ' ')
-  return `${[time, names.get(Number(entry.level)) ?? entry.level, message, ...fields].join(' ')}\n`
+  const level = names.get(Number(entry.level)) ?? entry.level
+  return `${[time, level, message, ...fields].join(' ')}\n`
 }
 
 const retryMs = 50
@@ -74,7 +77,10 @@ class LogOutput {
   #flush(): void {
     this.#timer = undefined
     try {
-      while (this.#waiting.length > 0) this.#waiting = this.#waiting.subarray(writeSync(2, this.#waiting))
+      while (this.#waiting.length > 0) {
+        const written = writeSync(2, this.#waiting)
+        this.#waiting = this.#waiting.subarray(written)
+      }
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === 'EAGAIN')
         this.#timer = setTimeout(() => this.#flush(), retryMs).unref()

@@ -74,6 +74,7 @@ export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMe
   // No limit is lowered below the size of one batch, or the node could not accept a valid request at all.
   const fit = (name: string, given: number, bytes: number): number =>
     lower(name, given, Math.max(http.maxBatchBytes, Math.floor(bytes)))
+
   const unacknowledged = Math.min(heap * heapShares.unacknowledged, outside * outsideShares.unacknowledged)
   const maxMemory = fit('maxMemory', core.maxMemory, heap * heapShares.memory)
   const fittedCore = {
@@ -82,6 +83,7 @@ export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMe
     retentionBytes: fit('retentionBytes', core.retentionBytes, outside * outsideShares.retention),
     unacknowledgedBytes: fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
   }
+
   const connections = Math.floor((heap * heapShares.connections) / costs.subscriber)
   const maxConnections = lower('maxConnections', http.maxConnections, connections)
   const perAddress = Math.ceil(
@@ -95,13 +97,14 @@ export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMe
     outboundTotalBytes: fit('outboundTotalBytes', http.outboundTotalBytes, heap * heapShares.outbound),
     requestMemoryBytes: Math.max(http.requestMemoryBytes, maxMemory / 4),
   }
+
   const wanted =
     core.maxChannels * costs.channel +
     core.subscribersMax * costs.subscriber +
     core.subscriptionsMax * costs.subscription
   const detail = { memory_mib: toMib(maxMemory), limits_mib: toMib(wanted), lowered }
-  const report =
-    wanted > maxMemory || lowered.length > 0 ? { event: 'limits_exceed_memory' as const, detail } : undefined
+  const exceedsMemory = wanted > maxMemory || lowered.length > 0
+  const report = exceedsMemory ? { event: 'limits_exceed_memory' as const, detail } : undefined
   return { limits: { ...limits, core: fittedCore, http: fittedHttp }, report }
 }
 

@@ -40,7 +40,8 @@ const loadsIn = ({ members, observers = [], observer }: Status, states = ['alive
 const findPrevailing = (nodes: readonly { readonly id: NodeId; readonly access: string }[]): string | undefined => {
   const voters = nodes.filter(({ access }) => access !== '')
   const votesFor = (access: string): number => voters.filter((voter) => voter.access === access).length
-  return voters.sort((a, b) => votesFor(b.access) - votesFor(a.access) || (a.id < b.id ? -1 : 1))[0]?.access
+  voters.sort((a, b) => votesFor(b.access) - votesFor(a.access) || (a.id < b.id ? -1 : 1))
+  return voters[0]?.access
 }
 
 /** For each limit, the option that raises it. The limit `subscribers` has no option, and is fixed for each process. */
@@ -134,12 +135,14 @@ export class Monitor {
     const state = this.node.http.state()
     const { published = 0, delivered = 0 } = state.status.counters
     this.#noteShedding(state.traffic, nowMs)
+
     const perSecond = (count: number): number => Math.max(0, Math.round((count * 1000) / (nowMs - this.#last.ms)))
     this.#rates = {
       published_per_second: perSecond(published - this.#last.published),
       delivered_per_second: perSecond(delivered - this.#last.delivered),
     }
     this.#last = { ms: nowMs, published, delivered }
+
     this.announce(nowMs)
     const status = this.node.status()
     this.#compareSettings(status)
@@ -159,11 +162,14 @@ export class Monitor {
     const { http, settings } = this.node
     const { status, traffic } = http.state()
     for (const [id, ms] of this.#removals) if (nowMs - ms > this.limits.removalMs) this.#removals.delete(id)
+
     const { subscribers, polls, capacity } = traffic
     this.#reached = traffic.reached
     const workers = status.workers?.filter(({ ready }) => ready).length ?? 1
     const processes = http.isReachable && !http.admin.isStopping ? workers : 0
     this.health = this.#assess(subscribers, processes > 0 && capacity === 0, nowMs)
+
+    const declinesClients = capacity === 0 || this.health.hasAuthMismatch || this.#isOverloaded
     const info = {
       version,
       uptime_seconds: Math.round((nowMs - this.#startedMs) / 1000),
@@ -171,7 +177,7 @@ export class Monitor {
       polls,
       capacity,
       processes,
-      weight: capacity === 0 || this.health.hasAuthMismatch || this.#isOverloaded ? 0 : processes,
+      weight: declinesClients ? 0 : processes,
       ...this.#rates,
       catch_up: status.catch_up ?? '',
       settings: [...settings.values()],
@@ -188,8 +194,10 @@ export class Monitor {
     const others = loadsIn(status, ['alive', 'partitioned']).filter(({ id }) => id !== own.id)
     const prevailing = findPrevailing([own, ...others])
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
-    const isSure = this.health.hasAuthMismatch || nowMs - this.reloadedMs >= this.limits.reloadGraceMs
+    const isGraceOver = nowMs - this.reloadedMs >= this.limits.reloadGraceMs
+    const isSure = this.health.hasAuthMismatch || isGraceOver
     const hasAuthMismatch = isSure && differs(own)
+
     // Take this node out of the load balancer's rotation only if the healthy nodes have capacity for the subscribers of
     // all full or misconfigured nodes. A node that is out of rotation gets no requests at all, not even publishes.
     // Without this condition, the one node with a free slot in a nearly full cluster would receive every request.
@@ -200,6 +208,7 @@ export class Monitor {
     const capacity = others.reduce((sum, load) => sum + (differs(load) ? 0 : load.capacity), 0)
     this.shortfall = others.length > 0 ? Math.max(0, subscribers - capacity) : 0
     const isOutOfRotation = (isFull || hasAuthMismatch) && spare > subscribers
+
     const hasTrackingMismatch = this.#differences.some((warning) => warning.includes(trackingSettings))
     return { isFull, hasAuthMismatch, isOutOfRotation, ...(hasTrackingMismatch && { hasTrackingMismatch }) }
   }
@@ -218,9 +227,11 @@ export class Monitor {
     const hasOneAccess = new Set(loads.flatMap(({ access }) => access || [])).size <= 1
     this.mayMove = this.node.balances && hasOneAccess && !loads.some(({ declines }) => declines)
     if (own && this.mayMove) this.move(this.#balancer.check(own, loads, nowMs))
+
     // If any node has long polls, double the imbalance that is tolerated. The balancer evens out push connections
     // and polls separately, and each kind may be off by the full tolerance.
-    this.skew = measureSkew(loads, balancerLimits.slack * (loads.some(({ polls }) => polls > 0) ? 2 : 1))
+    const hasPolls = loads.some(({ polls }) => polls > 0)
+    this.skew = measureSkew(loads, balancerLimits.slack * (hasPolls ? 2 : 1))
     if (this.skew <= this.limits.skewMax) this.#evenMs = nowMs
     const counts = loads.map(({ name, subscribers }) => `${name} ${subscribers}`).join(', ')
     const isLasting = nowMs - this.#evenMs >= this.limits.skewMs

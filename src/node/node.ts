@@ -110,6 +110,7 @@ export class NodeRuntime implements NodeHandle {
     this.#authenticator = authenticate
       ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, { ...options, ...limits.auth }, report))
       : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
+
     this.#budget = fitToMemory(limits, processMemory(role?.processes))
     const { http, core } = this.#budget.limits
     const surveys = new Surveys({
@@ -131,9 +132,11 @@ export class NodeRuntime implements NodeHandle {
       healthListen: parseAddress(options.healthListen),
       tls: secrets.tls,
     })
+
     this.monitor = new Monitor(this, limits.monitor, siblings?.move ?? ((moves) => this.http.server.move(moves)))
     const bridged = { node: this, report, http, random }
     this.#bridges = createBridges(options.trytonListen, options.retentionSeconds * 1000, bridged)
+
     // Create this node's identity with a placeholder id and address. The real ones are filled in when the port for
     // other nodes is bound, before any of them can connect.
     this.#self = { id: '' as NodeId, name: options.name, address: options.advertise }
@@ -220,6 +223,7 @@ export class NodeRuntime implements NodeHandle {
     const failure = this.stateFile?.failure
     const failures = [engine.warnings, failure, this.#webhooks?.failure].flatMap((each) => each ?? [])
     const warnings = [...this.#backend.warnings, ...this.config.warnings, ...ofMonitor, ...failures]
+
     const feeds = this.#bridges.map((bridge) => bridge.status)
     const { secretFingerprint } = this.config
     return {
@@ -293,13 +297,17 @@ export class NodeRuntime implements NodeHandle {
     this.#log.level = options.logLevel
     this.#backend.applyConfig(secrets.tls, secrets.natsLogin)
     this.#authenticator?.applyConfig(secrets)
+
     // Accept the cluster's previous ids too. The id is derived from the cluster's secret, so a client that was idle
     // throughout a secret rotation knows only an old id.
     const clusterIds = [
       ...new Set(identifyCluster(options, secrets).concat(this.http.server.context.options.clusterIds)),
     ]
     this.http.applyConfig({ ...this.#budget.limits.http, ...accessSettingsFor(options), clusterIds }, secrets.tls)
-    this.#log[left.length > 0 ? 'warn' : 'info']({ taken, changed_files: files, needs_restart: left }, 'reloaded')
+
+    const detail = { taken, changed_files: files, needs_restart: left }
+    if (left.length > 0) this.#log.warn(detail, 'reloaded')
+    else this.#log.info(detail, 'reloaded')
     this.#reportCertificates()
   }
 
@@ -313,7 +321,9 @@ export class NodeRuntime implements NodeHandle {
    */
   announceStop(): number {
     const { admin } = this.http
-    const waitMs = admin.isChecked && this.ready ? Math.min(noticeMs, (this.config.options.drainTimeout * 1000) / 2) : 0
+    const drainMs = this.config.options.drainTimeout * 1000
+    const needsNotice = admin.isChecked && this.ready
+    const waitMs = needsNotice ? Math.min(noticeMs, drainMs / 2) : 0
     this.#noticeEndMs ??= performance.now() + waitMs
     admin.isStopping = true
     this.#parts.onChange?.()
@@ -336,19 +346,25 @@ export class NodeRuntime implements NodeHandle {
     const waitMs = this.announceStop()
     if (waitMs > 0) await sleep(waitMs)
     if (isOnlySource(this)) await handOver(this, leftMs() - releaseMs)
+
     this.#isDraining = true
     this.monitor.stop()
     this.#webhooks?.close()
     for (const bridge of this.#bridges) bridge.close()
-    // Without the heartbeat `stopped`, the other processes would take this stop for a crash, and report absent users as
-    // `unknown` for a minute. It must be stored before the input `drain`, after which the log refuses any retry.
+
+    // Publish the occupancy heartbeat `stopped`. Without it, the other processes would take this stop for a crash, and
+    // report absent users as `unknown` for a minute. The heartbeat must be stored before the engine gets the input
+    // `drain`, because the log refuses any retry after that.
     if (this.occupancy) this.occupancy.isStopping = true
     await waitUntil(() => this.occupancy?.mayLeave ?? true, leftMs() / 2)
+
     await endSubscribers(this.#engine?.waiting ?? 0, (input) => this.step(input), leftMs() / 2)
     await waitUntil(() => this.#loop.publishing === 0, leftMs())
+
     this.step({ type: 'leave' })
     const isReleased = waitUntil(() => this.#engine?.hasLeft ?? true, Math.min(leftMs(), releaseMs))
     await Promise.all([this.http.close(leftMs()), isReleased])
+
     if (!this.stateFile && this.#engine) reportDiscarded(this, this.#engine)
     await this.#backend.close()
     this.#loop.close()
@@ -363,11 +379,16 @@ export class NodeRuntime implements NodeHandle {
   #setIdentity(client: Address | undefined, peer: Address | undefined): void {
     const { options } = this.config
     const address = options.advertise || (peer ? formatAddress(peer) : '')
-    const isAnyHost = client && isWildcard(client.host) && address !== ''
-    const forClients = client ? formatAddress(isAnyHost ? { ...client, host: checkAddress(address).host } : client) : ''
+    let forClients = ''
+    if (client) {
+      const usesPeerHost = isWildcard(client.host) && address !== ''
+      forClients = formatAddress(usesPeerHost ? { ...client, host: checkAddress(address).host } : client)
+    }
+
     const name = options.name || address || forClients
     Object.assign(this.#self, { name, address })
-    this.url = options.url || (client ? `${options.tlsCert === '' ? 'http' : 'https'}://${forClients}` : '')
+    const scheme = options.tlsCert === '' ? 'http' : 'https'
+    this.url = options.url || (client ? `${scheme}://${forClients}` : '')
     this.#log = this.#log.child({ at: name })
   }
 
@@ -381,15 +402,19 @@ export class NodeRuntime implements NodeHandle {
     this.#engine = engine
     this.#self.id = engine.id
     this.#authenticator?.enforce(engine.revocations)
+
     this.report({ event: 'started', detail: { id: engine.id, pid: process.pid, url, address } })
     if (report) this.report(report)
     this.#reportCertificates()
+
     this.#backend.begin()
     this.#loop.start(engine)
     // Workers run no monitor, because the main process reports and balances for the whole node.
-    if (!isWorker) this.monitor.start()
-    if (!isWorker && engine.occupancy && this.config.options.webhookUrl !== '')
-      this.#webhooks = new WebhookSender(this, engine.occupancy)
+    if (!isWorker) {
+      this.monitor.start()
+      const hasWebhook = this.config.options.webhookUrl !== ''
+      if (engine.occupancy && hasWebhook) this.#webhooks = new WebhookSender(this, engine.occupancy)
+    }
     for (const bridge of this.#bridges) bridge.start()
   }
 

@@ -40,12 +40,17 @@ export class StateFile {
    */
   async open(): Promise<void> {
     try {
-      if (this.path.endsWith('/') || (await stat(this.path).catch(() => {}))?.isFile() === false) refuseOption(notAFile)
+      if (this.path.endsWith('/')) refuseOption(notAFile)
+      const existing = await stat(this.path).catch(() => undefined)
+      if (existing && !existing.isFile()) refuseOption(notAFile)
+
       // Follow a symbolic link, which would otherwise evade the lock and be replaced by the first rewrite.
       this.path = await followLinks(this.path)
       await this.#lock().catch(ignore(temporary))
       this.#content = await readFile(this.path).catch(ignore(/ENOENT/))
-      // Another program's file must not be touched. An empty one is probably a mount point, which is the better error.
+
+      // Check the format before the trial save, so that another program's file is never replaced. An empty file is not
+      // checked: it is probably a mount point, and the trial save reports that with a more helpful error.
       if (this.#content?.length) parseFile(this.#content)
       if (this.#unlock) await this.#trySaving().catch(ignore(temporary)).finally(this.#removeNext)
     } catch (error) {
@@ -60,7 +65,7 @@ export class StateFile {
 
   /**
    * Performs the operations of a save, without changing the content of the file. Only a real rename shows whether the
-   * file can be replaced. Windows is exempt from that, because a virus scanner can make a single rename fail there.
+   * file can be replaced. The rename is skipped on Windows, where a virus scanner can make a single rename fail.
    */
   async #trySaving(): Promise<void> {
     const disk = diskAt(this.path)
@@ -70,8 +75,10 @@ export class StateFile {
     if (this.#content && process.platform !== 'win32') await disk.rename()
   }
 
-  /** Frees the space of an incomplete file. Without the lock, that file may belong to another node. */
-  readonly #removeNext = () => this.#unlock && rm(`${this.path}.tmp`, { force: true }).catch(() => {})
+  /** Deletes the temporary file of an incomplete rewrite. Without the lock, that file may belong to another node. */
+  readonly #removeNext = async (): Promise<void> => {
+    if (this.#unlock) await rm(`${this.path}.tmp`, { force: true }).catch(() => {})
+  }
 
   /** Passes the content of the file to the engine, before its first step, and starts saving. Throws NodeError. */
   start(state: SavedState, cluster: string): void {
@@ -116,7 +123,11 @@ export class StateFile {
       await this.#lock()
       const operations = journal.save()
       let step = operations.next()
-      for (; !step.done; step = operations.next()) await step.value
+      while (!step.done) {
+        await step.value
+        step = operations.next()
+      }
+
       if (this.failure) this.report({ event: 'state_saved', detail: { file: this.path } })
       this.failure = undefined
       if (journal.isRewriting) void this.#save()
@@ -165,7 +176,10 @@ const explain = (error: unknown, verb: 'used' | 'saved'): string => {
 }
 
 /** Returns a handler for `catch` that ignores these errors, and throws all others. */
-const ignore = (errors: RegExp) => (error: Error) => (errors.test(describe(error)) ? undefined : Promise.reject(error))
+const ignore = (errors: RegExp) => (error: Error) => {
+  if (errors.test(describe(error))) return undefined
+  return Promise.reject(error)
+}
 
 /** Like `realpath`, but the file that a link points to need not exist yet. */
 const followLinks = (path: string): Promise<string> =>
@@ -186,14 +200,17 @@ const diskAt = (current: string): Disk<Promise<unknown>> => {
     write: (file, bytes, at) =>
       withFile(paths[file], 'r+', async (handle) => {
         if (at + bytes.length > saveLimits.fileBytes) refuseOption('would exceed 2 GiB: store fewer last values')
-        for (let done = 0; done < bytes.length; )
-          done += (await handle.write(bytes, done, bytes.length - done, at + done)).bytesWritten
+        let done = 0
+        while (done < bytes.length) {
+          const { bytesWritten } = await handle.write(bytes, done, bytes.length - done, at + done)
+          done += bytesWritten
+        }
       }),
     sync: (file) => withFile(paths[file], 'r+', (handle) => handle.sync()),
     rename: async () => {
       await rename(paths.next, current)
-      // The new name is durable only once its folder is synced. Windows, SMB and many FUSE file systems do not support
-      // that, which PostgreSQL ignores, too.
+      // The new name is durable only once its folder is synced. Windows, SMB and many FUSE file systems cannot sync a
+      // folder. Like PostgreSQL, ignore their errors.
       await withFile(dirname(current), 'r', (folder) => folder.sync().catch(ignore(/EPERM|EISDIR|EINVAL|ENOTSUP/)))
     },
   }

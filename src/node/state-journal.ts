@@ -38,7 +38,7 @@ const integerBytes = 6
  */
 export const journalLimits = { slackBytes: 2 ** 20, slices: 16, idleMs: 60_000 }
 
-/** The least time between the starts of two rewrites, if the second is for a purge. */
+/** A rewrite that removes purged values from the file begins at least this long after the previous rewrite began. */
 export const purgeRewriteMs = 20_000
 
 const clockJumpMs = coreDefaults.clockToleranceMs
@@ -89,7 +89,8 @@ export class StateJournal<Result> {
    */
   load(file: Buffer): void {
     const { body, saved } = parseFile(file)
-    const fingerprint = file.toString('latin1', 0, magic.length) === magic ? body.text(file.length) : undefined
+    const isLatestVersion = file.toString('latin1', 0, magic.length) === magic
+    const fingerprint = isLatestVersion ? body.text(file.length) : undefined
     const cluster = body.text(file.length)
     if (cluster !== this.cluster)
       refuseOption(`belongs to the cluster "${cluster}", not "${this.cluster}": correct --cluster or --state-file`)
@@ -106,10 +107,13 @@ export class StateJournal<Result> {
     // A jump of the cluster's clock changes the expiry time of every value.
     if (state.clockMs - this.#checkedMs > clockJumpMs) this.reset()
     this.#checkedMs = state.clockMs
+
     const current = this.#current
     const lengthBefore = current?.length ?? 0
-    if (!this.#next && (!current || lengthBefore > this.#rewriteAt)) yield* this.#beginRewrite()
+    const needsRewrite = !current || lengthBefore > this.#rewriteAt
+    if (!this.#next && needsRewrite) yield* this.#beginRewrite()
     if (!this.#next && this.#mustDropPurged) yield* this.#beginRewrite()
+
     const next = this.#next
     const isRewritten = yield* this.#continueRewrite(current ? limits.slices : Number.POSITIVE_INFINITY)
     for (const slice of state.changes()) {
@@ -117,14 +121,18 @@ export class StateJournal<Result> {
       if (current) yield this.#append('current', current, bytes)
       if (next) yield this.#append('next', next.written, bytes)
     }
+
     if (next && isRewritten) {
       yield* this.#commit('next', next.written)
       yield disk.rename()
       this.#current = next.written
       this.#next = undefined
       this.#rewriteAt = 2 * next.written.length + limits.slackBytes
-    } else if (current && (current.length > lengthBefore || state.clockMs - this.#savedMs > limits.idleMs))
-      yield* this.#commit('current', current)
+    } else if (current) {
+      const hasGrown = current.length > lengthBefore
+      const isHeaderStale = state.clockMs - this.#savedMs > limits.idleMs
+      if (hasGrown || isHeaderStale) yield* this.#commit('current', current)
+    }
     return true
   }
 
@@ -144,7 +152,7 @@ export class StateJournal<Result> {
   *#beginRewrite(): Generator<Result> {
     yield this.disk.create()
     this.#rewritten = { clockMs: this.state.clockMs, purgeVersion: this.state.purgeVersion }
-    // The changes so far have no file to be appended to, and are part of the snapshot.
+    // Without a current file, discard the pending changes: they cannot be appended, and the snapshot includes them.
     if (!this.#current) this.state.changes()
     this.#next = { written: new Written(), slices: this.state.snapshot() }
     const writer = new BinaryWriter(0)
@@ -169,14 +177,17 @@ export class StateJournal<Result> {
   }
 
   *#commit(file: FileName, { length, hash }: Written): Generator<Result> {
-    // If the clock has jumped during this save, the values still have their former expiry, and would look expired.
+    // Do not record a jump of the clock during this save. The values were written with their expiry times from before
+    // the jump, and would look expired when the file is loaded.
     this.#savedMs = Math.min(this.state.clockMs, this.#checkedMs + clockJumpMs)
     const header = Buffer.alloc(offsets.body)
     header.write(magic)
     header.writeUIntBE(this.#savedMs, offsets.savedMs, integerBytes)
     header.writeUIntBE(length, offsets.length, integerBytes)
     header.writeUIntBE(this.state.wallMs, offsets.wallMs, integerBytes)
-    header.set(hash.copy().update(header.subarray(0, offsets.digest)).digest(), offsets.digest)
+    const digest = hash.copy().update(header.subarray(0, offsets.digest)).digest()
+    header.set(digest, offsets.digest)
+
     yield this.disk.sync(file)
     yield this.disk.write(file, header, 0)
     yield this.disk.sync(file)

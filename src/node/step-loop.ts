@@ -59,7 +59,8 @@ export class StepLoop {
 
   start(engine: Engine): void {
     this.#engine = engine
-    // The queued inputs go first. They say that peers are being dialled, so that a slow start does not found a cluster.
+    // Handle the queued inputs before the first tick. They tell the engine that peers are being dialled. Otherwise a
+    // node that was slow to start would found a new cluster instead of joining the existing one.
     this.#queuedInputs.push({ type: 'tick' })
     this.#run(engine, this.#queuedInputs.shift() as Input)
   }

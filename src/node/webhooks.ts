@@ -22,7 +22,7 @@ export class WebhookSender {
   #timer: NodeJS.Timeout | undefined
   #request: AbortController | undefined
   #isClosed = false
-  /** Why the last request has failed. It never has the URL, whose query may hold a credential. */
+  /** Why the last request has failed. It omits the URL, whose query may hold a credential. */
   #reason = ''
 
   constructor(
@@ -43,7 +43,7 @@ export class WebhookSender {
     return { webhook_sender: Number(this.#feed.isSender), webhook_failing: Number(this.failure !== undefined) }
   }
 
-  /** Abandons the current request. The next sender begins with the whole state, so nothing is lost. */
+  /** Aborts the current request. Nothing is lost: the node that takes over first sends the whole occupancy state. */
   close(): void {
     this.#isClosed = true
     clearTimeout(this.#timer)
@@ -64,11 +64,14 @@ export class WebhookSender {
   async #deliver(batch: WebhookBatch): Promise<void> {
     const { status, reason } = await this.#post(batch)
     if (this.#isClosed) return
+
     const wasFailing = this.#feed.failures > 0
     this.#feed.settle(status, clock.now().ms)
     this.#reason = reason
-    if (wasFailing !== this.#feed.failures > 0)
-      this.node.report(wasFailing ? { event: 'webhook_delivered' } : { event: 'webhook_failed', detail: { reason } })
+    const isFailing = this.#feed.failures > 0
+    if (isFailing && !wasFailing) this.node.report({ event: 'webhook_failed', detail: { reason } })
+    if (wasFailing && !isFailing) this.node.report({ event: 'webhook_delivered' })
+
     this.#checkIn(postLimits.busyCheckMs)
   }
 
@@ -90,7 +93,8 @@ export class WebhookSender {
       body?.cancel().catch(() => {})
       return { status, reason: `status ${status}` }
     } catch (error) {
-      // The cause is the network's error. If a host has several addresses, it has a code, but no message.
+      // `fetch` wraps the network error in `cause`. If the host has several addresses, that error has only a code, and
+      // no message.
       const cause = Object(error).cause ?? error
       return { status: 0, reason: messageOf(cause) || `${cause.code}` }
     } finally {
@@ -99,7 +103,10 @@ export class WebhookSender {
   }
 }
 
-/** Returns the headers of one attempt, with a signature for each key, so that an endpoint may have any of them. */
+/**
+ * Returns the headers of one delivery attempt. They have one signature for each key, so that during a key rotation the
+ * endpoint can verify the request with either key.
+ */
 const sign = ({ id, body }: WebhookBatch, keys: readonly Uint8Array[]): Record<string, string> => {
   const timestamp = `${Math.floor(clock.now().wall / 1000)}`
   const signatures = keys.map((key) => createHmac('sha256', key).update(`${id}.${timestamp}.${body}`).digest('base64'))

@@ -175,7 +175,9 @@ class MainProcess implements Siblings {
 
   #check(node: NodeRuntime): void {
     this.report()
-    if (++this.#missed <= silentReports) return
+    this.#missed++
+    if (this.#missed <= silentReports) return
+
     // The main process has stopped reporting, so forget the node-wide status that it last sent. Status requests now
     // show only this worker's own state.
     this.wholeNode = undefined
@@ -192,6 +194,7 @@ class MainProcess implements Siblings {
     this.health = message.health
     server.move(message.move)
     node.config.remoteKeys?.adopt(message.keys)
+
     // Stop listening if this worker is not ready but another one is, so that clients reach the ready workers. If no
     // worker is ready, all of them listen, so that clients get an error with the reason.
     if (admin.unready && message.node.status.ready) server.stopListening()
@@ -205,8 +208,8 @@ class MainProcess implements Siblings {
 }
 
 /**
- * Starts a worker with the configuration that the main process sends. `started` resolves when it accepts clients. It
- * takes part in the cluster before that, so it must already be stopped gracefully.
+ * Starts a worker with the configuration that the main process sends. `started` resolves when the worker accepts
+ * clients. The node is returned earlier, because it already follows the cluster, and so needs a graceful shutdown.
  */
 export const startWorker = async (): Promise<{ node: NodeRuntime; started: Promise<void> }> => {
   send({ configuration: 'wanted' })

@@ -76,7 +76,10 @@ export class Workers implements Siblings {
     if (cluster.isWorker) refuseOption('workers cannot start in node:cluster or the cluster mode of pm2: use fork mode')
     const siblings = new Workers(count)
     const role = { part: 'member', processes: count + 1 } as const
-    siblings.#launch(await startNode(given, { role, siblings, onChange: () => siblings.#node && siblings.#tell() }))
+    const onChange = (): void => {
+      if (siblings.#node) siblings.#tell()
+    }
+    siblings.#launch(await startNode(given, { role, siblings, onChange }))
     return siblings
   }
 
@@ -149,6 +152,7 @@ export class Workers implements Siblings {
     const running = this.#running.get(worker)
     if (!running || running.options === options) return
     running.options = options
+
     const member = localAddressOf(node, checkAddress(options.peerListen))
     // Name the worker after its node. Cut the result to the maximum length, which the node's name alone may already
     // have.
@@ -172,7 +176,8 @@ export class Workers implements Siblings {
     else if ('remove' in message) this.node.monitor.remove(message.remove)
     else if (running) {
       const isNews = running.report?.status.ready !== message.report.status.ready
-      Object.assign(running, { report: message.report, missed: 0 })
+      running.report = message.report
+      running.missed = 0
       this.node.config.remoteKeys?.adopt(message.keys)
       if (isNews) this.#tell()
     }
@@ -190,7 +195,10 @@ export class Workers implements Siblings {
   /** Replaces unresponsive workers, and balances the subscribers across the ready workers. */
   #check(): void {
     for (const [worker, running] of this.#running) {
-      if (!running.report || running.missed++ < hungReports(this.node.config.options)) continue
+      if (!running.report) continue
+      const isHung = running.missed >= hungReports(this.node.config.options)
+      running.missed++
+      if (!isHung) continue
       this.node.report({ event: 'worker_unresponsive', detail: { worker: worker.name } })
       worker.signal('SIGKILL')
     }
@@ -235,6 +243,7 @@ export class Workers implements Siblings {
       connections: traffic.connections,
       delivered: status.counters.delivered ?? 0,
     }))
+
     const ready = !unready && workers.some(({ ready }) => ready)
     const reports = [...reporting.map(({ report }) => report), ...(this.#past ? [this.#past] : [])]
     const own = http.snapshot()
@@ -246,6 +255,7 @@ export class Workers implements Siblings {
     const node = { ...total, status: { ...total.status, ready, workers } }
     this.wholeNode = node
     this.unready = ready || unready ? undefined : noWorker
+
     for (const { worker } of reporting) {
       this.#configure(worker)
       const move = moves?.get(worker) ?? {}

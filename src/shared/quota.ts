@@ -209,7 +209,9 @@ export class Quota<Item> extends SharedLimit {
     if (principal === undefined) return
     const held = this.holdings.add(principal, this.#column, charged)
     this.#principals.used += charged
-    this.#principals.count += Number(held > 0) - Number(held > charged)
+    const usesQuota = held > 0
+    const usedQuotaBefore = held > charged
+    this.#principals.count += Number(usesQuota) - Number(usedQuotaBefore)
     if (held > this.max * shareLimits.little) this.#large.set(principal, tenant)
     else if (this.#large.size > 0) this.#large.delete(principal)
   }
@@ -222,7 +224,9 @@ export class Quota<Item> extends SharedLimit {
     if (this.leaves(tenant, amount, this.reserve)) return true
     const capacity = this.capacityFor(tenant)
     const own = charged + this.heldBy(principal)
-    if (amount <= capacity && (principal === undefined || isModest(own, capacity, this.max))) return true
+    const isTrustedOrModest = principal === undefined || isModest(own, capacity, this.max)
+    if (amount <= capacity && isTrustedOrModest) return true
+
     const largest = this.#findLargest(tenant, own)
     if (largest !== undefined) this.debt ??= { principal: largest, level: Math.min(this.used, this.max) }
     return largest !== undefined
@@ -243,12 +247,14 @@ export class Quota<Item> extends SharedLimit {
     let most = own * shareLimits.excess
     for (const [principal, home] of this.#large) {
       const held = this.heldBy(principal)
+      if (held <= most || !this.holdings.get(principal)) continue
       // Do not reclaim capacity from a user of another tenant unless that one user holds more than the whole requesting
       // tenant. Otherwise a large tenant could grow at the expense of a smaller one.
-      if (held <= most || !this.holdings.get(principal) || (home !== tenant && held <= this.usedBy(tenant))) continue
+      if (home !== tenant && held <= this.usedBy(tenant)) continue
       largest = principal
       most = held
     }
+
     const averageOfOthers = (principals.used - most) / Math.max(1, principals.count - 1)
     return most > averageOfOthers * shareLimits.excess ? largest : undefined
   }
