@@ -39,6 +39,7 @@ export class Fields<Values extends object, Source> {
   read(reader: JsonReader, what: string, source: Source, values: Partial<Values> = {}): Partial<Values> {
     if (reader.kind !== 'object') wrongType(reader, `${what} must be an object`)
     const { names } = this
+    // One bit for each known property that has been read.
     let seen = 0
     reader.open()
     while (reader.nextMember()) {
@@ -53,9 +54,11 @@ export class Fields<Values extends object, Source> {
         reader.skip()
         continue
       }
+
       values[name] = read(reader, source) as Values[keyof Values]
-      if ((seen & (1 << index)) !== 0) refuse(`${what} has ${String(name)} twice`)
-      seen |= 1 << index
+      const bit = 1 << index
+      if ((seen & bit) !== 0) refuse(`${what} has ${String(name)} twice`)
+      seen |= bit
     }
     return values
   }
@@ -94,7 +97,8 @@ export const readList = <Item>(
 ): readonly Item[] => {
   if (reader.kind !== 'array') wrongType(reader, `${name} must be a list`)
   const items: Item[] = []
-  for (reader.open(); reader.nextItem(); ) items.push(readItem(items.length))
+  reader.open()
+  while (reader.nextItem()) items.push(readItem(items.length))
   return items
 }
 

@@ -30,6 +30,15 @@ const backslash = 0x5c
 const closeBracket = 0x5d
 const openBrace = 0x7b
 const closeBrace = 0x7d
+const plus = 0x2b
+const dot = 0x2e
+const letterE = 0x65
+const letterF = 0x66
+const letterN = 0x6e
+const letterT = 0x74
+const letterU = 0x75
+/** Setting this bit converts an ASCII letter to lower case. */
+const lowerCaseBit = 0x20
 
 /**
  * A pull parser that reads JSON (RFC 8259, UTF-8, no byte order mark) straight from the received bytes, in one pass and
@@ -85,10 +94,10 @@ export class JsonReader {
         return 'array'
       case quote:
         return 'string'
-      case 0x74:
-      case 0x66:
+      case letterT:
+      case letterF:
         return 'boolean'
-      case 0x6e:
+      case letterN:
         return 'null'
       default:
         return 'number'
@@ -100,7 +109,8 @@ export class JsonReader {
    */
   open(): void {
     const { jsonDepth } = this.limits
-    if (++this.#depth > jsonDepth) throw new NodeError('bad_json', `the body is nested deeper than ${jsonDepth} levels`)
+    this.#depth++
+    if (this.#depth > jsonDepth) throw new NodeError('bad_json', `the body is nested deeper than ${jsonDepth} levels`)
     this.at++
     this.#isFirst = true
   }
@@ -125,7 +135,8 @@ export class JsonReader {
       this.#isFirst = false
       return false
     }
-    if (--this.#valuesLeft < 0) throw tooManyValues(this.limits)
+    this.#valuesLeft--
+    if (this.#valuesLeft < 0) throw tooManyValues(this.limits)
     if (!this.#isFirst) {
       if (this.#code(this.at) !== comma) this.#fail()
       this.at++
@@ -184,13 +195,13 @@ export class JsonReader {
         this.open()
         while (this.nextItem()) this.skip()
         break
-      case 0x74:
+      case letterT:
         this.#skipWord('true')
         break
-      case 0x66:
+      case letterF:
         this.#skipWord('false')
         break
-      case 0x6e:
+      case letterN:
         this.#skipWord('null')
         break
       default:
@@ -259,12 +270,16 @@ export class JsonReader {
   #skipString(): void {
     let at = this.at
     if (this.#code(at) !== quote) this.#fail()
-    this.from = at++
+    this.from = at
+    at++
     this.#isEscaped = false
     this.#isWide = false
     for (;;) {
       const found = findStringEnd(this.bytes, at, this.last, this.#user)
-      if (found < 0) this.#isWide = this.#isAnyWide = true
+      if (found < 0) {
+        this.#isWide = true
+        this.#isAnyWide = true
+      }
       at = found < 0 ? decodeIndex(found) : found
       const code = this.#code(at)
       if (code === quote) break
@@ -272,15 +287,22 @@ export class JsonReader {
       if (code !== backslash) this.#fail()
       at = this.#skipEscape()
     }
-    this.at = this.#to = at + 1
+    this.#to = at + 1
+    this.at = at + 1
   }
 
   #skipEscape(): number {
-    if (--this.#valuesLeft < 0) throw tooManyValues(this.limits)
-    const letter = this.#code(++this.at)
+    this.#valuesLeft--
+    if (this.#valuesLeft < 0) throw tooManyValues(this.limits)
+    this.at++
+    const letter = this.#code(this.at)
     this.#isEscaped = true
-    if (letter === 0x75) for (let i = 0; i < 4; i++) if (!isHex(this.#code(++this.at))) this.#fail()
-    if (letter !== 0x75 && !escapes.has(letter)) this.#fail()
+    if (letter === letterU) {
+      for (let i = 0; i < 4; i++) {
+        this.at++
+        if (!isHex(this.#code(this.at))) this.#fail()
+      }
+    } else if (!escapes.has(letter)) this.#fail()
     return this.at + 1
   }
 
@@ -288,13 +310,16 @@ export class JsonReader {
     if (this.#code(this.at) === minus) this.at++
     if (this.#code(this.at) === zero) this.at++
     else this.#skipDigits()
-    if (this.#code(this.at) === 0x2e) {
+    if (this.#code(this.at) === dot) {
       this.at++
       this.#skipDigits()
     }
-    if ((this.#code(this.at) | 0x20) !== 0x65) return
-    const sign = this.#code(++this.at)
-    if (sign === minus || sign === 0x2b) this.at++
+
+    const hasExponent = (this.#code(this.at) | lowerCaseBit) === letterE
+    if (!hasExponent) return
+    this.at++
+    const sign = this.#code(this.at)
+    if (sign === minus || sign === plus) this.at++
     this.#skipDigits()
   }
 
@@ -306,7 +331,10 @@ export class JsonReader {
   }
 
   #skipWord(word: string): void {
-    for (let i = 0; i < word.length; i++, this.at++) if (this.#code(this.at) !== word.charCodeAt(i)) this.#fail()
+    for (let i = 0; i < word.length; i++) {
+      if (this.#code(this.at) !== word.charCodeAt(i)) this.#fail()
+      this.at++
+    }
   }
 
   #fail(): never {
@@ -337,7 +365,7 @@ const spells = (bytes: Buffer, from: number, to: number, name: string): boolean 
   let at = from
   for (let i = 0; i < name.length; i++) {
     let code = bytes[at++]
-    if (code === 0x5c && bytes[at++] === 0x75) {
+    if (code === backslash && bytes[at++] === letterU) {
       code = 0
       for (const end = at + 4; at < end; at++) code = 16 * code + hexValue(bytes[at] ?? 0)
     }

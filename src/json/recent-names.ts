@@ -10,13 +10,17 @@ const recent = new Array<string>(2 ** recentBits).fill('')
 export const decodeName = (bytes: Buffer, from: number, to: number): string => {
   const length = to - from
   if (length > shortBytes) return bytes.toString('utf8', from, to)
+
   let hash = 0
   for (let at = from; at < to; at++) hash = Math.imul(hash ^ (bytes[at] as number), 0x9e3779b1)
   const slot = hash >>> (32 - recentBits)
   const known = recent[slot] as string
-  let same = 0
-  if (known.length === length) while (same < length && known.charCodeAt(same) === bytes[from + same]) same++
-  if (known.length === length && same === length) return known
+  if (known.length === length) {
+    let same = 0
+    while (same < length && known.charCodeAt(same) === bytes[from + same]) same++
+    if (same === length) return known
+  }
+
   const name = bytes.toString('utf8', from, to)
   if (name.length === length) recent[slot] = name
   return name

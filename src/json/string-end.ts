@@ -98,7 +98,11 @@ let users = 0
  * Returns an id for a new JSON reader of these bytes, to be passed to `findStringEnd`. The id is 0 if the bytes are the
  * shared read buffer, which is searched without copying.
  */
-export const registerReader = (bytes: Buffer): number => (bytes === shared ? 0 : ++users)
+export const registerReader = (bytes: Buffer): number => {
+  if (bytes === shared) return 0
+  users++
+  return users
+}
 
 /**
  * Copies the input, starting at offset `at`, into the scratch area of the WebAssembly memory, where the SIMD search can
