@@ -95,7 +95,8 @@ const gaps = ({ status: { counters } }: Snapshot): Series[] => {
   const others = ['unknown_cursor', 'log_replaced', 'data_lost', 'purged'].map(
     (why): Series => [why, counters[`gaps_${why}`] ?? 0],
   )
-  return [['evicted', others.reduce((rest, [, count]) => rest - count, counters.gaps ?? 0)], ...others]
+  const evicted = others.reduce((rest, [, count]) => rest - count, counters.gaps ?? 0)
+  return [['evicted', evicted], ...others]
 }
 
 const quotaUsages = ({ status }: Snapshot): Series[] =>
@@ -112,7 +113,8 @@ const hasQuorum = ({ status }: Snapshot): number => {
   // Count only the members that are reachable. A node that reaches fewer than `--quorum` nodes keeps its last
   // member list, which may include nodes that are gone.
   const present = known.filter(({ in_view: inView, state }) => inView && state !== 'down' && state !== 'suspect')
-  return Number(!!status.observer || present.length >= Math.max(status.quorum ?? 1, (known.length + 1) / 2))
+  const needed = Math.max(status.quorum ?? 1, (known.length + 1) / 2)
+  return Number(Boolean(status.observer) || present.length >= needed)
 }
 
 const feeds = ({ status }: Snapshot): Series[] =>
@@ -262,12 +264,14 @@ export class Metrics {
     const { Registry, collectDefaultMetrics } = library()
     this.#process = new Registry()
     collectDefaultMetrics({ register: this.#process, eventLoopMonitoringPrecision: lagSampleMs })
+
     // Node.js reports the whole time between two samples as the lag, so the interval itself must be subtracted.
     for (const kind of ['min', 'max', 'mean', 'p50', 'p90', 'p99']) {
       const gauge = this.#process.getSingleMetric(`nodejs_eventloop_lag_${kind}_seconds`) as Gauge
       const set = gauge.set.bind(gauge) as (seconds: number) => void
       gauge.set = (_labels: unknown, seconds?: number) => set(Math.max(0, Number(seconds) - lagSampleMs / 1000))
     }
+
     // Prometheus reserves the suffix `_total` for counters. These gauges are only sums of the gauges without the
     // suffix.
     for (const kind of ['handles', 'requests', 'resources'])

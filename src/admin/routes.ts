@@ -74,7 +74,7 @@ export class Admin {
   ) {
     this.metrics = new Metrics(snapshot, parts.siblings?.collectMetrics)
     this.directory = new Directory(() => snapshot().status, context.options)
-    // A worker has no report of its own, because that of its main process covers the whole node.
+    // A worker replies with null, because the report of its main process covers the whole node.
     this.#askNodes = parts.surveys?.define('status', () => (parts.siblings?.health ? null : this.#report()), true)
   }
 
@@ -112,8 +112,8 @@ export class Admin {
   }
 
   /**
-   * The routes of `--health-listen`. They give no reason, which can name internal addresses, even to a local client:
-   * behind a sidecar proxy, every client looks local.
+   * The routes of `--health-listen`. They never say why the node is not ready, because the reason can name internal
+   * addresses. That holds for local clients, too: behind a sidecar proxy, every client looks local.
    */
   get healthPortRoutes(): readonly Route[] {
     return this.#healthRoutes(() => false)
@@ -133,6 +133,7 @@ export class Admin {
         if (!(await isAdmin(request, needsKey))) throw new NodeError('forbidden', forAdminsOnly)
         return show(request)
       }
+
     const statusPage = forAdmins(({ headers }) => home().answer(headers))
     const metrics = forAdmins(() => this.#metrics())
     const nodes = forAdmins(() => this.#nodes())
@@ -176,8 +177,10 @@ export class Admin {
   #readiness({ query }: HttpRequest, showsReason: boolean): PageView {
     this.isChecked = true
     const refusal = this.parts.siblings?.unready ?? this.unready
-    if (refusal)
-      throw new NodeError(refusal.code, showsReason || refusal.code === 'draining' ? refusal.reason : notReady)
+    if (refusal) {
+      const mayExplain = showsReason || refusal.code === 'draining'
+      throw new NodeError(refusal.code, mayExplain ? refusal.reason : notReady)
+    }
     // A node that should get no new clients (it is out of rotation) fails only `/readyz?balance`, which load balancers
     // poll, and still passes plain `/readyz`. Otherwise a rolling update that changes an auth key would stall: the
     // first updated node is out of rotation because its key differs, and would never become ready.
@@ -232,7 +235,9 @@ export class Admin {
     const name = new URLSearchParams(query).get('name') ?? ''
     const { members, observers = [], observer } = this.snapshot().status
     const member = members.find((each) => each.name === name)
-    if (member?.state === 'alive' || member?.state === 'partitioned' || observers.some((each) => each.name === name))
+    const isRunningMember = member?.state === 'alive' || member?.state === 'partitioned'
+    const isObserver = observers.some((each) => each.name === name)
+    if (isRunningMember || isObserver)
       throw new NodeError(
         'node_running',
         `${name} is running: stop it, and the other nodes will forget it by themselves`,
@@ -259,7 +264,9 @@ export class Admin {
   #example(request: HttpRequest): PageView {
     if (!servesDemo(this.context))
       throw new NodeError('not_found', 'a node with authentication serves the demo only with --example')
-    return (this.stopNode && isLocal(request) ? trialExample() : example()).answer(request.headers)
+    const mayStopNodes = this.stopNode && isLocal(request)
+    const asset = mayStopNodes ? trialExample() : example()
+    return asset.answer(request.headers)
   }
 
   /**

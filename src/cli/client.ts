@@ -49,7 +49,8 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
   const location = where?.(error)
   const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && tokenOfUser() === undefined
   const message = needsToken ? `${error.server} refused: authentication is required` : error.message
-  const words = location === undefined ? (needsToken ? tokenHint : '') : ` (${location})`
+  const hint = needsToken ? tokenHint : ''
+  const words = location === undefined ? hint : ` (${location})`
   const isDown =
     error instanceof UnreachableError && error.reason.split('; ').every((why) => why.includes('connection refused'))
   const exitCode = error.code === 'unreachable' ? 3 : 1
@@ -66,7 +67,8 @@ export const statusReporter = (channels: readonly string[]): ((status: Subscript
   return (status) => {
     if (status.type === 'ended') return
     if (status.type === 'waiting') {
-      if (++waits === 2) say(`carillon: reconnecting: ${status.server}: ${status.reason}`)
+      waits++
+      if (waits === 2) say(`carillon: reconnecting: ${status.server}: ${status.reason}`)
       return
     }
     const { server } = status

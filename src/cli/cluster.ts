@@ -66,7 +66,8 @@ const prepareJoining = (options: Partial<Options>, name: string): string => {
     if (!specOf(option as OptionName).secret) return [[kebab(option), value]]
     return value === '' ? [] : [[`${kebab(option)}-file`, save(option, String(value))]]
   })
-  return `${program} start --name ${name} --config ${save('join.json', JSON.stringify(Object.fromEntries(entries)))}`
+  const configFile = save('join.json', JSON.stringify(Object.fromEntries(entries)))
+  return `${program} start --name ${name} --config ${configFile}`
 }
 
 /**
@@ -77,13 +78,17 @@ const watchViews = async (urls: readonly string[], hint: string, signal: AbortSi
   let shown = ''
   let hinted = false
   for (; !signal.aborted; await sleep(checkMs)) {
-    const views = new Set((await Promise.all(urls.map(fetchView))).map((names) => names.join(', ')))
+    const memberLists = await Promise.all(urls.map(fetchView))
+    const views = new Set(memberLists.map((names) => names.join(', ')))
+    // A node that is not ready has an empty list of members.
     const hasUnready = views.delete('')
     const [view = ''] = views
     if (signal.aborted || views.size !== 1 || view === shown) continue
+
     const { length } = view.split(', ')
     const complete = length >= urls.length
-    // A node is in the view shortly before it is ready, and scripts send requests as soon as they see this line.
+    // Wait until every node is ready, because scripts send requests as soon as they see this line. A node is listed as
+    // a member shortly before it is ready.
     if (complete && hasUnready) continue
     await print(`ready: ${view}${complete ? '' : ` (${length} of ${urls.length})`}`)
     if (complete && !hinted) await print(hint)
@@ -146,6 +151,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   })
   const placements = await placementsFor(flags)
   const plans = plansFor(placements, shared)
+
   // Choose the addresses for the "add a node" command that is printed for the user. Port 0 picks a free port, so that
   // the user can run that command several times.
   const addresses = {
@@ -157,11 +163,13 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   const own = { ...shared, ...addresses, secret, ...(shared.jetstream && { join: [] }), logLevel: 'info' as const }
   const joining = prepareJoining({ ...own, stateFile: '' }, `node-${placements.length + 1}`)
   await useKey(shared)
+
   // Start the nodes with `--trial`, which adds buttons for stopping nodes to their example page.
   const trial = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
   const { cluster: nodes, failed } = runNodes(trial, (message) => void stopForExample(nodes, message as StopRequest))
   const ended = askedToEnd(nodes)
   for (const { name, url } of plans) await print(`${name}  ${url}`)
+
   const watching = new AbortController()
   void watchViews(nodes.urls, hints(nodes.urls, shared, joining), watching.signal)
   try {

@@ -35,11 +35,10 @@ const fish = (commands: readonly Words[]): string =>
     ...commands.map(
       ({ name, description }) => `complete -c carillon -n __fish_use_subcommand -a ${name} -d '${description}'`,
     ),
-    ...commands.flatMap(({ names, options, choices }) =>
-      [...choices.map((choice) => `-a ${choice}`), ...options.map((option) => `-l ${option.slice(2)}`)].map(
-        (word) => `complete -c carillon -n '__fish_seen_subcommand_from ${names.join(' ')}' ${word}`,
-      ),
-    ),
+    ...commands.flatMap(({ names, options, choices }) => {
+      const words = [...choices.map((choice) => `-a ${choice}`), ...options.map((option) => `-l ${option.slice(2)}`)]
+      return words.map((word) => `complete -c carillon -n '__fish_seen_subcommand_from ${names.join(' ')}' ${word}`)
+    }),
   ].join('\n')
 
 const zsh = (commands: readonly Words[]): string => `autoload -U +X bashcompinit && bashcompinit\n${bash(commands)}`

@@ -79,7 +79,8 @@ const formatRow = (name: OptionName): string => {
   const flag = secret ? `\`${toVariableName(name)}\`` : `\`--${kebab(name)}\``
   const shown = typeof value === 'boolean' || Array.isArray(value) ? '' : shownValue(name, value as string | number)
   const unit = choosePlaceholder(name) === 'seconds' ? ' s' : ''
-  return `| ${flag} | ${shown === '' ? '' : `${cell(shown)}${unit}`} | ${cell(describeLimits(name))} | ${cell(formatHelp(name))} |`
+  const defaultCell = shown === '' ? '' : `${cell(shown)}${unit}`
+  return `| ${flag} | ${defaultCell} | ${cell(describeLimits(name))} | ${cell(formatHelp(name))} |`
 }
 
 /** The options that most deployments set. */
@@ -143,6 +144,7 @@ function* findProblems(options: Options): Generator<string> {
     yield 'client traffic is not encrypted: set --tls-cert and --tls-key, or listen on 127.0.0.1 behind a TLS proxy'
   if (jetstream === '' && isOpen(peerListen) && tlsCert === '')
     yield 'peer traffic is not encrypted: set --tls-cert, --tls-key and --peer-ca, or use a private network'
+
   if (jetstream === '' && join.length + observe.length === 0)
     yield 'a single node loses its messages when it stops: run at least two nodes, and list their peer addresses in --join'
   if (jetstream === '' && observe.length === 0 && options.stateFile === '')
@@ -150,12 +152,15 @@ function* findProblems(options: Options): Generator<string> {
   if (jetstream !== '' && options.jetstreamReplicas < 3)
     yield 'streams do not tolerate the failure of a NATS server: set --jetstream-replicas 3'
   if (options.name === '') yield 'the node has no name: set --name to a value that is stable across restarts'
+
   if (isPlainRemote(jwksUrl))
     yield 'token verification keys are fetched without TLS, so an attacker could replace them: use https:// in --jwks-url'
   if (isPlainRemote(options.webhookUrl)) yield 'webhooks send user IDs without TLS: use https:// in --webhook-url'
   if (isPlainRemote(parseTrytondUrl(auth) ?? ''))
     yield 'Tryton sessions are sent without TLS: use https:// in --auth trytond=URL'
-  if ((jwksUrl !== '' || jwtKeyFile !== '') && options.jwtAudience === '')
+
+  const usesPublicKeys = jwksUrl !== '' || jwtKeyFile !== ''
+  if (usesPublicKeys && options.jwtAudience === '')
     yield 'tokens issued for other applications are accepted: set --jwt-audience'
   if (options.publishRate === 0) yield 'publishing has no rate limit: set --publish-rate'
   if (isOpen(adminListen))
@@ -164,7 +169,9 @@ function* findProblems(options: Options): Generator<string> {
     yield 'any website can use the node: list your sites in --cors-origin and --allow-host instead of *'
   if (secretFiles.some((name) => isReadableByAll(options[name])))
     yield 'a file with secrets is world-readable: run chmod 640 on your secret, key and credential files, and chgrp them to the group of the service'
-  const [cert = '', peerCa] = [tlsCert, options.peerCa].map((file) => (file === '' ? '' : readTextSync(file)))
+
+  const cert = tlsCert === '' ? '' : readTextSync(tlsCert)
+  const peerCa = options.peerCa === '' ? '' : readTextSync(options.peerCa)
   yield* certificateWarnings(certificateEnds({ cert, peerCa }), Date.now())
 }
 
@@ -208,7 +215,11 @@ const checkForProduction = async (options: Options): Promise<void> => {
 }
 
 const config = async (what: string, flags: ConfigFlags): Promise<void> => {
-  if (what === 'default') return print((flags.markdown ? optionTable() : defaultConfig()).trimEnd())
+  if (what === 'default') {
+    const text = flags.markdown ? optionTable() : defaultConfig()
+    return print(text.trimEnd())
+  }
+
   const options = await checkedOptions(flags)
   warnOfVariables(process.env)
   if (what === 'show') return print(effectiveConfig(options, listSources(flags, process.env)).trimEnd())

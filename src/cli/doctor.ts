@@ -55,7 +55,9 @@ const checkEvents = async (url: string, tenant: string, timeoutMs: number): Prom
       return warning(`SSE was not checked (HTTP ${response.status}). Set CARILLON_TOKEN to a token that may subscribe.`)
     if (await isAdminPort(response)) return undefined
     if (!response.ok) return failure(`${url} refuses SSE connections with HTTP ${response.status}.`)
-    const first = new TextDecoder().decode((await response.body?.getReader().read())?.value)
+
+    const chunk = await response.body?.getReader().read()
+    const first = new TextDecoder().decode(chunk?.value)
     // Status 200 does not prove that the SSE request was accepted, so check the first event too. A node that refuses
     // the request sends the event `end`, and a proxy configured as documented sends no event.
     if (!/^event: ?position$/m.test(first)) return failure(`${url} ${explainRefusal(first)}.`)
@@ -83,7 +85,8 @@ const withheld = new CarillonError(
  * travel unencrypted.
  */
 const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<ClusterAnswer> => {
-  if (tokenOfUser() && namedBy.startsWith('https:') && !url.startsWith('https:')) return withheld
+  const losesTls = namedBy.startsWith('https:') && !url.startsWith('https:')
+  if (tokenOfUser() && losesTls) return withheld
   try {
     return JSON.parse((await askCluster([url], timeoutMs)).text)
   } catch (error) {
@@ -140,6 +143,7 @@ const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): r
       return [failure(`${name} is partitioned from the cluster. Check the network and the peer ports.`)]
     return member.ready ? [] : [failure(`${name} is not ready. Check its log.`)]
   }
+
   const { refusals = [], warnings = [], unready } = answer
   const found = [
     ...refusals.map(({ address, reason }) => failure(`${name} cannot connect to the peer at ${address}: ${reason}.`)),
@@ -159,8 +163,10 @@ const nodesNamedBy = ({ members, observers = [], refusals = [] }: DoctorReport):
   const isExplained = ({ url, address }: ReportedNode): boolean =>
     refusals.some((refusal) => refusal.address === address) ||
     members.some((other) => other.state !== 'down' && other.url === url)
+  const needsCheck = (member: ReportedNode): boolean =>
+    member.state === 'down' ? !isExplained(member) : member.state !== 'left'
   return [
-    ...members.filter((member) => member.state !== 'left' && !(member.state === 'down' && isExplained(member))),
+    ...members.filter(needsCheck),
     ...observers.map((observer) => ({ ...observer, address: '', state: 'alive' as const })),
   ]
 }
@@ -229,7 +235,7 @@ const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: Doct
   return count > 0 ? [warning(`${risk} ${advice}`)] : []
 }
 
-/** The doctor warns from this usage of a storage quota on, like the alert CarillonQuotaNearlyFull. */
+/** The doctor warns when this fraction of a storage quota is used, as does the alert CarillonQuotaNearlyFull. */
 const quotaWarningUsage = 0.75
 
 const quotaAdvice = {
@@ -259,8 +265,13 @@ const survey = async (given: readonly string[], timeoutMs: number): Promise<Clus
     const own = await Promise.all(Array.from({ length: count }, () => fetchReport(url, namedBy, timeoutMs)))
     if (given.includes(url) && own.some(isReport)) own.push(...(await fetchRelayed(url, timeoutMs)))
     answers.set(url, own)
-    const named = own.filter(isReport).flatMap(nodesNamedBy)
-    await Promise.all(named.map((node) => node.url === '' || answers.has(node.url) || visit(node.url, url, 1)))
+
+    const visits: Promise<void>[] = []
+    for (const node of own.filter(isReport).flatMap(nodesNamedBy)) {
+      const isNew = node.url !== '' && !answers.has(node.url)
+      if (isNew) visits.push(visit(node.url, url, 1))
+    }
+    await Promise.all(visits)
   }
   await Promise.all(given.map((url) => visit(url, url, probes)))
   return answers
@@ -286,6 +297,7 @@ const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
       }
       clusters.add({ url, ids, names: [...new Set(names)].sort() })
     }
+
   if (clusters.size < 2) return []
   const labels = [...clusters].map(({ url, names }) => `(${names.join(', ') || `nodes at ${url}`})`)
   const list = labels.sort().join(' ')
@@ -299,9 +311,10 @@ const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): 
   // node if they have the same name and URL, or the same id. The id is needed because a dead node's URL is not always
   // known.
   const all = reports.flatMap(nodesNamedBy)
-  const nodes = all.filter(
-    (node) => node === all.find(({ id, name, url }) => id === node.id || (name === node.name && url === node.url)),
-  )
+  const isSameNode = (a: ReportedNode, b: ReportedNode): boolean =>
+    a.id === b.id || (a.name === b.name && a.url === b.url)
+  const nodes = all.filter((node) => node === all.find((other) => isSameNode(other, node)))
+
   return nodes.flatMap((node) => {
     const answer = answers.get(node.url)?.[0]
     const own = reports.find(({ id }) => id === node.id)
@@ -352,7 +365,9 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
   if (answering.length === 0)
     await awaitOutcome(askCluster(server, timeoutMs), (error) => hintAtLostQuorum(error, server))
   const all = [...answers.values()].flat()
-  const reports = [...new Map(all.filter(isReport).map((report) => [report.id, report])).values()]
+
+  const reportsById = new Map(all.filter(isReport).map((report) => [report.id, report]))
+  const reports = [...reportsById.values()]
   const separate = checkClusters(answers)
   const found = [
     ...separate,
@@ -370,16 +385,20 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     // not use all of them.
     ...checkReach(server === localServers ? [] : server, reports, answers),
   ]
+
   const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size
   const isWell = count > 0 && found.every(({ state }) => state !== 'error')
   const subject = count === 2 ? 'Both nodes' : `All ${count} nodes`
+  const summary = count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`
   const events = await Promise.all(answering.map((url) => checkEvents(url, tenant, timeoutMs)))
   const findings = [
-    ...(isWell ? [ok(count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`)] : []),
+    ...(isWell ? [ok(summary)] : []),
     ...found.toSorted((a, b) => Number(b.state === 'error') - Number(a.state === 'error')),
     ...events.filter((finding) => finding !== undefined),
   ]
-  return [...new Map(findings.map((finding) => [finding.text, finding])).values()]
+  // Several nodes may report the same problem, so remove duplicates.
+  const findingsByText = new Map(findings.map((finding) => [finding.text, finding]))
+  return [...findingsByText.values()]
 }
 
 interface DoctorFlags extends ServerFlags {

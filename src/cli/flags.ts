@@ -28,7 +28,8 @@ export const shownValue = (name: OptionName, value: string | number): string => 
 
 const shownDefault = (name: OptionName): string => {
   const { default: value } = specOf(name)
-  if (typeof value !== 'number' && (typeof value !== 'string' || value === '')) return ''
+  const isShown = typeof value === 'number' || (typeof value === 'string' && value !== '')
+  if (!isShown) return ''
   return ` (default: ${shownValue(name, value)})`
 }
 
@@ -120,7 +121,8 @@ export const parseServers = (text: string): readonly string[] =>
 const inRange = (parse: (text: string) => number, min: number, max: number, whole: boolean, expected: string) => {
   return (text: string): number => {
     const value = parse(text)
-    if (value >= min && value <= max && (!whole || Number.isInteger(value))) return value
+    const isInRange = value >= min && value <= max
+    if (isInRange && (!whole || Number.isInteger(value))) return value
     throw new InvalidArgumentError(`It must be ${expected}.`)
   }
 }

@@ -38,7 +38,8 @@ const ownUrl = (): string => {
   const { listen, adminListen, healthListen, tlsCert } = { ...defaults, ...givenOptions(flags, process.env) }
   const { host = '', port = 0 } = parseAddress(healthListen || adminListen || listen) ?? {}
   const reachable = { '0.0.0.0': '127.0.0.1', '::': '::1' }[host] ?? host
-  const isPlain = tlsCert === '' || healthListen !== '' || (adminListen !== '' && isLoopback(host))
+  const isLocalAdminPort = adminListen !== '' && isLoopback(host)
+  const isPlain = tlsCert === '' || healthListen !== '' || isLocalAdminPort
   return `${isPlain ? 'http' : 'https'}://${formatAddress({ host: reachable, port })}`
 }
 
@@ -56,7 +57,8 @@ const findProblem = (url: string, { server, timeout, live }: HealthFlags): Promi
     const get = url.startsWith('https:') ? getSecure : getPlain
     get(`${url}/${live ? 'livez' : 'readyz'}`, options, (response) => {
       const { statusCode } = response.resume()
-      resolve(statusCode === 200 ? undefined : `${url} is not ${live ? 'live' : 'ready'} (${statusCode})`)
+      const wanted = live ? 'live' : 'ready'
+      resolve(statusCode === 200 ? undefined : `${url} is not ${wanted} (${statusCode})`)
     }).on('error', (error) => resolve(`${url} is unreachable: ${wordsFor(url, error)}`))
   })
 
@@ -65,7 +67,8 @@ const findProblem = (url: string, { server, timeout, live }: HealthFlags): Promi
  * used.
  */
 const health = async (flags: HealthFlags): Promise<void> => {
-  const problems = await Promise.all((flags.server ?? [ownUrl()]).map((url) => findProblem(url, flags)))
+  const urls = flags.server ?? [ownUrl()]
+  const problems = await Promise.all(urls.map((url) => findProblem(url, flags)))
   const words = problems.filter((problem) => problem !== undefined).join('; ')
   if (words !== '') throw new CommandError(1, words)
 }

@@ -16,7 +16,8 @@ const formatLine = ({ time, sender, text }: HistoryPage['messages'][number], jso
 const history = async (channel: string, flags: InspectFlags & { readonly from: string }): Promise<void> => {
   let count = 0
   let end: string | undefined
-  for (let from: string | undefined = flags.from; from !== undefined; ) {
+  let from: string | undefined = flags.from
+  while (from !== undefined) {
     const { time, gap, messages, next }: HistoryPage = await inspect('/history', flags, { channel, from })
     if (gap) await print(flags.json ? '{"gap":true}' : 'Gap: earlier messages were evicted or purged.')
     for (const message of messages) await print(formatLine(message, flags.json))
@@ -24,7 +25,8 @@ const history = async (channel: string, flags: InspectFlags & { readonly from: s
     // Print only messages up to the time of the first request, because a busy channel may grow faster than it can be
     // printed.
     end ??= time
-    from = (messages.at(-1)?.time ?? '') > end ? undefined : next
+    const isPastEnd: boolean = (messages.at(-1)?.time ?? '') > end
+    from = isPastEnd ? undefined : next
   }
   const hint = count === 0 && channel.includes('*') ? ' (history takes one channel, not a pattern)' : ''
   say(`carillon: ${formatCount(count, 'message')} in ${channel}, tenant ${flags.tenant}${hint}`)

@@ -47,11 +47,13 @@ export const placementsFor = async ({
   peerPort = 0,
 }: Layout): Promise<LocalPlacement[]> => {
   const count = nodes + observers
-  const ports = [port, peerPort].flatMap((first) => Array.from({ length: count }, (_, i) => first && first + i))
+  const countFrom = (first: number): number[] => Array.from({ length: count }, (_, i) => (first === 0 ? 0 : first + i))
+  const ports = [...countFrom(port), ...countFrom(peerPort)]
   const fixed = ports.filter((each) => each !== 0)
   if (new Set(fixed).size < fixed.length) throw new CommandError(2, 'the ranges of --port and --peer-port overlap')
   if (fixed.some((each) => each > 65_535))
     throw new CommandError(2, 'ports must not exceed 65535: lower --port or --peer-port')
+
   const free = await Promise.all(ports.map(checkedPort))
   return Array.from({ length: count }, (_, i) => ({
     name: i < nodes ? `node-${i + 1}` : `observer-${i + 1 - nodes}`,
@@ -107,6 +109,7 @@ export const plansFor = (
     const join = members.filter((other) => other !== placement).map(address)
     return { peerListen, join, ...(proxyPortOf && { advertise: address(placement) }) }
   }
+
   return placements.map((placement) => {
     const { name, observes } = placement
     const listen = `${host}:${placement.port}`
@@ -157,8 +160,12 @@ const checkMs = 100
 export const startCluster = async (layout: Layout, options: Partial<Options> = {}): Promise<LocalCluster> => {
   const { cluster, failed } = runNodes(plansFor(await placementsFor(layout), { logLevel: 'warn', ...options }))
   const deadline = performance.now() + formMs
+  const isFormed = async (): Promise<boolean> => {
+    const views = await Promise.all(cluster.urls.map(fetchView))
+    return views.every(({ length }) => length === layout.nodes)
+  }
   try {
-    while (!(await Promise.all(cluster.urls.map(fetchView))).every(({ length }) => length === layout.nodes)) {
+    while (!(await isFormed())) {
       if (performance.now() > deadline)
         throw new CommandError(1, 'the nodes did not form a cluster: check their output')
       await Promise.race([sleep(checkMs), failed])

@@ -7,11 +7,14 @@ import { CommandError, print } from './terminal.js'
 
 /** Runs `carillon notify`, which makes Tryton show a notification to a user, or in one particular client. */
 const notify = async (title: string, flags: ServerFlags & Notification): Promise<void> => {
-  if (!flags.user === !flags.client) throw new CommandError(2, 'specify either --user ID or --client ID')
+  const hasOneRecipient = Boolean(flags.user) !== Boolean(flags.client)
+  if (!hasOneRecipient) throw new CommandError(2, 'specify either --user ID or --client ID')
   const client = clientFor({ servers: flags.server, tenant: flags.tenant, discover: false })
   const ids: string[] = []
-  for (const [channel, message] of toNotificationMessages(title, flags))
-    ids.push((await awaitOutcome(client.publish(channel, message, { timeoutMs: flags.timeout * 1000 }))).id)
+  for (const [channel, message] of toNotificationMessages(title, flags)) {
+    const { id } = await awaitOutcome(client.publish(channel, message, { timeoutMs: flags.timeout * 1000 }))
+    ids.push(id)
+  }
   await print(ids[0] ?? '')
 }
 

@@ -67,7 +67,8 @@ export const program = async (wanted = commands, output: OutputConfiguration = {
     .commandsGroup('Other commands:')
   for (const [name, load] of Object.entries(wanted)) {
     const [group = ''] = groups.find(([, names]) => names.includes(name)) ?? []
-    root.addCommand((await load()).command().copyInheritedSettings(root).helpGroup(group))
+    const loaded = await load()
+    root.addCommand(loaded.command().copyInheritedSettings(root).helpGroup(group))
   }
   root
     .command('version')
@@ -90,7 +91,8 @@ export const exitFor = (error: unknown): { readonly exitCode: number; readonly m
 export const main = async (all: Commands): Promise<void> => {
   exitOnClosedOutput()
   try {
-    await (await program(neededFor(process.argv[2] ?? '', all))).parseAsync()
+    const root = await program(neededFor(process.argv[2] ?? '', all))
+    await root.parseAsync()
   } catch (error) {
     const { exitCode, message } = exitFor(error)
     if (message !== '') say(message)

@@ -26,7 +26,7 @@ interface PublishFlags extends ServerFlags {
 const batchMax = 1000
 const lineMax = 64 * 2 ** 20
 
-/** Yields the lines of a stream as they arrive: typed lines one by one, and the lines of a file in large batches. */
+/** Yields the lines of the input as they arrive: typed lines one by one, and the lines of a file in large batches. */
 async function* readLines(input: AsyncIterable<Buffer>): AsyncGenerator<readonly string[]> {
   let rest = ''
   let decoder: TextDecoder | undefined
@@ -104,7 +104,8 @@ class LinePublisher {
       // Trimming also removes byte order marks, which appear in the middle of the input when files have been
       // concatenated.
       for (const text of lines.map((each) => each.trim())) {
-        const line = ++this.#line
+        this.#line++
+        const line = this.#line
         if (text === '') continue
         if (!isObject(text)) {
           await this.#flush()
@@ -176,6 +177,7 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
   const channels = also ? [channel, ...also] : channel
   if (given === undefined && key !== undefined) throw new CommandError(2, '--key cannot be used with standard input')
   const json = given === undefined ? undefined : toMessageJson(given)
+
   const onPublishRetry = (reason: string): void => say(`carillon: retrying for up to ${timeout} s: ${reason}`)
   // Skip node discovery for a single message, because the message is sent before discovery could finish.
   const client = clientFor({ servers, tenant, discover: json === undefined, onPublishRetry })
@@ -186,6 +188,7 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
     ttlMs: ttl && ttl * 1000,
     ...(key !== undefined && { key }),
   }
+
   const send = (text: string, signal?: AbortSignal): Promise<Published> =>
     client.publishText(channels, text, { ...terms, signal })
   try {

@@ -17,7 +17,8 @@ interface RevokeFlags extends InspectFlags {
 
 const parseBan = (text: string): Date | 'forever' => {
   if (text === 'forever') return text
-  const end = new Date(/^\d{4}-\d\d-\d\d/.test(text) ? text : Date.now() + 1000 * parseSeconds(text))
+  const isDate = /^\d{4}-\d\d-\d\d/.test(text)
+  const end = new Date(isDate ? text : Date.now() + 1000 * parseSeconds(text))
   if (end.getTime() > Date.now()) return end
   throw new InvalidArgumentError('It must be forever, a duration (24h), or a future time (2030-01-31T12:00Z).')
 }
@@ -48,6 +49,7 @@ const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<voi
   const timeoutMs = timeout * 1000
   const call = lift ? client.liftBan(user, { timeoutMs }) : client.revoke(user, { ban, timeoutMs })
   const result = await awaitOutcome(call).finally(() => client.close())
+
   const where = tenant === allTenants ? 'all tenants' : `tenant ${tenant}`
   const answered = result.answered.join(', ')
   await print(json ? JSON.stringify(result) : `${describe(user, flags)}, in ${where}.\nConfirmed by ${answered}.`)

@@ -120,6 +120,7 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
   if (tethered && process.send && !process.connected) process.exit(1)
   if (tethered && !process.connected)
     throw new CommandError(2, '--tethered requires an IPC channel to the parent process')
+
   const ended = askedToEnd(tethered)
   const starting = create(flags, make)
   // Install the SIGHUP handler before start-up has finished, because an unhandled SIGHUP would kill the process. The
@@ -130,20 +131,28 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
   // A signal arrived before the node had started. No client has been served yet, so exit without draining.
   if (typeof first === 'number') process.exit(first)
   const { node, workers, started } = first
+
   // Forward an HTTP request to stop a node to the parent process, which manages the nodes. Wait briefly first: the node
   // to be stopped may be this one, and it must still send its HTTP response.
-  const askForStop = (name: string): void => void setTimeout(() => process.send?.({ stop: name }), responseMs)
+  const askForStop = (name: string): void => {
+    setTimeout(() => process.send?.({ stop: name }), responseMs)
+  }
   if (tethered && flags.trial) node.http.admin.stopNode = askForStop
-  void Promise.resolve(started).then(() => process.connected && process.send?.('up'))
+  void Promise.resolve(started).then(() => {
+    if (process.connected) process.send?.('up')
+  })
+
   const failed = Promise.race([node.failed, ...(workers ? [workers.failed] : [])]).then((why) => {
     say(`carillon: ${why}`)
     return 1
   })
   const exitCode = await Promise.race([ended, failed])
+
   // Decide whether the shutdown waits for a load balancer to notice that `/readyz` fails. After SIGTERM it always
   // waits, because the load balancer's polls may have gone to another worker process. After Ctrl-C it waits only if
   // this process has seen a request to `/readyz`.
-  if (exitCode === 0 && (!tethered || flags.asWorker)) node.http.admin.isChecked = true
+  const mayHaveLoadBalancer = !tethered || flags.asWorker
+  if (exitCode === 0 && mayHaveLoadBalancer) node.http.admin.isChecked = true
   // Choose the shutdown order. Normally the workers stop first, because their pending publishes need the main process.
   // After an internal error, the main process closes first, so that the other nodes need not wait for this failed node.
   if (node.hasFailed) await node.close()

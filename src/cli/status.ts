@@ -89,8 +89,11 @@ const streamsTable = ({ log }: NodeStatus): readonly string[] => {
 }
 
 /** Warns if the node's clock differs from the clocks of most other nodes. */
-export const clockLines = ({ name, clock_ahead_seconds: ahead }: NodeStatus): readonly string[] =>
-  ahead ? [`The clock of ${name} is ${Math.abs(ahead)} s ${ahead > 0 ? 'ahead' : 'behind'}. Sync it with NTP.`] : []
+export const clockLines = ({ name, clock_ahead_seconds: ahead }: NodeStatus): readonly string[] => {
+  if (!ahead) return []
+  const direction = ahead > 0 ? 'ahead' : 'behind'
+  return [`The clock of ${name} is ${Math.abs(ahead)} s ${direction}. Sync it with NTP.`]
+}
 
 /** Warns if the cluster has grown so much that `--quorum` is no longer a majority. */
 export const majorityLines = ({ quorum = 1, view: { members } }: NodeStatus): readonly string[] =>
@@ -122,8 +125,9 @@ const describeRole = (status: NodeStatus): string => {
 /** Returns the state of a cluster as lines of text. `server` is the URL of the node that has responded. */
 export const statusLines = (status: NodeStatus, server: string): readonly string[] => {
   const { name, unready, skew } = status
+  const readiness = unready ? `not ready: ${unready}` : `ready: ${describeRole(status)}`
   const summary = [
-    `${bold(name)} at ${server} is ${unready ? `not ready: ${unready}` : `ready: ${describeRole(status)}`}`,
+    `${bold(name)} at ${server} is ${readiness}`,
     ...(skew ? [skew] : []),
     ...(status.refusals ?? []).map(({ address, reason }) => `Cannot connect to the peer at ${address}: ${reason}`),
     ...catchUpLines(status),
@@ -192,7 +196,8 @@ const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
 const status = async (flags: StatusFlags): Promise<void> => {
   const release = onInterrupt(() => {})
   try {
-    if (flags.watch !== undefined) await watch(flags, (flags.watch === true ? 1 : flags.watch) * 1000)
+    const watchSeconds = flags.watch === true ? 1 : flags.watch
+    if (watchSeconds !== undefined) await watch(flags, watchSeconds * 1000)
     const now = await ask(flags)
     await print(flags.json ? now.text.trim() : statusLines(now.status, now.server).join('\n'))
     if (!now.status.ready) throw new CommandError(3, `${now.status.name} is not ready`)

@@ -40,7 +40,9 @@ const formatLine = ({ channel, channels, text = '', late, traceparent, sender }:
   // Replace line breaks with spaces. This is safe, because a line break inside a JSON string is always escaped.
   const oneLine = text.replace(/[\r\n]+/g, ' ')
   const rest = JSON.stringify({ late: late || undefined, traceparent, sender }).slice(1)
-  return `${JSON.stringify({ channel, channels }).slice(0, -1)},"message":${oneLine}${rest === '}' ? '' : ','}${rest}`
+  const head = JSON.stringify({ channel, channels }).slice(0, -1)
+  const separator = rest === '}' ? '' : ','
+  return `${head},"message":${oneLine}${separator}${rest}`
 }
 
 const follow = async (subscription: Subscription, count: number): Promise<void> => {
@@ -50,7 +52,8 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
     else {
       // Await each line, so that the cursor printed at exit covers only messages that were really written.
       await print(formatLine(event))
-      if (++printed === count) return
+      printed++
+      if (printed === count) return
     }
   }
 }
@@ -61,6 +64,7 @@ const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promi
   if (channels.length + patterns.length === 0) throw new CommandError(2, 'specify a channel, or use --pattern')
   for (const name of channels.filter((each) => each.includes('*')))
     say(`carillon: * is not a wildcard in a channel name. To match several channels, use --pattern '${name}'`)
+
   const client = clientFor({ servers, tenant, transport, pingIntervalMs })
   const reporting = quiet ? {} : { onStatus: statusReporter([...channels, ...patterns]) }
   const options = { from, text: true, connectTimeoutMs: timeout * 1000, ...reporting }

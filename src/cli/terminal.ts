@@ -67,7 +67,8 @@ export const onInterrupt = (lastWords: () => unknown): (() => void) => {
 /** Styles text with ANSI codes, if standard output is a terminal and colours are not disabled. */
 const styled = (text: string, on: number, off: number): string => {
   const { NO_COLOR, TERM } = process.env
-  return process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb' ? `\u001b[${on}m${text}\u001b[${off}m` : text
+  const usesColor = process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb'
+  return usesColor ? `\u001b[${on}m${text}\u001b[${off}m` : text
 }
 
 export const bold = (text: string): string => styled(text, 1, 22)
@@ -84,11 +85,13 @@ export const fitted = (line: string, columns: number): string => {
  * Returns terminal output that overwrites the previous text line by line, because clearing the screen first would
  * flicker.
  */
-export const redrawn = (lines: readonly string[], rows: number, columns: number): string =>
-  `\u001b[H${lines
-    .slice(0, rows - 1)
-    .map((line) => `${fitted(line, columns)}\u001b[K\n`)
-    .join('')}\u001b[J`
+export const redrawn = (lines: readonly string[], rows: number, columns: number): string => {
+  const cursorHome = '\u001b[H'
+  const eraseRestOfLine = '\u001b[K'
+  const eraseRestOfScreen = '\u001b[J'
+  const shown = lines.slice(0, rows - 1).map((line) => `${fitted(line, columns)}${eraseRestOfLine}\n`)
+  return cursorHome + shown.join('') + eraseRestOfScreen
+}
 
 /** Prints one screen. On a terminal it replaces the previous output; in a pipe or file it is appended. */
 export const showScreen = async (lines: readonly string[]): Promise<void> => {
@@ -114,9 +117,14 @@ export const formatTable = (head: readonly string[], rows: readonly Cells[]): re
   const texts = rows.map((row) => row.map(String))
   const widths = head.map((title, i) => Math.max(title.length, ...texts.map((row) => (row[i] ?? '').length)))
   const numeric = head.map((_, i) => texts.every((row) => /^[\d.,+×%-]*$/.test(row[i] ?? '')))
-  const pad = (cell: string, i: number): string => cell[numeric[i] ? 'padStart' : 'padEnd'](widths[i] ?? 0)
+  const pad = (cell: string, i: number): string => {
+    const columnWidth = widths[i] ?? 0
+    return numeric[i] ? cell.padStart(columnWidth) : cell.padEnd(columnWidth)
+  }
   const line = (cells: readonly string[]): string => cells.map(pad).join('  ').trimEnd()
-  return rows.length === 0 ? [] : [bold(line(head.map(toHeader))), ...texts.map(line)]
+  if (rows.length === 0) return []
+  const header = bold(line(head.map(toHeader)))
+  return [header, ...texts.map(line)]
 }
 
 /** Joins blocks of lines, such as tables, with a blank line between them. Empty blocks are skipped. */

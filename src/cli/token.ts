@@ -24,7 +24,8 @@ interface TokenFlags
 
 /** Reads the secret or the private key that signs the token. */
 const keyFor = async ({ secretFile, keyFile }: TokenFlags): Promise<string | KeyObject> => {
-  if (!secretFile === !keyFile) throw new CommandError(2, 'specify either --secret-file or --key-file')
+  const hasOneSource = Boolean(secretFile) !== Boolean(keyFile)
+  if (!hasOneSource) throw new CommandError(2, 'specify either --secret-file or --key-file')
   const file = secretFile || keyFile || ''
   const text = await readGivenFile(file)
   const key = secretFile ? text.trim() && text : privateKeyIn(text)
@@ -40,8 +41,8 @@ const token = async (flags: TokenFlags): Promise<void> => {
   const granted = { publish, subscribe, tenants, admin, revoke, purge, occupancy, patterns, info, sender }
   // The claims of flags that were not given are undefined, so the JSON of the token omits them.
   const claims = { ...granted, sub: flags.user, jti: flags.id, iss: flags.issuer, aud: flags.audience } as TokenClaims
-  if (publish.length + subscribe.length === 0 && !admin && !revoke && !occupancy)
-    say('carillon: this token has no permissions: add --publish, --subscribe, --revoke or --admin')
+  const hasPermissions = publish.length + subscribe.length > 0 || admin || revoke || occupancy
+  if (!hasPermissions) say('carillon: this token has no permissions: add --publish, --subscribe, --revoke or --admin')
   await print(await signToken(claims, key, { expiresIn: expires, keyId }))
 }
 

@@ -24,7 +24,11 @@ const top = async (flags: TopFlags): Promise<void> => {
     await print(flags.json ? JSON.stringify(first) : linesOf(first).join('\n'))
     return checkCoverage(first)
   }
-  for (let answer = first, problem = '', pauseMs = 0; ; ) {
+
+  let answer = first
+  let problem = ''
+  let pauseMs = 0
+  for (;;) {
     const title = problem || describeMissing(answer) || `Sorted by ${flags.sort}. Press Ctrl-C to quit.`
     await showScreen([title, '', ...linesOf(answer)])
     await sleep(pauseMs)

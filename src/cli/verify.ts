@@ -29,9 +29,9 @@ const nodeOptions = {
 } as const
 
 /**
- * Returns the node options for a run on NATS JetStream. All runs share a dedicated stream prefix, so they do not touch
- * a real cluster's streams. Nodes retain only 20 messages per channel in memory, so that a subscriber that has fallen
- * behind must be served from JetStream.
+ * Returns the node options for a run on NATS JetStream. All runs share a dedicated prefix, so they do not touch the
+ * JetStream streams of a real cluster. Nodes retain only 20 messages per channel in memory, so that a subscriber that
+ * has fallen behind must be served from JetStream.
  */
 const optionsOn = (jetstream: string) => {
   const jetstreamReplicas = Math.min(3, splitList(jetstream).length)
@@ -104,7 +104,8 @@ const formatEvidence = ({ kind, found, examples }: Verdict['rows'][number]): rea
 /** Formats the final result of `carillon verify`, including the recorded events that prove each violated guarantee. */
 export const verdictLines = (verdict: Verdict): readonly string[] => {
   const { seed, seconds, faults, excused, excusedShares, complete } = verdict
-  const [split, disturbed] = [excusedShares.split, excusedShares.disturbed].map((share) => Math.ceil(share * 100))
+  const split = Math.ceil(excusedShares.split * 100)
+  const disturbed = Math.ceil(excusedShares.disturbed * 100)
   const done = Object.keys(faults).length > 0 ? listed(faults) : 'none'
   const head = [
     `Run: seed ${seed}, ${seconds.toFixed(1)} s, faults: ${done}${complete ? '' : '; interrupted, so the check is partial'}`,
@@ -165,7 +166,8 @@ const nodesFor = async (
   if (!server && quorum > nodes) throw new CommandError(2, '--quorum must not exceed --nodes')
   if (nodes < 2 && faults.includes('cut')) throw new CommandError(2, '--faults cut requires at least 2 nodes')
   const areCut = faults.includes('cut')
-  if (jetstream && (areCut || observers > 0 || quorum > 1))
+  const needsMesh = areCut || observers > 0 || quorum > 1
+  if (jetstream && needsMesh)
     throw new CommandError(2, '--jetstream cannot be used with --observers, --quorum or --faults cut')
   if (!server) return ownNodes({ members: nodes, observers, quorum, areCut, jetstream }, program)
   if (faults.length > 0) throw new CommandError(2, '--faults cannot be used with --server')
@@ -202,7 +204,10 @@ const aborting = (): AbortController => {
   // The first signal ends the test early, but still checks the events so far and prints the result. A second signal
   // exits without a result.
   for (const signal of ['SIGINT', 'SIGTERM'] as const)
-    process.on(signal, () => (abort.signal.aborted ? process.exit(130) : abort.abort()))
+    process.on(signal, () => {
+      if (abort.signal.aborted) process.exit(130)
+      abort.abort()
+    })
   return abort
 }
 

@@ -49,7 +49,8 @@ export function* visitClients(server: HttpServer, filter: Filter, take: (client:
     glob.matches(plainName(name)) || (isPatternName(name) && new Glob(plainName(name)).matches(channel))
   for (const client of listAll(server)) {
     yield
-    if (!client || (user !== undefined && client.request.identity.publisher !== user)) continue
+    if (!client) continue
+    if (user !== undefined && client.request.identity.publisher !== user) continue
     if (tenant !== undefined && client.request.tenant !== tenant) continue
     if (channel === '' || client.subscriptions.some(({ channels }) => channels.some(matches))) take(client)
   }
@@ -98,7 +99,8 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
     let total = 0
     let bytes = 0
     const take = (client: OpenClient): void => {
-      if (++total > filter.limit || bytes > clientLimits.bytes) return
+      total++
+      if (total > filter.limit || bytes > clientLimits.bytes) return
       const described = describe(server, node, client)
       bytes += Buffer.byteLength(JSON.stringify(described))
       clients.push(described)
@@ -107,6 +109,7 @@ export const defineClients = (surveys: Surveys, server: HttpServer): ((filter: F
     const events = filter.user === undefined ? [] : counters.events.of(filter.user, filter.tenant)
     return { total, clients, events: events.map((event) => ({ node, ...event })) }
   })
+
   return async (filter) => {
     const { values, ...coverage } = await ask(filter)
     const total = values.reduce((sum, value) => sum + value.total, 0)

@@ -35,11 +35,15 @@ export const readHistory = async (context: PortContext, node: string, wanted: Hi
     node,
     time: new Date(nowMs).toISOString(),
     gap: gap !== undefined,
-    messages: messages.map(({ head, id, tail, provenance }) => ({
-      time: new Date(nowMs - (provenance?.ageMs ?? 0)).toISOString(),
-      sender: provenance?.publisher || undefined,
-      text: Buffer.from(head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`, 'latin1').toString(),
-    })),
+    messages: messages.map(({ head, id, tail, provenance }) => {
+      // The JSON is stored in two parts, between which the message id belongs, with one character for each byte.
+      const bytes = head === '' ? `{"message_id":"${id}",${tail}` : `${head}"${id}"${tail}`
+      return {
+        time: new Date(nowMs - (provenance?.ageMs ?? 0)).toISOString(),
+        sender: provenance?.publisher || undefined,
+        text: Buffer.from(bytes, 'latin1').toString(),
+      }
+    }),
     next: more && cursor,
   }
 }

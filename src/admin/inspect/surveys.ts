@@ -89,8 +89,8 @@ export class Surveys {
 
   /**
    * Registers this process's handler for one kind of survey, and returns the function that starts such a survey.
-   * Queries and results must be serializable as JSON. A process answers any number of surveys at once if their handler
-   * `isCheap`.
+   * Queries and results must be serializable as JSON. If `isCheap` is true, the limit `surveyLimits.open` does not
+   * apply to answering surveys of this kind.
    */
   define<Question, Value>(
     kind: string,
@@ -106,6 +106,7 @@ export class Surveys {
       const replies = await this.#ask(JSON.stringify({ kind, question }), earlier?.missing ?? []).finally(() => {
         this.#asking--
       })
+
       const answers = replies.filter(({ value }) => value !== undefined).sort((a, b) => (a.name < b.name ? -1 : 1))
       const missing = new Set(findMissing(replies, answers).map(({ name }) => name))
       const values = answers.map(({ value }) => value as Value)
@@ -117,7 +118,8 @@ export class Surveys {
     return new Promise((resolve) => {
       const own = this.#describeSelf()
       const replies: Reply[] = []
-      const question = { type: 'survey', asker: own.id, number: ++this.#asked, isReply: false, text } as const
+      this.#asked++
+      const question = { type: 'survey', asker: own.id, number: this.#asked, isReply: false, text } as const
       const finish = (): void => {
         clearTimeout(timer)
         this.#routes.delete(keyOf(question))
@@ -125,8 +127,9 @@ export class Surveys {
       }
       let timer: NodeJS.Timeout | undefined
       this.#spread(question, (reply) => {
-        replies.push(JSON.parse(reply.text))
-        if (replies.at(-1)?.id === own.id) timer = setTimeout(finish, surveyLimits.waitMs).unref()
+        const received: Reply = JSON.parse(reply.text)
+        replies.push(received)
+        if (received.id === own.id) timer = setTimeout(finish, surveyLimits.waitMs).unref()
         const isAwaited = ({ name, isRunning }: KnownNode): boolean =>
           isRunning && (name === own.name || !hopeless.includes(name))
         if (!findMissing([own, ...replies], replies).some(isAwaited)) finish()

@@ -59,8 +59,12 @@ class Ranking {
     const key = keyOf(row.tenant, row.name)
     this.open.delete(key)
     if (this.#wanted.has(key)) this.#wanted.set(key, row)
-    const staysAhead = (other: TopRow): boolean =>
-      (other[sort] - row[sort] || other.bytes - row.bytes || other.subscribers - row.subscribers) >= 0
+
+    const staysAhead = (other: TopRow): boolean => {
+      if (other[sort] !== row[sort]) return other[sort] > row[sort]
+      if (other.bytes !== row.bytes) return other.bytes > row.bytes
+      return other.subscribers >= row.subscribers
+    }
     const index = this.#largest.findLastIndex(staysAhead) + 1
     if (index < limit) this.#largest.splice(index, 0, row)
     if (this.#largest.length > limit) this.#largest.pop()
@@ -104,7 +108,8 @@ class Census {
     const tap = ({ tenant, channel, publisher }: Entry): void => {
       const names = namesIn(channel).filter((name) => this.#matches(tenant, name))
       for (const name of names) this.#rankings.channels.row(tenant, name).rate++
-      if (names.length > 0) for (const row of this.#owners(tenant, publisher)) row.rate++
+      if (names.length === 0) return
+      for (const row of this.#owners(tenant, publisher)) row.rate++
     }
     for (const store of this.stores) store.taps.push(tap)
     await sleep(sampleMs)
@@ -122,7 +127,8 @@ class Census {
         const own = this.#rankings.channels.row(tenant, name)
         for (let i = 0; i < ring.length; i++) {
           const { size, publisher, channelRef } = ring.at(i) as Entry
-          for (const row of shared.has(channelRef) ? [own] : [own, ...this.#owners(tenant, publisher)]) {
+          const rows = shared.has(channelRef) ? [own] : [own, ...this.#owners(tenant, publisher)]
+          for (const row of rows) {
             row.messages++
             row.bytes += size
           }
@@ -139,8 +145,11 @@ class Census {
     for (const store of this.stores)
       for (const channel of store.all()) {
         const subscribers = subscribersOf(channel)
-        if (subscribers > 0 && this.#matches(channel.tenant, channel.name))
-          channels.finish(Object.assign(channels.row(channel.tenant, channel.name), { subscribers }))
+        if (subscribers > 0 && this.#matches(channel.tenant, channel.name)) {
+          const row = channels.row(channel.tenant, channel.name)
+          row.subscribers = subscribers
+          channels.finish(row)
+        }
         yield
       }
     yield* visitClients(server, this.question, ({ request }) => {
@@ -150,8 +159,12 @@ class Census {
   }
 
   *#finish(): Generator<void, TopRows> {
-    for (const ranking of Object.values(this.#rankings))
-      for (const row of ranking.open.values()) yield ranking.finish(row)
+    for (const ranking of Object.values(this.#rankings)) {
+      for (const row of ranking.open.values()) {
+        ranking.finish(row)
+        yield
+      }
+    }
     return forEachKind((kind) => this.#rankings[kind].rows)
   }
 }

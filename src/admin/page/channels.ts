@@ -30,11 +30,13 @@ export class ChannelTable {
 
   async refresh(): Promise<void> {
     const channel = this.#field.value || '*'
-    const request = ++this.#requests
+    this.#requests++
+    const request = this.#requests
     const top = await this.poller.inspect<Top>('/top', { channel, sort: this.#sort.value })
     if (request !== this.#requests) return
     // Behind a proxy, some requests may go to a node that hangs.
     if (top === unreachable) return setMessage(this.#news, 'No response. These lists may be out of date.', 'bad')
+
     const isFailure = typeof top === 'string'
     const { channels = [] } = isFailure ? {} : top
     const problem = isFailure ? top : describeMissing(top)
@@ -43,6 +45,7 @@ export class ChannelTable {
     elementById('channel-table').hidden = channels.length === 0
     const rows = channels.map((row) => this.#drawRow(row))
     showChildren(elementById('channel-rows'), rows)
+
     const scope = channel === '*' ? '' : ` on ${visible(channel)}`
     const draw = (kind: 'users' | 'tenants') => (isFailure ? '' : drawTable(`Top ${kind}${scope}`, topTable(top, kind)))
     elementById('top-tables').replaceChildren(draw('users'), draw('tenants'))

@@ -27,8 +27,11 @@ const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number
   const letters = Math.floor(Math.min(150, width / 3.2) / 7.4)
   const [state = ''] = is.split(':')
   const role = isObserver ? 'observer' : ''
+  const note = phase === 'ready' ? role : state
   // Links run through the middle of the picture, so a label goes on the side of its node that faces outwards.
-  const [nameY, noteY] = y < height / 2 - 1 ? [-radius - 8, -radius - 23] : [radius + 17, radius + 32]
+  const isInUpperHalf = y < height / 2 - 1
+  const nameY = isInUpperHalf ? -radius - 8 : radius + 17
+  const noteY = isInUpperHalf ? -radius - 23 : radius + 32
   return svg(
     'g',
     { 'data-key': name, class: classes, transform: `translate(${x} ${y})` },
@@ -36,7 +39,7 @@ const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number
     svg('circle', { class: 'disc', r: radius }),
     svg('path', { class: 'glyph', d: glyphs[phase], transform: `scale(${radius / 11})` }),
     svg('text', { class: 'name', y: nameY }, isSmall ? '' : shortened(label, letters)),
-    svg('text', { class: 'note', y: noteY }, isSmall ? '' : phase === 'ready' ? role : state),
+    svg('text', { class: 'note', y: noteY }, isSmall ? '' : note),
   )
 }
 

@@ -57,7 +57,9 @@ export const drawTable = (caption: string, { head, rows }: PageTable): Child => 
 export const browserPorts = (token: () => string): PollerPorts => ({
   fetch: (url, request) => fetch(url, request),
   now: () => performance.now(),
-  after: (ms, ring) => void setTimeout(ring, ms),
+  after: (ms, ring) => {
+    setTimeout(ring, ms)
+  },
   isHidden: () => document.hidden,
   token,
 })
@@ -73,7 +75,9 @@ export const showChildren = (parent: Element, wanted: readonly Node[]): void => 
   const unused = new Set(parent.childNodes)
   const children = wanted.map((node) => {
     const old = [...unused].find((each) => keyOf(each) === keyOf(node))
-    return old && unused.delete(old) ? update(old, node) : node
+    if (!old) return node
+    unused.delete(old)
+    return update(old, node)
   })
   for (const old of unused) old.remove()
   for (const [i, child] of children.entries())

@@ -86,7 +86,8 @@ class Company {
   #show(): void {
     const { members, count } = this.#room
     const online = count === 0 ? [] : [`Online: ${members.map(({ id }) => id).join(', ') || count}`]
-    setText(this.root, [...online, ...[...this.#typing.keys()].map((name) => `${name} is typing…`)].join(' · '))
+    const typing = [...this.#typing.keys()].map((name) => `${name} is typing…`)
+    setText(this.root, [...online, ...typing].join(' · '))
   }
 }
 
@@ -121,15 +122,18 @@ class Person {
       if (text.value.trim() !== '') void this.say(text.value.trim())
       text.value = ''
     })
+
     this.#stop.addEventListener('click', () => void this.#stopNode())
     const avatar = el('span', { class: 'avatar', 'aria-hidden': 'true' }, name.charAt(0))
     const title = el('div', { class: 'grow' }, el('h3', {}, name), this.#state)
     const head = el('div', { class: 'person-head' }, avatar, title, this.#stop)
+
     this.#client = connect({ servers: [server], tenant, ...(token && { token }) })
     this.#company = new Company(this.#client, name)
     text.addEventListener('input', () => this.#company.signal())
     const parts = [head, this.#messages, this.#company.root, form]
     this.root = el('section', { class: 'card person', 'aria-label': name }, ...parts)
+
     const onStatus = (status: SubscriptionStatus): void => this.#showStatus(status)
     const { done } = this.#client.subscribe(channel, (event) => this.#receive(event), { from: 'earliest', onStatus })
     done.catch((error) => setMessage(this.#state, `Refused: ${error.message}`, 'bad'))
@@ -155,7 +159,8 @@ class Person {
     this.#company.stoppedTyping(String(name))
     const isOwn = name === this.#name
     const words = String(text ?? JSON.stringify(event.message))
-    this.#add(el('li', isOwn ? { class: 'own' } : {}, ...(isOwn ? [] : [el('small', {}, String(name ?? ''))]), words))
+    const author = isOwn ? [] : [el('small', {}, String(name ?? ''))]
+    this.#add(el('li', isOwn ? { class: 'own' } : {}, ...author, words))
     this.received.push(event.id)
     showTally()
   }
@@ -243,11 +248,13 @@ const addPeople = (): void => {
   if (people.length > 0 || !first?.report) return
   const second = others.find(({ report }) => report?.status.ready)
   const isPending = others.some(({ refused, silence }) => !refused && silence !== unreachable)
-  if (!second && performance.now() - startMs < (isPending ? slowNodeMs : secondNodeMs)) return
+  const waitMs = isPending ? slowNodeMs : secondNodeMs
+  if (!second && performance.now() - startMs < waitMs) return
+
   invite('Ann', home)
   invite('Ben', second?.url ?? home)
   elementById('apart').hidden = !second
-  elementById('together').hidden = !!second
+  elementById('together').hidden = Boolean(second)
 }
 
 const poller: Poller = new Poller(
@@ -265,12 +272,14 @@ const poller: Poller = new Poller(
 const auto = elementById('auto')
 let timer: ReturnType<typeof setInterval> | undefined
 let written = 0
+const writeNext = (): void => {
+  const person = people[written % 2]
+  written++
+  void person?.say(`Message ${written}`)
+}
 auto.addEventListener('click', () => {
   clearInterval(timer)
-  timer =
-    timer === undefined
-      ? setInterval(() => void people[written++ % 2]?.say(`Message ${written}`), writeEveryMs)
-      : undefined
+  timer = timer === undefined ? setInterval(writeNext, writeEveryMs) : undefined
   auto.setAttribute('aria-pressed', String(timer !== undefined))
 })
 

@@ -47,10 +47,10 @@ export const shortened = (text: string, most: number): string => {
  */
 export const visible = (text: string): string =>
   text.replace(/(?![\t\n])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (mark) =>
-    mark === '\u200c' || mark === '\u200d'
-      ? mark
-      : [...Array(mark.length).keys()].map((i) => `\\u${mark.charCodeAt(i).toString(16).padStart(4, '0')}`).join(''),
+    mark === '\u200c' || mark === '\u200d' ? mark : mark.split('').map(escapeCodeUnit).join(''),
   )
+
+const escapeCodeUnit = (unit: string): string => `\\u${unit.charCodeAt(0).toString(16).padStart(4, '0')}`
 
 export type Tone = 'good' | 'warn' | 'bad' | ''
 
@@ -110,6 +110,7 @@ export const sentence = (all: readonly NodeSummary[]): Sentence => {
   // The list of nodes is empty if the status page is opened through a proxy without an admin token. All that is known
   // then is that one node responds.
   if (nodes.length === 0) return { text: 'The node is reachable.', tone: 'good' }
+
   const said: string[] = []
   let tone: Tone = 'good'
   for (const [phase, { is, tone: its }] of Object.entries(phases)) {
@@ -119,9 +120,11 @@ export const sentence = (all: readonly NodeSummary[]): Sentence => {
     said.push(`${shown} ${names.length > 1 ? 'are' : 'is'} ${is}`)
     if (its === 'bad' || tone === 'good') tone = its
   }
+
   const ready = nodes.filter(({ phase }) => phase === 'ready' || phase === 'changing').length
   const lead = tone === 'bad' ? `${ready} of ${formatCount(nodes.length, 'node')} ready: ` : ''
   if (said.length > 0) return { text: `${lead}${said.join('; ')}.`, tone }
+
   const observers = nodes.filter(({ isObserver }) => isObserver).length
   const members = nodes.length - observers === 1 ? 'The node' : `All ${nodes.length - observers} nodes`
   if (observers > 0) return { text: `${members} and ${formatCount(observers, 'observer')} are ready.`, tone }

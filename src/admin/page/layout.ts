@@ -20,10 +20,17 @@ const stretch = (values: readonly number[], from: number, to: number): readonly 
   return values.map((value) => Math.round(from + ((value - least) / (most - least)) * (to - from)))
 }
 
+/** Returns the radius of a node in pixels. The more nodes there are, the smaller each is drawn. */
+const chooseRadius = (count: number, isNarrow: boolean): number => {
+  if (count > 16) return 7
+  if (count > 8) return 13
+  return isNarrow ? 17 : 22
+}
+
 /** Places the nodes on an ellipse that fills the picture, starting at the top. Returns their positions and radius. */
 export const layout = (count: number, width: number, height: number): { spots: readonly Spot[]; radius: number } => {
   const isNarrow = width < 480
-  const radius = count <= 8 ? (isNarrow ? 17 : 22) : count <= 16 ? 13 : 7
+  const radius = chooseRadius(count, isNarrow)
   // The first node is normally drawn at the top of the picture. With exactly two nodes it is drawn at the left, so that
   // the two stand side by side.
   const turn = count === 2 ? Math.PI : -Math.PI / 2

@@ -91,7 +91,9 @@ const listLinks = (members: readonly MemberStatus[], publishes: readonly boolean
       const to = from + 1 + i
       if (state !== 'broken' && members.length > meshMax) return []
       const isFlowing = state === 'up' && a.in_view && b.in_view
-      return [{ from, to, state, forth: isFlowing && !!publishes[from], back: isFlowing && !!publishes[to] }]
+      const forth = isFlowing && Boolean(publishes[from])
+      const back = isFlowing && Boolean(publishes[to])
+      return [{ from, to, state, forth, back }]
     }),
   )
 
@@ -111,29 +113,32 @@ export const createModel = (poller: Poller): Model => {
   const observers = byName(status?.observers ?? []).map(
     (each) => ({ ...each, state: 'alive', in_view: true, heard_ms: 0 }) as const,
   )
+
   const all = [...members, ...observers]
   const labels = shortenLabels(all.map(({ name }) => name))
   const nodes = all.map((node, i): NodeModel => {
     const { name, url, subscribers, heard_ms: heardMs } = node
     const { status: own, point } = (hasEnded(node) ? undefined : poller.own(name)) ?? {}
+    const isSilent = poller.sources.some((source) => source.url === url && source.silence)
     return {
       name,
       label: labels[i] ?? name,
       url,
       phase: describePhase(node, own?.state),
       isObserver: i >= members.length,
-      isHidden: !own && (poller.isProxied || poller.sources.some((source) => source.url === url && source.silence)),
+      isHidden: !own && (poller.isProxied || isSilent),
       subscribers: hasEnded(node) ? undefined : subscribers,
       heardMs,
       own,
       point,
     }
   })
-  const publishes = nodes.map(({ point }) => !!point?.published)
+
+  const publishes = nodes.map(({ point }) => Boolean(point?.published))
   const followed = observers.flatMap((_, i): LinkModel[] => {
     const follows = nodes[members.length + i]?.own?.observer?.source
     const from = members.findIndex(({ name }) => name === follows)
-    const forth = !!nodes[from]?.point?.committed
+    const forth = Boolean(nodes[from]?.point?.committed)
     return from < 0 ? [] : [{ from, to: members.length + i, state: 'up', forth, back: false }]
   })
   // Show links only for a mesh cluster. Nodes that use JetStream do not connect to each other.

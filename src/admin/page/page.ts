@@ -70,7 +70,8 @@ const showSources = ({ nodes }: Model): void => {
   const ready = nodes.filter(({ phase }) => phase === 'ready')
   const reached = ready.filter(({ own }) => own).length
   const note = `Rates and latency cover ${reached} of ${ready.length} nodes. The others have not reported.`
-  setText(elementById('coverage'), reached > 0 && ready.some(({ isHidden }) => isHidden) ? note : '')
+  const isIncomplete = reached > 0 && ready.some(({ isHidden }) => isHidden)
+  setText(elementById('coverage'), isIncomplete ? note : '')
 }
 
 const render = (): void => {
@@ -85,8 +86,11 @@ const render = (): void => {
 let frame = 0
 const changed = (): void => {
   const { refused } = poller.listening
-  // A visitor who has not entered a token yet has done nothing wrong, and gets no error.
-  if (refused) token.ask(refused.status === 401 && token.value === '' ? '' : `Access denied: ${refused.message}`)
+  if (refused) {
+    // A visitor who has not entered a token yet has done nothing wrong, and gets no error.
+    const lacksToken = refused.status === 401 && token.value === ''
+    token.ask(lacksToken ? '' : `Access denied: ${refused.message}`)
+  }
   cancelAnimationFrame(frame)
   frame = requestAnimationFrame(render)
 }
@@ -127,7 +131,8 @@ const sample = (): void => {
   samples = [...samples.filter(({ at }) => now - at <= span.mostSeconds), { ...totals, at: now }]
   const seconds = Math.min(span.mostSeconds, Math.ceil(now / span.stepSeconds) * span.stepSeconds)
   const dotsOf = (key: keyof Totals) => samples.map((each) => ({ x: 1 - (now - each.at) / seconds, value: each[key] }))
-  elementById('charts').replaceChildren(...charts.map((chart) => drawChart(chart, dotsOf(chart.key), seconds)))
+  const figures = charts.map((chart) => drawChart(chart, dotsOf(chart.key), seconds))
+  elementById('charts').replaceChildren(...figures)
 }
 
 /**

@@ -180,11 +180,14 @@ export class Poller {
   async #follow(source: PolledNode): Promise<void> {
     while (this.#sources.get(source.url) === source) {
       await this.#ask(source)
-      const { isHidden } = this.ports
-      await this.#pause(
-        isHidden() ? hiddenMs : source.silence === undefined || source === this.listening ? everyMs : awayMs,
-      )
+      await this.#pause(this.#chooseInterval(source))
     }
+  }
+
+  #chooseInterval(source: PolledNode): number {
+    if (this.ports.isHidden()) return hiddenMs
+    const isResponding = source.silence === undefined
+    return isResponding || source === this.listening ? everyMs : awayMs
   }
 
   #pause(ms: number): Promise<void> {
@@ -228,14 +231,17 @@ export class Poller {
     if (!isPartial) this.#keep(source.report)
     source.silence = undefined
     source.refused = undefined
+
     if (this.isDisconnected) this.listening = source
     if (this.listening !== source) return
     this.#learn(source)
-    if (!isPartial && (this.isProxied || this.responding.length < this.#sources.size)) void this.#survey()
+    const missesNodes = this.isProxied || this.responding.length < this.#sources.size
+    if (!isPartial && missesNodes) void this.#survey()
   }
 
   /**
-   * Gets the reports of all nodes through the current one, because the browser cannot reach some, as behind a proxy.
+   * Requests the reports of all nodes from the node whose view the page shows. This is needed if the browser cannot
+   * reach some nodes itself, for example behind a proxy.
    */
   async #survey(): Promise<void> {
     if (this.#isSurveying) return
@@ -272,8 +278,8 @@ export class Poller {
 
   /**
    * Updates the list of polled nodes from a node's report. The URL that served the page is always kept, even if the
-   * report lacks it, because the cluster may know that node by another URL. Nodes accept requests from each other's
-   * pages, but not from a proxy's, where each attempt would only log a CORS error.
+   * report lacks it, because the cluster may know that node by another URL. If the page was opened through a proxy, no
+   * other nodes are polled: they do not accept the proxy's origin, so each attempt would only log a CORS error.
    */
   #learn({ report, url: own }: PolledNode): void {
     const nodes = [...(report?.status.members ?? []), ...(report?.status.observers ?? [])]
@@ -306,6 +312,7 @@ const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: str
     heard_ms: 0,
     unheard: [],
   }))
+
   const inView = named.filter((member) => member.in_view).map(({ name }) => name)
   const state = ready ? 'ready' : 'joining'
   const times = { publish: emptyHistogram, delivery: emptyHistogram }

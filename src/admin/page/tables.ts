@@ -22,9 +22,11 @@ const noChannels = '(none: unsubscribed, or paused by a slow handler)'
 
 export const clientTable = ({ clients }: ClientList): PageTable => {
   const rows = clients.map(({ node, user = '-', address, tenant, transport, since, expires, channels, ...client }) => {
-    const backlog = client.behind_bytes > 0 ? bytes(client.behind_bytes) : client.behind ? 'catching up' : 'none'
+    const progress = client.behind ? 'catching up' : 'none'
+    const backlog = client.behind_bytes > 0 ? bytes(client.behind_bytes) : progress
     const more = client.channel_count - channels.length
-    const names = channels.join(', ') + (more > 0 ? ` and ${whole(more)} more` : '') || noChannels
+    const suffix = more > 0 ? ` and ${whole(more)} more` : ''
+    const names = `${channels.join(', ')}${suffix}` || noChannels
     return [node, user, address, tenant, transport, formatTime(since), backlog, formatTime(expires), names]
   })
   const head = ['Node', 'User', 'Address', 'Tenant', 'Transport', 'Connected', 'Backlog', 'Token expires', 'Channels']

@@ -69,7 +69,8 @@ export class Tail {
     this.stop()
     this.#name.value = visible(name)
     this.#tenant.value = tenant
-    this.#list.hidden = this.#stop.hidden = false
+    this.#list.hidden = false
+    this.#stop.hidden = false
     this.#list.scrollIntoView({ block: 'nearest' })
     setMessage(this.#news, 'Connecting…')
     const token = this.token.value
@@ -91,13 +92,15 @@ export class Tail {
     this.#client = undefined
     this.#waiting = []
     this.#list.replaceChildren()
-    this.#list.hidden = this.#stop.hidden = true
+    this.#list.hidden = true
+    this.#stop.hidden = true
     setMessage(this.#news, '')
   }
 
   #add(event: BusEvent, withChannel: boolean): void {
     if (this.#waiting.length === 0) setTimeout(() => this.#show(withChannel), showMs)
-    if (this.#waiting.push(event) > linesMax) this.#waiting.shift()
+    this.#waiting.push(event)
+    if (this.#waiting.length > linesMax) this.#waiting.shift()
   }
 
   #show(withChannel: boolean): void {
@@ -114,7 +117,8 @@ export class Tail {
   #fail(error: unknown): void {
     const why = this.#describeError(error)
     setMessage(this.#news, `Stopped: ${why}`, 'bad')
-    if (error instanceof RefusedError && (error.status === 401 || error.status === 403)) this.token.ask(why)
+    const needsToken = error instanceof RefusedError && (error.status === 401 || error.status === 403)
+    if (needsToken) this.token.ask(why)
   }
 
   #describeError(error: unknown): string {

@@ -10,13 +10,16 @@ export const enableUserSearch = (poller: Poller): void => {
   let requests = 0
   elementById('user-form').addEventListener('submit', async (event) => {
     event.preventDefault()
-    const request = ++requests
+    requests++
+    const request = requests
     setMessage(news, 'Searching…')
     tables.replaceChildren()
     const list = await poller.inspect<ClientList>('/clients', { user: elementById<HTMLInputElement>('user').value })
     if (request !== requests) return
     if (typeof list === 'string') return setMessage(news, list, 'bad')
-    setMessage(news, `${describeTotal(list)} ${describeMissing(list)}`.trim(), list.missing.length > 0 ? 'bad' : '')
+
+    const summary = `${describeTotal(list)} ${describeMissing(list)}`.trim()
+    setMessage(news, summary, list.missing.length > 0 ? 'bad' : '')
     tables.append(drawTable('Connections', clientTable(list)), drawTable('Recent events', eventTable(list)))
   })
 }
