@@ -8,28 +8,31 @@ import type { NodeInfo } from './peer-messages.js'
 /** Maximum number of messages in a `JetStreamBatch`. */
 export const messagesMax = 1000
 
-/** The messages of one publish. They are stored as one message of the stream, so all are stored or none. */
+/** The messages of one publish. They are stored as one message of the JetStream stream, so all are stored or none. */
 export interface JetStreamBatch {
   /** Identifies the publish. The token stays the same when the request is retried. */
   readonly token: string
   /**
-   * The sequence number of the last stream message that the publishing node had read. That node has checked the batch's
-   * idempotency keys against all messages up to this number.
+   * The sequence number of the last JetStream message that the publishing node had read. That node has checked
+   * the batch's idempotency keys against all messages up to this number.
    */
   readonly seen: number
   readonly messages: readonly Owned[]
 }
 
-/** A message of the stream. */
+/** A message of the JetStream stream. */
 export interface JetStreamMessage {
   readonly seq: number
   /** When the message was stored, in milliseconds by the clock of the NATS servers. */
   readonly storedMs: number
-  /** The decoded messages, or undefined if another program stored this stream message. */
+  /** The decoded messages, or undefined if another program stored this JetStream message. */
   readonly batch: JetStreamBatch | undefined
 }
 
-/** A last value as it is saved outside the tenant's stream, with the place and the time that it had in that stream. */
+/**
+ * A last value as it is saved outside the tenant's JetStream stream, with the place and the time that it had in that
+ * stream.
+ */
 export interface SavedValue {
   readonly stream: NodeId
   readonly offset: number
@@ -37,11 +40,11 @@ export interface SavedValue {
   readonly message: Owned
 }
 
-/** A message that a node receives while it follows the stream. */
+/** A message that a node receives while it follows the JetStream stream. */
 export interface Delivery extends JetStreamMessage {
   /**
    * The consumer's delivery counter, starting at 1. A jump in this counter means that a message was lost in transit. A
-   * jump only in `seq` means that a message was deleted from the stream.
+   * jump only in `seq` means that a message was deleted from the JetStream stream.
    */
   readonly delivery: number
 }
@@ -55,11 +58,11 @@ export type JetStreamStart = number | { readonly sinceMs: number }
 /** The range of old messages that must be fetched next from a JetStream stream for a subscriber. */
 export interface PageRange {
   readonly from: JetStreamStart
-  /** The last stream sequence number that the subscriber needs. */
+  /** The last JetStream stream sequence number that the subscriber needs. */
   readonly until: number
   /**
-   * An optional filter for fetching old messages: the result needs to include only the stream messages on these
-   * channels.
+   * An optional filter for fetching old messages: the result needs to include only the JetStream messages on
+   * these channels.
    */
   readonly channels: readonly string[] | undefined
   /**
@@ -72,8 +75,9 @@ export interface PageRange {
 }
 
 /**
- * One page of a requested range of stream messages, covering the sequence numbers from `start` to `end`. If `start` is
- * later than requested, the stream has deleted the messages before it. A page may have holes before `purgedBefore`.
+ * One page of a requested range of JetStream messages, covering the sequence numbers from `start` to `end`. If
+ * `start` is later than requested, the stream has deleted the messages before it. A page may have holes before
+ * `purgedBefore`.
  */
 export interface JetStreamPage {
   readonly start: number
@@ -83,9 +87,9 @@ export interface JetStreamPage {
   readonly stream: JetStreamDescription
 }
 
-/** The state of a stream. */
+/** The state of a JetStream stream. */
 export interface JetStreamDescription {
-  /** The stream's id, which changes if the stream is deleted and created again. */
+  /** The JetStream stream's id, which changes if the stream is deleted and created again. */
   readonly id: NodeId
   readonly name: string
   readonly first: number
@@ -93,17 +97,18 @@ export interface JetStreamDescription {
   readonly messages: number
   readonly bytes: number
   /**
-   * When the last message was stored, by the clock of the NATS servers. Negative if the stream has never had a message.
+   * When the last message was stored, by the clock of the NATS servers. Negative if the JetStream stream has never had
+   * a message.
    */
   readonly lastMs: number
   /** The time from the first message to the last. Present only if the size limit may be what deletes messages. */
   readonly spanMs?: number
   readonly replicas: number
-  /** The stream's duplicate window: for this long, JetStream does not store the same publish twice. */
+  /** The JetStream stream's duplicate window: for this long, JetStream does not store the same publish twice. */
   readonly duplicateMs: number
-  /** The age at which the stream deletes a message. */
+  /** The age at which the JetStream stream deletes a message. */
   readonly maxAgeMs: number
-  /** True if the stream holds the marker of a purge. Only the response to `open` says so. */
+  /** True if the JetStream stream holds the marker of a purge. Only the response to `open` says so. */
   readonly hasMarkers?: boolean
   /** True if the message `last` has been deleted, but earlier ones have not. Only the response to `open` says so. */
   readonly lacksLast?: boolean
@@ -127,8 +132,8 @@ export interface OpenTenant {
   readonly name: string
   readonly hasStream: boolean
   /**
-   * The id of the stream that the node reads, or '' if it reads none. It tells other nodes that the first publish has
-   * created the stream, and lets them check that they use the same one.
+   * The id of the JetStream stream that the node reads, or '' if it reads none. It tells other nodes that the first
+   * publish has created the stream, and lets them check that they use the same one.
    */
   readonly stream: string
   /**
@@ -148,15 +153,15 @@ export interface OpenTenant {
  */
 export type LogRequest =
   /**
-   * Looks up the tenant's stream, and creates a missing stream only if `creates` is set. The response is `opened` or
-   * `open_failed`.
+   * Looks up the tenant's JetStream stream, and creates a missing stream only if `creates` is set. The response is
+   * `opened` or `open_failed`.
    */
   | { readonly type: 'open'; readonly tenant: string; readonly creates: boolean }
-  /** Stops reading the stream of a tenant that the node has closed. */
+  /** Stops reading the JetStream stream of a tenant that the node has closed. */
   | { readonly type: 'close'; readonly tenant: string }
   /**
-   * Follows the stream from a sequence number or a time. The response is `reading` followed by any number of `arrived`
-   * events, and by `broken` or `gone` if the consumer ends.
+   * Follows the JetStream stream from a sequence number or a time. The response is `reading` followed by any number of
+   * `arrived` events, and by `broken` or `gone` if the consumer ends.
    */
   | {
       readonly type: 'read'
@@ -165,7 +170,7 @@ export type LogRequest =
       readonly epoch: number
       readonly from: JetStreamStart
     }
-  /** Stores a batch as one stream message. The response is `stored` or `store_failed`. */
+  /** Stores a batch as one JetStream message. The response is `stored` or `store_failed`. */
   | {
       readonly type: 'store'
       readonly tenant: string
@@ -229,7 +234,7 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
    * message.
    */
   | { readonly type: 'idle'; readonly epoch: number; readonly delivery: number }
-  /** The consumer no longer exists, usually because its server has stopped. The stream itself may be fine. */
+  /** The consumer no longer exists, usually because its server has stopped. The JetStream stream itself may be fine. */
   | { readonly type: 'gone'; readonly epoch: number }
   | { readonly type: 'broken'; readonly epoch: number; readonly reason: string }
   /**
@@ -277,12 +282,12 @@ export const replaces = (value: SavedValue, saved: SavedValue): boolean =>
     ? value.offset > saved.offset || value.storedMs > saved.storedMs + serverSkewMs
     : value.stream > saved.stream
 
-/** True if messages after the stream's first have been deleted, by a purge or by an operator. */
+/** True if messages after the JetStream stream's first have been deleted, by a purge or by an operator. */
 export const hasHoles = ({ first, last, messages }: JetStreamDescription): boolean => messages <= last - first
 
 /**
- * Returns the first stream sequence number that the duplicate check of this message did not cover, because the
- * publishing node had not read that far. Any message between that number and this message may have the same idempotency
- * key. If the node had read the whole stream, the result is this message's own `seq`.
+ * Returns the first JetStream stream sequence number that the duplicate check of this message did not cover, because
+ * the publishing node had not read that far. Any message between that number and this message may have the same
+ * idempotency key. If the node had read the whole stream, the result is this message's own `seq`.
  */
 export const unseenFrom = ({ seq, batch }: JetStreamMessage): number => (batch ? batch.seen + 1 : seq)

@@ -8,7 +8,7 @@ import { askLeader, formatStreamName, streamFrom, type TenantResult } from './st
 
 /** The metadata of a delivered message, which JetStream encodes in the message's reply subject. */
 export interface Delivered extends Omit<Delivery, 'batch'> {
-  /** The number of later messages in the stream that NATS has not delivered yet. */
+  /** The number of later messages in the JetStream stream that NATS has not delivered yet. */
   readonly pending: number
 }
 
@@ -36,7 +36,7 @@ const unusedMs = 10_000
 
 interface ConsumerOptions extends NatsAccess, Extract<LogRequest, { type: 'read' }> {
   readonly prefix: string
-  /** Passes an event of the stream on to the core. */
+  /** Passes an event of the JetStream stream on to the core. */
   report(event: TenantResult): void
 }
 
@@ -56,9 +56,9 @@ export const createConsumerConfig = (from: JetStreamStart, inactiveMs = unusedMs
 })
 
 /**
- * Reads a stream through an ephemeral push consumer, which the NATS server deletes when nobody listens. The server
- * numbers its deliveries, which lets the core detect lost ones. Messages are held back until the core has the result
- * of `start`.
+ * Reads a JetStream stream through an ephemeral push consumer, which the NATS server deletes when nobody listens. The
+ * server numbers its deliveries, which lets the core detect lost ones. Messages are held back until the core has the
+ * result of `start`.
  */
 export class JetStreamConsumer {
   readonly #options: ConsumerOptions
@@ -96,7 +96,8 @@ export class JetStreamConsumer {
     const { name, created, delivered, num_pending: pending } = consumer
     this.#name = name
     if (this.#closed) this.#delete()
-    // Look up the stream's id again, because the stream may have been deleted and recreated since it was opened.
+    // Look up the JetStream stream's id again, because the stream may have been deleted and recreated since it was
+    // opened.
     const info = await askLeader(this.#options, this.#stream)
     if (!info) throw new Error('stream not found')
     const { id: stream } = streamFrom(info)

@@ -1,5 +1,6 @@
-// Deletes the messages of purged channels from a tenant's stream. NATS deletes by subject, so it can delete only batches
-// that were for a single channel. A batch for several channels stays until it expires, and nodes hide it until then.
+// Deletes the messages of purged channels from a tenant's JetStream stream. NATS deletes by subject, so it can delete
+// only batches that were for a single channel. A batch for several channels stays until it expires, and nodes hide it
+// until then.
 import { Glob } from '../../core/channels/glob.js'
 import { isMarkerName, isPatternName, isPresenceName, plainName, targetOf } from '../../core/channels/names.js'
 import type { LogRequest } from '../../core/jetstream-messages.js'
@@ -26,7 +27,7 @@ export const erase = async (
   // Only patterns need the list of all subjects.
   const query = globs.length > 0 ? { subjects_filter: formatSubjectFilter(prefix, tenant) } : {}
   const info = await streams.info(name, query)
-  // The sequence numbers of the markers mean nothing in a stream that has been created again.
+  // The sequence numbers of the markers mean nothing in a JetStream stream that has been created again.
   if (streamFrom(info).id !== stream) return { type: 'erased' }
 
   for (const { target, seq } of channels) {

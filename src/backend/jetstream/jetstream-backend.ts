@@ -41,8 +41,8 @@ const retryMs = 1000
 const flushMs = 300
 /**
  * How long the node remembers that NATS has refused a request for a reason that only an operator can fix, such as a
- * missing permission. During that time, the node shows a warning, and does not log the refusal again. If NATS has denied
- * the update of a stream, the node does not try another.
+ * missing permission. During that time, the node shows a warning, and does not log the refusal again. If NATS has
+ * denied the update of a JetStream stream, the node does not try another.
  */
 const deniedMs = 60_000
 /** How often a node checks that each NATS server still has its consumers. */

@@ -24,10 +24,13 @@ export const nanosPerMs = 1_000_000
 /** The timeout for a request to the JetStream API. */
 export const requestMs = 3000
 
-/** The first release of NATS that may replicate streams. The scripts in `findings/` show how earlier ones lose data. */
+/**
+ * The first release of NATS that may replicate JetStream streams. The scripts in `findings/` show how earlier ones lose
+ * data.
+ */
 const replicatesFrom = '2.10.27'
 
-/** Returns why the connected server may not have a stream with this many replicas, or undefined if it may. */
+/** Returns why the connected server may not have a JetStream stream with this many replicas, or undefined if it may. */
 export const checkVersion = (
   connection: Transport.NatsConnection | undefined,
   replicas: number,
@@ -37,10 +40,14 @@ export const checkVersion = (
   return `NATS ${version} can lose data in replicated streams: upgrade NATS to ${replicatesFrom} or later`
 }
 
-/** The JetStream error codes for a stream or a message that exceeds a limit of the account or of the servers. */
+/**
+ * The JetStream error codes for a JetStream stream or a message that exceeds a limit of the account or of the servers.
+ */
 const noRoom: readonly unknown[] = [10002, 10023, 10027, 10028, 10047]
 
-/** True if a limit of NATS causes this error. A full stream and full servers have no error codes of their own. */
+/**
+ * True if a limit of NATS causes this error. A full JetStream stream and full servers have no error codes of their own.
+ */
 export const isFull = ({ code, message }: Error & { readonly code?: unknown }): boolean =>
   noRoom.includes(code) || /maximum bytes exceeded|exceeds (account|maximum)|insufficient storage/.test(message)
 
@@ -65,11 +72,11 @@ export const loadNats = async (
 
 export const jetStreamDefaults = {
   /**
-   * The stream's duplicate window: for this long, NATS recognizes a message that a node sends again, and does not store
-   * it twice.
+   * The JetStream stream's duplicate window: for this long, NATS recognizes a message that a node sends again, and does
+   * not store it twice.
    */
   duplicateWindowMs: 120_000,
-  /** The maximum size of one page of old messages that is fetched from a stream, in bytes. */
+  /** The maximum size of one page of old messages that is fetched from a JetStream stream, in bytes. */
   pageBytes: 2 ** 20,
 }
 

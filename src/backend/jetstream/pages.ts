@@ -1,9 +1,9 @@
-// Fetches pages of old messages from a NATS stream, in one of two ways.
+// Fetches pages of old messages from a JetStream stream, in one of two ways.
 //
-// A lookup asks the stream's leader for the next message with a given subject. It costs one round trip per message, but
-// skips all other subjects, so it suits a quiet channel. A scan reads all consecutive messages through a temporary
-// consumer. A filtered consumer would be better than both, but NATS 2.9 can filter by only one subject, and a channel
-// needs two: its own, and the subject shared by batches for several channels.
+// A lookup asks the JetStream stream's leader for the next message with a given subject. It costs one round trip per
+// message, but skips all other subjects, so it suits a quiet channel. A scan reads all consecutive messages through a
+// temporary consumer. A filtered consumer would be better than both, but NATS 2.9 can filter by only one subject, and a
+// channel needs two: its own, and the subject shared by batches for several channels.
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
   hasHoles,
@@ -19,11 +19,11 @@ import { type NatsAccess, nanosPerMs, requestMs } from './nats.js'
 import { formatStreamName, formatSubject, formatSubjectFilter, streamFrom } from './streams.js'
 
 export const pageLimits = {
-  /** The maximum number of stream messages in one scanned page. */
+  /** The maximum number of JetStream messages in one scanned page. */
   scanned: 1000,
   /**
    * The maximum number of channels for which messages are looked up individually. For a subscriber with more channels
-   * the stream is scanned instead, because each page would need at least one lookup per channel.
+   * the JetStream stream is scanned instead, because each page would need at least one lookup per channel.
    */
   channels: 64,
   /**
@@ -34,11 +34,11 @@ export const pageLimits = {
   /** Looking up one message by its subject costs as much as scanning this many consecutive messages. */
   lookupCost: 32,
   /**
-   * The number of single-message lookups after which the node checks whether reading the stream sequentially would be
-   * cheaper. It switches to that if the wanted messages lie close together.
+   * The number of single-message lookups after which the node checks whether reading the JetStream stream sequentially
+   * would be cheaper. It switches to that if the wanted messages lie close together.
    */
   probes: 8,
-  /** The maximum number of holes in one scanned page. Each costs a request to the stream's leader. */
+  /** The maximum number of holes in one scanned page. Each costs a request to the JetStream stream's leader. */
   holes: 256,
   /** The delay before a failed pull is retried. NATS 2.15 sometimes responds to a consumer's first pull with 503. */
   retryMs: 50,
@@ -53,7 +53,10 @@ interface PageOptions extends NatsAccess, PageRange {
   readonly bytes: number
 }
 
-/** Returns the next page of messages from a range of the stream. Rejects if the NATS servers cannot provide it now. */
+/**
+ * Returns the next page of messages from a range of the JetStream stream. Rejects if the NATS servers cannot provide it
+ * now.
+ */
 export const fetchPage = async (options: PageOptions): Promise<JetStreamPage> => {
   const { from, channels } = options
   const canLookUp = typeof from === 'number' && channels && channels.length <= pageLimits.channels
@@ -63,7 +66,7 @@ export const fetchPage = async (options: PageOptions): Promise<JetStreamPage> =>
 
 /**
  * Fetches a page of old messages by asking NATS for these channels' messages one at a time. Returns undefined if the
- * caller must instead read the whole range of the stream sequentially.
+ * caller must instead read the whole range of the JetStream stream sequentially.
  */
 const lookUp = async (
   options: PageOptions,
@@ -74,9 +77,9 @@ const lookUp = async (
   const name = formatStreamName(prefix, tenant)
   const before = await manager.streams.info(name)
   const known = streamFrom(before)
-  // Read the stream sequentially instead of looking up messages by subject, if messages were deleted manually or a new
-  // stream leader has not caught up yet. Lookups would skip the missing messages without noticing. In a stream with a
-  // purge, holes are expected.
+  // Read the JetStream stream sequentially instead of looking up messages by subject, if messages were deleted manually
+  // or a new stream leader has not caught up yet. Lookups would skip the missing messages without noticing. In a stream
+  // with a purge, holes are expected.
   const hasUnexplainedHoles = hasHoles(known) && purgedBefore < known.first
   if (hasUnexplainedHoles || known.last < until) return undefined
 
@@ -121,8 +124,8 @@ const lookUp = async (
   const after = await manager.streams.info(name)
   const stream = streamFrom(after)
   if (after.cluster?.leader !== before.cluster?.leader) return undefined
-  // Report the fetched range as starting no earlier than the stream's current first message. NATS may have discarded
-  // old messages while this node was looking up messages one by one.
+  // Report the fetched range as starting no earlier than the JetStream stream's current first message. NATS may have
+  // discarded old messages while this node was looking up messages one by one.
   return {
     start: Math.max(start, stream.first),
     end,
@@ -132,8 +135,8 @@ const lookUp = async (
 }
 
 /**
- * Reads a page of consecutive messages from the stream, whatever their channels, through a temporary consumer. The page
- * ends before the first missing sequence number that no purge explains.
+ * Reads a page of consecutive messages from the JetStream stream, whatever their channels, through a temporary
+ * consumer. The page ends before the first missing sequence number that no purge explains.
  *
  * A page that starts later than `from` means that the earlier messages were deleted. But NATS places the consumer on
  * any replica, so this rejects if the stream's leader still has the last message that was skipped.
@@ -175,8 +178,8 @@ const scan = async (options: PageOptions): Promise<JetStreamPage> => {
 
 /**
  * Returns how many messages at the start of a page can be trusted: between the sequence number `from` and the last of
- * them, only purged messages are missing. A hole could also mean that the replica lags, so the stream's leader must
- * confirm each one.
+ * them, only purged messages are missing. A hole could also mean that the replica lags, so the JetStream stream's
+ * leader must confirm each one.
  */
 const countComplete = async (options: PageOptions, page: readonly RawMessage[], from: number): Promise<number> => {
   const { manager, prefix, tenant, purgedBefore = 0 } = options
@@ -203,8 +206,8 @@ interface PullLimits {
 }
 
 /**
- * Returns a `page` of the next messages of a stream, within `limits`. One message is returned even if it exceeds them.
- * `serverMs` is when the read began, by the clock of the NATS servers.
+ * Returns a `page` of the next messages of a JetStream stream, within `limits`. One message is returned even if it
+ * exceeds them. `serverMs` is when the read began, by the clock of the NATS servers.
  */
 export const scanRaw = async (access: NatsAccess, stream: string, from: JetStreamStart, limits: PullLimits) => {
   const { manager } = access
@@ -223,7 +226,8 @@ export const scanRaw = async (access: NatsAccess, stream: string, from: JetStrea
 
 /**
  * Fetches the messages that a NATS pull consumer has ready. `consumer` has the form `<stream name>.<consumer name>`.
- * Resolves with undefined if the consumer is unavailable, which must not be mistaken for the end of the stream.
+ * Resolves with undefined if the consumer is unavailable, which must not be mistaken for the end of the JetStream
+ * stream.
  */
 const pull = ({ nats, connection }: NatsAccess, consumer: string, limits: PullLimits) =>
   new Promise<readonly RawMessage[] | undefined>((resolve, reject) => {

@@ -1,4 +1,4 @@
-// How tenants and channels map to NATS streams and subjects, and the requests that find, create and write to a
+// How tenants and channels map to JetStream streams and subjects, and the requests that find, create and write to a
 // stream.
 
 import { createHash } from 'node:crypto'
@@ -36,12 +36,13 @@ import {
 } from './nats.js'
 
 /**
- * Matches the names that can appear unchanged in a stream name or subject. Other names are encoded, with a leading
- * underscore.
+ * Matches the names that can appear unchanged in a JetStream stream name or subject. Other names are encoded, with a
+ * leading underscore.
  */
 const plain = /^[A-Za-z0-9-][A-Za-z0-9_-]{0,63}$/
 /**
- * The maximum length of an encoded name. NATS uses the stream name as a directory name, which is limited to 255 bytes.
+ * The maximum length of an encoded name. NATS uses the JetStream stream name as a directory name, which is limited to
+ * 255 bytes.
  */
 const encodedMax = 160
 
@@ -81,8 +82,8 @@ export const formatAnnouncementSubject = (prefix: string): string => `${prefix}.
 export const formatSurveySubject = (prefix: string, to = 'all'): string => `${prefix}.survey.${encodeToken(to)}`
 
 /**
- * Returns the id of a stream. The id includes the creation time, so a stream that was deleted and recreated has a
- * different id.
+ * Returns the id of a JetStream stream. The id includes the creation time, so a stream that was deleted and recreated
+ * has a different id.
  */
 const createStreamId = (name: string, created: string): NodeId => {
   const digest = createHash('sha256').update(`${name}\n${created}`).digest()
@@ -90,7 +91,7 @@ const createStreamId = (name: string, created: string): NodeId => {
 }
 
 /**
- * Returns the creation time that identifies a stream. NATS may report another time after a restart (see
+ * Returns the creation time that identifies a JetStream stream. NATS may report another time after a restart (see
  * `findings/nats-stream-creation-time-changes.sh`), so nodes copy the first one into the stream's description. A stream
  * that never had a message may carry the description of a deleted stream, so its description is ignored.
  */
@@ -100,12 +101,12 @@ const createdOf = ({ config, created, state }: Pick<StreamInfo, 'config' | 'crea
   return recorded && hasHadMessages ? recorded : String(created)
 }
 
-/** The interval at which a request for a stream's info is repeated while the stream has no leader. */
+/** The interval at which a request for a JetStream stream's info is repeated while the stream has no leader. */
 const repeatMs = 200
 
 /**
- * Returns the NATS stream of a tenant. A missing stream is created if `creates` is true, and otherwise the result is
- * undefined. Rejects if the stream does not elect a leader in time.
+ * Returns the JetStream stream of a tenant. A missing stream is created if `creates` is true, and otherwise the result
+ * is undefined. Rejects if the stream does not elect a leader in time.
  */
 export const openStream = async (
   access: NatsAccess,
@@ -141,11 +142,12 @@ export const openStream = async (
     const last = await access.manager.streams.getMessage(name, { seq: stream.last })
     lacksLast = !last
   }
-  // If another node has just created the stream, `create` returns it without markers, and this node reads them itself.
+  // If another node has just created the JetStream stream, `create` returns it without markers, and this node reads
+  // them itself.
   return { ...stream, lacksLast, hasMarkers: info.state.subjects?.[markers] !== undefined }
 }
 
-/** Returns for how long a tenant's stream must retain messages. */
+/** Returns for how long a tenant's JetStream stream must retain messages. */
 const ageMsOf = (options: JetStreamOptions, tenant: string): number => {
   const { channelRetention, retentionSeconds, jetstreamRetentionSeconds, presenceTimeout } = options
   if (tenant === valueTenantOf(revocationTenant)) return revocationLimits.keptMs.ban
@@ -159,8 +161,8 @@ const ageMsOf = (options: JetStreamOptions, tenant: string): number => {
 }
 
 /**
- * Returns a stream's info as reported by its leader, or undefined if the stream does not exist. The request is
- * repeated, because NATS drops requests while it elects a leader. The info counts the messages of `subject`.
+ * Returns a JetStream stream's info as reported by its leader, or undefined if the stream does not exist. The request
+ * is repeated, because NATS drops requests while it elects a leader. The info counts the messages of `subject`.
  */
 export const askLeader = async (
   { nats, manager }: NatsAccess,
@@ -196,14 +198,15 @@ export const askLeader = async (
 const hasLeader = ({ config, cluster }: StreamInfo): boolean => config.num_replicas === 1 || Boolean(cluster?.leader)
 
 /**
- * The size limit of a stream of presence leases or of revocations, as a fraction of the limit of a message stream. It
- * can be small, because only the latest lease of each room member matters, and revocations are saved as last values.
+ * The size limit of a JetStream stream of presence leases or of revocations, as a fraction of the limit of a message
+ * stream. It can be small, because only the latest lease of each room member matters, and revocations are saved as last
+ * values.
  */
 const leaseShare = 1 / 8
 
 /**
- * Returns the retention limits of a new stream. A full stream of saved values refuses new ones, because dropping the
- * oldest would lift bans.
+ * Returns the retention limits of a new JetStream stream. A full stream of saved values refuses new ones, because
+ * dropping the oldest would lift bans.
  */
 const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConfig> => {
   const max_age = ageMsOf(options, tenant) * nanosPerMs
@@ -215,9 +218,9 @@ const limitsOf = (options: JetStreamOptions, tenant: string): Partial<StreamConf
 }
 
 /**
- * Creates a stream, and then fetches its info from the stream's leader. The response to the create request is not used:
- * if several nodes create the stream concurrently, that response may have the wrong creation time, which would give a
- * wrong stream id.
+ * Creates a JetStream stream, and then fetches its info from the stream's leader. The response to the create request is
+ * not used: if several nodes create the stream concurrently, that response may have the wrong creation time, which
+ * would give a wrong stream id.
  */
 const create = async (access: NatsAccess, options: JetStreamOptions, tenant: string): Promise<StreamInfo> => {
   const name = formatStreamName(options.jetstreamPrefix, tenant)
@@ -241,8 +244,8 @@ const create = async (access: NatsAccess, options: JetStreamOptions, tenant: str
 }
 
 /**
- * True if the size limit may be what has deleted the stream's first messages. NATS drops whole messages, so a stream at
- * its size limit may be well below that limit.
+ * True if the size limit may be what has deleted the JetStream stream's first messages. NATS drops whole messages, so a
+ * stream at its size limit may be well below that limit.
  */
 const mayBeFull = ({ config, state }: Pick<StreamInfo, 'config' | 'state'>): boolean =>
   config.max_bytes > 0 && state.first_seq > 1 && 2 * state.bytes > config.max_bytes
@@ -250,8 +253,8 @@ const mayBeFull = ({ config, state }: Pick<StreamInfo, 'config' | 'state'>): boo
 export const streamFrom = ({ config, created, state }: StreamInfo): JetStreamDescription => ({
   id: createStreamId(config.name, createdOf({ config, created, state })),
   name: config.name,
-  // NATS reports 0 as the first sequence number of a stream that never had a message, but its first message will be
-  // number 1.
+  // NATS reports 0 as the first sequence number of a JetStream stream that never had a message, but its first message
+  // will be number 1.
   first: Math.max(1, state.first_seq),
   last: state.last_seq,
   messages: state.messages,
@@ -274,7 +277,7 @@ export type TenantResult = WithoutTenant<TenantEvent>
 const confirmMs = 2000
 /** The bytes reserved for the message id header, which NATS counts towards the size of the message. */
 const headerBytes = 128
-/** The JetStream error code for a message that exceeds the stream's maximum message size. */
+/** The JetStream error code for a message that exceeds the JetStream stream's maximum message size. */
 const tooLarge = 10054
 
 /** Returns the sequence number in the response to a write, or throws the error of NATS with its `code`. */
@@ -284,7 +287,7 @@ export const readConfirmation = (reply: Msg): number => {
   throw Object.assign(new Error(error?.description ?? 'NATS has refused it'), { code: error?.err_code })
 }
 
-/** Publishes a batch as one stream message and returns the server's response. */
+/** Publishes a batch as one JetStream message and returns the server's response. */
 export const store = async (
   { nats, connection }: NatsAccess,
   prefix: string,

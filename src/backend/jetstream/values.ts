@@ -1,5 +1,5 @@
-// Writes and reads the stream in which a tenant's last values are saved. Like a bucket of the NATS key-value store, the
-// stream keeps one message for each subject, and is written with compare-and-set.
+// Writes and reads the JetStream stream in which a tenant's last values are saved. Like a bucket of the NATS key-value
+// store, the stream keeps one message for each subject, and is written with compare-and-set.
 import { isMarkerName, valueTenantOf } from '../../core/channels/names.js'
 import { type LogRequest, replaces, type SavedValue } from '../../core/jetstream-messages.js'
 import { decodeValue, encodeValue } from './codec.js'
@@ -35,8 +35,8 @@ export const saveValues = async (
     return { subject, seq: last?.seq ?? 0, saved: last && decodeValue(last.data, tenant) }
   }
 
-  // The stream's maximum age is that of the longest retention rule. So NATS would keep a value with a shorter age long
-  // after it has expired.
+  // The JetStream stream's maximum age is that of the longest retention rule. So NATS would keep a value with a shorter
+  // age long after it has expired.
   const drop = async (channel: string, index: number): Promise<void> => {
     const { seq, saved } = await find(channel)
     if (!saved) return
@@ -63,8 +63,8 @@ export const saveValues = async (
   await Promise.allSettled(expired.map(drop))
 
   const opened = values.length > 0 ? openStream(access, options, { tenant: own, creates: true }) : undefined
-  // The marker of a purge may have to last longer than the values of any rule. If the stream dropped it earlier, purged
-  // messages would become readable again.
+  // The marker of a purge may have to last longer than the values of any rule. If the JetStream stream dropped it
+  // earlier, purged messages would become readable again.
   const markers = values.filter(({ message }) => isMarkerName(message.channel))
   const lifetimesMs = markers.map(({ message }) => (message.lastValue?.untilMs ?? 0) - serverMs)
   const ageMs = Math.ceil(Math.max(0, ...lifetimesMs))
@@ -88,7 +88,7 @@ export const saveValues = async (
   return { type: 'saved', ticket, refused }
 }
 
-/** Returns one page of saved values, beginning at the sequence number `from` of their own stream. */
+/** Returns one page of saved values, beginning at the sequence number `from` of their own JetStream stream. */
 export const restoreValues = async (
   access: NatsAccess,
   options: JetStreamOptions,
@@ -96,13 +96,14 @@ export const restoreValues = async (
 ): Promise<TenantResult> => {
   const prefix = options.jetstreamPrefix
   const own = valueTenantOf(tenant)
-  // Create a missing stream rather than believe that there are no values: a server that has just started may not know
-  // of the stream yet. If NATS has no room for it, then it does not exist.
+  // Create a missing JetStream stream rather than believe that there are no values: a server that has just started may
+  // not know of the stream yet. If NATS has no room for it, then it does not exist.
   const stream = await openStream(access, options, { tenant: own, creates: true }).catch(ignoreFull)
   if (!stream) return { type: 'restored', epoch, values: [] }
 
-  // Write an empty message to learn where the stream ends. A read is not reliable, because a new leader responds to
-  // reads before it has applied its log. If NATS is full and refuses the write, the read's result must suffice.
+  // Write an empty message to learn where the JetStream stream ends. A read is not reliable, because a new leader
+  // responds to reads before it has applied its log. If NATS is full and refuses the write, the read's result must
+  // suffice.
   const writtenSeq = await access.connection
     .request(formatSubject(prefix, own), '', { timeout: requestMs })
     .then(readConfirmation)

@@ -1,6 +1,6 @@
-// Decides when NATS deletes the messages of purged channels from a tenant's stream. A marker hides them immediately,
-// but they stay in the stream for the deduplication window: a node that loads the tenant learns the dedup keys from
-// them, and would otherwise store a retry as a new message.
+// Decides when NATS deletes the messages of purged channels from a tenant's JetStream stream. A marker hides them
+// immediately, but they stay in the stream for the deduplication window: a node that loads the tenant learns the dedup
+// keys from them, and would otherwise store a retry as a new message.
 import type { TenantEvent } from '../jetstream-messages.js'
 import type { TenantContext } from './tenant-context.js'
 
@@ -18,14 +18,17 @@ export const eraseLimits = {
  * such a request, because the node that accepted the purge may stop before the request is due.
  */
 export class Eraser {
-  /** The markers whose messages may still be in the stream, by their channel, in the order in which they are due. */
+  /**
+   * The markers whose messages may still be in the JetStream stream, by their channel, in the order in which they are
+   * due.
+   */
   readonly pending = new Map<string, { readonly seq: number; readonly dueMs: number }>()
   #sent: readonly (readonly [channel: string, seq: number])[] = []
   #nextMs = 0
 
   constructor(readonly tenant: TenantContext) {}
 
-  /** Notes a marker that the stream has stored under the sequence number `seq`, `ageMs` ago. */
+  /** Notes a marker that the JetStream stream has stored under the sequence number `seq`, `ageMs` ago. */
   committed(channel: string, seq: number, ageMs: number): void {
     const { context, reader } = this.tenant
     const delayMs = context.options.retentionMs + eraseLimits.graceMs

@@ -43,8 +43,8 @@ export const tenantLimits = {
    */
   idleMs: 120_000,
   /**
-   * The total stream size, in bytes, from which a node asks the other nodes to preload its clients' tenants for
-   * failover. Below this size, another node can load the tenants on demand in about a second.
+   * The total JetStream stream size, in bytes, from which a node asks the other nodes to preload its clients' tenants
+   * for failover. Below this size, another node can load the tenants on demand in about a second.
    */
   standbyBytes: 2 ** 22,
   /**
@@ -63,7 +63,7 @@ export const tenantLimits = {
   takeoverMs: 500,
 }
 
-/** The replicated log for the NATS JetStream backend, with one stream for each tenant. */
+/** The replicated log for the NATS JetStream backend, with one JetStream stream for each tenant. */
 export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   draining = false
   /**
@@ -79,7 +79,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   readonly hasLeft = true
   /**
    * A value whose change makes the node republish all presence member lists. The mesh backend needs that, but on
-   * JetStream all nodes read the same stream, so the value is constant.
+   * JetStream all nodes read the same JetStream stream, so the value is constant.
    */
   readonly announcerTerm = ''
   readonly counters = { views: 0, stream_fetches: 0, stream_restarts: 0, stream_holes: 0 }
@@ -95,7 +95,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   #nextMs = Number.POSITIVE_INFINITY
   /** The tenant of each subscriber's latest request, so that a cancellation can be routed to it. */
   readonly #asked = new WeakMap<Subscriber, JetStreamTenant>()
-  /** For each user, the tenants whose streams that user has created since `sinceMs`. */
+  /** For each user, the tenants whose JetStream streams that user has created since `sinceMs`. */
   #created = { sinceMs: 0, byPrincipal: new Map<string, Set<string>>() }
   readonly #nodes = new KnownNodes(this)
   now: Now
@@ -167,7 +167,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
       // does not affect this node's own clients.
       const isOnlyStandby = standbyMs - usedMs > tenantLimits.idleMs
       if (kindOf(name) !== 'public' || isOnlyStandby) continue
-      // After a NATS outage, a stream accepts no publishes until this node has reopened it.
+      // After a NATS outage, a JetStream stream accepts no publishes until this node has reopened it.
       const isReopened = reader.checkedMs >= this.#outageMs
       if (!failure && !reader.loadsSlowly && isReopened) return undefined
       reason ??= `${name}: ${failure?.reason ?? 'the tenant is still being loaded from JetStream'}`
@@ -390,7 +390,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     const { creates } = tenant.reader
     this.#touched.push(tenant)
     tenant.heard(event)
-    // Announce a newly created stream immediately, because subscribers at other nodes may be waiting for it.
+    // Announce a newly created JetStream stream immediately, because subscribers at other nodes may be waiting for it.
     if (creates && tenant.reader.stream) this.#nodes.announceSoon()
   }
 
@@ -413,9 +413,9 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
 
   #continueStart(): void {
     for (const tenant of this.#awaited) {
-      // During start-up, stop waiting for an unreadable stream, unless another node has recently asked this node to
-      // load it as a standby. Otherwise one stream that no node can read would keep this node from serving the other
-      // tenants.
+      // During start-up, stop waiting for an unreadable JetStream stream, unless another node has recently asked this
+      // node to load it as a standby. Otherwise one stream that no node can read would keep this node from serving the
+      // other tenants.
       const isAbandoned = this.now.ms - tenant.standbyMs > this.context.options.suspectTimeoutMs
       const isHopeless = isAbandoned && tenant.reader.failure
       if (tenant.reader.isSteady || isHopeless) this.#awaited.delete(tenant)
@@ -531,8 +531,8 @@ interface Other {
 }
 
 /**
- * Tracks the other nodes that use the same NATS streams, by their announcements. The list is used to balance clients,
- * and to choose which node publishes each tenant's member lists.
+ * Tracks the other nodes that use the same JetStream streams, by their announcements. The list is used to balance
+ * clients, and to choose which node publishes each tenant's member lists.
  */
 class KnownNodes {
   /**

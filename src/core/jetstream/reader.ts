@@ -1,6 +1,6 @@
-// Follows the stream of one tenant, and tracks how far this node's copy lags behind it. `JetStreamTenant` feeds the
-// reader with the events from NATS, and asks it whether subscribers may be served. The reader passes on every stream
-// message exactly once and in order, or reports the message as deleted.
+// Follows the JetStream stream of one tenant, and tracks how far this node's copy lags behind it. `JetStreamTenant`
+// feeds the reader with the events from NATS, and asks it whether subscribers may be served. The reader passes on every
+// stream message exactly once and in order, or reports the message as deleted.
 import { describeTenant, kindOf } from '../channels/names.js'
 import type { Delivery, JetStreamDescription, LogRequest, SavedValue, TenantEvent } from '../jetstream-messages.js'
 import type { JetStreamStatus } from '../status.js'
@@ -14,26 +14,27 @@ import { endOf } from './tenant-log.js'
  */
 const silentMs = 3500
 /**
- * How often the stream's state is requested from NATS, to notice that the stream was replaced, has deleted messages or
- * has no leader. Streams of presence leases are checked more often: without a leader no lease can be renewed, and such
- * an outage must not remove users from rooms.
+ * How often the JetStream stream's state is requested from NATS, to notice that the stream was replaced, has deleted
+ * messages or has no leader. Streams of presence leases are checked more often: without a leader no lease can be
+ * renewed, and such an outage must not remove users from rooms.
  */
 const checkMs = { messages: 5000, leases: 1000 }
-/** The initial and the maximum back-off before a failed stream is opened again. */
+/** The initial and the maximum back-off before a failed JetStream stream is opened again. */
 const pauseMs = { first: 250, most: 1000 }
 /**
- * The thresholds for detecting an interruption of NATS. An interruption is assumed if a response about the stream's
- * state is more than `afterMs` late. Writes that it has delayed are expected to be stored within `recoveryMs` after it
- * ends.
+ * The thresholds for detecting an interruption of NATS. An interruption is assumed if a response about the JetStream
+ * stream's state is more than `afterMs` late. Writes that it has delayed are expected to be stored within `recoveryMs`
+ * after it ends.
  */
 export const interruption = { afterMs: 1000, recoveryMs: 3000 }
 /**
- * How long a node keeps serving subscribers from memory while it cannot read their stream. This is longer than a leader
- * election in NATS takes.
+ * How long a node keeps serving subscribers from memory while it cannot read their JetStream stream. This is longer
+ * than a leader election in NATS takes.
  */
 export const outageMs = 15_000
 /**
- * How much history a node reads when it loads a stream. It is longer than the retention period for two reasons:
+ * How much history a node reads when it loads a JetStream stream. It is longer than the retention period for two
+ * reasons:
  * - To recognize a retained message as a duplicate, the node must also read the slightly older original.
  * - The position of a Centrifugo client can be half a retention period and a heartbeat old when the client disconnects,
  *   and the client may then stay away for a whole retention period.
@@ -46,15 +47,18 @@ const loadMs = (retentionMs: number): number => 1.5 * retentionMs + 60_000
 export const slowLoadMs = 2000
 
 /**
- * A stream counts as deleted only when NATS has reported it as missing for this long. A NATS server that has just
- * started may not know of the stream yet.
+ * A JetStream stream counts as deleted only when NATS has reported it as missing for this long. A NATS server that has
+ * just started may not know of the stream yet.
  */
 export const missingMs = 4000
 /** A node's copy is stale if it is older than this, which is two heartbeats of the consumer. */
 const staleMs = 2000
 
 interface SavedValues {
-  /** The stream's last sequence number before the values were fetched. The values cover the messages up to there. */
+  /**
+   * The JetStream stream's last sequence number before the values were fetched. The values cover the messages up to
+   * there.
+   */
   readonly upTo: number
   /** The values by channel. */
   readonly values: Map<string, SavedValue>
@@ -65,46 +69,49 @@ interface SavedValues {
 /** Another node that announces a different JetStream stream for this tenant than the one that this node reads. */
 interface Rival {
   readonly name: string
-  /** The id of the other node's stream. */
+  /** The id of the other node's JetStream stream. */
   readonly id: string
   /** When the difference was first seen, and when it is forgotten unless the other node announces it again. */
   readonly sinceMs: number
   readonly untilMs: number
-  /** True if this node has checked its own stream since `sinceMs`, and the two still differ. */
+  /** True if this node has checked its own JetStream stream since `sinceMs`, and the two still differ. */
   isConfirmed?: true
 }
 
 interface JetStreamListener extends TenantContext {
-  /** Called when the stream has been deleted, and possibly replaced by a new one. */
+  /** Called when the JetStream stream has been deleted, and possibly replaced by a new one. */
   reset(): void
-  /** Called with each stream message in order. `ageMs` is the time since the stream stored it. */
+  /** Called with each JetStream message in order. `ageMs` is the time since the stream stored it. */
   take(message: Delivery, ageMs: number): void
   /**
-   * Called when the stream's state has been checked or the stream has become unreadable, so that waiting requests can
-   * be served or refused.
+   * Called when the JetStream stream's state has been checked or the stream has become unreadable, so that waiting
+   * requests can be served or refused.
    */
   changed(): void
 }
 
 /**
- * Follows a stream in order through a NATS consumer. If the consumer fails, a new one starts after the last message
- * read. A missing message is read again if it was lost in transit, or reported as a gap if the stream has deleted it.
+ * Follows a JetStream stream in order through a NATS consumer. If the consumer fails, a new one starts after the last
+ * message read. A missing message is read again if it was lost in transit, or reported as a gap if the stream has
+ * deleted it.
  */
 export class JetStreamReader {
   state: JetStreamStatus['state'] = 'opening'
-  /** The stream's state at the last check. Undefined before the first check, and if the tenant has no stream. */
+  /**
+   * The JetStream stream's state at the last check. Undefined before the first check, and if the tenant has no stream.
+   */
   stream: JetStreamDescription | undefined
-  /** True while this node tries to create the stream. */
+  /** True while this node tries to create the JetStream stream. */
   creates = false
-  /** The sequence number of the next stream message to read. */
+  /** The sequence number of the next JetStream message to read. */
   next = 0
-  /** When the last successful request for the stream's state was sent. */
+  /** When the last successful request for the JetStream stream's state was sent. */
   checkedMs = Number.NEGATIVE_INFINITY
   /** This node has read all messages that were stored before this time, on its monotonic clock. */
   currentMs = 0
-  /** True once the initial load of the stream has finished, or it is known that the tenant has no stream. */
+  /** True once the initial load of the JetStream stream has finished, or it is known that the tenant has no stream. */
   isLoaded = false
-  /** Why the stream cannot be read at present. This text is included in the refusals that clients get. */
+  /** Why the JetStream stream cannot be read at present. This text is included in the refusals that clients get. */
   reason = 'it has not been opened yet'
   /** True if a request to NATS has failed since the current consumer started. */
   #hasFailed = false
@@ -121,8 +128,8 @@ export class JetStreamReader {
   /** The number of messages that were waiting when the current consumer started. */
   #pending = Number.POSITIVE_INFINITY
   /**
-   * The sequence number of the stream's last message when the current read began. The load waits for that message,
-   * because a lagging replica may not count it in `#pending`.
+   * The sequence number of the JetStream stream's last message when the current read began. The load waits for that
+   * message, because a lagging replica may not count it in `#pending`.
    */
   #lastAtRead = 0
   /** How far the clock of the NATS servers is ahead of this node's monotonic clock, in milliseconds. */
@@ -131,27 +138,31 @@ export class JetStreamReader {
   #lagMs = 0
   #steadyFromMs = 0
   /**
-   * The sequence number up to which a load does not wait for messages, because the stream has deleted them. A later
-   * message that the consumer does not deliver is merely delayed, because a replica may serve a consumer before it has
-   * all messages. See `findings/nats-consumer-misses-confirmed-messages.sh`.
+   * The sequence number up to which a load does not wait for messages, because the JetStream stream has deleted them. A
+   * later message that the consumer does not deliver is merely delayed, because a replica may serve a consumer before
+   * it has all messages. See `findings/nats-consumer-misses-confirmed-messages.sh`.
    */
   #deletedUpTo = 0
   /**
-   * The sequence number of the first unread message at the last periodic check of the stream, or 0 if all were read. If
-   * that message is still unread at the next check, the NATS consumer is stuck.
+   * The sequence number of the first unread message at the last periodic check of the JetStream stream, or 0 if all
+   * were read. If that message is still unread at the next check, the NATS consumer is stuck.
    */
   #stuckAt = 0
   /** The sequence number of the last message that this node had read when it sent the latest `open` request. */
   #readAtOpen = 0
   /**
-   * The saved last values, while the stream is being loaded. They stand in for the messages that the load skips.
+   * The saved last values, while the JetStream stream is being loaded. They stand in for the messages that the load
+   * skips.
    */
   #saved: SavedValues | undefined
   /** True if messages must be skipped, so that the saved last values must be fetched before the next read. */
   #needsValues = false
-  /** Since when NATS has reported the stream as missing. Undefined if the last check has found it. */
+  /** Since when NATS has reported the JetStream stream as missing. Undefined if the last check has found it. */
   #missingMs: number | undefined
-  /** If the stream was full and has dropped presence leases: the time by which their owners will have renewed them. */
+  /**
+   * If the JetStream stream was full and has dropped presence leases: the time by which their owners will have renewed
+   * them.
+   */
   #completeFromMs = 0
   #rival: Rival | undefined
   readonly #patience = new Patience()
@@ -159,7 +170,8 @@ export class JetStreamReader {
   constructor(readonly tenant: JetStreamListener) {}
 
   /**
-   * True if the stream exists and its initial load is complete, so that this node can recognize duplicate publishes.
+   * True if the JetStream stream exists and its initial load is complete, so that this node can recognize duplicate
+   * publishes.
    */
   get isOpen(): boolean {
     return this.isLoaded && this.stream !== undefined
@@ -177,16 +189,16 @@ export class JetStreamReader {
 
   /**
    * The reason why subscribers must be refused, or undefined if they can be served. A node that lags too far behind the
-   * stream refuses them, because they would believe that they are up to date.
+   * JetStream stream refuses them, because they would believe that they are up to date.
    */
   get failure(): string | undefined {
     if (this.conflict) return this.conflict
     if (!this.isLoaded) return this.state === 'lost' ? this.reason : undefined
     const { maxObserverLagMs } = this.tenant.context.options
     const behindMs = this.#nowMs - this.currentMs
-    // No messages are arriving. If this node was keeping up with the stream, assume a NATS leader election, during
-    // which nothing is stored, and allow extra time. If the node was already lagging, allow none: a congested link is
-    // more likely, and the stream keeps growing.
+    // No messages are arriving. If this node was keeping up with the JetStream stream, assume a NATS leader election,
+    // during which nothing is stored, and allow extra time. If the node was already lagging, allow none: a congested
+    // link is more likely, and the stream keeps growing.
     const waitLimitMs = this.#lagMs < interruption.afterMs ? outageMs : 0
     const isRecent = behindMs <= Math.max(waitLimitMs, maxObserverLagMs)
     if (isRecent && this.#lagMs <= maxObserverLagMs) return undefined
@@ -194,8 +206,8 @@ export class JetStreamReader {
   }
 
   /**
-   * An error message if another node uses a different stream for this tenant. This node must then refuse the tenant,
-   * because its subscribers would miss the other node's messages.
+   * An error message if another node uses a different JetStream stream for this tenant. This node must then refuse the
+   * tenant, because its subscribers would miss the other node's messages.
    */
   get conflict(): string | undefined {
     const rival = this.#rival
@@ -205,7 +217,7 @@ export class JetStreamReader {
     return `node ${rival.name} uses another stream for ${this.tenant.name}: connect all nodes to one JetStream domain`
   }
 
-  /** Compares this node's stream with the one that another node announces. */
+  /** Compares this node's JetStream stream with the one that another node announces. */
   compare(name: string, id: string): void {
     if (id === '' || id === this.stream?.id) return
     const known = this.#rival && this.#rival.untilMs >= this.#nowMs ? this.#rival : { sinceMs: this.#nowMs }
@@ -213,7 +225,7 @@ export class JetStreamReader {
     this.check()
   }
 
-  /** True if NATS says that the stream is missing, but has not said so for long enough to be believed. */
+  /** True if NATS says that the JetStream stream is missing, but has not said so for long enough to be believed. */
   get mayExist(): boolean {
     return this.#missingMs !== undefined && this.checkedMs < this.#missingMs + missingMs
   }
@@ -231,7 +243,7 @@ export class JetStreamReader {
     return !this.isLoaded && this.state === 'loading' && this.#nowMs - this.#readMs > slowLoadMs
   }
 
-  /** True if this node is up to date with the stream, and NATS has not been interrupted recently. */
+  /** True if this node is up to date with the JetStream stream, and NATS has not been interrupted recently. */
   get isSteady(): boolean {
     const isCurrent = this.state === 'absent' || (this.state === 'following' && this.#lagMs < interruption.afterMs)
     return isCurrent && !this.#isOverdue && !this.lacksLeases && this.#nowMs >= this.#steadyFromMs
@@ -255,26 +267,27 @@ export class JetStreamReader {
 
   /**
    * True if NATS must have lost message `seq`, which a subscriber has received from another node. The message counts as
-   * lost if the stream ended before `seq` when last checked, and this node has not read it either. The result is always
-   * false for a stream with several replicas, where a new leader may merely be lagging.
+   * lost if the JetStream stream ended before `seq` when last checked, and this node has not read it either. The result
+   * is always false for a stream with several replicas, where a new leader may merely be lagging.
    */
   endsBefore(seq: number): boolean {
     return this.stream?.replicas === 1 && seq > Math.max(this.stream.last, this.next - 1)
   }
 
   /**
-   * Sends an `open` request, which asks NATS for the stream's state. Unlike `check`, this method sends the request even
-   * if an earlier `open` request is still in flight.
+   * Sends an `open` request, which asks NATS for the JetStream stream's state. Unlike `check`, this method sends the
+   * request even if an earlier `open` request is still in flight.
    */
   open(): void {
     if (this.#openingMs === undefined) this.#readAtOpen = this.next - 1
     this.#openingMs = this.#nowMs
     const { name } = this.tenant
-    // Try to create the stream of revocations before believing that there is none, which would admit banned users.
+    // Try to create the JetStream stream of revocations before believing that there is none, which would admit banned
+    // users.
     this.#ask({ type: 'open', tenant: name, creates: this.creates || kindOf(name) === 'revocations' })
   }
 
-  /** Requests the stream's state from NATS now, unless such a request is already in flight. */
+  /** Requests the JetStream stream's state from NATS now, unless such a request is already in flight. */
   check(): void {
     if (this.#openingMs === undefined) this.open()
   }
@@ -297,8 +310,8 @@ export class JetStreamReader {
   }
 
   /**
-   * Handles a failed request to NATS by marking the stream as lost. If the stream is not loaded yet, the first failure
-   * is only retried, because a new stream may still be electing its leader.
+   * Handles a failed request to NATS by marking the JetStream stream as lost. If the stream is not loaded yet, the
+   * first failure is only retried, because a new stream may still be electing its leader.
    */
   #failed(reason: string): void {
     if (this.isOpen || this.#hasFailed) this.lose(reason)
@@ -307,8 +320,8 @@ export class JetStreamReader {
   }
 
   /**
-   * Abandons the current consumer, and opens the stream again. If the stream was never loaded, queued polls and
-   * publishes keep waiting instead of being refused.
+   * Abandons the current consumer, and opens the JetStream stream again. If the stream was never loaded, queued polls
+   * and publishes keep waiting instead of being refused.
    */
   #openAgain(): void {
     this.#epoch = 0
@@ -361,7 +374,8 @@ export class JetStreamReader {
       case 'idle':
         this.#heardMs = this.#nowMs
         // Restart the consumer if the server has delivered more messages than have arrived. Also restart it if it goes
-        // idle during the initial load, which means that the stream has deleted the messages that were still pending.
+        // idle during the initial load, which means that the JetStream stream has deleted the messages that were still
+        // pending.
         if (event.delivery > this.#delivery || this.state === 'loading') this.#again()
         else if (this.next > (this.stream?.last ?? 0)) this.#reach(0)
         break
@@ -386,8 +400,8 @@ export class JetStreamReader {
     this.#checkAtMs = this.#nowMs + this.#checkMs
     this.reason = ''
 
-    // Treat the stream as replaced if it now ends before a message that this node has read. After a power failure, a
-    // single NATS server may lose its newest messages and reuse their sequence numbers. A stream that was
+    // Treat the JetStream stream as replaced if it now ends before a message that this node has read. After a power
+    // failure, a single NATS server may lose its newest messages and reuse their sequence numbers. A stream that was
     // missing may have been restored from a backup. In other cases, a new leader is merely lagging.
     const mayLoseMessages = stream?.replicas === 1 || wasMissing
     const hasShrunk = stream !== undefined && mayLoseMessages && stream.last < this.#readAtOpen
@@ -422,7 +436,7 @@ export class JetStreamReader {
   }
 
   /**
-   * Serves this tenant as empty, because NATS has no stream for it yet. When that stream is created, this
+   * Serves this tenant as empty, because NATS has no JetStream stream for it yet. When that stream is created, this
    * node reads the stream from its first message.
    */
   #awaitStream(): void {
@@ -465,8 +479,8 @@ export class JetStreamReader {
     this.#deletedUpTo = lacksLast ? upTo : first - 1
     this.#lastAtRead = upTo
 
-    // Restoring also creates the stream of saved values. For revocations it is therefore done even if there are none
-    // yet: NATS limits the number of streams, and tenants could otherwise use them all before the first ban.
+    // Restoring also creates the JetStream stream of saved values. For revocations it is therefore done even if there
+    // are none yet: NATS limits the number of streams, and tenants could otherwise use them all before the first ban.
     const isFirstLoad = this.next === 0
     const mayHaveSaved = upTo > 0 || kindOf(this.tenant.name) === 'revocations'
     const mustRestore = this.#needsValues || (isFirstLoad && mayHaveSaved)
@@ -492,8 +506,8 @@ export class JetStreamReader {
   #startConsumer(): void {
     const { name, context } = this.tenant
     this.#consumerMs = this.#nowMs
-    // Compute the start time from the timestamp of the stream's last message, and not from this node's clock, which may
-    // be wrong.
+    // Compute the start time from the timestamp of the JetStream stream's last message, and not from this node's clock,
+    // which may be wrong.
     const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - loadMs(context.options.retentionMs))
     const from = this.next > 0 ? this.next : { sinceMs }
     this.#ask({ type: 'read', tenant: name, epoch: this.#epoch, from })
@@ -544,7 +558,7 @@ export class JetStreamReader {
   /**
    * Returns the age of a message by the clock of the NATS servers. Also corrects this node's estimate of that clock if
    * the age is impossible. An age is impossible if it is negative, or if it dates the message before a check at which
-   * the stream did not yet contain it.
+   * the JetStream stream did not yet contain it.
    */
   #measureAge({ seq, storedMs }: Delivery): number {
     const ageMaxMs = seq > (this.stream?.last ?? 0) ? this.#nowMs - this.checkedMs : Number.POSITIVE_INFINITY
@@ -554,8 +568,8 @@ export class JetStreamReader {
   }
 
   /**
-   * Updates this node's lag behind the stream, given that it has now read every message older than `ageMs`. The old
-   * messages that are read during the initial load do not count as lag.
+   * Updates this node's lag behind the JetStream stream, given that it has now read every message older than `ageMs`.
+   * The old messages that are read during the initial load do not count as lag.
    */
   #reach(ageMs: number): void {
     this.currentMs = Math.max(this.currentMs, this.#nowMs - ageMs)
@@ -575,7 +589,8 @@ export class JetStreamReader {
       return false
     }
 
-    // A full stream may have dropped live leases. Their owners write each again within half of the presence timeout.
+    // A full JetStream stream may have dropped live leases. Their owners write each again within half of the presence
+    // timeout.
     if (kindOf(this.tenant.name) === 'leases' && this.stream?.spanMs !== undefined)
       this.#completeFromMs = this.#nowMs + this.tenant.context.options.presenceTimeoutMs / 2 - this.stream.spanMs
 

@@ -28,7 +28,7 @@ export interface SharedState {
   takeNumber(): number
   /**
    * True if this node is responsible for publishing the presence member lists of this tenant. As a side effect, opens
-   * the tenant's stream of presence leases if necessary.
+   * the tenant's JetStream stream of presence leases if necessary.
    */
   announces(tenant: string): boolean
   /** How long a node that has loaded the presence leases waits before it publishes member lists. */

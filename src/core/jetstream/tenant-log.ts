@@ -28,8 +28,8 @@ import type { Subscribe } from '../step.js'
 const offsetsPerBatch = 1024
 
 /**
- * A placeholder id for a tenant that has no stream yet. A cursor with this id continues at the beginning of the
- * stream once it is created.
+ * A placeholder id for a tenant that has no JetStream stream yet. A cursor with this id continues at the beginning of
+ * the stream once it is created.
  */
 const noStream = makeJetStreamId(0, 0)
 
@@ -56,13 +56,13 @@ export class TenantLog {
   readonly store: MessageStore
   origin: OriginLog
   /**
-   * A side result of the last call of `before()`: true if the poll's cursor names a newer stream than the one that this
-   * node is reading.
+   * A side result of the last call of `before()`: true if the poll's cursor names a newer JetStream stream than the one
+   * that this node is reading.
    */
   metNewer = false
   /**
-   * The sequence number of the last stream message that a poll's cursor has passed. `before()` sets it as a second
-   * result, for the poll that it has just examined.
+   * The sequence number of the last JetStream message that a poll's cursor has passed. `before()` sets it as a
+   * second result, for the poll that it has just examined.
    */
   lastRead = 0
   #defersAll = false
@@ -97,8 +97,8 @@ export class TenantLog {
   }
 
   /**
-   * Switches to the tenant's first stream when it is created. Subscribers that were already waiting keep waiting, and
-   * miss nothing.
+   * Switches to the tenant's first JetStream stream when it is created. Subscribers that were already waiting keep
+   * waiting, and miss nothing.
    */
   adopt(stream: NodeId): void {
     this.store.orderedLog.remove(noStream)
@@ -118,7 +118,10 @@ export class TenantLog {
     this.#defersAll = false
   }
 
-  /** Skips the stream messages up to `seq`, which the stream has deleted or which are older than this node retains. */
+  /**
+   * Skips the JetStream messages up to `seq`, which the stream has deleted or which are older than this node
+   * retains.
+   */
   missed(seq: number): void {
     const offset = endOf(seq)
     this.origin.skip(offset, offset, 0)
@@ -128,7 +131,10 @@ export class TenantLog {
     if (this.store.subscribers.waiting > 0) this.store.channels.touchAll()
   }
 
-  /** Commits those saved values that were among the unread stream messages up to `seq`, each at its own position. */
+  /**
+   * Commits those saved values that were among the unread JetStream messages up to `seq`, each at its own
+   * position.
+   */
   restore(saved: Iterable<SavedValue>, seq: number): void {
     const { orderedLog } = this.store
     const serverMs = orderedLog.clockMs()
@@ -145,7 +151,7 @@ export class TenantLog {
 
   /**
    * Commits the batch of messages that one JetStream message contains, and returns them. `ageMs` is the time since the
-   * stream stored the batch.
+   * JetStream stream stored the batch.
    */
   take({ seq, storedMs, batch }: JetStreamMessage, ageMs: number, now: Now): readonly CommittedMessage[] {
     const messages = batch?.messages ?? []
@@ -188,8 +194,8 @@ export class TenantLog {
 
   /**
    * Decides whether a poll needs messages that this node has evicted from memory but JetStream may still have. If so,
-   * returns the log position from which to fetch them, and otherwise undefined. `first` is the stream's oldest sequence
-   * number.
+   * returns the log position from which to fetch them, and otherwise undefined. `first` is the JetStream stream's
+   * oldest sequence number.
    */
   before(request: Subscribe, first: number): ReadPosition | undefined {
     this.metNewer = false
@@ -199,7 +205,7 @@ export class TenantLog {
 
     // If a client of Tryton (an ERP system) presents a cursor from a different log, send it only the messages within
     // the retention time, as the mesh backend does. These clients display every message that they get, so they must not
-    // receive the stream's whole history.
+    // receive the JetStream stream's whole history.
     if (start.missed && request.lenientMs !== undefined) start.recentMs = this.context.options.retentionMs
     // A request for the last N messages (`from=last`) may time out and return a cursor that continues its search. Serve
     // such a cursor from the JetStream stream, even if this node has the messages in memory.
@@ -207,8 +213,8 @@ export class TenantLog {
     // The node has all last values in memory.
     if (this.#hasOnly(request, ({ lastsMs }) => lastsMs !== undefined)) return undefined
 
-    // A purge leaves a hole in the stream. If served from memory, every subscriber with a cursor before that hole would
-    // get a gap. So read from JetStream, which gives a gap only to the subscribers of the purged channels.
+    // A purge leaves a hole in the JetStream stream. If served from memory, every subscriber with a cursor before that
+    // hole would get a gap. So read from JetStream, which gives a gap only to the subscribers of the purged channels.
     const reached = this.reached(start)
     const meetsHole = !start.isFresh && reached < Math.min(this.origin.evictedUpTo, this.store.channels.purges.latest)
     const offset = Math.max(reached, endOf(first - 1), meetsHole ? 0 : this.agedUpTo(request))
@@ -237,7 +243,7 @@ export class TenantLog {
 
   /**
    * True if the poll asks only for the newest or most recent messages, and this node has all of those in memory.
-   * Messages up to the log position `offset` are ignored, because the stream has deleted them.
+   * Messages up to the log position `offset` are ignored, because the JetStream stream has deleted them.
    */
   #keepsNewest(request: Subscribe, start: ReadPosition, offset: number): boolean {
     const { last = 0, recentMs } = start
@@ -326,8 +332,8 @@ export class TenantLog {
 }
 
 /**
- * Returns the log position of the message at `index` in a batch of `count` messages, which the stream stores under the
- * sequence number `seq`.
+ * Returns the log position of the message at `index` in a batch of `count` messages, which the JetStream stream stores
+ * under the sequence number `seq`.
  */
 export const offsetOf = (seq: number, index: number, count: number): number =>
   index === count - 1 ? endOf(seq) : seq * offsetsPerBatch + index
@@ -336,7 +342,7 @@ export const offsetOf = (seq: number, index: number, count: number): number =>
 export const endOf = (seq: number): number => (seq + 1) * offsetsPerBatch - 1
 
 /**
- * Returns the sequence number of the first stream message that a subscriber at this log position has not read
+ * Returns the sequence number of the first JetStream message that a subscriber at this log position has not read
  * completely.
  */
 export const seqAfter = (offset: number): number => Math.floor((offset + 1) / offsetsPerBatch)

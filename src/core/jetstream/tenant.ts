@@ -1,6 +1,6 @@
 // One tenant on JetStream, while this node has it open. `JetStreamLog` passes each publish and poll here, where it is
-// served from memory, served from the stream, queued or refused. A subscriber is refused rather than served from data
-// that is known to be outdated.
+// served from memory, served from the JetStream stream, queued or refused. A subscriber is refused rather than served
+// from data that is known to be outdated.
 
 import type { Refusal } from '../../shared/errors.js'
 import { type PendingPublish, PendingPublishes, Publishing, type PublishLog, stopping } from '../admission.js'
@@ -41,8 +41,8 @@ const joinPauseMs = 5000
 const correctionMs = 500
 
 /**
- * One open tenant on JetStream: its stream, the messages that this node retains in memory, and the publishes in
- * progress.
+ * One open tenant on JetStream: its JetStream stream, the messages that this node retains in memory, and the publishes
+ * in progress.
  */
 export class JetStreamTenant {
   log: TenantLog
@@ -61,9 +61,9 @@ export class JetStreamTenant {
   /** The arrival time of each poll that was postponed. */
   readonly #receivedMs = new WeakMap<Subscribe, number>()
   /**
-   * True once this node has published to the tenant's stream, which proves that the stream has existed. The node's
-   * internal presence messages may recreate a deleted stream only if this is true, because they must never create a
-   * tenant's first stream.
+   * True once this node has published to the tenant's JetStream stream, which proves that the stream has existed. The
+   * node's internal presence messages may recreate a deleted stream only if this is true, because they must never
+   * create a tenant's first stream.
    */
   #isWritten = false
   /**
@@ -126,8 +126,8 @@ export class JetStreamTenant {
   }
 
   /**
-   * The refusal that subscribers get while this node lags behind the tenant's stream or cannot read it. Undefined if
-   * subscribers can be served.
+   * The refusal that subscribers get while this node lags behind the tenant's JetStream stream or cannot read it.
+   * Undefined if subscribers can be served.
    */
   get failure(): Refusal | undefined {
     const { failure } = this.reader
@@ -154,8 +154,8 @@ export class JetStreamTenant {
   }
 
   /**
-   * The error that a client's publish gets while this node cannot read the stream. The node's own presence leases are
-   * still written: a client can retry at another node, but no other node would write these leases.
+   * The error that a client's publish gets while this node cannot read the JetStream stream. The node's own presence
+   * leases are still written: a client can retry at another node, but no other node would write these leases.
    */
   get #refusal(): Refusal | undefined {
     const { state, reason } = this.reader
@@ -181,8 +181,8 @@ export class JetStreamTenant {
   }
 
   /**
-   * The number of replicas that an acknowledged message has: a majority of the stream's replicas. It is Infinity until
-   * the stream is open, so that `minReplicas` refuses nothing prematurely.
+   * The number of replicas that an acknowledged message has: a majority of the JetStream stream's replicas. It is
+   * Infinity until the stream is open, so that `minReplicas` refuses nothing prematurely.
    */
   get replicas(): number {
     const { stream } = this.reader
@@ -190,8 +190,8 @@ export class JetStreamTenant {
   }
 
   /**
-   * Starts creating the tenant's stream if it has none. Returns a refusal if this user has reached the limit on new
-   * streams.
+   * Starts creating the tenant's JetStream stream if it has none. Returns a refusal if this user has reached the limit
+   * on new streams.
    */
   #requireStream(principal: string | undefined): Refusal | undefined {
     const { reader } = this
@@ -257,8 +257,8 @@ export class JetStreamTenant {
     const receivedMs = this.#receivedMs.get(request) ?? Number.POSITIVE_INFINITY
 
     if (isCursorAhead && reader.checkedMs < receivedMs) {
-      // The cursor names a newer stream or a later message than this node knows of. Check the stream again before
-      // reporting a gap, because another node may have just created the stream or written to it.
+      // The cursor names a newer JetStream stream or a later message than this node knows of. Check the stream again
+      // before reporting a gap, because another node may have just created the stream or written to it.
       this.#postpone(request)
       reader.check()
     } else if (log.metNewer && reader.mayExist) {
@@ -273,7 +273,7 @@ export class JetStreamTenant {
     }
   }
 
-  /** Postpones a poll until the stream is loaded, or refuses it if loading has failed. */
+  /** Postpones a poll until the JetStream stream is loaded, or refuses it if loading has failed. */
   #postpone(request: Subscribe): void {
     const { subscribers } = this.log.store
     const { state, reason } = this.reader
@@ -307,8 +307,9 @@ export class JetStreamTenant {
 
     // The event may have reset the tenant, which replaces its log.
     if (log === this.log) log.store.subscribers.wake(before, true)
-    // If the stream has just finished loading, resume the polls that were waiting for it. Do so after `wake` has pushed
-    // the loaded messages to subscribers. In the opposite order, the resumed polls would get those messages twice.
+    // If the JetStream stream has just finished loading, resume the polls that were waiting for it. Do so after `wake`
+    // has pushed the loaded messages to subscribers. In the opposite order, the resumed polls would get those messages
+    // twice.
     if (!wasOpen && this.reader.isOpen) this.changed()
   }
 
@@ -361,7 +362,7 @@ export class JetStreamTenant {
   }
 
   /**
-   * Discards all state after the stream was deleted. Each subscription is ended with its last cursor, and the
+   * Discards all state after the JetStream stream was deleted. Each subscription is ended with its last cursor, and the
    * subscriber receives a gap when it resumes from that cursor.
    */
   reset(): void {
@@ -380,8 +381,8 @@ export class JetStreamTenant {
   }
 
   /**
-   * Retries the queued requests after the stream's state has changed. Polls are resubmitted through the engine, which
-   * also checks and renews their presence room memberships.
+   * Retries the queued requests after the JetStream stream's state has changed. Polls are resubmitted through the
+   * engine, which also checks and renews their presence room memberships.
    */
   changed(): void {
     const awaitedLeases = this.#correctedMs === Number.POSITIVE_INFINITY
@@ -433,8 +434,8 @@ const retryMs = 200
 const unreadMs = 1000
 
 /**
- * NATS may delete a message this long after the message has reached the stream's maximum age. The marker of a purge
- * must last until then, or the purged message would become readable again.
+ * NATS may delete a message this long after the message has reached the JetStream stream's maximum age. The marker of a
+ * purge must last until then, or the purged message would become readable again.
  */
 const expiryLagMs = 60_000
 
@@ -548,7 +549,10 @@ class StoreRequests implements PublishLog {
     this.#retries.add(stored)
   }
 
-  /** Completes the publish that a batch belongs to, now that this node has read the batch back from the stream. */
+  /**
+   * Completes the publish that a batch belongs to, now that this node has read the batch back from the JetStream
+   * stream.
+   */
   committed({ token }: JetStreamBatch, messages: readonly CommittedMessage[]): void {
     const { self } = this.tenant.context
     if (!token.startsWith(self)) return
@@ -598,7 +602,8 @@ class StoreRequests implements PublishLog {
       this.#retryAt(stored, context.results.nowMs + unreadMs)
     }
     // If NATS says that it stored the batch at a sequence number that this node has already read past, check whether
-    // the stream was deleted and recreated. In the original stream, this node would already have seen the batch.
+    // the JetStream stream was deleted and recreated. In the original stream, this node would already have seen the
+    // batch.
     if (seq < reader.next) reader.open()
   }
 
@@ -624,8 +629,8 @@ class StoreRequests implements PublishLog {
     for (const stored of this.#retries) {
       if (stored.retryAtMs > nowMs) continue
       this.#retries.delete(stored)
-      // Retry a request that may already be stored only within the first half of the stream's duplicate window. Once
-      // that window has passed, JetStream would store the request a second time.
+      // Retry a request that may already be stored only within the first half of the JetStream stream's duplicate
+      // window. Once that window has passed, JetStream would store the request a second time.
       const isRecognized = nowMs - stored.publish.sinceMs <= duplicateMs / 2
       if (stored.isUnread) this.#settle(stored, { ok: true, ids: [], duplicates: [], replicas: this.tenant.replicas })
       else if (isRecognized || stored.attempts === 0) this.#send(stored)

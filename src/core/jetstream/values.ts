@@ -1,6 +1,7 @@
-// Saves the last values of one tenant in a second stream, which keeps only the newest message of each channel. The
-// tenant's own stream gives the values their order, but deletes them when it is full or they are old. `JetStreamTenant`
-// reports each committed value here, and `JetStreamReader` restores the saved values before it skips any messages.
+// Saves the last values of one tenant in a second JetStream stream, which keeps only the newest message of each
+// channel. The tenant's own stream gives the values their order, but deletes them when it is full or they are old.
+// `JetStreamTenant` reports each committed value here, and `JetStreamReader` restores the saved values before it skips
+// any messages.
 import { joinRefusals, type Refusal } from '../../shared/errors.js'
 import type { PendingPublish } from '../admission.js'
 import { isMarkerName } from '../channels/names.js'

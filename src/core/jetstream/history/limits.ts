@@ -16,11 +16,14 @@ export const historyLimits = {
    * respond before the client library's own timeout.
    */
   waitMs: 3000,
-  /** The maximum size, in bytes, of the messages that a `last:N` read may collect while it searches the stream. */
+  /**
+   * The maximum size, in bytes, of the messages that a `last:N` read may collect while it searches the JetStream
+   * stream.
+   */
   heldBytes: 4 * 2 ** 20,
   /**
-   * A `from=last` read first searches the newest `first` messages of the stream. It then searches earlier windows, each
-   * `growth` times as large as the previous window.
+   * A `from=last` read first searches the newest `first` messages of the JetStream stream. It then searches earlier
+   * windows, each `growth` times as large as the previous window.
    */
   window: { first: 64, growth: 4 },
 }

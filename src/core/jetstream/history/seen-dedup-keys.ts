@@ -10,15 +10,15 @@ import { endOf } from '../tenant-log.js'
  */
 export class SeenDedupKeys {
   /**
-   * The stream sequence number up to which messages must be fetched for all channels, not only the subscriber's. Their
-   * idempotency keys are needed to recognize duplicates.
+   * The JetStream stream sequence number up to which messages must be fetched for all channels, not only the
+   * subscriber's. Their idempotency keys are needed to recognize duplicates.
    */
   scansUpTo = 0
   /** For each dedup key, the log position of the original message with that key. */
   readonly #offsets = new Map<string, number>()
   /**
    * How far back this history read can detect duplicates. It has seen every idempotency key and producer sequence
-   * number since stream sequence number `own` on the subscriber's channels, and since `all` on all channels.
+   * number since JetStream stream sequence number `own` on the subscriber's channels, and since `all` on all channels.
    */
   #knownFrom = { own: 0, all: 0 }
 
@@ -55,8 +55,8 @@ export class SeenDedupKeys {
   }
 
   /**
-   * True if an earlier stream message has the same idempotency key, or the same producer id and sequence number. Such a
-   * duplicate gets stored if the publishing node had not yet read the original.
+   * True if an earlier JetStream message has the same idempotency key, or the same producer id and sequence
+   * number. Such a duplicate gets stored if the publishing node had not yet read the original.
    */
   repeats({ dedupKey, number }: Owned, offset: number, message: JetStreamMessage): boolean {
     if (!dedupKey) return false
