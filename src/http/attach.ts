@@ -46,12 +46,14 @@ class ResponseRelay extends Duplex {
     super({ decodeStrings: false })
   }
 
+  /** True if this relay can take another request: the previous response is complete, and its connection is open. */
   get isIdle(): boolean {
     return !this.response && this.protocol?.isIdle === true && !this.protocol.connection.ended
   }
 
   override _read(): void {}
 
+  /** Forwards a chunk of the node's output. If the response's buffer is full, `done` waits until it has been sent. */
   override _write(chunk: string | Buffer, _encoding: string, done: () => void): void {
     const { response } = this
     const hasCapacity = !response || chunk.length === 0 || this.#relay(response, chunk)
@@ -66,14 +68,14 @@ class ResponseRelay extends Duplex {
   #relay(response: ServerResponse, chunk: string | Buffer): boolean {
     if (response.headersSent) return response.write(chunk, 'latin1')
 
-    const end = chunk.indexOf('\r\n\r\n')
-    const { status, headers } = parseHead(chunk.slice(0, end).toString('latin1'))
+    const headLength = chunk.indexOf('\r\n\r\n')
+    const { status, headers } = parseHead(chunk.slice(0, headLength).toString('latin1'))
     // Turn off chunked encoding if the client has sent `Connection: close`, as the node does on its own port. Vite's
     // development proxy sends that header, and would not tell the browser when a chunked response is cut off.
     if (!response.shouldKeepAlive) response.useChunkedEncodingByDefault = false
     response.writeHead(status, headers)
 
-    const body = chunk.slice(end + 4)
+    const body = chunk.slice(headLength + '\r\n\r\n'.length)
     const isOpenEnded = status === 200 && !headers.includes('Content-Length')
     if (isOpenEnded) {
       response.flushHeaders()
@@ -136,6 +138,10 @@ const unread = ({ socket, method, url, httpVersion, headers }: IncomingMessage, 
  */
 type Serve = (incoming: IncomingMessage, output: ServerResponse | Socket, rest?: Buffer) => void
 
+/**
+ * Returns the function that passes the requests of the program's server to the node's client port. A WebSocket upgrade
+ * hands over its whole socket. Any other request goes through a `ResponseRelay`.
+ */
 const servePort = (port: HttpServer): Serve => {
   /**
    * The `ResponseRelay` objects of each connection to the program's server. Only pipelined requests need more than one.
@@ -172,6 +178,7 @@ const servePort = (port: HttpServer): Serve => {
     // nodes.
     headers.via = '1.1 carillon'
     if (isEncrypted(incoming)) headers['x-forwarded-proto'] ??= 'https'
+    // Only an upgrade has `rest`: the bytes that node:http has already read beyond the request head.
     if (rest) {
       unread(incoming, rest)
       port.adopt(socket, addressOf(socket))
@@ -205,7 +212,7 @@ interface UpgradeChoice {
  */
 const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
   const mounts = new Map<string, Serve>()
-  /** Returns the longest prefix that matches. Of two nested prefixes, the longer one sorts last. */
+  /** Returns the longest mounted prefix of this URL. Of two nested prefixes, the longer one sorts last. */
   const prefixOf = (url = ''): string | undefined => {
     if (url === '') return undefined
     const prefixes = [...mounts.keys()].sort()
@@ -251,12 +258,12 @@ const intercept = (server: Server & UpgradeChoice): Map<string, Serve> => {
   }
 
   // Divert the requests for the node before any listener of the program sees them.
-  const emit: (event: string, ...given: unknown[]) => boolean = server.emit.bind(server)
-  server.emit = (event: string, ...given: unknown[]): boolean => {
-    const [incoming, output, rest] = given as [IncomingMessage, ServerResponse | Socket, Buffer?]
+  const emit: (event: string, ...args: unknown[]) => boolean = server.emit.bind(server)
+  server.emit = (event: string, ...args: unknown[]): boolean => {
+    const [incoming, output, rest] = args as [IncomingMessage, ServerResponse | Socket, Buffer?]
     const url = requestEvents.has(event) ? (incoming.url ?? '') : ''
     const prefix = prefixOf(url)
-    if (!prefix) return emit(event, ...given)
+    if (!prefix) return emit(event, ...args)
 
     const { socket } = incoming
     if (!outputs.has(socket)) socket.once('close', () => outputs.delete(socket))

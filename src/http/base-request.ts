@@ -244,8 +244,9 @@ export abstract class BaseRequest implements ResultHandler {
   }
 
   /**
-   * Counts this client in the occupancy of these channels and, with `isConnection`, counts its user as online. Returns
-   * the names that it must later leave. Throws NodeError if a limit is reached.
+   * Counts this client as a subscriber of these channels. If `isConnection` is true, its user also counts as online.
+   * Returns the counted names, which the caller must later pass to `OccupancyTracker.leave`. Throws NodeError if a
+   * limit is reached.
    */
   occupy(channels: readonly string[], isConnection: boolean): readonly TrackedName[] | undefined {
     const { identity, context } = this
@@ -274,14 +275,14 @@ export abstract class BaseRequest implements ResultHandler {
   #authorizePublish(messages: Publish['messages']): void {
     // Handle a publish with a single message separately. It is the usual case, and collecting its channels with
     // `flatMap` and a Set would cost several times as much as the permission check itself.
-    const only = messages.length === 1 ? messages[0] : undefined
-    const names = only ? namesIn(only.channel) : messages.flatMap(({ channel }) => namesIn(channel))
+    const onlyMessage = messages.length === 1 ? messages[0] : undefined
+    const names = onlyMessage ? namesIn(onlyMessage.channel) : messages.flatMap(({ channel }) => namesIn(channel))
 
     // The channel name of a presence update combines the room with the member. The permission applies to the room.
     const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'
     const members = isPresence ? names.map(splitPresenceName) : undefined
     const targets = members?.map(([room]) => room) ?? names
-    const channels = only && !isPresence ? targets : [...new Set(targets)]
+    const channels = onlyMessage && !isPresence ? targets : [...new Set(targets)]
 
     try {
       for (const [, member] of members ?? []) checkUser(this.identity, member)
@@ -329,6 +330,7 @@ export abstract class BaseRequest implements ResultHandler {
     this.context.node.report({ event: 'access', detail })
   }
 
+  /** Responds to a publish once the core has reported its outcome: refused, stored only in part, or fully stored. */
   settle(effect: Effect): void {
     if (effect.type !== 'published' || !this.#format) return
     const { outcome } = effect
@@ -365,6 +367,7 @@ export abstract class BaseRequest implements ResultHandler {
  */
 export const isUnnamed = (identity: Identity): boolean => identity === anonymous || identity.isServer === true
 
+/** Throws NodeError if a client with a user token acts as a room member other than its own user. */
 const checkUser = (identity: Identity, member: string): void => {
   if (!isUnnamed(identity) && member !== identity.user)
     throw new NodeError('forbidden', 'member must be the user of the token: its claim sub')

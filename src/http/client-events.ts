@@ -28,6 +28,10 @@ export class ClientEvents {
     sizeCalculation: ({ length }) => length,
   })
 
+  /**
+   * Logs an event for the client's user, and drops that user's oldest event if there are too many. For a client without
+   * a user, only refusals are logged.
+   */
   add(type: ClientEvent['type'], reason: string, { user = '', address, tenant }: Concerned): void {
     if (user === '' && type !== 'refusal') return
     // If an event repeats the user's last event, only increase its count, because refusing a request must cost less
@@ -44,9 +48,12 @@ export class ClientEvents {
     const key = shorten(user)
     const event = { type, reason: shorten(reason), address: shorten(address), tenant: shorten(tenant) }
     const earlier = this.#byUser.get(key) ?? []
-    const same = earlier.find((each) => each.type === type && each.reason === event.reason && each.tenant === tenant)
-    const others = earlier.filter((each) => each !== same).slice(1 - eventLimits.perUser)
-    this.#byUser.set(key, others.concat({ ...event, wallMs: Date.now(), count: (same?.count ?? 0) + 1 }))
+    const sameKind = earlier.find(
+      (each) => each.type === type && each.reason === event.reason && each.tenant === tenant,
+    )
+    // Keep only the newest of the other events, leaving room for the new event.
+    const others = earlier.filter((each) => each !== sameKind).slice(1 - eventLimits.perUser)
+    this.#byUser.set(key, others.concat({ ...event, wallMs: Date.now(), count: (sameKind?.count ?? 0) + 1 }))
   }
 
   /**

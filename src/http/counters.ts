@@ -19,6 +19,7 @@ const count = <Name extends string>(counts: Map<Name, number>, name: Name): void
 const descriptorAdvice =
   'new connections are closed without a response: raise the limit of open files (ulimit -n, LimitNOFILE=) or lower --max-connections'
 
+/** True if the process has run out of file descriptors, which is tested by opening the null device. */
 const lacksDescriptors = (): boolean => {
   try {
     closeSync(openSync(devNull, 'r'))
@@ -50,7 +51,8 @@ export class Counters {
   /** Error responses by the name of the limit that was reached. */
   readonly limits = new Map<Limit, number>()
   readonly events = new ClientEvents()
-  readonly #reported = new Map<string, { readonly atMs: number; since: number }>()
+  /** For each pair of address and error: when it was last logged, and how often it has occurred since then. */
+  readonly #reported = new Map<string, { readonly atMs: number; unreported: number }>()
   #lackedDescriptors = false
 
   constructor(
@@ -88,6 +90,7 @@ export class Counters {
     this.report({ event: 'http_internal_error', detail: { error: text } })
   }
 
+  /** Returns the counters under the names with which the node's status reports them. */
   counters(): { readonly [name: string]: number } {
     const { requests, fastPath, refused, cut } = this
     const limits = [...this.limits].map(([limit, count]) => [`limit_${limit}`, count] as const)
@@ -113,16 +116,20 @@ export class Counters {
     this.#lackedDescriptors = lacks
   }
 
+  /**
+   * Logs a client error, unless the same error of this address was logged within `everyMs`. Such repeats are counted,
+   * and the next log entry gives their number.
+   */
   #logOncePerAddress(address: string, what: string): void {
     const nowMs = performance.now()
     const error = `${address} ${what}`
-    const known = this.#reported.get(error)
-    if (known && nowMs - known.atMs < this.everyMs) {
-      known.since++
+    const logged = this.#reported.get(error)
+    if (logged && nowMs - logged.atMs < this.everyMs) {
+      logged.unreported++
       return
     }
-    if (!known && this.#reported.size >= reportsMax) return
-    this.#reported.set(error, { atMs: nowMs, since: 0 })
-    this.report({ event: 'http_client_error', detail: { address, what, unreported: known?.since ?? 0 } })
+    if (!logged && this.#reported.size >= reportsMax) return
+    this.#reported.set(error, { atMs: nowMs, unreported: 0 })
+    this.report({ event: 'http_client_error', detail: { address, what, unreported: logged?.unreported ?? 0 } })
   }
 }

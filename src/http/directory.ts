@@ -50,7 +50,7 @@ export class Directory {
     const withoutLoads = toByteString(JSON.stringify(list, publicFields))
     this.#listing = {
       builtMs: nowMs,
-      urls: [...members, ...observers].flatMap(({ url }) => sameUrl(url) || []),
+      urls: [...members, ...observers].flatMap(({ url }) => normalizeUrl(url) || []),
       withLoads: toByteString(JSON.stringify(list, [...publicFields, 'in_view', 'subscribers', 'view_ids', 'alone'])),
       // If the list of nodes is unchanged, keep the previous string object. Every connection compares the list with the
       // one it last sent, and that is fast for identical objects.
@@ -69,7 +69,7 @@ export class Directory {
     const { headers, context } = request
     if (isForwarded(headers)) return false
     if (!context.authenticator) return true
-    const knownUrl = sameUrl(query.get('server') ?? '')
+    const knownUrl = normalizeUrl(query.get('server') ?? '')
     return this.at().urls.includes(knownUrl)
   }
 
@@ -122,6 +122,7 @@ export class DirectoryWatch {
     return nowMs >= this.#dueMs
   }
 
+  /** If a frame is due, sends the list of nodes if it has changed since it was last sent, and otherwise a ping. */
   attend(nowMs: number): void {
     if (nowMs < this.#dueMs) return
     const list = this.directory?.at(nowMs).withoutLoads
@@ -144,7 +145,7 @@ export class DirectoryWatch {
 const publicFields = ['ready', 'cluster', 'observers', 'members', 'url', 'state', 'weight']
 
 /** Normalizes a node's URL for comparison. */
-const sameUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
+const normalizeUrl = (url: string): string => url.replace('//localhost:', '//127.0.0.1:').replace(/\/+$/, '')
 
 /**
  * Returns response fields that identify this cluster without revealing any node's address. `carillon doctor` compares

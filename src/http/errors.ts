@@ -13,6 +13,7 @@ import {
 import type { Identity } from './access/authenticator.js'
 import type { NodeHandle } from './node-handle.js'
 
+/** Returns the headers that HTTP expects with this error's status, as a list in which names and values alternate. */
 const headersOf = (code: Code, retryAfterSeconds = 1): readonly string[] => {
   const { status, retry } = errorRowOf(code)
   if (status === 426) return ['Upgrade', 'websocket']
@@ -67,7 +68,7 @@ export class ErrorWithHeaders extends NodeError {
   }
 }
 
-interface More extends ErrorDetails {
+interface ResponseDetails extends ErrorDetails {
   /** True if the publish may have succeeded despite this error. */
   readonly unknown?: boolean
   /** True if the user is banned, so that a client need not fetch a new token. */
@@ -80,14 +81,14 @@ interface More extends ErrorDetails {
 }
 
 /** Creates an error response. The body repeats the value of `Retry-After`, because WebSocket frames have no headers. */
-export const createErrorResponse = (code: Code, message: string, more: More = {}): ErrorResponse => {
-  const { unknown = false, limit, banned, retryAfterSeconds } = more
+export const createErrorResponse = (code: Code, message: string, details: ResponseDetails = {}): ErrorResponse => {
+  const { unknown = false, limit, banned, retryAfterSeconds } = details
   const { status } = errorTable[code]
-  const errors = more.errors?.map((each) => ({ ...each, status: errorTable[each.code].status }))
+  const errors = details.errors?.map((each) => ({ ...each, status: errorTable[each.code].status }))
   const body = {
     error: { code, message, limit, banned, errors },
     ...(unknown ? { outcome: 'unknown' } : {}),
-    ...(more.stored && { outcome: 'partial', ...JSON.parse(more.stored) }),
+    ...(details.stored && { outcome: 'partial', ...JSON.parse(details.stored) }),
     ...(retryAfterSeconds === undefined ? {} : { retry_after: retryAfterSeconds }),
   }
   const headers = headersOf(code, retryAfterSeconds)

@@ -22,9 +22,9 @@ const letterP = 0x50
 export const textMax = 2048
 const requestLine = /^POST (\/(\w[\w.~-]*)\/[\w/]+(?:\?cluster=[\d-]+)?) HTTP\/1\.1$/
 const headerLine = /^([A-Za-z\d-]+): ([!-~](?:[ -~]*[!-~])?)$/
-const hosts = /^[\w.:[\]-]+$/
+const hostPattern = /^[\w.:[\]-]+$/
 const upgradeLine = /^GET (\/\w[\w.~-]*\/[\w/]+(?:\?[\w.~%&=:*+,/@-]*)?) HTTP\/1\.1$/
-const lengths = /^(?:0|[1-9]\d{0,8})$/
+const lengthPattern = /^(?:0|[1-9]\d{0,8})$/
 
 /**
  * Headers that make the fast path leave a request to node:http, unless they have one of the simple values accepted
@@ -34,16 +34,18 @@ const lengths = /^(?:0|[1-9]\d{0,8})$/
  */
 const critical = /^(?:transfer-encoding|content-.*|(?:proxy-)?connection|upgrade|expect|te|trailer|set-cookie)$/
 
+/** True if this header of a POST request is simple enough for the fast path. */
 const isFit = (name: string, value: string): boolean => {
-  if (name === 'host') return hosts.test(value)
-  if (name === 'content-length') return lengths.test(value)
+  if (name === 'host') return hostPattern.test(value)
+  if (name === 'content-length') return lengthPattern.test(value)
   if (name === 'content-type') return isJson(value)
   if (name === 'connection') return value.toLowerCase() === 'keep-alive'
   return !critical.test(name)
 }
 
+/** True if this header of a WebSocket upgrade is simple enough for the fast path. */
 const isFitForUpgrade = (name: string, value: string): boolean => {
-  if (name === 'host') return hosts.test(value)
+  if (name === 'host') return hostPattern.test(value)
   if (name === 'connection') return /^(?:keep-alive, )?upgrade$/i.test(value)
   if (name === 'upgrade') return value === 'websocket'
   return !critical.test(name)
@@ -67,6 +69,10 @@ const parseHeaders = (lines: readonly string[], fits: typeof isFit): IncomingHtt
 
 type Context = Pick<RequestContext, 'options' | 'router' | 'allowedHosts'>
 
+/**
+ * Parses and checks the head of a POST request with a JSON body. Returns undefined if the head is unusual, exceeds a
+ * limit or names no suitable route. node:http then parses it, and the slow path produces any error response.
+ */
 const parseHead = (text: string, context: Context, generation: number): KnownHead | undefined => {
   const { options, router, allowedHosts } = context
   const lines = text.slice(0, -headEnd.length).split('\r\n')
@@ -126,6 +132,7 @@ export class FastPath {
   headAt(bytes: Buffer, at: number, size: number, last: KnownHead | undefined): KnownHead | undefined {
     const isCurrent = last?.generation === this.#generation
     if (isCurrent && bytes.toString('latin1', at, Math.min(size, at + last.size)) === last.text) return last
+    // Only a head that begins with the letter P can be a POST request.
     if (bytes[at] !== letterP) return undefined
     return parseHead(this.#textAt(bytes, at, size), this.context, this.#generation)
   }

@@ -21,9 +21,9 @@ export const httpDefaults = {
    */
   inboundBytes: 128 * 2 ** 20,
   /**
-   * The maximum heap memory for large request headers, fragments of WebSocket messages, and input that waits without a
-   * token. A node raises this to a quarter of `--max-memory` if that is larger. When the memory is used up, the
-   * heaviest client gets status 503, or loses connections.
+   * The maximum heap memory for large request headers, fragments of WebSocket messages, and buffered input from clients
+   * that have not authenticated yet. A node raises this to a quarter of `--max-memory` if that is larger. When the
+   * memory is used up, the heaviest client gets status 503, or loses connections.
    */
   requestMemoryBytes: 16 * 2 ** 20,
   /**
@@ -93,8 +93,8 @@ export const httpDefaults = {
   /** How often the time limits of connections are checked. A limit may therefore take effect up to this much later. */
   checkMs: 5000,
   /**
-   * The idle timeout of keep-alive connections while the node is not ready. Each one that stays in a client's pool
-   * costs that client a failed attempt.
+   * The idle timeout of keep-alive connections while the node is not ready. It is short, because a client that reuses
+   * such a connection wastes an attempt on this node.
    */
   unreadyKeepAliveMs: 1000,
   /**
@@ -105,8 +105,8 @@ export const httpDefaults = {
   /** The base time that a client has to read a response. A slower client is disconnected. */
   writeTimeoutMs: 10_000,
   /**
-   * The lowest reading speed that is accepted. A client gets one extra second to read a response for each this many
-   * bytes.
+   * The lowest reading speed that is accepted, in bytes per second. The time that a response takes at this speed is
+   * added to `writeTimeoutMs`.
    */
   writeBytesPerSecond: 64 * 1024,
   /**
@@ -214,8 +214,8 @@ export const httpDefaults = {
    */
   frameBytes: 8 * 2 ** 20,
   /**
-   * The most that is read of a message from a Centrifugo client that has not authenticated yet. Later messages may be
-   * larger by `maxMessageBytes`. A larger one closes the socket with code 1009.
+   * The maximum size in bytes of a message from a Centrifugo client that has not authenticated yet. After
+   * authentication, the limit grows by `maxMessageBytes`. A larger message closes the socket with code 1009.
    */
   connectBytes: 64 * 1024,
   /**

@@ -48,6 +48,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     all: readonly Wanted[],
     protected readonly terms: PollTerms,
   ) {
+    // The request's head is charged to the memory quota only once, with the first subscription.
     this.#parts = all.map((wanted, i) => new PollPart(this, wanted, i === 0 ? request.headBytes : 0, terms))
     this.#due = this.#parts.toReversed()
     this.#unsettled = all.length
@@ -67,6 +68,10 @@ export abstract class LongPoll<Wanted extends Asked> {
    */
   protected respond(): void {}
 
+  /**
+   * Starts the poll by passing its subscriptions to the core. If the node is busy and the client has too many unread
+   * responses, the poll is refused instead.
+   */
   begin(): void {
     const { request } = this
     const { connections, workQueue } = request.context
@@ -100,6 +105,7 @@ export abstract class LongPoll<Wanted extends Asked> {
   #send(waitMs: number): void {
     const sliceEndMs = this.#due.length > 1 ? performance.now() + this.request.context.options.turnMs : 0
     for (let part = this.#due.pop(); part; part = this.#due.pop()) {
+      // After `stopWaiting`, each subscription is read once more without waiting.
       if (part.isOpen) this.#poll(part, this.#untilMs === 0 ? 0 : waitMs)
       if (this.#due.length > 0 && performance.now() > sliceEndMs) break
     }
@@ -110,6 +116,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     else this.#due = noParts
   }
 
+  /** Queues a call of `#send` with the poll's remaining waiting time, unless one is already queued. */
   #schedule(): void {
     if (this.#isScheduled) return
     this.#isScheduled = true
@@ -150,6 +157,10 @@ export abstract class LongPoll<Wanted extends Asked> {
     })
   }
 
+  /**
+   * Handles the core's result for one subscription. Messages or a refusal finish the subscription. If the core has
+   * deferred it, it is passed to the core again later.
+   */
   settle(part: PollPart<Wanted>, effect: Effect): void {
     if (effect.type === 'page') this.#finish(part, effect.delivery)
     else if (effect.type === 'refuse') this.#finish(part, createErrorResponse(effect.code, effect.reason, effect))
@@ -162,6 +173,10 @@ export abstract class LongPoll<Wanted extends Asked> {
     }
   }
 
+  /**
+   * Adds the result of one subscription to the response. Sends the response if it is full or all subscriptions have a
+   * result. Otherwise the remaining subscriptions stop waiting, so that the response follows soon.
+   */
   #finish(part: PollPart<Wanted>, result: Delivery | ErrorResponse): void {
     part.isSettled = true
     this.#unsettled--
@@ -178,9 +193,9 @@ export abstract class LongPoll<Wanted extends Asked> {
     }
   }
 
-  /** Stops counting a subscription for occupancy. `isExpected` is true if its client will poll again. */
-  #vacate(part: PollPart<Wanted>, isExpected: boolean): void {
-    if (part.occupied) this.request.context.node.occupancy?.leave(part.occupied, isExpected, part.principal)
+  /** Stops counting a subscription for occupancy. `willPollAgain` is true if its client will poll again. */
+  #vacate(part: PollPart<Wanted>, willPollAgain: boolean): void {
+    if (part.occupied) this.request.context.node.occupancy?.leave(part.occupied, willPollAgain, part.principal)
     part.occupied = undefined
   }
 
@@ -192,6 +207,7 @@ export abstract class LongPoll<Wanted extends Asked> {
     this.#schedule()
   }
 
+  /** Cancels the subscriptions that have no result yet, without sending a response. */
   close(): void {
     this.#due = noParts
     for (const part of this.#parts) {

@@ -21,8 +21,11 @@ export interface RequestHead {
 }
 
 /** The heap memory that each header name and value takes in addition to its characters. */
-const textBytes = 32
+const stringOverheadBytes = 32
 
+/**
+ * Converts a request that node:http has parsed to a `RequestHead`, and decides whether its connection may stay open.
+ */
 export const toRequestHead = ({
   method = '',
   url = '',
@@ -35,16 +38,16 @@ export const toRequestHead = ({
   const staysOpen = isHttp10 ? /\bkeep-alive\b/i.test(connection) && !encoding : !/\bclose\b/i.test(connection)
   // Close the connection if a WebSocket upgrade or a CONNECT is refused. Further bytes may be meant for the other
   // protocol, and must not be read as an HTTP request.
-  const switches = method === 'CONNECT' || /^websocket$/i.test(upgrade)
+  const switchesProtocol = method === 'CONNECT' || /^websocket$/i.test(upgrade)
   return {
     method,
     url,
     headers,
     isHttp10,
-    isLast: !staysOpen || switches,
+    isLast: !staysOpen || switchesProtocol,
     // node:http has already checked that there is only one `Content-Length`, and that it is a number.
     length: encoding ? Number.POSITIVE_INFINITY : Number(length),
-    size: rawHeaders.reduce((bytes, text) => bytes + text.length + textBytes, url.length),
+    size: rawHeaders.reduce((bytes, text) => bytes + text.length + stringOverheadBytes, url.length),
   }
 }
 
@@ -82,6 +85,7 @@ export const findFault = (
 
 export const notHttp = 'this is not HTTP/1.1'
 
+/** Translates a parse error of node:http into the error for the client. */
 const toNodeError = ({ code }: NodeJS.ErrnoException, { maxHeaderBytes, headersMax }: HttpOptions): NodeError => {
   if (code === 'HPE_HEADER_OVERFLOW') {
     const message = `the request line and the headers are longer than ${maxHeaderBytes} bytes (--max-header-bytes)`
@@ -111,13 +115,13 @@ export const emptyLinesMax = 10_000
  * end.
  */
 const pieceLength = (bytes: Buffer): number => {
-  let line = 0
-  while (line < bytes.length) {
-    if (bytes[line] === lineFeed) return line + 1
-    if (bytes[line] === carriageReturn) return Math.min(bytes.length, line + 2)
-    const lineEnd = bytes.indexOf(lineFeed, line)
+  let lineStart = 0
+  while (lineStart < bytes.length) {
+    if (bytes[lineStart] === lineFeed) return lineStart + 1
+    if (bytes[lineStart] === carriageReturn) return Math.min(bytes.length, lineStart + 2)
+    const lineEnd = bytes.indexOf(lineFeed, lineStart)
     if (lineEnd < 0) break
-    line = lineEnd + 1
+    lineStart = lineEnd + 1
   }
   return bytes.length
 }

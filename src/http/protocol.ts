@@ -111,6 +111,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     return this.hasPolled && (this.request !== undefined || nowMs - this.#sinceMs < nextPollMs)
   }
 
+  /** True if load balancing may move this client: it has a waiting long poll that it can resume at another node. */
   get canMove(): boolean {
     return !this.connection.isLeaving && this.request?.poll?.hasNoPosition === false
   }
@@ -141,6 +142,10 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     if (this.#isOfBrowser && this.isIdle && !this.isPolling(performance.now())) this.connection.end()
   }
 
+  /**
+   * When the connection times out. The limit depends on what the node is waiting for: a body, a head, or the next
+   * request. There is no limit while the client is waiting for the node.
+   */
   get deadlineMs(): number {
     const { node, options } = this.context.requests
     const { headerTimeoutMs, bodyTimeoutMs, keepAliveTimeoutMs, unreadyKeepAliveMs } = options
@@ -150,24 +155,29 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     return this.#sinceMs + (isUnready(node) ? unreadyKeepAliveMs : keepAliveTimeoutMs)
   }
 
+  /**
+   * Consumes input from index `at` on, and returns the index of the first byte that is left. Continues the current
+   * request if there is one. Otherwise starts a new request, on the fast path if possible, or else with node:http.
+   */
   read(bytes: Buffer, at: number, size: number): number {
     if (this.#parser) return this.#parse(this.#parser, bytes, at, size)
     if (this.request) return this.#receive(this.request, bytes, at, size)
     if (this.#isNew && this.#queueSubscriber(bytes, at, size)) return at
 
     const { fastPath } = this.context
-    const last = this.#lastHead
-    const head = fastPath.headAt(bytes, at, size, last)
+    const previousHead = this.#lastHead
+    const head = fastPath.headAt(bytes, at, size, previousHead)
     if (!head) return this.#beginToParse(bytes, at, size)
 
     const request = this.#open(head, true)
     const bodyStart = at + head.size
     const end = bodyStart + head.length
+    // If part of the body is still to come, start the time limit for its arrival.
     if (end > size) this.#sinceMs = Math.ceil(performance.now())
     if (this.#throttle(request)) return bodyStart
 
     // A head that repeats the previous one has the same token, so the result of checking that token is reused.
-    const isRepeated = head === last
+    const isRepeated = head === previousHead
     if (isRepeated) request.expiry = this.#lastExpiry
     request.begin(head.target, isRepeated ? this.#lastIdentity : undefined)
     this.#lastHead = head
@@ -211,7 +221,8 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
   }
 
   /**
-   * Finds the forwarded address in an unparsed head. The head may be incomplete, so nobody is charged on this basis.
+   * Returns the anonymous account of the client that `X-Forwarded-For` names in an unparsed head. The head may be
+   * incomplete, so the result only decides whether the request waits, and nobody is charged on this basis.
    */
   #guessAccount(text: string): string {
     const [head] = text.split('\r\n\r\n', 1)
@@ -299,6 +310,10 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     if (!this.#throttle(request, begin)) this.connection.charges.meter(begin)
   }
 
+  /**
+   * Starts a request that is not a common POST. The fast path still handles a usual WebSocket upgrade, and everything
+   * else goes to a new node:http parser. Returns the index of the remaining input.
+   */
   #beginToParse(bytes: Buffer, at: number, size: number): number {
     // Skip empty lines before a request, because some clients send a line break after a body (RFC 9112, section 2.2).
     let start = at
@@ -318,6 +333,10 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     return this.#parse(this.#parser, bytes, at, size)
   }
 
+  /**
+   * Feeds input to node:http, and acts on the result: a malformed request, a part of a chunked body, or a complete
+   * head. Returns the index of the remaining input.
+   */
   #parse(parser: RequestParser, bytes: Buffer, at: number, size: number): number {
     const end = parser.feed(bytes, at, size)
     const { head, fault, request: message } = parser
@@ -342,12 +361,14 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     return end
   }
 
+  /** Passes the request as much of the input as belongs to its body. Returns the index of the remaining input. */
   #receive(request: HttpRequest, bytes: Buffer, at: number, size: number): number {
     const end = Math.min(size, at + request.missingBytes)
     if (end > at || request.missingBytes === 0) request.receive(bytes, at, end)
     return end
   }
 
+  /** Creates and counts the request for a parsed head. `isFast` is true if the fast path has parsed it. */
   #open(head: RequestHead, isFast: boolean): HttpRequest {
     const { requests } = this.context
     requests.counters.requests++
@@ -376,6 +397,9 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     this.request.breakOff(refusal)
   }
 
+  /**
+   * Called when a request and its response are complete. Starts the idle timeout, and lets the next request be read.
+   */
   finished(nowMs: number): void {
     this.request = undefined
     this.#sinceMs = Math.ceil(nowMs)
@@ -396,6 +420,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     else if (!request || isWaiting) connection.close()
   }
 
+  /** Handles a timeout: closes an idle keep-alive connection, or refuses a request that has not arrived in time. */
   expire(): void {
     if (this.isIdle && !this.#isNew) this.connection.close()
     else this.#breakOff(timedOut)

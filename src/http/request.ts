@@ -165,19 +165,19 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   }
 
   /**
-   * Routes and authenticates the request. `known` is the route, if the fast path has already found it. `before` is the
-   * identity from the connection's previous request, if that had an identical head, so that the token need not be
-   * verified again.
+   * Routes and authenticates the request, and checks the headers that describe its body. `fastPathRoute` is the route,
+   * if the fast path has already found it. `previousIdentity` is the identity from the connection's previous request,
+   * if that had an identical head, so that the token need not be verified again.
    */
-  begin(known?: RouteMatch<Route>, before = anonymous): void {
+  begin(fastPathRoute?: RouteMatch<Route>, previousIdentity = anonymous): void {
     try {
-      const hasCapacity = known !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
+      const hasCapacity = fastPathRoute !== undefined || this.connection.holdHeap(chargedHeadBytes(this.head))
       // If the request exceeds a connection limit or its headers exceed the memory quota, close the connection after
       // the error response. Keeping it open would mean holding the headers until the body has arrived.
       const limit = this.connection.limit
       this.#isLast = !hasCapacity || limit !== undefined
 
-      const target = known ?? this.#route()
+      const target = fastPathRoute ?? this.#route()
       if (!target) return
       const { route, tenant } = target
       this.#target = target
@@ -192,7 +192,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       if (target.query !== '') this.#checkCluster(target)
 
       // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
-      if (route.permission) this.#admit(route.permission, target, before)
+      if (route.permission) this.#admit(route.permission, target, previousIdentity)
       this.assignConnection()
 
       const bodyLimit = this.#bodyLimit
@@ -200,8 +200,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
         this.#handleIfDue()
         return
       }
-      // If the route is `known`, the fast path has already checked the headers that describe the body.
-      if (!known) {
+      // If the fast path has found the route, it has also checked the headers that describe the body.
+      if (!fastPathRoute) {
         if (this.head.size > 0) this.context.counters.slowPath++
         checkPayload(this.head, this.context.options[bodyLimit])
         if (this.headers.expect && !this.head.isHttp10) this.connection.socket.write('HTTP/1.1 100 Continue\r\n\r\n')
@@ -255,12 +255,16 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       throw new NodeError('wrong_cluster', 'this address now belongs to another cluster: retry at another node')
   }
 
-  #admit(permission: Permission, { route, query }: RouteMatch<Route>, before: Identity): void {
+  /**
+   * Checks that the node is ready, and authenticates the client, reusing `previousIdentity` if that is still valid. If
+   * authentication is asynchronous, the request is handled or refused once it has finished.
+   */
+  #admit(permission: Permission, { route, query }: RouteMatch<Route>, previousIdentity: Identity): void {
     const { node, authenticator } = this.context
     checkReady(node)
     if (!authenticator || route.authenticatesLater) return
-    if (before !== anonymous && authenticator.isUnchanged?.(before)) {
-      this.identity = before
+    if (previousIdentity !== anonymous && authenticator.isUnchanged?.(previousIdentity)) {
+      this.identity = previousIdentity
       return
     }
 
@@ -374,14 +378,18 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
   }
 
   /**
-   * Rejects the request with status 503 because the node is overloaded. A proxy can send a request header to get status
-   * 429 in its place. That is for proxies that retry every 503 at another node, which would multiply the load.
+   * Rejects the request with status 503 because the node is overloaded, after `holdMs` at the earliest. With the header
+   * `X-Carillon-Shed-Status: 429`, the status is 429 instead. That is for proxies that retry every 503 at another node,
+   * which would multiply the load.
    */
   shed(holdMs = 0): void {
     const wants429 = this.headers['x-carillon-shed-status'] === '429'
     this.refuse(wants429 ? { ...shedding, status: 429 } : shedding, holdMs)
   }
 
+  /**
+   * Calls the route's handler with the body between the indexes `from` and `end`. If it throws, the request is refused.
+   */
   #handle(bytes: Buffer, from: number, end: number): void {
     if (this.answered) return
     try {
@@ -429,9 +437,9 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     else if (!node.serves) charges.report('not_serving')
     counters.refuse(charges.toCounted(refusal), this.concerned)
 
-    const own = this.#target?.route.formatRefusal?.(this, refusal)
-    if (own) {
-      this.connection.breakOff(own)
+    const routeResponse = this.#target?.route.formatRefusal?.(this, refusal)
+    if (routeResponse) {
+      this.connection.breakOff(routeResponse)
       return
     }
 
@@ -503,13 +511,19 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     return !this.context.cors.needsHeaders(this.headers) && !this.#mustClose
   }
 
-  #buildResponse(status: number, own: readonly string[], body: Output): Output {
+  /**
+   * Builds a complete response from the route's headers and the CORS headers. Also decides whether the connection is
+   * closed after it.
+   */
+  #buildResponse(status: number, ownHeaders: readonly string[], body: Output): Output {
     const { cors, responses, options } = this.context
     // Close the connection if the client sent `Expect: 100-continue` and its body is still missing. It may or may not
     // send the body after an error, so the start of the next request could not be found.
     const dropBytes = this.headers.expect === undefined ? options.dropBytes : 0
     this.#isLast ||= this.#mustClose || this.missingBytes > dropBytes
-    const headers = own.includes('Access-Control-Allow-Origin') ? own : [...own, ...cors.headers(this.headers)]
+    const headers = ownHeaders.includes('Access-Control-Allow-Origin')
+      ? ownHeaders
+      : [...ownHeaders, ...cors.headers(this.headers)]
     return responses.of({ status, headers, body, isLast: this.#isLast, isHead: this.head.method === 'HEAD' })
   }
 
@@ -520,6 +534,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     this.context.writeBatch.add(this, performance.now())
   }
 
+  /** Writes the pending response to the socket. `WriteBatch` calls this, or the timer of a delayed refusal. */
   write(nowMs: number): void {
     const { connection, reply } = this
     // Drop the reference to the response text as soon as it is written. If this request object has reached V8's old
@@ -531,6 +546,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     else connection.whenSent(reply.length, () => this.#sent(performance.now()))
   }
 
+  /** Called once the response has been flushed. Goes on to the next request, or closes the connection. */
   #sent(nowMs: number): void {
     const { connection } = this
     this.#isSent = true
@@ -547,6 +563,7 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     else connection.close()
   }
 
+  /** Lets the connection read its next request, once the response is sent and the whole body has arrived. */
   #finishIfDue(nowMs: number): void {
     if (this.#isSent && this.missingBytes === 0) this.reader?.finished(nowMs)
   }

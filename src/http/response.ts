@@ -27,6 +27,7 @@ export const json = headerList({
   'X-Content-Type-Options': 'nosniff',
 })
 
+/** Formats a list of alternating names and values as header lines. */
 const headText = (headers: readonly string[]): string => {
   let text = ''
   for (let i = 0; i < headers.length; i += 2) text += `${headers[i]}: ${headers[i + 1]}\r\n`
@@ -73,6 +74,7 @@ export class Responses {
     this.#keepAlive = `Connection: keep-alive\r\nKeep-Alive: timeout=${Math.floor(keepAliveMs / 1000)}\r\n\r\n`
   }
 
+  /** Returns a complete response with these parts, and adds the headers `Content-Length`, `Date` and `Connection`. */
   of({ status, headers, body, isLast, isHead = false }: ResponseParts): Output {
     const length = status === 204 || status === 304 ? '' : `Content-Length: ${body.length}\r\n`
     const end = this.#dateLine() + (isLast ? 'Connection: close\r\n\r\n' : this.#keepAlive)
@@ -112,6 +114,7 @@ export class Responses {
     return shared.text
   }
 
+  /** Returns the cached response for this delivery and format. Any other delivery replaces the format's cache entry. */
   #getShared(format: PollFormat, delivery: Delivery): SharedResponse {
     const last = this.#shared.get(format)
     if (last?.delivery === delivery) return last
@@ -120,6 +123,7 @@ export class Responses {
     return shared
   }
 
+  /** Returns the `Date` header line, which is formatted at most once a second. */
   #dateLine(): string {
     const second = Math.floor(Date.now() / 1000)
     if (second !== this.#second) {

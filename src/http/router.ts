@@ -42,10 +42,10 @@ export const decoded = (part: string): string => {
  */
 const split = (url: string): { readonly path: string; readonly query: string } => {
   const local = url.startsWith('/') ? url : url.replace(/^https?:\/\/[^/?#]*/i, '')
-  const mark = local.indexOf('?')
-  return mark < 0
+  const questionMark = local.indexOf('?')
+  return questionMark < 0
     ? { path: local || '/', query: '' }
-    : { path: local.slice(0, mark) || '/', query: local.slice(mark + 1) }
+    : { path: local.slice(0, questionMark) || '/', query: local.slice(questionMark + 1) }
 }
 
 const anyTenant = '/{tenant}'
@@ -75,8 +75,8 @@ export class Router<Route extends Routable> {
    */
   find(url: string): RouteMatch<Route> | undefined {
     const { path, query } = split(url)
-    const own = this.#ofNode.get(path)
-    if (own) return { route: own, tenant: '', query }
+    const nodeRoute = this.#ofNode.get(path)
+    if (nodeRoute) return { route: nodeRoute, tenant: '', query }
     const route = this.findBelowTenant(path)
     if (!route) return undefined
     const tenant = route.alias?.exec(path)?.[1] ?? path.slice(1, path.indexOf('/', 1))
@@ -85,9 +85,9 @@ export class Router<Route extends Routable> {
 
   /** Returns the route for a path that begins with a tenant, whose name is not checked. */
   findBelowTenant(path: string): Route | undefined {
-    const end = path.startsWith('/') ? path.indexOf('/', 1) : -1
-    if (end < 0) return undefined
-    const exact = this.#ofTenants.get(path.slice(end))
+    const tenantEnd = path.startsWith('/') ? path.indexOf('/', 1) : -1
+    if (tenantEnd < 0) return undefined
+    const exact = this.#ofTenants.get(path.slice(tenantEnd))
     return exact ?? this.routes.find(({ alias }) => alias?.test(path))
   }
 

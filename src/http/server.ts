@@ -206,12 +206,13 @@ export class HttpServer {
     if (elapsedMs < floodBacklog.ms || options.standardSockets) return
 
     const acceptedPerPeriod = Math.round((this.#accepts.count * floodBacklog.ms) / elapsedMs)
-    const short = Math.max(floodBacklog.min, acceptedPerPeriod)
-    const backlog = workQueue.isFlooded ? Math.min(short, ownPort.backlog) : ownPort.backlog
+    const shortened = Math.max(floodBacklog.min, acceptedPerPeriod)
+    const backlog = workQueue.isFlooded ? Math.min(shortened, ownPort.backlog) : ownPort.backlog
     for (const server of [this.#server, ...this.#otherServers]) setBacklog(server, backlog)
     this.#accepts = { count: 0, sinceMs: performance.now() }
   }
 
+  /** Starts to serve HTTP on an accepted socket. `limit` is the connection limit that it exceeds, if any. */
   #open(socket: Socket, address: string, limit: Limit | undefined): HttpProtocol {
     const create = (connection: Connection): HttpProtocol => new HttpProtocol(this.#protocolContext, connection)
     const connection = this.connections.open(socket, address, create)
@@ -220,9 +221,11 @@ export class HttpServer {
     return connection.protocol as HttpProtocol
   }
 
+  /** The periodic housekeeping of the port: enforces time limits, and frees the state of clients that have gone. */
   #check(nowMs: number): void {
     const { counters, publishRate } = this.context
     this.connections.check(nowMs)
+    // This call is needed only for its side effect, which is to forget closed connections.
     this.#polling()
     counters.expire(nowMs)
     counters.checkDescriptors()
@@ -245,8 +248,9 @@ export class HttpServer {
   }
 
   /**
-   * Resolves when the checks that `confirmUsers` has scheduled so far have closed their connections. The node's own
-   * work runs in order, and the check passes through that queue twice: to find the connections, and to close each.
+   * Resolves when the checks that `confirmUsers` has scheduled so far have closed their connections. Such a check
+   * passes through the work queue twice: once to find the connections, and once to close each. The queue runs these
+   * tasks in order, so it is enough to pass through it twice as well.
    */
   whenConfirmed(): Promise<void> {
     const { workQueue } = this.context
@@ -280,7 +284,7 @@ export class HttpServer {
     }
 
     for (const connection of this.pushRegistry.connections) confirmSoon(connection)
-    // A subscription without a token of its own ends with its connection.
+    // Check only the subscriptions that have a token of their own (`grant`). The others end with their connection.
     for (const subscription of this.pushRegistry.addedSubscriptions) {
       if (subscription.grant) confirmSoon(subscription)
     }
@@ -369,6 +373,7 @@ export class HttpServer {
   }
 }
 
+/** Returns up to `count` of the subscribers that may be moved, the longest-connected first. */
 const pickOldest = (subscribers: readonly (PushConnection | HttpProtocol)[], count: number) => {
   const movable = subscribers.filter(({ canMove }) => canMove)
   return movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)

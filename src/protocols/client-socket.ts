@@ -20,7 +20,7 @@ export interface SocketContext {
   readonly parser: WebSocketServer
 }
 
-/** `transport` names the route's connections in the metrics and in `carillon clients`. */
+/** Creates what the WebSockets of one route share. `transport` names them in the metrics and in `carillon clients`. */
 export const createSocketContext = (pushRegistry: PushRegistry, transport: string): SocketContext => ({
   pushRegistry,
   counts: pushRegistry.countsOf(transport),
@@ -162,7 +162,8 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
 
   /**
    * Checks the client's credentials for a publish of `bytes` bytes, and calls `send`, which parses the messages and
-   * passes them to `BaseRequest.publish`. Throws NodeError if too many publishes are in flight.
+   * passes them to `BaseRequest.publish`. `done` receives the outcome. Throws NodeError if too many publishes are in
+   * flight.
    */
   protected publish(
     bytes: number,

@@ -67,6 +67,7 @@ export const toMemberUpdate = (
     ? joinPresenceName(room, member, presenceSession ?? '', 'left')
     : joinPresenceName(room, member, '', kind)
 
+  // The record expires after twice the presence timeout. `ttl` is in seconds.
   const ttl = (2 * options.presenceTimeoutMs) / 1000
   const record = { channel, key, message: { head: '', tail: prefix + tail, ownId: undefined }, ttl }
   return toNewMessage(record, { options, user, tenant: leaseTenantOf(source.tenant) }, defaults)

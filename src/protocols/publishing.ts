@@ -51,19 +51,19 @@ export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayloa
   const { at: start } = reader
   let ownId: string | undefined
   /** Where the message's own `message_id` field begins and ends, if it has one. */
-  let cut: readonly [from: number, to: number] | undefined
-  let members = 0
+  let idRange: readonly [from: number, to: number] | undefined
+  let fieldCount = 0
 
   reader.open()
-  for (; reader.nextMember(); members++) {
+  for (; reader.nextMember(); fieldCount++) {
     if (!reader.keyIs('message_id')) {
       reader.skip()
       continue
     }
-    if (cut) refuse('message has message_id twice')
+    if (idRange) refuse('message has message_id twice')
     const { from } = reader
     ownId = readOwnId(reader)
-    cut = [from, reader.at]
+    idRange = [from, reader.at]
   }
 
   const end = reader.at
@@ -71,11 +71,15 @@ export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayloa
 
   // Subscribers get the message's id between `head` and `tail`. An empty `head` means that the id is added as the first
   // field, followed by a comma. An empty object must not get that comma, so it has a `head` of its own.
-  if (!cut) return { head: members > 0 ? '' : '{"message_id":', tail: reader.piece(start + 1, end), ownId }
-  const head = `${reader.own(start, cut[0])}"message_id":`
-  return { head, tail: reader.piece(cut[1], end), ownId }
+  if (!idRange) return { head: fieldCount > 0 ? '' : '{"message_id":', tail: reader.piece(start + 1, end), ownId }
+  const head = `${reader.own(start, idRange[0])}"message_id":`
+  return { head, tail: reader.piece(idRange[1], end), ownId }
 }
 
+/**
+ * Returns a 31-bit hash of a message's channel and content. It reveals that an idempotency key was reused for a
+ * different message.
+ */
 const computeDigest = (channel: string, { head, tail }: MessagePayload): number => {
   const hex = hash('sha256', `${channel}\0${head}${tail}`)
   return Number.parseInt(hex.slice(0, 8), 16) >>> 1
@@ -173,6 +177,10 @@ const checkPublishable = (channel: string): string => {
   throw new NodeError('bad_channel', 'only nodes publish messages to presence: channels; members send state or leave')
 }
 
+/**
+ * Returns the item's `channel`, or its `channels` joined into one name. Throws NodeError if it has both, an empty list,
+ * or a presence channel.
+ */
 const resolveChannel = ({ channel, channels }: PublishItem): string | undefined => {
   if (!channels) return channel && checkPublishable(channel)
   if (channel !== undefined) refuse('either channel or channels')
@@ -184,6 +192,7 @@ const resolveChannel = ({ channel, channels }: PublishItem): string | undefined 
 /** The longest time to live, one day, which is also the longest that a node retains a message. */
 const ttlMaxSeconds = 86_400
 
+/** Reads a time to live in seconds. Returns undefined for `null`, and throws NodeError if the value is out of range. */
 const readTtl = (reader: JsonReader): number | undefined => {
   if (isNull(reader)) return undefined
   const seconds = readSeconds(reader, 'ttl')
@@ -210,9 +219,10 @@ export const toNewMessage = (item: PublishItem, source: DedupKeySource, defaults
   // A retry is recognized by the message's idempotency key, or else by its producer's id and sequence number.
   const givenKey = producer ? key : (key ?? ownId)
   if (givenKey !== undefined) {
-    const [, id, number] = producerKey.exec(checkKey(givenKey, options)) ?? []
-    if (id) {
-      newMessage.dedupKey = createDedupKey(source, id)
+    // A key that the client library has made stands for a producer id and a sequence number. See `producerKey`.
+    const [, producerId, number] = producerKey.exec(checkKey(givenKey, options)) ?? []
+    if (producerId) {
+      newMessage.dedupKey = createDedupKey(source, producerId)
       newMessage.number = Number(number)
     } else {
       newMessage.dedupKey = createDedupKey(source, givenKey, computeDigest(channel, message))

@@ -55,6 +55,7 @@ export const interestReaders = {
   info: (reader: JsonReader) => (isNull(reader) ? undefined : readObjectText(reader, 'info')),
 }
 
+/** Returns the pattern if it is a valid channel name with at most `starsPerPattern` wildcards, or throws NodeError. */
 export const checkPattern = (pattern: string, options: HttpOptions): string => {
   const stars = checkChannel(pattern, options).split('*').length - 1
   return stars > options.starsPerPattern ? refuse(`a pattern has at most ${options.starsPerPattern} stars`) : pattern
@@ -79,12 +80,12 @@ export const checkMember = (id: string, presenceSession: string | undefined, { m
  * Encodes a member of a presence room as JSON for the room's member list. If access control is on, the member's profile
  * (`info`) is taken from the token rather than from the request, so that users cannot forge their profile.
  */
-const encodeMember = (id: string, given: string | undefined, { identity, context }: BaseRequest): string => {
+const encodeMember = (id: string, requestedInfo: string | undefined, { identity, context }: BaseRequest): string => {
   const { infoBytes } = context.options
-  if (given !== undefined && identity.info === undefined && !isUnnamed(identity))
+  if (requestedInfo !== undefined && identity.info === undefined && !isUnnamed(identity))
     throw new NodeError('forbidden', 'with a token, info must be in the info claim of that token')
 
-  const text = identity.info === undefined ? given : JSON.stringify(identity.info)
+  const text = identity.info === undefined ? requestedInfo : JSON.stringify(identity.info)
   if (text === undefined) return toByteString(JSON.stringify({ id }))
   const info = Buffer.byteLength(text) <= infoBytes ? parseJson(text) : undefined
   const isObject = typeof info === 'object' && info !== null && !Array.isArray(info)
@@ -92,6 +93,10 @@ const encodeMember = (id: string, given: string | undefined, { identity, context
   return toByteString(JSON.stringify({ id, info }))
 }
 
+/**
+ * Returns the client's membership in each presence room among its channels, or undefined if it gives no `member`.
+ * Throws NodeError if the presence fields are invalid.
+ */
 const createMemberships = (
   request: BaseRequest,
   { channels = [], member, presence_session: presenceSession, info }: Interest,
@@ -138,9 +143,9 @@ const quoted = (text: string): string => (unescaped.test(text) ? `"${text}"` : t
  * `message_id`. The caller appends the remaining bytes of the published message (its `tail`) unchanged.
  */
 export const headText = ({ channel, channels, head, id }: DeliveredMessage): string => {
-  const all = channels ? `"channels":[${channels.map(quoted)}],` : ''
-  const name = `"channel":${quoted(channel)},${all}"message":`
-  return head === '' ? `${name}{"message_id":"${id}",` : `${name}${head}"${id}"`
+  const channelsField = channels ? `"channels":[${channels.map(quoted)}],` : ''
+  const start = `"channel":${quoted(channel)},${channelsField}"message":`
+  return head === '' ? `${start}{"message_id":"${id}",` : `${start}${head}"${id}"`
 }
 
 /**

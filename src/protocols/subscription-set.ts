@@ -59,6 +59,7 @@ export class SubscriptionSet<Key> {
     return { subscription, authorized }
   }
 
+  /** Closes the subscription with this key, if there is one, and frees its share of the connection's limits. */
   remove(key: Key): void {
     const subscription = this.#all.get(key)
     if (!subscription) return
@@ -122,6 +123,7 @@ export class Allowance {
     return authorized
   }
 
+  /** Stops counting a subscription with these channels against the connection's limits. */
   giveBack(channels: readonly string[]): void {
     this.#subscriptions--
     this.#channels -= channels.length

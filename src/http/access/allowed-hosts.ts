@@ -39,7 +39,10 @@ export class AllowedHosts {
     private readonly hasAccessControl: boolean,
   ) {}
 
-  /** True if requests with this `Host` may read the node's status and metrics. */
+  /**
+   * True if requests with this `Host` may read the node's status and metrics: an attacker cannot own the name, or
+   * `--allow-host` lists it, or it is the address of a node of this cluster.
+   */
   isSafe(host = ''): boolean {
     const { allowHost } = this.options
     return (
@@ -66,6 +69,7 @@ export class AllowedHosts {
   }
 }
 
+/** Creates the error for a `Host` that is not allowed. Unusual characters of the name are shown as `?`. */
 export const wrongHost = (host = ''): NodeError => {
   const name = parseHostName(host).replace(/[^\w.-]/g, '?')
   const advice = `start it with --allow-host ${name} if this name is yours`

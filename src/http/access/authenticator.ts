@@ -53,9 +53,9 @@ export interface Identity {
   /** The `sub` claim of the client's token, which identifies the user. */
   readonly user?: string | undefined
   /**
-   * The name whose quota this client's stored messages and idempotency keys count against on all nodes. It is the user
-   * id, if the token has one. Tokens without a user id share a name if they may publish to the same channels. An IP
-   * address would not work as the name, because a retry may come from a different address.
+   * The name under which all nodes account for this client's stored messages and idempotency keys. It is the user id,
+   * if the token has one. Tokens without a user id share a name if they may publish to the same channels. An IP address
+   * would not work as the name, because a retry may come from a different address.
    */
   readonly publisher?: string
   /** True if the client's `user` is shown to subscribers as the `sender` of the messages that it publishes. */
@@ -125,8 +125,9 @@ export interface Authenticator {
    */
   ticketFor?(identity: Identity): Promise<Ticket>
   /**
-   * Returns the latest issue time (`iat`) among the tokens that this process has accepted and the times that other
-   * processes have `reported`, in milliseconds since 1970. Times that this process would refuse in a token are ignored.
+   * Returns the latest issue time (`iat`) of any token, in milliseconds since 1970. It considers the tokens that this
+   * process has accepted, and the issue times that other processes have `reported`. A reported time is ignored if this
+   * process would refuse a token with that `iat`.
    */
   latestIssuedMs?(reported: readonly number[]): number
   /** How often connected clients are checked again, in milliseconds. */

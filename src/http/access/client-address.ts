@@ -17,6 +17,10 @@ export class TrustedProxies {
 
   constructor(private readonly options: Pick<HttpOptions, 'trustProxy' | 'proxyHops'>) {}
 
+  /**
+   * True if this address is a trusted proxy. With `proxyHops`, every request comes through a proxy, so every address is
+   * trusted. The parsed networks are rebuilt if a reload has changed `trustProxy`.
+   */
   has(address: string): boolean {
     const { trustProxy, proxyHops } = this.options
     if (this.#named !== trustProxy) this.#networks = new Networks(trustProxy)
@@ -30,18 +34,18 @@ export class TrustedProxies {
    * added by trusted proxies cannot be forged.
    */
   clientOf({ headers, address }: Pick<AuthRequest, 'headers' | 'address'>): string {
-    const own = bareAddress(address)
+    const socketAddress = bareAddress(address)
     const forwarded = headers['x-forwarded-for']
-    if (forwarded === undefined || !this.has(own)) return own
+    if (forwarded === undefined || !this.has(socketAddress)) return socketAddress
 
     const hops = String(forwarded).split(',').map(bareAddress)
     const { proxyHops } = this.options
     // If the list has fewer entries than there are proxies, the client has bypassed the outermost proxy, and the first
     // entry is its address.
-    if (proxyHops > 0) return (hops.at(-proxyHops) ?? hops[0]) || own
+    if (proxyHops > 0) return (hops.at(-proxyHops) ?? hops[0]) || socketAddress
 
     // Otherwise the client is the last address in the list that is not a trusted proxy.
-    let client = own
+    let client = socketAddress
     for (let hop = hops.pop(); hop; hop = hops.pop()) {
       client = hop
       if (!this.#networks.has(hop)) break

@@ -34,12 +34,16 @@ const parseHost = (host: string): string | undefined => {
 
 /** Returns the hosts that the client originally asked for, according to the headers of its proxy. */
 const forwardedHosts = (headers: IncomingHttpHeaders): readonly string[] => {
-  const names = String(headers['x-forwarded-host'] ?? '').split(',')
-  const standard = [...String(headers.forwarded ?? '').matchAll(/(?:^|[;,\s])host="?([^";,\s]+)/gi)]
+  const fromXForwardedHost = String(headers['x-forwarded-host'] ?? '').split(',')
+  const fromForwarded = [...String(headers.forwarded ?? '').matchAll(/(?:^|[;,\s])host="?([^";,\s]+)/gi)]
   const { host = '', 'x-forwarded-port': port } = headers
   // Many proxies pass `Host` on without its port, and give the port in `X-Forwarded-Port`.
-  const ported = port === undefined ? [] : [`${host.replace(/:\d*$/, '')}:${port}`]
-  return [...names.map((name) => name.trim()), ...standard.map(([, name = '']) => name), ...ported]
+  const withForwardedPort = port === undefined ? [] : [`${host.replace(/:\d*$/, '')}:${port}`]
+  return [
+    ...fromXForwardedHost.map((name) => name.trim()),
+    ...fromForwarded.map(([, name = '']) => name),
+    ...withForwardedPort,
+  ]
 }
 
 /**
@@ -67,11 +71,18 @@ const tracingHeaders = [
 ]
 
 const none: readonly string[] = []
-const exposed = 'Retry-After'
-const own = ['Authorization', 'Content-Type', 'Idempotency-Key', 'Last-Event-ID', 'Prefer', 'X-Requested-With']
-const common: readonly string[] = [...own, ...tracingHeaders]
-const known = new Set(common.map((name) => name.toLowerCase()))
-const cachedSeconds = '600'
+const exposedHeaders = 'Retry-After'
+const carillonHeaders = [
+  'Authorization',
+  'Content-Type',
+  'Idempotency-Key',
+  'Last-Event-ID',
+  'Prefer',
+  'X-Requested-With',
+]
+const commonHeaders: readonly string[] = [...carillonHeaders, ...tracingHeaders]
+const commonHeaderNames = new Set(commonHeaders.map((name) => name.toLowerCase()))
+const preflightCacheSeconds = '600'
 
 /** Matches a valid name of a header (RFC 9110, section 5.1). */
 const headerName = /^[\w!#$%&'*+.^`|~-]+$/
@@ -82,8 +93,8 @@ const headerName = /^[\w!#$%&'*+.^`|~-]+$/
  */
 const allowedHeaders = (wanted = ''): string => {
   const names = wanted.split(',').map((name) => name.trim())
-  const others = names.filter((name) => headerName.test(name) && !known.has(name.toLowerCase()))
-  return [...common, ...others].join(', ')
+  const others = names.filter((name) => headerName.test(name) && !commonHeaderNames.has(name.toLowerCase()))
+  return [...commonHeaders, ...others].join(', ')
 }
 
 /** The maximum number of refused origins that are logged, so that an attacker cannot flood the log. */
@@ -156,24 +167,29 @@ export class Cors {
     return this.#origins.size > 0 || (origin !== undefined && this.#isNode(origin))
   }
 
-  headers(asking: IncomingHttpHeaders): readonly string[] {
-    const { origin } = asking
-    if (this.#origins.has('*')) return ['Access-Control-Allow-Origin', '*', 'Access-Control-Expose-Headers', exposed]
+  /**
+   * Returns the CORS headers of the response to a request, as a list in which names and values alternate. An origin
+   * that is not allowed gets no `Access-Control-Allow-Origin`, and is logged.
+   */
+  headers(requestHeaders: IncomingHttpHeaders): readonly string[] {
+    const { origin } = requestHeaders
+    if (this.#origins.has('*'))
+      return ['Access-Control-Allow-Origin', '*', 'Access-Control-Expose-Headers', exposedHeaders]
     if (origin !== undefined && this.allows(origin))
-      return ['Vary', 'Origin', 'Access-Control-Allow-Origin', origin, 'Access-Control-Expose-Headers', exposed]
-    if (origin !== undefined) this.#report(origin, asking)
+      return ['Vary', 'Origin', 'Access-Control-Allow-Origin', origin, 'Access-Control-Expose-Headers', exposedHeaders]
+    if (origin !== undefined) this.#report(origin, requestHeaders)
     // Send `Vary` even to a refused origin, because a cache must know that the response depends on the origin.
     return this.#origins.size === 0 ? none : ['Vary', 'Origin']
   }
 
   /** Returns the headers of the response to a CORS preflight. `allow` lists the methods of the route. */
-  preflight(allow: string, asking: IncomingHttpHeaders): readonly string[] {
-    if (!this.needsHeaders(asking)) return ['Allow', allow]
+  preflight(allow: string, requestHeaders: IncomingHttpHeaders): readonly string[] {
+    if (!this.needsHeaders(requestHeaders)) return ['Allow', allow]
     return headerList({
       Allow: allow,
       'Access-Control-Allow-Methods': allow,
-      'Access-Control-Allow-Headers': allowedHeaders(asking['access-control-request-headers']),
-      'Access-Control-Max-Age': cachedSeconds,
+      'Access-Control-Allow-Headers': allowedHeaders(requestHeaders['access-control-request-headers']),
+      'Access-Control-Max-Age': preflightCacheSeconds,
     })
   }
 
@@ -186,9 +202,9 @@ export class Cors {
    * Logs each refused origin once, with the option that would allow it. The operator would otherwise not learn of the
    * problem, because CORS errors appear only in the user's browser.
    */
-  #report(origin: string, asking: IncomingHttpHeaders): void {
+  #report(origin: string, requestHeaders: IncomingHttpHeaders): void {
     if (this.#reported.size >= reportedMax || this.#reported.has(origin)) return
-    if (isSameOrigin(origin, asking, true)) return
+    if (isSameOrigin(origin, requestHeaders, true)) return
     this.#reported.add(origin)
     const advice =
       origin === 'null'
@@ -211,6 +227,7 @@ export class Cors {
     return this.#nodeOrigins.has(origin)
   }
 
+  /** Returns the origins from which the members and observers of the cluster serve their pages. */
   #readNodeOrigins(): ReadonlySet<string> {
     try {
       const { members, observers = [] } = this.node.status()

@@ -82,28 +82,31 @@ export class PublishRate {
     }
   }
 
+  /** Returns how many messages a bucket allows at `nowMs`, including the refill since its last update. */
   #available({ available, atMs }: TokenBucket, nowMs: number): number {
     const { publishRate, publishBurst } = this.options
     return Math.min(publishBurst, available + ((nowMs - atMs) / 1000) * publishRate)
   }
 
+  /** Returns a client's bucket, refilled up to the present. A new client gets a full bucket. */
   #openBucket(name: string): TokenBucket {
     const nowMs = this.now()
-    const known = this.#buckets.get(name)
-    if (known) {
-      known.available = this.#available(known, nowMs)
-      known.atMs = nowMs
-      return known
+    const existing = this.#buckets.get(name)
+    if (existing) {
+      existing.available = this.#available(existing, nowMs)
+      existing.atMs = nowMs
+      return existing
     }
     const bucket = { available: this.options.publishBurst, atMs: nowMs }
     this.#buckets.set(name, bucket)
     return bucket
   }
 
+  /** Creates the error for a client whose bucket lacks `missing` messages. It says when the bucket will have them. */
   #rateError(missing: number): NodeError {
     const { publishRate, publishUnitBytes } = this.options
     const retryAfterSeconds = Math.max(1, Math.ceil(missing / publishRate - tolerance))
-    const words = `at most ${publishRate} messages and joins a second are accepted from one client, and every ${publishUnitBytes} bytes count as a message`
-    return new NodeError('too_many_requests', words, { limit: 'publish_rate', retryAfterSeconds })
+    const message = `at most ${publishRate} messages and joins a second are accepted from one client, and every ${publishUnitBytes} bytes count as a message`
+    return new NodeError('too_many_requests', message, { limit: 'publish_rate', retryAfterSeconds })
   }
 }

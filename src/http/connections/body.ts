@@ -24,22 +24,24 @@ export class Inbound {
 
   /**
    * Opens a memory account for one sender's incomplete request bodies. Returns a function with which the caller reports
-   * how many bytes it currently buffers, and which throws NodeError if they exceed the quota. Quotas are per tenant. A
-   * client without a user id could name any tenant, so its quota is per IP address. `stop` is called if the sender is
-   * evicted to free memory for another client. It must release the buffered bytes.
+   * how many bytes it currently buffers. That function throws NodeError if the bytes exceed the quota.
+   *
+   * `stop` is called if the sender is evicted to free memory for another client. It must release the buffered bytes.
    */
   openAccount({ tenant, identity, principal }: Sender, stop: (error: NodeError) => void): (bytes: number) => void {
+    // Quotas are per tenant. A client without a user id could name any tenant, so its quota is per IP address. The
+    // leading NUL character keeps an address from colliding with a tenant's name.
     const group = identity.user === undefined ? `\0${principal}` : tenant
     const quota = this.#quota
-    let held = 0
+    let heldBytes = 0
     return (bytes) => {
-      if (bytes > held && !this.#admits(group, bytes - held, principal))
+      if (bytes > heldBytes && !this.#admits(group, bytes - heldBytes, principal))
         throw new NodeError('overloaded', `too many request bodies are being received; ${shareHint}`, {
           limit: 'inbound_bytes',
         })
 
-      quota.add(group, bytes - held, principal)
-      held = bytes
+      quota.add(group, bytes - heldBytes, principal)
+      heldBytes = bytes
       if (bytes > 0) quota.holdings.hold(principal, stop)
       else quota.holdings.release(principal, stop)
 
@@ -47,6 +49,7 @@ export class Inbound {
     }
   }
 
+  /** True if a sender may buffer `bytes` more bytes. `group` is the tenant or address whose quota applies. */
   #admits(group: string, bytes: number, principal: string): boolean {
     const quota = this.#quota
     const { maxBatchBytes, maxHeaderBytes } = this.options

@@ -72,7 +72,10 @@ export const companionConnections = 16
 /** The most that one read is charged. A longer time is due to garbage collection or a pause, and not to the client. */
 export const readMaxMs = 10
 
-/** Returns the account of an address's clients without a token. Valid tokens without `sub` use the plain address. */
+/**
+ * Returns the name of the account for the clients at this address that have no valid token. The prefix separates it
+ * from the plain address, which is the account of valid tokens without a `sub` claim.
+ */
 export const anonymousAccount = (address: string): string => `\0${address}`
 
 /** What the connections of a port share. */
@@ -95,17 +98,23 @@ export class Charges {
   isAnonymous = false
   /** The name under which the ledger and the memory quota know the client: `principal`, or its `anonymousAccount`. */
   account = ''
-  /** What the current request has been charged while it was anonymous. It moves to the user once that is known. */
+  /**
+   * The CPU time that the current request was charged while it was anonymous. It moves to the user's account once the
+   * user is known.
+   */
   #owedMs = 0
   /** What `isFree` has decided about the latest input. Each read starts as not free. */
   #isFree = false
   /** When the current read began. Undefined once its time has been passed to the work queue. */
   #readStartMs: number | undefined
-  /** What the address is refunded when the connection gets its first user. See `companionConnections`. */
+  /**
+   * The CPU time that is refunded to the address when a user first authenticates on this connection. See
+   * `companionConnections`.
+   */
   #creditMs: number
   #bytes = 0
   #isClosed = false
-  /** The principal before the head of a request has been read. */
+  /** The principal that is charged until the head of a request has been read and shows who the client is. */
   readonly #unknown: string
 
   constructor(
@@ -113,7 +122,7 @@ export class Charges {
     private readonly shared: SharedCharges,
     /** The port of the other end, if that is a trusted proxy. */
     proxyPort: number | undefined,
-    /** What it costs to open and close the connection. */
+    /** The estimated CPU time for opening and closing the connection. */
     private readonly connectionMs: number,
   ) {
     this.isOfProxy = proxyPort !== undefined
@@ -151,6 +160,7 @@ export class Charges {
       this.#creditMs = 0
     }
 
+    // Remove the connection's usage from the old account, and add it to the new account.
     this.#book(-1)
     this.principal = principal
     this.isAnonymous = isAnonymous
@@ -159,7 +169,7 @@ export class Charges {
     this.#owedMs = 0
   }
 
-  /** Adds the connection and its memory to the usage of its account, or removes them. */
+  /** Adds the connection and its memory to the usage of its account if `sign` is 1, or removes them if it is -1. */
   #book(sign: 1 | -1): void {
     const { requestMemory, forwarded } = this.shared
     if (this.isOfProxy && this.isAnonymous) forwarded.add(this.account, sign)
@@ -195,8 +205,8 @@ export class Charges {
   }
 
   /**
-   * Runs a request's work like `WorkQueue.tryNow`. A user's request is not waste, so the time for reading it and for
-   * checking its token counts towards the user's share of the queue instead.
+   * Runs a request's work immediately if the work queue allows that, and returns whether it has run. The time spent so
+   * far on reading the request and checking its token counts towards the user's share of the queue.
    */
   tryNow(work: () => void): boolean {
     const readMs = this.#readStartMs === undefined ? 0 : performance.now() - this.#readStartMs
@@ -216,10 +226,11 @@ export class Charges {
    */
   hold(bytes: number): boolean {
     const { requestMemory } = this.shared
-    const more = bytes - this.#bytes
-    if (more === 0 || this.#isClosed) return true
-    if (more > 0 && !requestMemory.admits(this.account, more, this.account)) return false
+    const addedBytes = bytes - this.#bytes
+    if (addedBytes === 0 || this.#isClosed) return true
+    if (addedBytes > 0 && !requestMemory.admits(this.account, addedBytes, this.account)) return false
 
+    // Remove the old size from the account's usage, and add the new size.
     this.#book(-1)
     this.#bytes = bytes
     this.#book(1)

@@ -112,8 +112,8 @@ export class Connection implements Sheddable {
   }
 
   /**
-   * Takes the first `size` bytes of a buffer as input. The caller reuses that buffer, so input that must wait is
-   * copied.
+   * Takes the first `size` bytes of a buffer as input. They go to the handler immediately, unless earlier input is
+   * still waiting (`#held`). The caller reuses the buffer, so input that must wait is copied.
    */
   received(bytes: Buffer, size: number): void {
     const held = this.#held
@@ -126,7 +126,10 @@ export class Connection implements Sheddable {
     if (this.#heldBytes >= heldMax || keepsSendingWhileThrottled) this.socket.pause()
   }
 
-  /** Runs `work`, which handles `size` bytes of input. Charges its time, and the memory of the input that it leaves. */
+  /**
+   * Runs `work`, which handles `size` bytes of input. Charges the client for the CPU time, and for the memory of any
+   * input that is still waiting afterwards. Closes the connection if that memory exceeds the client's quota.
+   */
   #meter(size: number, work: () => void): void {
     this.charges.meter(work, size)
     if (!this.holdHeap(this.#heapBytes)) this.shed(requestMemoryFull)
@@ -163,9 +166,10 @@ export class Connection implements Sheddable {
     const request = charges.isOfProxy ? this.protocol.request : undefined
     if (!request) return true
 
-    // Once a proxy has its response, it may send the request of another client, which must not wait behind the rest of
-    // the throttled client's body. A request without a valid token may get its response at any moment, so its body
-    // does not wait either. The head of such a request has already waited.
+    // The connection belongs to a proxy, which shares it among clients, so the rest of a body is not throttled in two
+    // cases. If the request already has its response, the proxy may send another client's request next, which must not
+    // wait behind this body. If the request has no valid token, it may get its response at any moment, and its head has
+    // already waited.
     const isAnonymousBody = charges.isAnonymous && request.missingBytes > 0
     return !request.answered && !isAnonymousBody
   }
@@ -186,6 +190,10 @@ export class Connection implements Sheddable {
     else workQueue.defer(read, principal)
   }
 
+  /**
+   * Passes the waiting input to the handler, and resumes the socket if little input remains. If the client has closed
+   * its sending side, tells the handler once it has taken all input or is busy.
+   */
   #readHeld(): void {
     const held = this.#held
     this.#held = undefined
@@ -205,7 +213,8 @@ export class Connection implements Sheddable {
   }
 
   /**
-   * The limit that this connection exceeds. Behind a trusted proxy, the limit per address applies until a valid token.
+   * The connection limit that this connection exceeds, if any. Behind a trusted proxy, the limit per address applies to
+   * the forwarded address, but only until the client has shown a valid token.
    */
   get limit(): Limit | undefined {
     const { isOfProxy, account } = this.charges
@@ -244,6 +253,7 @@ export class Connection implements Sheddable {
     this.proceed()
   }
 
+  /** Called when the socket has sent all buffered output. Continues with the input that had to wait for that. */
   drained(): void {
     if (this.#held) this.#readHeld()
     if (!this.ended) this.protocol.drained?.()
@@ -280,16 +290,18 @@ export class Connection implements Sheddable {
   }
 
   /**
-   * Charges the client for the heap memory that a large request head or an incomplete WebSocket message takes, and an
-   * anonymous client also for its waiting input. Returns false if that would exceed the client's quota.
+   * Charges the client for `bytes` of heap memory, which a large request head or an incomplete WebSocket message takes.
+   * An anonymous client is also charged for its buffered input beyond `heldMax`. Returns false if the total would
+   * exceed the client's quota.
    */
   holdHeap(bytes: number): boolean {
-    const waiting = this.charges.isAnonymous ? Math.max(0, this.#heldBytes - heldMax) : 0
-    const fits = this.charges.hold(bytes + waiting)
+    const bufferedBytes = this.charges.isAnonymous ? Math.max(0, this.#heldBytes - heldMax) : 0
+    const fits = this.charges.hold(bytes + bufferedBytes)
     if (fits) this.#heapBytes = bytes
     return fits
   }
 
+  /** True if a deadline has passed: that for reading a pending response, or else that of the handler. */
   isLate(nowMs: number): boolean {
     if (this.ended) return false
     const deadlineMs = this.#readByMs ?? this.protocol.deadlineMs ?? Number.POSITIVE_INFINITY
@@ -450,11 +462,11 @@ export class Connections {
    */
   admit(address: string): Limit | undefined {
     if (this.#accepted.used >= this.options.maxConnections) return 'connections'
-    const customer = addressKey(address)
-    const isAtLimit = this.#accepted.usedBy(customer) >= this.options.maxConnectionsPerAddress
+    const key = addressKey(address)
+    const isAtLimit = this.#accepted.usedBy(key) >= this.options.maxConnectionsPerAddress
     // A trusted proxy is exempt from the limit per address, because all of its clients share that address.
     if (isAtLimit && !this.proxies.has(address)) return 'connections_per_address'
-    this.#accepted.add(customer, 1)
+    this.#accepted.add(key, 1)
     return undefined
   }
 
@@ -531,6 +543,7 @@ export class Connections {
     for (const socket of [...this.#all.keys(), ...this.#lingering]) socket.destroy()
   }
 
+  /** Forgets a socket that has closed, and releases its place in the connection limits. */
   #closed(socket: Socket): void {
     const connection = this.#all.get(socket)
     if (!connection) return

@@ -24,9 +24,10 @@ export interface TlsHandshake {
 type Waiting = Pick<TlsHandshake, 'socket' | 'address'> & { readonly queuedMs: number }
 
 /**
- * The pace of TLS handshakes. An event-loop iteration starts one handshake for every `everyMs` milliseconds of other
- * work since the previous handshakes, but at most `turnMax`. On a slow CPU, it uses twice their measured time instead
- * of `everyMs`. This gives handshakes about half of a busy node's CPU time, including their second round trip.
+ * The pace of TLS handshakes. For every `everyMs` milliseconds that the node spends on other work, it may start one
+ * handshake, but at most `turnMax` in one iteration of the event loop. On a slow CPU, twice the measured time of a
+ * handshake replaces `everyMs`. So handshakes get about half of a busy node's CPU time, including their second round
+ * trip.
  */
 export const handshakePace = { everyMs: 2, turnMax: 8 }
 
@@ -44,7 +45,9 @@ export class Handshakes {
   readonly #open = new Map<string, TlsHandshake>()
   /** The waiting handshakes, by client address. */
   readonly #waiting = new Rotation<Waiting>()
-  /** The connections that were shed, and for which their address is not charged. See `isFree`. */
+  /**
+   * The connections that were shed through no fault of their client, so that its address is not charged. See `isFree`.
+   */
   readonly #free = new WeakSet<Socket>()
   #scheduledMs = 0
   /** How long the first round trip of the latest handshakes took. */
@@ -64,18 +67,22 @@ export class Handshakes {
     })
   }
 
+  /**
+   * Registers a newly accepted connection, and queues its handshake once the client has sent its first bytes. The
+   * connection is closed if the client sends nothing within `headerTimeoutMs`.
+   */
   add(handshake: TlsHandshake): void {
     const { socket, address } = handshake
     const { counters, options, workQueue } = this.context
-    const name = describeEndpoints(socket)
+    const endpoints = describeEndpoints(socket)
     const timer = setTimeout(() => {
       counters.cutOff('tls', address)
       socket.destroy()
     }, options.headerTimeoutMs).unref()
 
     // An entry with the same addresses and ports belongs to an earlier connection, which must have closed.
-    this.#open.get(name)?.abandoned()
-    this.#open.set(name, handshake)
+    this.#open.get(endpoints)?.abandoned()
+    this.#open.set(endpoints, handshake)
 
     // Allow the client to close only its sending side (TCP half-open) once the TLS handshake is complete, and no
     // earlier. Otherwise a client that disconnects during the handshake would count against the connection limit until
@@ -83,8 +90,8 @@ export class Handshakes {
     socket.allowHalfOpen = false
     socket.on('error', ignore).once('close', () => {
       clearTimeout(timer)
-      if (this.#open.get(name) !== handshake) return
-      this.#open.delete(name)
+      if (this.#open.get(endpoints) !== handshake) return
+      this.#open.delete(endpoints)
       handshake.abandoned()
       if (!this.#free.has(socket)) workQueue.charge(anonymousAccount(addressKey(address)), unmeasuredMs.tlsConnection)
     })
@@ -110,10 +117,14 @@ export class Handshakes {
     for (const { socket } of this.#open.values()) socket.destroy()
   }
 
+  /**
+   * Called with the TLS socket of a completed handshake. Finds the pending connection by its addresses and ports, and
+   * hands the socket to it.
+   */
   #secured(socket: Socket): void {
-    const name = describeEndpoints(socket)
-    const handshake = this.#open.get(name)
-    this.#open.delete(name)
+    const endpoints = describeEndpoints(socket)
+    const handshake = this.#open.get(endpoints)
+    this.#open.delete(endpoints)
     socket.allowHalfOpen = true
     if (handshake) handshake.secured(socket)
     else socket.destroy()
@@ -138,8 +149,8 @@ export class Handshakes {
     const { options, workQueue } = this.context
     const { targetMs, delayMaxMs } = options.shedding
     const everyMs = Math.max(handshakePace.everyMs, 2 * this.#costMs)
-    const earned = Math.floor((nowMs - this.#scheduledMs) / everyMs)
-    const count = Math.min(handshakePace.turnMax, Math.max(1, earned))
+    const allowedByPace = Math.floor((nowMs - this.#scheduledMs) / everyMs)
+    const count = Math.min(handshakePace.turnMax, Math.max(1, allowedByPace))
 
     let started = 0
     // Start no handshake while the port is busy accepting connections. Otherwise the backlog would build up in the

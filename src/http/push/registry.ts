@@ -150,7 +150,7 @@ export class PushRegistry {
     if (this.#subscriptions.delete(subscription)) this.#stopCheckingIfEmpty()
   }
 
-  /** Adds a connection to the quota and the metrics, or removes it from them. */
+  /** Adds a connection to the quota and the metrics if `count` is 1, or removes it from them if `count` is -1. */
   #count(connection: PushConnection, count: 1 | -1): void {
     const { request, principal, counts } = connection
     this.#quota.add(request.tenant, count, principal)
@@ -159,6 +159,7 @@ export class PushRegistry {
     counts.open += count
   }
 
+  /** Schedules the first heartbeat, a random time early, and starts the periodic check unless it is running. */
   #startChecking(checked: Checked): void {
     const { heartbeatIntervalMs, pushCheckMs } = this.options
     checked.writtenMs = this.nowMs - Math.floor(Math.random() * heartbeatIntervalMs * jitterShare)
@@ -200,16 +201,19 @@ export class PushRegistry {
     }, subscription.request.principal)
   }
 
-  /** The periodic check. It finds the connections that need attention, and serves them in slices of `checkedMax`. */
+  /**
+   * The periodic check. It ends the connections and subscriptions whose clients read too slowly, and finds those that
+   * need a ping, a heartbeat or a check of their access. Those are served in slices of `checkedMax`.
+   */
   check(ms: number): void {
     const previousMs = this.nowMs
     this.nowMs = Math.floor(ms)
 
     const due = new Set<PushConnection>()
-    const mayStrand = isUnready(this.node)
+    const isNodeUnready = isUnready(this.node)
     for (const connection of this.#connections) {
       if (this.#isSlow(connection, previousMs)) this.#endSlowSoon(connection)
-      else if (this.#needsAttention(connection, mayStrand)) due.add(connection)
+      else if (this.#needsAttention(connection, isNodeUnready)) due.add(connection)
     }
     for (const [subscription, connection] of this.#subscriptions) {
       if (this.#isSlow(subscription, previousMs)) this.#endSlowSoon(subscription)
@@ -227,9 +231,10 @@ export class PushRegistry {
     this.#postponed.clear()
   }
 
-  #needsAttention(connection: PushConnection, mayStrand: boolean): boolean {
+  /** True if a connection is due for a ping, a heartbeat or a check of its credentials, or if it must be ended. */
+  #needsAttention(connection: PushConnection, isNodeUnready: boolean): boolean {
     if (connection.watch?.check(this.nowMs)) return true
-    if (mayStrand && this.#isStranded(connection)) return true
+    if (isNodeUnready && this.#isStranded(connection)) return true
     return this.#hasExpired(connection.identity) || this.#isStale(connection) || this.#isIdle(connection)
   }
 
@@ -307,8 +312,9 @@ export class PushRegistry {
   }
 
   /**
-   * True for a connection that this node cannot serve. A node on JetStream can serve some clients while it is not
-   * ready, so it ends only the connections of the clients that it has refused.
+   * True if this node is not ready and cannot serve this connection, so that the client should reconnect elsewhere. A
+   * node on JetStream may still serve some clients while it is not ready. In that case, only the connections on which
+   * it has refused something count as stranded.
    */
   #isStranded({ wasRefused }: PushConnection): boolean {
     return isUnready(this.node) && (wasRefused || !this.node.serves)
@@ -336,6 +342,7 @@ export class PushRegistry {
     return authenticator !== undefined && this.nowMs - checkedMs >= authenticator.validMs
   }
 
+  /** Checks the credentials of a connected client again, and ends the connection if they are no longer valid. */
   async #authenticateAgain(connection: PushConnection): Promise<void> {
     connection.checkedMs = this.nowMs
     try {

@@ -162,7 +162,7 @@ export class PushSubscription implements ResultHandler {
     return this.#connection.primary === this
   }
 
-  /** The request's head counts towards the memory quota only for the subscription that the head itself has named. */
+  /** The size of the request's head, for the memory quota. Only the primary subscription is charged for the head. */
   get headBytes(): number {
     return this.#isPrimary ? this.request.headBytes : 0
   }
@@ -200,6 +200,15 @@ export class PushSubscription implements ResultHandler {
     this.#subscribe()
   }
 
+  /**
+   * Handles a result from the engine.
+   * - `subscribed`: no stored messages remain, and new messages will be pushed.
+   * - `catching_up`: stored messages will follow.
+   * - `deferred`: the engine cannot serve the subscription now, so it is resumed later.
+   * - `page`: a batch of stored messages, after which the next batch is requested.
+   * - `push`: new messages, which are skipped for now if the client has too much unread data.
+   * - `refuse`: the subscription ends with an error.
+   */
   settle(effect: Effect): void {
     if (this.isClosed) return
     switch (effect.type) {
@@ -313,6 +322,7 @@ export class PushSubscription implements ResultHandler {
     })
   }
 
+  /** Writes a page of stored messages, unless the send buffer is full. In that case the page is fetched again later. */
   #takePage(page: Delivery): void {
     this.#tellStarted()
 
@@ -351,6 +361,7 @@ export class PushSubscription implements ResultHandler {
     this.transport.caughtUp(this.#resumeText)
   }
 
+  /** Writes a delivery, and advances the cursor. A delivery without messages or a gap is sent as a heartbeat. */
   #deliver(delivery: Delivery): void {
     if (delivery.messages.length === 0 && !delivery.gap) {
       this.heartbeat(delivery.cursor)
@@ -362,6 +373,7 @@ export class PushSubscription implements ResultHandler {
     this.#cursor = delivery.cursor
   }
 
+  /** Drops a delivery that the client cannot take now, and counts its size. Its messages are fetched again later. */
   #skip({ messages }: Delivery): void {
     this.#flow = 'blocked'
     for (const { head, tail } of messages) this.skippedBytes += head.length + tail.length

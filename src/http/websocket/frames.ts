@@ -36,11 +36,12 @@ const mediumMax = 0xffff
  * Returns the header of a frame with a payload of `bytes` bytes. Servers do not mask frames (RFC 6455, section 5.2).
  */
 export const encodeFrameHead = (bytes: number, isBinary = false): string => {
-  const first = isBinary ? wholeBinary : wholeText
-  if (bytes <= shortMax) return String.fromCharCode(first, bytes)
-  if (bytes <= mediumMax) return String.fromCharCode(first, mediumMark, bytes >> 8, bytes & 0xff)
+  const firstByte = isBinary ? wholeBinary : wholeText
+  if (bytes <= shortMax) return String.fromCharCode(firstByte, bytes)
+  if (bytes <= mediumMax) return String.fromCharCode(firstByte, mediumMark, bytes >> 8, bytes & 0xff)
+  // A long header has two bytes, followed by the length in eight bytes.
   const head = Buffer.alloc(10)
-  head.set([first, longMark])
+  head.set([firstByte, longMark])
   head.writeBigUInt64BE(BigInt(bytes), 2)
   return head.toString('latin1')
 }
@@ -175,8 +176,8 @@ export class FrameReader implements ConnectionHandler {
   }
 
   /**
-   * True until the client has authenticated. Only then is its push connection registered, so that a stopping node ends
-   * it.
+   * True until the client has authenticated. A stopping node closes such a connection as idle, because the registry of
+   * push connections does not know it yet and so would not end it.
    */
   get isIdle(): boolean {
     return this.listener.deadlineMs !== undefined
@@ -186,6 +187,7 @@ export class FrameReader implements ConnectionHandler {
     return this.listener.deadlineMs ?? this.#deadlineMs
   }
 
+  /** Starts the closing handshake of the WebSocket, with this close code and reason. */
   close(code: number, reason: string): void {
     if (!this.request.connection.ended) this.#openLink().ws?.close(code, reason)
     // Stop waiting for the listener, so that the client's close frame is read.
@@ -213,29 +215,36 @@ export class FrameReader implements ConnectionHandler {
    * returns the frame's length in bytes. Returns undefined for any other input.
    */
   #readPlain(input: Buffer): number | undefined {
-    const [first, second = 0] = input
-    const isMessage = first === wholeText || first === wholeBinary
-    if (!isMessage && first !== wholePong) return undefined
+    const [firstByte, secondByte = 0] = input
+    const isMessage = firstByte === wholeText || firstByte === wholeBinary
+    if (!isMessage && firstByte !== wholePong) return undefined
 
-    // The payload starts after the header and the masking key. The length is negative if the frame is not masked.
-    const isMedium = isMessage && second === (maskBit | mediumMark)
+    // The payload starts after the header and the masking key. The header has 2 bytes, or 4 with a 16-bit length. A
+    // frame without a mask is invalid. It lacks `maskBit`, so its `length` comes out negative, and it is left to `ws`.
+    const isMedium = isMessage && secondByte === (maskBit | mediumMark)
     const maskStart = isMedium ? 4 : 2
-    const start = maskStart + maskBytes
-    const length = isMedium && input.length >= start ? input.readUInt16BE(2) : second - maskBit
+    const payloadStart = maskStart + maskBytes
+    const length = isMedium && input.length >= payloadStart ? input.readUInt16BE(2) : secondByte - maskBit
     const { maxBytes = this.request.context.options.frameBytes, previewBytes = maxBytes } = this.listener
     const lengthMax = Math.min(isMedium ? mediumMax : shortMax, previewBytes)
     if (length < 0 || length > lengthMax) return undefined
-    if (start + length > input.length) return undefined
+    if (payloadStart + length > input.length) return undefined
 
     const data = Buffer.allocUnsafe(length)
-    for (let i = 0; i < length; i++) data[i] = (input[start + i] as number) ^ (input[maskStart + (i & 3)] as number)
+    // Unmask the payload: each byte is XORed with the next byte of the four-byte masking key.
+    for (let i = 0; i < length; i++)
+      data[i] = (input[payloadStart + i] as number) ^ (input[maskStart + (i & 3)] as number)
 
-    if (first === wholePong) this.listener.ponged()
-    else if (first === wholeBinary || isUtf8(data)) this.#pass(data, first === wholeBinary)
+    if (firstByte === wholePong) this.listener.ponged()
+    else if (firstByte === wholeBinary || isUtf8(data)) this.#pass(data, firstByte === wholeBinary)
     else return undefined
-    return start + length
+    return payloadStart + length
   }
 
+  /**
+   * Consumes at most one frame, and returns the index of the remaining input. Simple frames are parsed directly, until
+   * the first other frame has handed the socket to the `ws` library.
+   */
   read(bytes: Buffer, at: number, size: number): number {
     const plainBytes = this.#link ? undefined : this.#readPlain(bytes.subarray(at, size))
     const end = plainBytes === undefined ? this.#feed(bytes, at, size) : at + plainBytes
@@ -304,6 +313,7 @@ export class FrameReader implements ConnectionHandler {
     return ((this.#head[0] ?? 0) & controlBit) !== 0
   }
 
+  /** Resets the state for the next frame. A data frame without the FIN bit means that more fragments will follow. */
   #endFrame(): void {
     const [first = 0] = this.#head
     if (!this.#isControl) this.#isFragmented = (first & finalBit) === 0
@@ -311,6 +321,7 @@ export class FrameReader implements ConnectionHandler {
     this.#missing = undefined
   }
 
+  /** Resets the sizes and the deadline of the incomplete message, once its last frame has arrived. */
   #endMessage(): void {
     this.#payloadBytes = 0
     this.#keptBytes = 0
@@ -329,6 +340,7 @@ export class FrameReader implements ConnectionHandler {
     const { connection, context } = request
     if (request.tryNow(() => this.#handle(data, isBinary, false))) return
 
+    // Count an empty message as one byte, because 0 means that no message is waiting.
     this.#waitingBytes = Math.max(1, data.length)
     connection.pause()
     const pass = (isLate = false): void => {
@@ -344,6 +356,9 @@ export class FrameReader implements ConnectionHandler {
     context.workQueue.defer(pass, request.principal, { isAbandoned: false, shed: () => pass(true) })
   }
 
+  /**
+   * Passes a message to the listener. If the listener handles it asynchronously, reading pauses until it has finished.
+   */
   #handle(data: Buffer, isBinary: boolean, isLate: boolean): void {
     const pending = this.listener.received(data, isBinary, isLate)
     if (!pending || !this.isOpen) return
@@ -431,13 +446,14 @@ export class FrameReader implements ConnectionHandler {
  * incomplete.
  */
 const parseRemainingLength = (head: readonly number[]): number | undefined => {
-  const [, second] = head
-  if (second === undefined) return undefined
-  const short = second & ~maskBit
+  const [, secondByte] = head
+  if (secondByte === undefined) return undefined
+  const lengthField = secondByte & ~maskBit
   let lengthBytes = 0
-  if (short === mediumMark) lengthBytes = 2
-  else if (short === longMark) lengthBytes = 8
+  if (lengthField === mediumMark) lengthBytes = 2
+  else if (lengthField === longMark) lengthBytes = 8
   if (head.length < 2 + lengthBytes) return undefined
-  const length = lengthBytes === 0 ? short : head.slice(2).reduce((sum, byte) => sum * 256 + byte)
-  return length + (second & maskBit ? maskBytes : 0)
+  // An extended length follows the first two bytes, in big-endian order.
+  const length = lengthBytes === 0 ? lengthField : head.slice(2).reduce((sum, byte) => sum * 256 + byte)
+  return length + (secondByte & maskBit ? maskBytes : 0)
 }

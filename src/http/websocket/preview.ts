@@ -11,12 +11,15 @@ export class MessagePreview {
   /** How many bytes of the current frame's payload have been unmasked. */
   #offset = 0
 
-  /** Adds the next bytes that follow the length field of the current frame. */
+  /**
+   * Adds the next bytes that follow the length field of the current frame. They first complete the masking key. The
+   * rest is payload, which is unmasked and appended to `text`.
+   */
   add(part: Buffer, endsFrame: boolean): void {
-    const start = maskBytes - this.#mask.length
-    this.#mask.push(...part.subarray(0, start))
+    const missingMaskBytes = maskBytes - this.#mask.length
+    this.#mask.push(...part.subarray(0, missingMaskBytes))
 
-    const payload = Buffer.from(part.subarray(start))
+    const payload = Buffer.from(part.subarray(missingMaskBytes))
     for (let i = 0; i < payload.length; i++) {
       payload[i] = (payload[i] as number) ^ (this.#mask[this.#offset % maskBytes] as number)
       this.#offset++

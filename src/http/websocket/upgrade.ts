@@ -67,6 +67,7 @@ export const chooseSubprotocol = ({ headers }: HttpRequest, supported: readonly 
 
 /** Returns the response that completes the handshake (RFC 6455, section 4.2.2). */
 export const formatUpgrade = (request: HttpRequest, subprotocols: readonly string[]): string => {
+  // The specification prescribes this hash of the client's key and a fixed GUID.
   const accept = hash('sha1', `${request.headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`, 'base64')
   const chosen = chooseSubprotocol(request, subprotocols)
   const protocol = chosen ? `Sec-WebSocket-Protocol: ${chosen}\r\n` : ''

@@ -44,6 +44,10 @@ export class ChannelSubscription extends Subscription {
     super(owner, channel)
   }
 
+  /**
+   * Starts the subscription. If the client asks for recovery, first reads the messages that it has missed, for the
+   * subscribe reply. `earlier` is the subscription to this channel that the new one replaces, if any.
+   */
   async start(authorized: Authorized, params: Params, earlier: unknown): Promise<void> {
     const { pushSubscription } = this
     if (!params.recover) return pushSubscription.follow(authorized, 'now')
@@ -89,6 +93,7 @@ export class ChannelSubscription extends Subscription {
     return { epoch: this.#epoch, offset: this.#offset, cursor: this.#resumesAt }
   }
 
+  /** Writes the subscribe reply, with the starting position and any recovered messages. */
   started(cursor: string): void {
     this.#epoch ||= cursor
     this.#renewMs = this.owner.pushRegistry.nowMs + this.positionAgeMs
@@ -99,6 +104,10 @@ export class ChannelSubscription extends Subscription {
 
   caughtUp(): void {}
 
+  /**
+   * Encodes a delivery as pushes, and remembers the client's new position. The protocol has no gap event, so after a
+   * gap the client is told to subscribe again, and that recovery then fails.
+   */
   answer(delivery: Delivery): Output {
     if (this.#resumesAt !== undefined) {
       // The client has been told to subscribe again, so these messages are not sent. Cancel their count in the metrics,
@@ -115,7 +124,10 @@ export class ChannelSubscription extends Subscription {
     return frames
   }
 
-  /** The protocol has no heartbeat with a position. Only a new subscribe reply can bring the client a fresh cursor. */
+  /**
+   * Keeps an idle client's position fresh. The protocol has no heartbeat with a position, so the client is told to
+   * subscribe again once its position is old and differs from `cursor`.
+   */
   heartbeat(cursor: string): Output {
     const isRenewing = this.#resumesAt !== undefined
     const hasThisCursor = this.#offset === 0 && this.#epoch === cursor

@@ -76,6 +76,7 @@ const commandFields = new Fields<Command, undefined>({
 
 const lineFeed = 0x0a
 
+/** Encodes a value like `JSON.stringify`, but as latin1 text, and inserts each Buffer as the JSON that it holds. */
 const encodeJson = (value: unknown): string => {
   // Replace the line breaks in a payload by spaces, because the SDKs split a frame at line feeds. That does not change
   // the payload's meaning: in valid JSON, a line break can only be white space.

@@ -46,9 +46,13 @@ const translations: { readonly [code in Code]?: readonly [error: number, close: 
   moved: [errorCodes.internal, closeCodes.forceReconnect],
 }
 
+/**
+ * Returns the protocol's error code and close code for a refusal. An error that is not in the table is classified by
+ * its HTTP status.
+ */
 const translate = ({ code, status }: ErrorResponse): readonly [error: number, close: number] => {
-  const known = translations[code]
-  if (known) return known
+  const translation = translations[code]
+  if (translation) return translation
   return status >= 500 ? [errorCodes.internal, closeCodes.serverError] : [errorCodes.badRequest, closeCodes.badRequest]
 }
 

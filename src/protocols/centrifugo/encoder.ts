@@ -62,7 +62,8 @@ export class Encoder {
     return { frames: this.encode(pushes), offset: pushes.at(-1)?.push.pub.offset ?? 0 }
   })
   /**
-   * The latest result of `encodeChanges` and its arguments. All subscribers of a room need the same result in a row.
+   * The latest result of `encodeChanges`, with its arguments as `key`. It is cached, because the subscribers of a room
+   * ask for the same result one after the other.
    */
   #changes: { readonly key: readonly unknown[]; readonly frames: Output } | undefined
   readonly #lists = new LRUCache<string, MemberList>({ maxSize: cachedListBytes })

@@ -41,7 +41,10 @@ export interface Backlog {
 /** Yields reads, and takes their results. The result of a read from an invalid cursor is undefined. */
 export type Reads<Result> = Generator<Read, Result, Delivery | undefined>
 
-/** Returns the offset of the message with this id: a positive integer that JavaScript's numbers can hold exactly. */
+/**
+ * Returns the offset of the message with this id: a hash of the id, as a positive integer. It takes 13 hex digits (52
+ * bits), so that JavaScript's numbers can hold it exactly, and adds 1, because 0 means "no message".
+ */
 export const computeOffset = (id: string): number =>
   1 + Number.parseInt(hash('sha256', identifyMessage(id)).slice(0, 13), 16)
 

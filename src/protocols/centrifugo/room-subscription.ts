@@ -15,7 +15,7 @@ const emptyRoom: MemberList = { count: 0, members: nobody }
 export class RoomSubscription extends Subscription {
   #list = emptyRoom
   /** The members in the latest list that named them. The list of a very large room has only their number. */
-  #known: NonNullable<MemberList['members']> = nobody
+  #lastMembers: NonNullable<MemberList['members']> = nobody
   #wantsChanges = false
 
   start(authorized: Authorized, params: Params): Promise<void> {
@@ -27,9 +27,9 @@ export class RoomSubscription extends Subscription {
   /** The room's members. A client that has just joined is included, even if the room's latest list lacks it. */
   get list(): MemberList {
     const { count, members } = this.#list
-    const [own] = this.pushSubscription.memberships ?? []
-    if (!own || !members || members.has(own.id)) return this.#list
-    const entry = toMemberEntry(JSON.parse(Buffer.from(own.entry, 'latin1').toString()))
+    const [membership] = this.pushSubscription.memberships ?? []
+    if (!membership || !members || members.has(membership.id)) return this.#list
+    const entry = toMemberEntry(JSON.parse(Buffer.from(membership.entry, 'latin1').toString()))
     return { count: count + 1, members: new Map([...members, entry]) }
   }
 
@@ -50,11 +50,11 @@ export class RoomSubscription extends Subscription {
   answer({ messages }: Delivery): Output {
     const { encoder } = this.owner
     const message = messages.at(-1)
-    const before = this.#known
+    const before = this.#lastMembers
     this.#list = message ? encoder.parseList(message) : emptyRoom
-    this.#known = this.#list.members ?? before
+    this.#lastMembers = this.#list.members ?? before
     const hasReplied = this.confirm === undefined
-    return this.#wantsChanges && hasReplied ? encoder.encodeChanges(this.channel, before, this.#known) : ''
+    return this.#wantsChanges && hasReplied ? encoder.encodeChanges(this.channel, before, this.#lastMembers) : ''
   }
 
   heartbeat(): Output {

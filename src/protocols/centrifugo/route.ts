@@ -13,6 +13,9 @@ const protobuf = 'centrifuge-protobuf'
 /** A client that offers no subprotocol speaks JSON. */
 const subprotocols = [protobuf, 'centrifuge-json']
 
+/**
+ * Returns the WebSocket route for Centrifugo's SDKs. The Protobuf encoder is loaded when a client first asks for it.
+ */
 export const centrifugoRoute = (pushRegistry: PushRegistry, retention: RetentionRules): Route => {
   const json = new Encoder(jsonCodec)
   let binary: Promise<Encoder> | undefined

@@ -93,6 +93,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     this.deadlineMs = Math.ceil(performance.now()) + request.context.options.headerTimeoutMs
   }
 
+  /**
+   * The current size limit of a WebSocket message. The first message may be the largest, because it may carry all
+   * subscriptions of a reconnecting client.
+   */
   get maxBytes(): number {
     const { connectBytes, maxMessageBytes, reconnectBytes } = this.request.context.options
     if (this.#state === 'new' || this.#hasPreviewed) return reconnectBytes
@@ -119,6 +123,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     return this.#hasPreviewed
   }
 
+  /** Parses the first command in the start of a long message. Throws NodeError if no complete command is there. */
   #decodeFirst(start: Buffer): Command {
     try {
       return this.encoder.codec.decode(start, this.request.context.options).next().value ?? {}
@@ -127,6 +132,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     }
   }
 
+  /**
+   * Handles the commands of one WebSocket message in order, each in its own turn of the work queue. A command that
+   * breaks the protocol closes the connection.
+   */
   async received(data: Buffer, _isBinary: boolean, isLate: boolean): Promise<void> {
     this.ponged()
     try {
@@ -150,6 +159,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     }
   }
 
+  /**
+   * Runs `work` when the work queue gives this client a turn and the socket's send buffer is not full. The promise
+   * never settles if the socket closes first.
+   */
   inTurn<Result>(work: () => Result | Promise<Result>): Promise<Result> {
     const { request } = this
     return new Promise((resolve, reject) => {
@@ -180,7 +193,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     super.drained()
   }
 
-  /** Rejects if the command breaks the protocol, or if the connection has lost its permissions. */
+  /**
+   * Checks one command, waits until it may run, and runs it. An error of the command itself is sent as an error reply.
+   * The promise rejects only if the command breaks the protocol, or if the connection has lost its permissions.
+   */
   async #handle(command: Command, isLate: boolean): Promise<void> {
     const { id = 0 } = command
     const method = methods.find((name) => command[name])
@@ -219,6 +235,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     }
   }
 
+  /** Calls the handler of a command's method. */
   #run(method: Method, id: number, params: Params): Handled {
     const { channel = '' } = params
     if (method === 'connect') return this.#connect(id, params)
@@ -278,6 +295,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     this.#write({ id, connect: { ...this.#describeSession(), ping, pong: true } })
   }
 
+  /** Replaces the connection's token, replies with its lifetime, and ends the subscriptions that it does not permit. */
   async #refresh(id: number, { token }: Params): Promise<void> {
     try {
       await this.request.readmit('connect', token || undefined, this.pushConnection)
@@ -321,6 +339,9 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     if (subscription && !subscription.isClosed) subscription.end(refusal)
   }
 
+  /**
+   * Returns the permissions of a subscription's token. Throws or rejects with a NodeError if it is too long or invalid.
+   */
   #admitSubscription(token: string): Promise<Identity | undefined> {
     const { subscriptionTokenBytes } = this.request.context.options
     if (Buffer.byteLength(token) > subscriptionTokenBytes)
@@ -328,7 +349,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     return this.request.admitSubscription(token)
   }
 
-  /** Resolves when the reply is written. A subscription to the same channel is replaced. */
+  /**
+   * Handles a subscribe command: checks its token, opens a subscription to the channel or room, and resolves when the
+   * reply is written. An earlier subscription to the same channel is replaced.
+   */
   async #subscribe(id: number, channel: string, params: Params): Promise<void> {
     const { request, subscriptions } = this
     if (params.type || params.tf?.length) refuseUnavailable('map subscriptions, shared polls and filters')
@@ -356,7 +380,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     }
     const { subscription: pushSubscription, authorized } = subscriptions.open(channel, wanted, subscription)
     subscription.pushSubscription = pushSubscription
-    // A Tryton session adds the user's own channel to every subscription, but a subscription here has only one channel.
+    // A subscription here has exactly one channel. Refuse it if the access check has returned any other list, as it
+    // does for a Tryton session, which adds the user's own channel to every subscription.
     if (String(authorized.channels) !== channel) {
       subscriptions.remove(channel)
       refuseUnavailable(onlyOwnChannel)
@@ -373,6 +398,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     })
   }
 
+  /**
+   * Creates a subscription to a channel's messages. The client's position is renewed after half of the retention time
+   * of this channel, or of the default retention time if that is shorter.
+   */
   #createChannelSubscription(channel: string): ChannelSubscription {
     const rules = this.context.retention
     const retention = rules.of(this.request.tenant, channel)
@@ -405,6 +434,8 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
         presence_session: membership.presenceSession,
         leave: true,
       } as const
+      // The leave has no payload, so its size is 0 bytes. Its result is ignored, because the client does not wait for
+      // it.
       this.#send(0, (source) => toMemberUpdate(leave, source, {}), ignore, subscription?.grant)
     }
     this.#write({ id, unsubscribe: {} })
@@ -447,6 +478,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     this.subscriptions.remove(channel)
   }
 
+  /** Publishes the command's `data` as one message, and replies when the outcome is known. */
   #publish(id: number, channel: string, { data = Buffer.alloc(0), type }: Params): void {
     if (type) refuseUnavailable('map subscriptions')
     const toMessage = (source: DedupKeySource): NewMessage => {
@@ -461,6 +493,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     })
   }
 
+  /**
+   * Publishes the message that `toMessage` builds, and passes the outcome to `done`. `bytes` is the size of the
+   * payload. `grant` holds the permissions of a subscription's token, if those apply.
+   */
   #send(
     bytes: number,
     toMessage: (source: DedupKeySource) => NewMessage,
@@ -479,6 +515,7 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     this.#write({})
   }
 
+  /** Closes the WebSocket with the protocol's close code for this reason, or with `code` if that is given. */
   end(why: EndReason, code?: number): void {
     if (why === 'slow') {
       this.close(closeCodes.slow, 'slow')

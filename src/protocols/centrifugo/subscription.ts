@@ -59,6 +59,10 @@ export abstract class Subscription implements SubscriptionTransport, Format {
   abstract started(cursor: string): void
   abstract caughtUp(): void
 
+  /**
+   * Ends the subscription because of an error. If the subscribe command has no reply yet, the error is its reply.
+   * Otherwise the client gets an `unsubscribe` push.
+   */
   end(refusal: ErrorResponse): void {
     // Close the whole connection if the node is stopping or not ready, so that the client can reach another node. If
     // only the subscription ended, an SDK would subscribe again on the same connection.
@@ -75,6 +79,7 @@ export abstract class Subscription implements SubscriptionTransport, Format {
     }
   }
 
+  /** Replies to the subscribe command, unless that has been done already. */
   protected reply(outcome: Outcome): void {
     const { confirm } = this
     this.confirm = undefined

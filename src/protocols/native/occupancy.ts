@@ -40,10 +40,11 @@ const watchFields = new Fields({
 const respond = (request: HttpRequest, body: object): void =>
   request.respond(200, json, toByteString(JSON.stringify(body)))
 
-/** `hasUsers` is false for a node without authentication. */
+/** Returns the routes that query and watch occupancy. `hasUsers` is false for a node without authentication. */
 export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
   /**
-   * Returns the table. Throws NodeError unless the client may see these channels, and the node tracks what is wanted.
+   * Returns this node's occupancy table. Throws NodeError if the client may not see these channels, or if the node does
+   * not track the channels or users that the client asks about.
    */
   const authorize = (request: HttpRequest, channels: readonly string[], wantsUsers: boolean): OccupancyTable => {
     const { node, authenticator } = request.context
@@ -62,6 +63,7 @@ export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
     return node.occupancy?.table ?? refuse('nothing is tracked: start all nodes with --track-channels or --track-users')
   }
 
+  /** Responds with the number of subscribers of each requested channel, and whether each requested user is online. */
   const query: Route['handle'] = (request, body) => {
     const { tenant, context } = request
     const { channels = [], users = [] } = queryFields.readBody(body, context.options)
@@ -85,6 +87,7 @@ export const occupancyRoutes = (hasUsers: boolean): readonly Route[] => {
     })
   }
 
+  /** Starts a long poll for changes in the occupancy of the channels or users that match a pattern. */
   const watch: Route['handle'] = (request, body) => {
     const { options } = request.context
     const { kind, pattern = '*', cursor, timeout } = watchFields.readBody(body, options)
@@ -114,7 +117,10 @@ interface WatchCursor {
   readonly digests: Int32Array
 }
 
-/** Reads `version.next`, followed by `.bucket.digest` for each digest that is not 0, all in base 36. */
+/**
+ * Parses a watch cursor. Its text is `version.next`, followed by `.bucket.digest` for each digest that is not 0, with
+ * all numbers in base 36. Empty text starts a new watch. Throws NodeError for invalid text.
+ */
 const parseWatchCursor = (text = ''): WatchCursor => {
   const parts = (text || '0.0').split('.', 2 + 2 * bucketCount)
   const [version = 0, next = bucketCount, ...pairs] = parts.map((part) => Number.parseInt(part, 36))
@@ -126,6 +132,7 @@ const parseWatchCursor = (text = ''): WatchCursor => {
   return { version, next, digests }
 }
 
+/** Formats a watch cursor as the text that `parseWatchCursor` reads. */
 const formatWatchCursor = ({ version, next, digests }: WatchCursor): string => {
   const pairs = [...digests].flatMap((digest, index) => (digest === 0 ? [] : [index, digest >>> 0]))
   return [version, next, ...pairs].map((number) => number.toString(36)).join('.')
@@ -151,6 +158,7 @@ class Watch {
     request.waiter = { close: () => clearTimeout(this.#timer) }
   }
 
+  /** Looks for changes, and responds if there are any or the poll's time is up. Otherwise schedules the next check. */
   check(): void {
     const { request, table, cursor } = this
     const { ms } = clock.now()
@@ -173,7 +181,11 @@ class Watch {
     this.#timer = setTimeout(again, isMidPass ? 0 : occupancyLimits.checkMs)
   }
 
-  /** Compares the table's buckets with the cursor, for one turn of work, and responds if there is something to say. */
+  /**
+   * Compares the table's buckets with the digests in the cursor, from bucket `cursor.next` on, until all are done or
+   * `workPerTurn` is used up. Responds if a bucket has changed. After the last bucket, it also responds if the poll's
+   * time is up (`isDue`) or the watcher is catching up.
+   */
   #compare(nowMs: number, isDue: boolean): void {
     const { request, table, scope, pattern, cursor } = this
     const complete = table.isSettled(nowMs) && !request.context.node.health?.hasTrackingMismatch
@@ -189,9 +201,9 @@ class Watch {
       if (wasComplete && table.isUnchanged(scope, id, this.#revisions.previous)) continue
 
       const digest = table.digest(scope, id, pattern)
-      const marked = complete ? digest : digest + 1
-      if (cursor.digests[id] === digest || cursor.digests[id] === marked) continue
-      cursor.digests[id] = marked
+      const markedDigest = complete ? digest : digest + 1
+      if (cursor.digests[id] === digest || cursor.digests[id] === markedDigest) continue
+      cursor.digests[id] = markedDigest
       buckets.push({ id, ...table.list(scope, id, pattern) })
     } while (cursor.next > 0 && table.work < occupancyLimits.workPerTurn)
 

@@ -30,6 +30,7 @@ const preferredWait = (prefer: string | string[] | undefined): number | undefine
   return digits === undefined ? undefined : Number(digits)
 }
 
+/** Formats the JSON body of a poll's response. `heads` has the compact start of each message, where one can be used. */
 const pageBody = ({ messages, cursor, gap, more }: Delivery, heads?: readonly (string | undefined)[]): Output => {
   const body = new RopeBuilder()
   body.add('{"messages":[')
@@ -45,6 +46,7 @@ const pageBody = ({ messages, cursor, gap, more }: Delivery, heads?: readonly (s
   return body.end()
 }
 
+/** Formats a poll's response with compact messages. Its only subscription has the number 0. */
 const compactPageBody = (delivery: Delivery): Output => pageBody(delivery, compactPollHeads(0, delivery.messages))
 
 /** A long poll for several subscriptions, whose messages are compact frames where possible. */

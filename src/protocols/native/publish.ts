@@ -32,6 +32,9 @@ export const nativeItemFields = new Fields(nativeReaders, { min_replicas: mispla
 /** One message of a batch, or the reason why it could not be parsed. */
 type BatchItem = (PublishItem & MemberFields) | NodeError
 
+/**
+ * Converts an item of a publish to a message or a presence update. Throws the item's error if it could not be parsed.
+ */
 const toMessage = (item: BatchItem, source: DedupKeySource, defaults: Defaults): NewMessage => {
   if (item instanceof NodeError) throw item
   if (item.state_version !== undefined && item.state === undefined) refuse('state_version needs state')
@@ -39,6 +42,9 @@ const toMessage = (item: BatchItem, source: DedupKeySource, defaults: Defaults):
   return isMemberUpdate ? toMemberUpdate(item, source, defaults) : toNewMessage(item, source, defaults)
 }
 
+/**
+ * Parses the list `messages`. An invalid item becomes its error, so that all invalid items can be reported together.
+ */
 const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchItem[] => {
   const { messagesPerRequest } = source.options
   const read = (): BatchItem => nativeItemFields.read(reader, 'each of messages', source)
@@ -99,11 +105,12 @@ export const publishFields = new Fields({
   min_replicas: readMinReplicas,
 })
 
+/** Formats the JSON response to a batch: the ids of its messages, and the indexes of any duplicates. */
 const publishedMany: PublishFormat = ({ ids, replicas, duplicates }) => {
-  const known = `"message_ids":["${ids.join('","')}"],"replicas":${replicas}`
-  if (!duplicates.includes(true)) return `{${known}}`
+  const fields = `"message_ids":["${ids.join('","')}"],"replicas":${replicas}`
+  if (!duplicates.includes(true)) return `{${fields}}`
   const indexes = duplicates.flatMap((isDuplicate, i) => (isDuplicate ? [i] : []))
-  return `{${known},"duplicates":[${indexes}]}`
+  return `{${fields},"duplicates":[${indexes}]}`
 }
 
 /**
@@ -137,6 +144,10 @@ interface ParsedPublish {
   readonly key: string | undefined
 }
 
+/**
+ * Returns the idempotent producer that the request names with `producer` and `sequence`, or undefined if it names none.
+ * Throws NodeError if these fields are inconsistent.
+ */
 const createProducer = (item: ParsedPublish['item'], source: DedupKeySource): Defaults['producer'] => {
   const { producer, sequence: number = 0, acked_below: ackedBelow = number } = item
   const hasProducer = producer !== undefined
@@ -146,6 +157,7 @@ const createProducer = (item: ParsedPublish['item'], source: DedupKeySource): De
   return producer ? { dedupKey: createDedupKey(source, producer, undefined, ackedBelow), number } : undefined
 }
 
+/** Publishes a request's single message. Its idempotency key may come from the body or from the header. */
 const publishOne = (parsed: ParsedPublish): void => {
   const { item, source, defaults, key } = parsed
   item.key ??= key
@@ -159,6 +171,7 @@ const countChannels = (item: BatchItem): number => {
   return Math.max(1, listed?.length ?? 0)
 }
 
+/** Validates and publishes a batch. If it is refused for its content, the error lists each invalid message. */
 const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void => {
   const { request, item, source, defaults, key } = parsed
   const fieldOfOneMessage = item.channel ?? item.channels ?? item.message ?? item.state ?? item.leave ?? item.key
@@ -178,13 +191,14 @@ const publishBatch = (parsed: ParsedPublish, items: readonly BatchItem[]): void 
   } catch (error) {
     // Count the batch's channels before looking for its invalid messages, and skip the search if there are too many
     // channels. The client must split such a batch anyway, and the search could take half a million permission checks.
-    const names = items.reduce((sum, each) => sum + countChannels(each), 0)
+    const channelCount = items.reduce((sum, each) => sum + countChannels(each), 0)
     const isAboutContent = error instanceof NodeError && !error.limit
-    if (isAboutContent && names <= messagesPerRequest) error.errors = findErrors(items, source, request)
+    if (isAboutContent && channelCount <= messagesPerRequest) error.errors = findErrors(items, source, request)
     throw error
   }
 }
 
+/** Passes the messages to the core, with the request's options for acknowledgement. */
 const send = ({ request, item }: ParsedPublish, messages: NewMessage[], format: PublishFormat): void => {
   const { ack = 'all', min_replicas: minReplicas = 1 } = item
   const isPresence = kindOf(messages[0]?.tenant ?? '') === 'leases'

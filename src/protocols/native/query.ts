@@ -34,7 +34,7 @@ const isSingleValued = (name: string) =>
 export const readQuery = (query: string, options: HttpOptions): SubscriptionQuery => {
   const channels = new Set<string>()
   const patterns: string[] = []
-  const once: { from?: string; member?: string; presence_session?: string; info?: string } = {}
+  const singleValues: { from?: string; member?: string; presence_session?: string; info?: string } = {}
   let lastEventId = ''
 
   for (const pair of query.split('&')) {
@@ -45,8 +45,8 @@ export const readQuery = (query: string, options: HttpOptions): SubscriptionQuer
       if (channels.size > options.channelsPerRequest) refuse(`at most ${options.channelsPerRequest} channels`)
     } else if (name === 'pattern') patterns.push(decodeQueryValue(value))
     else if (isSingleValued(name)) {
-      if (once[name] !== undefined) refuse(`${name} is given twice`)
-      once[name] = decodeQueryValue(value)
+      if (singleValues[name] !== undefined) refuse(`${name} is given twice`)
+      singleValues[name] = decodeQueryValue(value)
     } else if (value !== '' && isLastEventId(name)) {
       // If the last event id is given several times, use the final value, because a reconnecting client appends its
       // current id to the original URL.
@@ -54,9 +54,9 @@ export const readQuery = (query: string, options: HttpOptions): SubscriptionQuer
     }
   }
 
-  const from = lastEventId || once.from
+  const from = lastEventId || singleValues.from
   return {
-    ...once,
+    ...singleValues,
     channels: [...channels],
     ...(patterns.length > 0 && { patterns }),
     from: from === undefined ? undefined : parseFrom(from),

@@ -104,6 +104,10 @@ export class Frames {
     return this.framing.wrap(builder.end())
   }
 
+  /**
+   * Returns the format of one subscription. It remembers the subscription's previous message, to which compact frames
+   * refer.
+   */
   createFormat(subscription: number | undefined): Format {
     let previous: Previous | undefined
     return {
@@ -125,6 +129,11 @@ export class Frames {
     }
   }
 
+  /**
+   * Returns the frames of a delivery for one subscription, from the cache if another subscriber has needed the same
+   * ones. `at` is the subscriber's cursor before the delivery, and `previous` the message to which compact frames may
+   * refer.
+   */
   #encodeDelivery(subscription: number | undefined, delivery: Delivery, at: string, previous?: Previous): Output {
     if (this.#delivery !== delivery) {
       const last = this.isCompact ? delivery.messages.at(-1) : undefined
@@ -174,6 +183,7 @@ export class Subscriptions extends SubscriptionSet<number> {
     }
   }
 
+  /** Returns the callbacks that send the events of this subscription as frames with its number. */
   #createTransport(subscription: number): SubscriptionTransport {
     const { pushConnection, frames } = this
     return {
@@ -184,6 +194,7 @@ export class Subscriptions extends SubscriptionSet<number> {
     }
   }
 
+  /** Removes a subscription, and sends the client an error frame for it. */
   #refuse(subscription: number, refusal: ErrorResponse): void {
     const { request } = this.pushConnection
     this.remove(subscription)
@@ -209,6 +220,10 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
     return this.#allowance.take(wanted)
   }
 
+  /**
+   * Adds the frames of one subscription's result: an error, or its messages and then a heartbeat with its cursor.
+   * Returns true if the response is full.
+   */
   protected take({ subscription, from }: Wanted, result: Delivery | ErrorResponse): boolean {
     if ('status' in result) {
       this.request.context.counters.refuse(result, this.request.concerned)
@@ -225,6 +240,7 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
     this.request.respond(200, json, this.wrap(this.#body.end()))
   }
 
+  /** Appends one frame to the response's JSON array, and counts its size. */
   add(builder: RopeBuilder, before: string, middle: string, after: string): void {
     builder.add(this.#size > 0 ? `,${before}` : before)
     builder.add(middle)
@@ -237,14 +253,15 @@ export class PollOfMany extends LongPoll<Wanted> implements Framing {
   }
 }
 
+/** Fills in the defaults of a parsed subscription. Throws NodeError if it has no number. */
 const toWanted = ({ subscription, channels = [], from = 'now', ...interest }: Partial<Wanted>): Wanted =>
   subscription === undefined
     ? refuse('each item of subscriptions needs a number in the field subscription')
     : { subscription, channels, from, ...interest }
 
 /**
- * Parses one subscription of a request. Throws NodeError only if the text is not JSON or lacks the subscription's
- * number.
+ * Parses one subscription of a request. If a field is invalid, the result has that error as `fault`, so that only this
+ * subscription is refused. Throws NodeError only if the text is not JSON or lacks the subscription's number.
  */
 export const readWanted = (reader: JsonReader): Wanted =>
   reader.attempt(
@@ -270,6 +287,7 @@ const frameStart = (type: string, subscription: number | undefined): string =>
 
 /** Appends a frame that begins with `start` and continues with the properties of the JSON object `object`. */
 const addFrame = (framing: Framing, builder: RopeBuilder, start: string, object: string): void =>
+  // Drop the opening brace of `object`. If it has no properties, drop the comma at the end of `start`, too.
   framing.add(builder, object === '{}' ? start.slice(0, -1) : start, '', object.slice(1))
 
 const encodeJson = (members: object): string => toByteString(JSON.stringify(members))

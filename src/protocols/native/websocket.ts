@@ -53,7 +53,7 @@ type FrameFields = Partial<ReturnType<typeof requestFields.readBody>>
 export const tokenFields = new Fields({ token: (reader: JsonReader) => readString(reader, 'token') })
 
 /** Splits a mixed list of channel names and patterns into the `channels` and `patterns` fields of a frame. */
-const membersFor = (names: readonly string[]): object => {
+const toChannelFields = (names: readonly string[]): object => {
   const patterns = names.filter(isPatternName).map(plainName)
   return patterns.length === 0
     ? { channels: names }
@@ -120,7 +120,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
   }
 
   started(cursor: string, channels: readonly string[]): void {
-    this.pushConnection.write(jsonFrame({ type: 'subscribed', ...membersFor(channels), cursor }))
+    this.pushConnection.write(jsonFrame({ type: 'subscribed', ...toChannelFields(channels), cursor }))
   }
 
   caughtUp(cursor: string): void {
@@ -165,6 +165,10 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
     else this.#handle(fields, data)
   }
 
+  /**
+   * Executes a request frame by its type. On a closing socket, only publishes are still executed. An error is sent with
+   * the request's id, or closes the socket if the request has none.
+   */
   #handle(fields: FrameFields, data: Buffer): void {
     const { type, id = 0, subscription = 0 } = fields
     if (type !== 'publish' && !this.reader.isOpen) return
@@ -229,6 +233,7 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
     return new JsonReader(data, this.request.context.options)
   }
 
+  /** Publishes the messages of a frame, and responds with a `published` or an error frame with the same id. */
   #publish(id: RequestId, data: Buffer): void {
     this.publish(
       data.length,
@@ -254,13 +259,22 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
   }
 }
 
+/** The header of a close frame without a reason: its first byte, and the length of its payload, the close code. */
+const closeFrameByte = 0x88
+const closeCodeBytes = 2
+
 /**
  * The frames that an overloaded node sends to shed a new WebSocket: an error frame, and a close frame with the code
  * 1013 (RFC 6455, section 5.5.1).
  */
 const shedFrames =
   withHead('"type":"error"', shedding.body) +
-  String.fromCharCode(0x88, 2, errorTable.overloaded.close >> 8, errorTable.overloaded.close & 0xff)
+  String.fromCharCode(
+    closeFrameByte,
+    closeCodeBytes,
+    errorTable.overloaded.close >> 8,
+    errorTable.overloaded.close & 0xff,
+  )
 
 /**
  * Sheds a WebSocket under overload by completing the handshake and then closing the socket. Browsers hide the HTTP

@@ -68,6 +68,10 @@ export class TrytondAuthenticator implements Authenticator {
     this.#outage = new OutageReporter(report)
   }
 
+  /**
+   * Admits a subscriber whose trytond session is valid. Uses a cached verdict if there is one, and otherwise joins or
+   * starts a check at trytond. Throws or rejects with a NodeError.
+   */
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     const { tenant: database, permission } = caller
     const headers = withOwnCookies(caller, this.isTls)
@@ -80,8 +84,8 @@ export class TrytondAuthenticator implements Authenticator {
 
     const question = { database, credentials, address: caller.clientAddress, host: headers.host }
     const key = createCacheKey(question)
-    const known = this.#verdicts.get(key)
-    if (known) return this.#identityFor(known, credentials, caller)
+    const cached = this.#verdicts.get(key)
+    if (cached) return this.#identityFor(cached, credentials, caller)
     const check = this.#running.get(key) ?? this.#check(key, question)
     return this.#awaitVerdict(check, credentials, caller)
   }
@@ -113,6 +117,10 @@ export class TrytondAuthenticator implements Authenticator {
     return check.finally(() => this.#running.delete(key))
   }
 
+  /**
+   * Waits for a session check, and returns the client's identity. Rejects with a NodeError if the session is invalid,
+   * too many checks are waiting, or trytond is unavailable.
+   */
   async #awaitVerdict(check: Promise<SessionVerdict>, session: Credentials, caller: AuthRequest): Promise<Identity> {
     const verdict = await check.catch((error) => {
       if (error instanceof QueueFullError) {
@@ -136,8 +144,9 @@ export class TrytondAuthenticator implements Authenticator {
    */
   #adviseOnProxy({ address, clientAddress, headers }: AuthRequest): void {
     const lastHop = String(headers['x-forwarded-for'] ?? address).replace(/.*,/, '')
-    const named = bareAddress(lastHop)
-    const isBelieved = clientAddress !== bareAddress(address) || named === clientAddress
+    const forwardedAddress = bareAddress(lastHop)
+    // The header was believed if the client's address was taken from it, or equals what it says anyway.
+    const isBelieved = clientAddress !== bareAddress(address) || forwardedAddress === clientAddress
     if (isBelieved) return
     if (this.#reportedProxies.has(address) || this.#reportedProxies.size >= reportedProxiesMax) return
 
@@ -151,12 +160,13 @@ export class TrytondAuthenticator implements Authenticator {
     return createIdentity(caller.tenant, user)
   }
 
+  /** Returns the 401 error for a missing or invalid session. On Tryton's own bus route, it has no body. */
   #unauthorized({ path, headers }: AuthRequest): NodeError {
     // Omit the `WWW-Authenticate: Basic` header if the request comes from a script in a web page. The header would make
     // the browser show a useless password dialog.
     const scripted = /^xmlhttprequest$/i.test(String(headers['x-requested-with']))
-    const own = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']
-    return new ErrorWithHeaders('unauthorized', 'a trytond session is required', own, path === busPath)
+    const challenge = scripted ? [] : ['WWW-Authenticate', 'Basic realm="Tryton"']
+    return new ErrorWithHeaders('unauthorized', 'a trytond session is required', challenge, path === busPath)
   }
 }
 
@@ -171,8 +181,11 @@ const createCacheKey = ({ database, credentials, address }: SessionQuestion): st
  * and the user's own channel is always added.
  */
 const createIdentity = (database: string, user: number): Identity => {
-  const own = `user:${user}`
-  const reads: Identity['reads'] = (channels) => [...channels.filter((channel) => !channel.startsWith('user:')), own]
+  const ownChannel = `user:${user}`
+  const reads: Identity['reads'] = (channels) => [
+    ...channels.filter((channel) => !channel.startsWith('user:')),
+    ownChannel,
+  ]
   return { reads, publisher: String(user), principal: `${database}\0${user}` }
 }
 
@@ -187,6 +200,7 @@ class OutageReporter {
 
   constructor(private readonly report: (report: Report) => void) {}
 
+  /** Records a failed session check, and logs it if it starts an outage. */
   failed(database: string, error: unknown): void {
     this.failures++
     if (!this.#since) this.report({ event: 'trytond_unavailable', detail: { reason: messageOf(error), database } })

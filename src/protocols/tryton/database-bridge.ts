@@ -125,6 +125,10 @@ export class DatabaseBridge {
     return { database: this.database, state: this.#state, losses: this.#losses, ...counts, ...lost }
   }
 
+  /**
+   * Connects to PostgreSQL, proves that notifications arrive, and then listens for trytond's messages and starts the
+   * periodic checks. Any failure schedules a new attempt. After each wait, it stops if the socket has been replaced.
+   */
   async #connect(): Promise<void> {
     const socket = new Socket()
     this.#socket = socket
@@ -160,9 +164,9 @@ export class DatabaseBridge {
   }
 
   /**
-   * Sends a notification from a new connection, and reconnects unless `listener` receives it. Queries alone also
-   * succeed behind a pooler in transaction mode, and on a server that is no longer the primary. Rejects if the
-   * notification cannot be sent.
+   * Tests that notifications arrive: sends one from a new connection, and reconnects unless `listener` receives it in
+   * time. A plain query would not prove that, because it also succeeds behind a pooler in transaction mode, and on a
+   * server that is no longer the primary. Rejects if the notification cannot be sent.
    */
   async #probe(listener: pg.Client, socket: Socket): Promise<void> {
     const id = randomUUID()
@@ -187,6 +191,10 @@ export class DatabaseBridge {
     }
   }
 
+  /**
+   * Creates a PostgreSQL client on this socket, without connecting it. Its bus notifications are published, and its
+   * errors cause a reconnect, as long as the socket is the current one.
+   */
   async #createClient(socket: Socket): Promise<pg.Client> {
     const { options } = this.#dependencies
     const { Client } = await loadPg()
@@ -222,6 +230,7 @@ export class DatabaseBridge {
     this.#socket = undefined
   }
 
+  /** Queues a notification's payload for publishing. An invalid payload is counted and dropped. */
   #receive(payload: string): void {
     this.#received++
     try {
@@ -246,11 +255,11 @@ export class DatabaseBridge {
 
     // Log an outage only once. Log it again if the cause changes to a lost test notification, because the operator must
     // then fix the setup. That happens, for example, when an unsuitable pooler starts after the node.
-    const isNews = this.#failures === 0 || (why === probeLost && this.#lastLoss !== why)
+    const shouldLog = this.#failures === 0 || (why === probeLost && this.#lastLoss !== why)
     this.#state = 'waiting'
     this.#lastLoss = why
     this.#losses++
-    if (isNews) {
+    if (shouldLog) {
       this.#dependencies.report({ event: 'tryton_lost', detail: { database: this.database, reason: why } })
     }
 

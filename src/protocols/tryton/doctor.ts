@@ -50,6 +50,7 @@ interface ProbedServer {
 
 const versionCall = JSON.stringify({ id: 0, method: 'common.server.version', params: [] })
 
+/** Asks for trytond's version at both possible RPC paths. Returns undefined if neither gives one. */
 const findServer = async (ask: SendProbe): Promise<ProbedServer | undefined> => {
   for (const calls of ['', '/rpc'] as const) {
     const version = (await ask(`${calls}/`, versionCall)).json?.result
@@ -106,23 +107,23 @@ const hosts = Array.from({ length: 16 }, (_, i) => `proxies-${16 - i}.invalid`)
  * derived from the headers.
  */
 const checkProxies = async (ask: SendProbe, url: string, path: string): Promise<readonly DoctorFinding[]> => {
-  const marked = (await ask(path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
+  const markedLocation = (await ask(path, '{}', { 'X-Forwarded-Host': hosts.join(', ') })).location
   const { location } = await ask(path, '{}')
-  if (marked === null || location === null)
+  if (markedLocation === null || location === null)
     return [warning('Cannot detect num_proxies. Set it to the number of proxies, under [web] in trytond.conf.')]
 
-  const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(marked)?.[1] ?? 0)
+  const count = Number(/\/\/proxies-(\d+)\.invalid/.exec(markedLocation)?.[1] ?? 0)
   if (count === 0)
     return [failure('Set num_proxies = 1 under [web] in trytond.conf, so that trytond sees client addresses.')]
 
-  const own = new URL(location, url)
-  const given = new URL(url)
-  const scheme = new Array(count).fill(given.protocol.slice(0, -1)).join(', ')
+  const seenUrl = new URL(location, url)
+  const givenUrl = new URL(url)
+  const scheme = new Array(count).fill(givenUrl.protocol.slice(0, -1)).join(', ')
   const found = [ok(`trytond.conf has num_proxies = ${count}. It must equal the actual number of proxies.`)]
-  if (own.protocol !== given.protocol)
-    found.push(failure(`trytond sees its URL as ${own.origin}. Set X-Forwarded-Proto to "${scheme}".`))
-  else if (own.host !== given.host)
-    found.push(failure(`trytond sees its URL as ${own.origin}. The proxy must forward the Host header.`))
+  if (seenUrl.protocol !== givenUrl.protocol)
+    found.push(failure(`trytond sees its URL as ${seenUrl.origin}. Set X-Forwarded-Proto to "${scheme}".`))
+  else if (seenUrl.host !== givenUrl.host)
+    found.push(failure(`trytond sees its URL as ${seenUrl.origin}. The proxy must forward the Host header.`))
   return found
 }
 
@@ -153,6 +154,7 @@ const checkDatabase = async (
   }
 }
 
+/** Explains why no trytond has responded at this URL: a redirect, or another server. */
 const explainNoTrytond = async (ask: SendProbe, url: string): Promise<DoctorFinding> => {
   const { status, location } = await ask('/', versionCall)
   if (location !== null) return failure(`${url} redirects to ${location}. Use that URL here and in your clients.`)

@@ -61,6 +61,7 @@ export class PublishQueue implements ResultHandler {
     return this.#waiting.length
   }
 
+  /** Queues a message. If the queue is full, drops the oldest message that is not being published. */
   add(message: Owned): void {
     if (this.#closed) return
     this.#waiting.push({ message, atMs: this.dependencies.now() })
@@ -68,6 +69,10 @@ export class PublishQueue implements ResultHandler {
     this.#publish()
   }
 
+  /**
+   * Handles the outcome of the publish in progress, and starts the next. A temporary error is retried later. After a
+   * permanent error, a single message is dropped, and a batch is split.
+   */
   settle(effect: Effect): void {
     if (effect.type !== 'published') return
     const count = this.#inProgress
@@ -89,15 +94,17 @@ export class PublishQueue implements ResultHandler {
     clearTimeout(this.#timer)
   }
 
+  /** Removes the first `count` messages, which have been published. Returns to full batches once the queue is empty. */
   #remove(count: number, duplicates: readonly boolean[]): void {
     this.#waiting.splice(0, count)
     this.#failures = 0
     if (this.#batch === 1 && this.#waiting.length === 0) this.#batch = this.dependencies.options.batch
-    const known = duplicates.filter(Boolean).length
-    this.duplicates += known
-    this.published += count - known
+    const duplicateCount = duplicates.filter(Boolean).length
+    this.duplicates += duplicateCount
+    this.published += count - duplicateCount
   }
 
+  /** Schedules the next publish after a delay that doubles with each failure. */
   #retry(): void {
     const { first, max } = this.dependencies.options.retryMs
     const ms = Math.min(max, first * 2 ** this.#failures)
@@ -108,6 +115,7 @@ export class PublishQueue implements ResultHandler {
     }, ms)
   }
 
+  /** Publishes the next batch, unless a publish or a retry is pending, or the node is stopping. */
   #publish(): void {
     const isStopping = this.#closed || this.dependencies.node.draining
     const isWaiting = this.#inProgress > 0 || this.#timer !== undefined
@@ -120,13 +128,15 @@ export class PublishQueue implements ResultHandler {
     this.dependencies.node.step({ type: 'publish', publisher: this, messages, ack: 'all', minReplicas: 1 })
   }
 
+  /** Drops the messages at the front of the queue that have waited longer than `staleMs`. */
   #expire(): void {
-    const oldest = this.dependencies.now() - this.dependencies.options.staleMs
-    const fresh = this.#waiting.findIndex(({ atMs }) => atMs >= oldest)
-    const stale = fresh < 0 ? this.#waiting.length : fresh
-    if (stale > 0) this.#drop(0, stale, 'they waited too long')
+    const cutoffMs = this.dependencies.now() - this.dependencies.options.staleMs
+    const firstFresh = this.#waiting.findIndex(({ atMs }) => atMs >= cutoffMs)
+    const staleCount = firstFresh < 0 ? this.#waiting.length : firstFresh
+    if (staleCount > 0) this.#drop(0, staleCount, 'they waited too long')
   }
 
+  /** Drops `count` messages from index `from` on. Only the first drop is logged. */
   #drop(from: number, count: number, why: string): void {
     this.#waiting.splice(from, count)
     if (this.dropped === 0) this.dependencies.report({ event: 'notifications_dropped', detail: { reason: why } })

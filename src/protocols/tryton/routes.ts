@@ -26,6 +26,7 @@ export const trytonFields = new Fields({
   last_message: readStringOrNone,
 })
 
+/** Formats a poll's response as Tryton's clients expect it: one message, or nulls if there is none. */
 const trytonBody = ({ messages, gap }: Delivery): Output => {
   const [message] = messages
   if (!message) return '{"channel":null,"message":null}'

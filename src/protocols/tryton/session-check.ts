@@ -83,6 +83,7 @@ export class SessionCheck {
 
   constructor(private readonly trytond: Trytond) {}
 
+  /** Resolves with whether the session is valid, by the rules above. Rejects if trytond's responses prove nothing. */
   async check(question: SessionQuestion, signal: AbortSignal): Promise<SessionVerdict> {
     const { database, host } = question
     // Make sure that the database exists before checking a session, because trytond 8 spends 30 s trying to open a
@@ -119,6 +120,7 @@ export class SessionCheck {
     return second
   }
 
+  /** True if trytond refuses an invented session with 401, which shows that it really checks sessions. */
   async #refusesMadeUp(database: string, signal: AbortSignal): Promise<boolean> {
     return (await this.trytond.askMadeUp(database, this.#path, signal)).status === 401
   }

@@ -133,6 +133,7 @@ export class Trytond {
     this.#agent.destroy()
   }
 
+  /** Sends one request to trytond, and resolves with the status and the start of the body. */
   #send(request: TrytondRequest, signal: AbortSignal, mayRetry = true): Promise<TrytondAnswer> {
     const { path, headers, body } = request
     return new Promise((resolve, reject) => {
@@ -179,12 +180,14 @@ const parse = (text: string, carrier: Credentials['carrier']): Credentials | und
 /** Matches strict base64. Anything else is refused, because trytond might decode it differently than we do. */
 const base64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/
 
+/** Parses the header `Authorization: Session BASE64`. Returns undefined if it has any other form. */
 const fromHeader = (authorization: string): Credentials | undefined => {
   const token = /^session +(\S+) *$/i.exec(authorization)?.[1]
   if (token === undefined || token.length > tokenMax || !base64.test(token)) return undefined
   return parse(Buffer.from(token, 'base64').toString(), 'header')
 }
 
+/** Returns the value of Tryton's session cookie in a `Cookie` header, if it is there. */
 const readCookie = (header: string): string | undefined =>
   header
     .split(';')
