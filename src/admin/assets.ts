@@ -54,9 +54,11 @@ ${body.trim()}
 </html>
 `
 
-const isNamed = (etag: string, header = ''): boolean =>
+/** True if an `If-None-Match` header lists this weak ETag. The prefix `W/` is ignored on both sides. */
+const matchesEtag = (etag: string, header = ''): boolean =>
   header.split(',').some((item) => item.trim().replace(/^W\//, '') === etag.slice(2))
 
+/** True if an `Accept-Encoding` header lists gzip, unless it refuses it with the weight `q=0`. */
 const takesGzip = (header = ''): boolean =>
   header.split(',').some((item) => {
     const [name = '', weight = ''] = item
@@ -86,7 +88,7 @@ export class Asset {
    */
   answer(headers: IncomingHttpHeaders): PageView {
     const tagged = [...this.#headers, 'ETag', this.etag]
-    if (isNamed(this.etag, headers['if-none-match'])) return { status: 304, headers: tagged, body: '' }
+    if (matchesEtag(this.etag, headers['if-none-match'])) return { status: 304, headers: tagged, body: '' }
     return this.#encoded(tagged, headers)
   }
 
@@ -97,6 +99,7 @@ export class Asset {
     return this.#encoded(this.#headers, headers)
   }
 
+  /** Returns the file with these headers, compressed if the request accepts gzip. */
   #encoded(headers: readonly string[], request: IncomingHttpHeaders): PageView {
     if (!takesGzip(request['accept-encoding'])) return { headers, body: this.#text }
     return { headers: [...headers, 'Content-Encoding', 'gzip'], body: this.#gzip }
@@ -120,6 +123,7 @@ const createDocument = (name: string, title: string, body = read(`page/${name}.h
   return new Asset(renderHtml(title, style, body, script), headers)
 }
 
+/** Returns a function that builds an asset at its first call, and returns the same asset from then on. */
 const once = (make: () => Asset): (() => Asset) => {
   let made: Asset | undefined
   return () => {

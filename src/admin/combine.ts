@@ -44,6 +44,7 @@ const addHistograms = (a: HistogramData, b: HistogramData): HistogramData => ({
   sum: a.sum + b.sum,
 })
 
+/** Adds up the traffic of two processes. For the queueing delay, the longer one counts. */
 const plusTraffic = (a: Traffic, b: Traffic): Traffic => ({
   requests: a.requests + b.requests,
   refusals: plusMap(a.refusals, b.refusals),

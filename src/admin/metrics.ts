@@ -81,16 +81,21 @@ const measured = (name: string, gauge: string, help: string): Family => ({
 
 const memberStates = ['alive', 'suspect', 'down', 'left', 'partitioned'] as const
 
+/** Returns the deliveries by transport. Long polls account for all those that were not pushed. */
 const delivered = ({ status, traffic }: Snapshot): Series[] => {
   const { delivered: all = 0, delivered_to_streams: pushed = 0 } = status.counters
   return [['poll', all - pushed], ...Object.entries(traffic.delivered)]
 }
 
+/** Returns the subscribers by transport. Long polls account for all those that are not on push connections. */
 const subscribers = ({ status, traffic }: Snapshot): Series[] => {
   const { subscribers: all = 0, streams = 0 } = status.gauges
   return [['poll', all - streams], ...Object.entries(traffic.pushConnections)]
 }
 
+/**
+ * Returns the gaps by reason. `evicted` has no counter of its own, and is what the other reasons leave of the total.
+ */
 const gaps = ({ status: { counters } }: Snapshot): Series[] => {
   const others = ['unknown_cursor', 'log_replaced', 'data_lost', 'purged'].map(
     (why): Series => [why, counters[`gaps_${why}`] ?? 0],
@@ -108,6 +113,10 @@ const members = ({ status }: Snapshot): Series[] =>
 const lag = ({ status }: Snapshot): Series[] =>
   status.members.filter(({ self }) => !self).map((member) => [member.name, member.lag])
 
+/**
+ * Returns 1 if this node's view holds a majority of the known nodes and at least `--quorum` nodes, and otherwise 0. An
+ * observer always gets 1.
+ */
 const hasQuorum = ({ status }: Snapshot): number => {
   const known = status.members.filter(({ state }) => state !== 'left')
   // Count only the members that are reachable. A node that reaches fewer than `--quorum` nodes keeps its last
@@ -120,12 +129,14 @@ const hasQuorum = ({ status }: Snapshot): number => {
 const feeds = ({ status }: Snapshot): Series[] =>
   (status.feeds ?? []).map(({ database, state }) => [database, Number(state === 'listening')])
 
+/** Returns the seconds until each configured certificate expires. */
 const certificates = ({ status: { gauges } }: Snapshot): Series[] =>
   ['tls-cert', 'peer-ca'].flatMap((file) => {
     const seconds = gauges[`${file.replace('-', '_')}_seconds`]
     return seconds === undefined ? [] : [[file, seconds] as const]
   })
 
+/** Returns the values of the limits in effect, by name. */
 const maxima = ({ traffic, status: { gauges } }: Snapshot): Series[] => {
   const { max_channels: channels = 0, max_retained_bytes: retained_bytes = 0 } = gauges
   return Object.entries({ ...traffic.maxima, channels, retained_bytes })
@@ -259,6 +270,7 @@ export class Metrics {
     return this.#processJson
   }
 
+  /** Returns the registry of this process's standard metrics, and sets it up at the first call. */
   #ownProcess(): Registry {
     if (this.#process) return this.#process
     const { Registry, collectDefaultMetrics } = library()
@@ -308,8 +320,8 @@ const createRegistry = (snapshot: Snapshot): Registry => {
       registry.registerMetric({ name, help, type, get } as unknown as Histogram)
       continue
     }
-    const own = { name, help, registers: [registry], labelNames: [...(family.labels ?? [])] }
-    const metric = type === 'gauge' ? new Gauge(own) : new Counter(own)
+    const config = { name, help, registers: [registry], labelNames: [...(family.labels ?? [])] }
+    const metric = type === 'gauge' ? new Gauge(config) : new Counter(config)
     const reading = family.read(snapshot) ?? 0
     if (typeof reading === 'number') metric.inc(reading)
     else for (const [labels, value] of reading) metric.labels(...[labels].flat()).inc(value)

@@ -60,6 +60,7 @@ interface Question {
   readonly times: readonly (readonly [name: string, time: number])[]
 }
 
+/** Returns the route `POST /{tenant}/bus/purge`, and registers the survey that confirms a purge. */
 export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const { node } = server.context
 
@@ -103,6 +104,7 @@ export const purgeRoute = (server: HttpServer, surveys: Surveys): Route => {
     return undefined
   }
 
+  /** Removes the messages when it is this caller's turn, asks all processes to confirm that, and responds. */
   const purge = async (request: HttpRequest, channels: readonly string[], key: string | undefined): Promise<void> => {
     const { tenant, principal } = request
     const signal = AbortSignal.timeout(removalLimits.waitMs)

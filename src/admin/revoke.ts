@@ -53,8 +53,8 @@ const parseBan = (ban: string, atMs: number): number => {
  * `atMs` is the end of that second. It is also at least the `atMs` of every earlier revocation, so that a node with a
  * slow clock cannot make revoked tokens valid again.
  */
-const revokeUpTo = (issuedMs: number, tenant: string, user: string, known: Revocations | undefined): Revocation => {
-  const earlier = known?.byUser.get(user) ?? []
+const revokeUpTo = (issuedMs: number, tenant: string, user: string, existing: Revocations | undefined): Revocation => {
+  const earlier = existing?.byUser.get(user) ?? []
   const endOfSecondMs = 1000 * Math.floor(issuedMs / 1000) + 999
   const atMs = Math.max(endOfSecondMs, ...earlier.map((each) => each.atMs))
   return { kind: 'tokens', tenant, user, atMs, untilMs: atMs + revocationLimits.keptMs.tokens }
@@ -68,15 +68,15 @@ const createRevocations = (
   tenant: string,
   user: string,
   ban: string | undefined,
-  known: Revocations | undefined,
+  existing: Revocations | undefined,
 ): RevocationBatch => {
   const isApiKey = /^api-key(:|$)/.test(checkUser(user))
   if (isApiKey) refuse('this user is an API key: remove the key from --api-key-file instead')
 
-  const tokens = revokeUpTo(Date.now(), tenant, user, known)
+  const tokens = revokeUpTo(Date.now(), tenant, user, existing)
   if (ban === undefined) return [tokens]
   const banned: Revocation = { ...tokens, kind: 'ban', untilMs: parseBan(ban, tokens.atMs) }
-  if (ban === 'lift') return liftBans(banned, known?.byUser.get(user) ?? [])
+  if (ban === 'lift') return liftBans(banned, existing?.byUser.get(user) ?? [])
   return [tokens, banned]
 }
 
@@ -98,12 +98,12 @@ const liftBans = (lifted: Revocation, earlier: readonly Revocation[]): Revocatio
 }
 
 /**
- * Adds a hash of the caller to a revocation, unless the caller is an admin. Only a revocation without a caller also ends
- * the user's admin access. So a backend that repeats an admin's revocation adds no caller either, which would restore
- * that access.
+ * Adds a hash of the caller to a revocation, unless the caller is an admin. A revocation without a caller is stronger:
+ * it also ends the user's admin access. So if an admin's revocation is still in effect, a backend that repeats it adds
+ * no caller either, because that would restore the user's admin access.
  */
-const withCaller = (revocation: Revocation, identity: Identity, known: Revocations | undefined): Revocation => {
-  const stored = known?.current(revocation)
+const withCaller = (revocation: Revocation, identity: Identity, existing: Revocations | undefined): Revocation => {
+  const stored = existing?.current(revocation)
   const repeatsAdmin = stored !== undefined && !stored.caller && stored.untilMs > Date.now()
   if (identity.isAdmin || repeatsAdmin) return revocation
   const tenants = identity instanceof Permissions ? identity.tenants.all : []
@@ -125,6 +125,7 @@ const toKeyedMessage = (revocation: Revocation, call: string | undefined): NewMe
   return { ...message, dedupKey: { user: '', key: keyOf(call, revocation), digest: 0 } }
 }
 
+/** Returns the route `POST /{tenant}/bus/revoke`, and registers the survey that confirms a revocation. */
 export const revokeRoute = (server: HttpServer, surveys: Surveys): Route => {
   const { node, authenticator } = server.context
   const latestIssuedMs = (reported: readonly number[] = []): number => authenticator?.latestIssuedMs?.(reported) ?? 0
@@ -235,6 +236,7 @@ export function* listRevocations(node: NodeHandle, name: string, filter: Filter)
   return { node: name, total, revocations }
 }
 
+/** True if a revocation passes the filter. One for all tenants matches any tenant. */
 const matches = ({ user, tenant }: Revocation, filter: Filter): boolean => {
   const isInTenant = tenant === allTenants || tenant === (filter.tenant ?? tenant)
   return isInTenant && user === (filter.user ?? user)

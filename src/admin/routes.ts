@@ -126,6 +126,10 @@ export class Admin {
     ]
   }
 
+  /**
+   * Returns the routes that the client port and the admin port share. `home` is the status page to serve, and `isAdmin`
+   * decides who may see the node's full state.
+   */
   #routes(home: typeof page, isAdmin: IsAdmin, showsReason = (_request: HttpRequest) => true): readonly Route[] {
     const forAdmins =
       (show: (request: HttpRequest) => PageView | Promise<PageView>, needsKey = false) =>
@@ -152,6 +156,10 @@ export class Admin {
     ]
   }
 
+  /**
+   * Resolves with true if this client of the client port is an admin. With access control, its credentials decide that.
+   * Otherwise it must be a program on this machine. Rejects with a NodeError if the client may see nothing at all.
+   */
   async #isAdminByClientPort(request: HttpRequest): Promise<boolean> {
     if (request.context.authenticator) {
       await request.authenticate('admin')
@@ -174,6 +182,7 @@ export class Admin {
     return { code: 'not_ready', reason: explainUnready(status) + (status.catch_up ? `; it is ${status.catch_up}` : '') }
   }
 
+  /** Handles `/readyz`. Throws NodeError if the node is not ready, with the reason only if `showsReason` is true. */
   #readiness({ query }: HttpRequest, showsReason: boolean): PageView {
     this.isChecked = true
     const refusal = this.parts.siblings?.unready ?? this.unready
@@ -189,12 +198,14 @@ export class Admin {
     return asJson({ status: 'ready' })
   }
 
+  /** Handles `/livez`, which fails only in a worker whose main process hangs. */
   #liveness(): PageView {
     if (this.parts.siblings?.isMainHung)
       throw new NodeError('not_ready', 'the main process of the node is unresponsive: restart the node')
     return asJson({ status: 'ok' })
   }
 
+  /** Handles `/cluster`: the full status for an admin, and at most the list of nodes for anybody else. */
   #cluster(request: HttpRequest, isAdmin: boolean): PageView {
     // A request with `?server=` comes from a client library that is discovering nodes. Send it only the list of nodes
     // rather than the full status, even if it has the `admin` permission.
@@ -211,6 +222,7 @@ export class Admin {
     return asJson({ ...coverage, nodes: values.filter((report) => report !== null) }, withoutPeerFields)
   }
 
+  /** Returns the node's full status for admins, with its readiness, version and connection limits. */
   #report(): object {
     const { status } = this.snapshot()
     const { maxConnections, maxStreamingConnections } = this.context.options
@@ -292,6 +304,7 @@ const servesDemo = ({ authenticator, options }: Admin['context']): boolean => !a
 const withoutPeerFields = (name: string, value: unknown): unknown =>
   name === 'settings' || name === 'removed' ? undefined : value
 
+/** Explains why an observer is not ready: how far it is behind, and which node it follows. */
 const observerReason = ({ source, behind_ms: behindMs }: ObserverStatus): string => {
   const where =
     source === '' ? 'this observer is not connected to any node that it could follow' : `it follows ${source}`
@@ -300,6 +313,7 @@ const observerReason = ({ source, behind_ms: behindMs }: ObserverStatus): string
     : `the observer is ${(behindMs / 1000).toFixed(1)} s behind: ${where}`
 }
 
+/** Returns the most specific explanation that the status has for why the node is not ready. */
 const explainUnready = ({ log, refusals = [], observer, unready }: Status): string => {
   if (observer?.source) return observerReason(observer)
   if (log.kind === 'jetstream' && log.reason) return log.reason
@@ -340,6 +354,7 @@ const asJson = (value: unknown, replacer?: typeof withoutPeerFields): PageView =
   body: toByteString(JSON.stringify(value, replacer)),
 })
 
+/** Creates a route that responds with the result of `show`, or with the error that it throws. */
 const route = (
   path: string,
   show: (request: HttpRequest) => PageView | Promise<PageView>,

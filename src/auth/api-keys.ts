@@ -35,6 +35,10 @@ const switches = ['patterns', 'occupancy', 'revoke', 'purge', 'admin']
  */
 const hiddenSetting = /[,;#=](?:tenants|publish|subscribe|name)=|^name=.*[,;#](?:admin|revoke|purge|occupancy)\b/
 
+/**
+ * Converts the settings after an API key, such as `publish=a,b` or `admin`, to claims as a token would have them.
+ * Throws NodeError `bad_option` for an unknown, repeated or malformed setting.
+ */
 const parseClaims = (settings: readonly string[]): RawClaims => {
   const claims: { [name: string]: unknown } = {}
   for (const setting of settings) {
@@ -98,6 +102,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     this.#keys = tokens.map(readApiKey)
   }
 
+  /** Admits a client by its API key if it has one, and otherwise as a user. */
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     // Skip the comparison with the API keys if the client is already known to use other credentials. This saves time on
     // WebSockets, which are authenticated again for each publish.
@@ -112,13 +117,18 @@ export class ApiKeyAuthenticator implements Authenticator {
     this.#revocations = revocations
   }
 
+  /** Authenticates a user with the second authenticator, and then checks the revocations. */
   #admitUser(caller: AuthRequest): Identity | Promise<Identity> {
     const admitted = this.next.admit(caller)
-    if (admitted instanceof Promise) return admitted.then((identity) => this.#accept(identity, caller))
-    return this.#accept(admitted, caller)
+    if (admitted instanceof Promise) return admitted.then((identity) => this.#checkRevocations(identity, caller))
+    return this.#checkRevocations(admitted, caller)
   }
 
-  #accept(identity: Identity, caller: AuthRequest): Identity {
+  /**
+   * Returns an authenticated identity, or throws NodeError if its user is revoked or banned. For a new identity, it
+   * records the time of the user's latest revocation in `#outlivedMs`.
+   */
+  #checkRevocations(identity: Identity, caller: AuthRequest): Identity {
     const earlier = this.#revocations?.byUser.get(identity.publisher ?? '')
     if (!earlier) return identity
     if (identity !== caller.known) this.#outlivedMs.set(identity, Math.max(...earlier.map(({ atMs }) => atMs)))
@@ -126,7 +136,7 @@ export class ApiKeyAuthenticator implements Authenticator {
   }
 
   /** True if there is any revocation or ban of this client's user, whether or not it applies to the client. */
-  #isSuspect({ publisher = '' }: Identity): boolean {
+  #hasRevocations({ publisher = '' }: Identity): boolean {
     return this.#revocations?.byUser.has(publisher) === true
   }
 
@@ -141,11 +151,12 @@ export class ApiKeyAuthenticator implements Authenticator {
     { tenant, permission }: Pick<AuthRequest, 'tenant' | 'permission'>,
     sessionMs = Number.POSITIVE_INFINITY,
   ): Identity {
-    if (!this.#isSuspect(identity)) return identity
+    if (!this.#hasRevocations(identity)) return identity
 
-    // For an admin request, look for a revocation of the user in every tenant that the token covers, because the
-    // `admin` permission is not limited to one tenant. Likewise for `revoke`, so that no user can lift their own ban.
-    // But one tenant's backend must not be able to lock the operators out of the whole cluster.
+    // An admin request is refused if the user is revoked in any tenant that the token covers, because the `admin`
+    // permission is not limited to one tenant. The same holds for `revoke`, so that no user can lift their own ban. A
+    // revocation by one tenant's backend (`isConfined`) normally does not count here, because that backend must not be
+    // able to lock the operators out of the whole cluster.
     const isPrivileged = permission === 'revoke' || (permission === 'admin' && identity.isAdmin === true)
     const mayLiftOwnBan = tenant === allTenants && !identity.isAdmin
     const isAdminIn = (name: string, isConfined?: boolean): boolean => {
@@ -169,9 +180,13 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   isUnchanged(identity: Identity): boolean {
     if (identity instanceof ApiKey) return this.#keys.includes(identity)
-    return !this.#isSuspect(identity) && this.next.isUnchanged?.(identity) === true
+    return !this.#hasRevocations(identity) && this.next.isUnchanged?.(identity) === true
   }
 
+  /**
+   * Throws or rejects with a NodeError if a connected client has lost access: its user is revoked, its token is no
+   * longer valid, or its API key has been removed or changed.
+   */
   confirm(identity: Identity, tenant: string): void | Promise<void> {
     if (!(identity instanceof ApiKey)) {
       this.#refuseRevoked(identity, { tenant, permission: 'connect' }, this.#outlivedMs.get(identity) ?? 0)

@@ -80,11 +80,13 @@ const messages: { readonly [code: string]: string } = {
   FAST_JWT_VERIFY_ERROR: wrongSignature,
 }
 
+/** Translates an error of fast-jwt into the message for the client. */
 const messageFor = ({ code = '', message }: NodeJS.ErrnoException): string => {
   const claim = code.includes('_CLAIM') ? /(\w+) claim/.exec(message)?.[1] : undefined
   return claim ? wrongClaim(claim) : (messages[code] ?? malformed)
 }
 
+/** Returns the `sub` claim of a token, without verifying the token. */
 const userOf = (token: string): string | undefined => {
   const { sub } = library().createDecoder()(token)
   return typeof sub === 'string' || typeof sub === 'number' ? String(sub) : undefined
@@ -137,6 +139,7 @@ export class Verifier {
     throw invalidToken(why)
   }
 
+  /** Returns the cached verifier for a key. It accepts only the algorithm that belongs to the key's type. */
   #getVerifier(key: Key): (token: string) => RawClaims {
     const verify =
       this.#byKey.get(key) ??

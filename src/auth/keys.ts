@@ -23,8 +23,8 @@ const fingerprints = new WeakMap<Key, string>()
  * and on other nodes.
  */
 export const computeFingerprint = (key: Key): string => {
-  const known = fingerprints.get(key)
-  if (known !== undefined) return known
+  const cached = fingerprints.get(key)
+  if (cached !== undefined) return cached
   const bytes = key instanceof KeyObject ? key.export({ type: 'spki', format: 'der' }) : key
   const digest = createHash('sha256').update('carillon-key\0').update(bytes).digest('base64url')
   const name = digest.slice(0, 22)
@@ -32,6 +32,7 @@ export const computeFingerprint = (key: Key): string => {
   return name
 }
 
+/** True for an RSA key of at least `rsaBitsMin` bits, and for an EC key on the curve P-256. */
 const isAccepted = ({ asymmetricKeyType, asymmetricKeyDetails = {} }: KeyObject): boolean => {
   const { modulusLength = 0, namedCurve } = asymmetricKeyDetails
   return asymmetricKeyType === 'rsa' ? modulusLength >= rsaBitsMin : namedCurve === 'prime256v1'
@@ -39,6 +40,10 @@ const isAccepted = ({ asymmetricKeyType, asymmetricKeyDetails = {} }: KeyObject)
 
 const badFile = (file: string, why: string): NodeError => new NodeError('bad_option', `the key file ${file} ${why}`)
 
+/**
+ * Reads the public keys or certificates in a PEM text. Throws NodeError `bad_option` if there is none, or if one is
+ * private or of an unsupported kind.
+ */
 const pemKeys = (text: string, file: string): KeySource => {
   const blocks = text.match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----/g) ?? []
   if (blocks.length === 0) throw badFile(file, 'holds neither PEM nor a JSON Web Key Set')
@@ -76,6 +81,7 @@ const importSignatureKey = (jwk: JsonWebKey): KeyObject | undefined => {
 /** The keys of a JSON Web Key Set with their ids. `key` is undefined for an entry that cannot verify signatures. */
 type KeySet = readonly { readonly kid: unknown; readonly key: KeyObject | undefined }[]
 
+/** Parses a JSON Web Key Set. Returns undefined if the text is not one. */
 const keySetIn = (text: string): KeySet | undefined => {
   try {
     return JSON.parse(text).keys.map((jwk: JsonWebKey) => ({ kid: jwk.kid, key: importSignatureKey(jwk) }))
@@ -169,10 +175,14 @@ export class RemoteKeys implements KeySource {
   constructor(private readonly options: RemoteOptions) {}
 
   keysFor(header: TokenHeader): readonly Key[] | Promise<readonly Key[]> {
-    const known = matchingKeys(this.#set ?? [], header)
-    return known.length > 0 ? known : this.#lookFor(header)
+    const cached = matchingKeys(this.#set ?? [], header)
+    return cached.length > 0 ? cached : this.#lookFor(header)
   }
 
+  /**
+   * Fetches the key set for a token whose key is unknown, unless the last fetch was too recent, and resolves with the
+   * matching keys. Rejects if there is no key set, or if the key id could not be looked up, so that the client retries.
+   */
   async #lookFor(header: TokenHeader): Promise<readonly Key[]> {
     const id = String(header.kid)
     const mayFetch = this.#fetching !== undefined || performance.now() >= this.#pausedUntilMs
@@ -231,17 +241,18 @@ export class RemoteKeys implements KeySource {
    * still available, and rejects otherwise.
    */
   async #refresh(): Promise<boolean> {
-    const isFirst = !this.#fetching
+    const startsFetch = !this.#fetching
     try {
       await this.fetch()
       return true
     } catch (error) {
       if (!this.known) throw error
-      if (isFirst) this.#failed(messageOf(error))
+      if (startsFetch) this.#failed(messageOf(error))
       return false
     }
   }
 
+  /** Downloads the key set and puts it into effect. Rejects with KeysUnavailable. */
   async #request(): Promise<void> {
     const { url, timeoutMs } = this.options
     const atMs = Date.now()
@@ -259,6 +270,9 @@ export class RemoteKeys implements KeySource {
     }
   }
 
+  /**
+   * Parses a fetched key set and puts it into effect. Tells the listeners if it has changed. Throws if it is invalid.
+   */
   #take(fetched: FetchedKeys): void {
     const before = this.known
     const set = keySetIn(fetched.text)

@@ -43,6 +43,7 @@ export interface RawClaims {
   readonly [name: string]: unknown
 }
 
+/** Reads a claim that holds one pattern or a list of them. Throws NodeError `unauthorized` if it has any other type. */
 const readPatternsClaim = (claims: RawClaims, name: string): Patterns | undefined => {
   const value = claims[name]
   if (value === undefined) return undefined

@@ -49,6 +49,8 @@ export class RevokedTokens {
    * Parses one line of the file of revoked tokens, and adds its rule. Returns false if the line is not a valid rule.
    */
   add(line: string): boolean {
+    // `claim` is `jti`, `sub` or missing. A rule without a time covers all of the user's tokens, whenever they are
+    // issued.
     const [, claim, written = '', time] = rulePattern.exec(line) ?? []
     const before = time === undefined ? Number.POSITIVE_INFINITY : parseTime(time)
     const value = unquoted(written)

@@ -95,6 +95,7 @@ export class SessionAuthenticator implements Authenticator {
     this.#isTls = tlsCert !== ''
   }
 
+  /** Admits a client by looking up its session with the program's `authenticate` function. */
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     const { known, permission } = caller
     if (!(known instanceof SessionPermissions) || permission !== 'publish') return this.#lookUp(caller)
@@ -103,11 +104,12 @@ export class SessionAuthenticator implements Authenticator {
     return known.admit(caller)
   }
 
+  /** Looks up the client's session, and checks that it permits the request. Rejects with a NodeError otherwise. */
   async #lookUp(caller: AuthRequest): Promise<Identity> {
     const headers = withOwnCookies(caller, this.#isTls)
     const token = headers.authorization === undefined && readBearer(headers)
-    const shown = token ? { ...headers, authorization: `Bearer ${token}` } : headers
-    const session = await this.#ask({ headers: shown, address: caller.clientAddress })
+    const sessionHeaders = token ? { ...headers, authorization: `Bearer ${token}` } : headers
+    const session = await this.#ask({ headers: sessionHeaders, address: caller.clientAddress })
     if (!session) throw tokenNeeded(headers === caller.headers ? 'the request has no valid session' : foreignCookie)
 
     // End the connection if the session's permissions have changed. The client then reconnects, and is subscribed to
@@ -125,11 +127,11 @@ export class SessionAuthenticator implements Authenticator {
     let timer: NodeJS.Timeout | undefined
     // Put a timeout on the application's `authenticate` function. If that function never returned, a push
     // connection could stay open after its login session has ended.
-    const late = new Promise<never>((_, reject) => {
+    const timeout = new Promise<never>((_, reject) => {
       timer = setTimeout(() => reject(new Error('authenticate did not return in time')), this.#timeoutMs).unref()
     })
     try {
-      const result = await Promise.race([this.authenticate(request), late])
+      const result = await Promise.race([this.authenticate(request), timeout])
       if (!result) return undefined
       const claims = copyClaims(result)
       const session = new SessionPermissions(claims, Math.max(this.validMs, waitMinMs))

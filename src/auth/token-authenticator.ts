@@ -87,6 +87,10 @@ export class TokenAuthenticator implements Authenticator {
     this.#watchKeys()
   }
 
+  /**
+   * Finds the request's token or ticket, verifies it, and checks that it permits the request. For an open connection,
+   * `known` has the token's permissions, which are checked again only if keys or revocations have changed.
+   */
   admit(caller: AuthRequest): Identity | Promise<Identity> {
     const { query, known } = caller
     if (known instanceof TokenPermissions) {
@@ -104,9 +108,11 @@ export class TokenAuthenticator implements Authenticator {
     const [first] = tokens
     if (first === undefined) throw tokenNeeded(headers === caller.headers ? undefined : foreignCookie)
 
-    if (ticket !== undefined) return this.#readTicket(ticket).then((read) => read.admit(caller))
-    const read = tokens.length === 1 ? this.#read(first) : this.#readFirstValid(tokens)
-    return read instanceof Promise ? read.then((late) => late.admit(caller)) : read.admit(caller)
+    if (ticket !== undefined) return this.#readTicket(ticket).then((permissions) => permissions.admit(caller))
+    const permissions = tokens.length === 1 ? this.#read(first) : this.#readFirstValid(tokens)
+    return permissions instanceof Promise
+      ? permissions.then((fetched) => fetched.admit(caller))
+      : permissions.admit(caller)
   }
 
   isUnchanged(identity: Identity): boolean {
@@ -135,6 +141,10 @@ export class TokenAuthenticator implements Authenticator {
     this.#changed = changed
   }
 
+  /**
+   * Checks a token again if keys or revocations have changed since its last check. Rejects with a NodeError if the
+   * token is revoked, or if the key of the token or of its ticket is no longer accepted.
+   */
   async confirm(identity: Identity): Promise<void> {
     if (!(identity instanceof TokenPermissions) || this.#isCurrent(identity)) return
     const generation = this.#generation
@@ -151,6 +161,7 @@ export class TokenAuthenticator implements Authenticator {
     return Math.max(0, ...[this.#issuedMs, ...reported].filter((ms) => !this.#isInFuture(ms)))
   }
 
+  /** True if this time is later than now, even allowing for `--jwt-leeway`. The comparison is in whole seconds. */
   #isInFuture(ms: number): boolean {
     return Math.floor(ms / 1000) > Math.ceil(Date.now() / 1000 + this.options.jwtLeeway)
   }
@@ -163,6 +174,7 @@ export class TokenAuthenticator implements Authenticator {
     this.#keys.close?.()
   }
 
+  /** Has all tokens checked again whenever the key source reports new keys, and logs its failures. */
   #watchKeys(): void {
     const changed = (): void => {
       this.#startGeneration()
@@ -174,6 +186,7 @@ export class TokenAuthenticator implements Authenticator {
     })
   }
 
+  /** Invalidates all cached results, so that each token is checked again. */
   #startGeneration(): void {
     this.#generation++
     this.#permissions.clear()
@@ -239,10 +252,10 @@ export class TokenAuthenticator implements Authenticator {
    * fetched first.
    */
   #read(token: string): TokenPermissions | Promise<TokenPermissions> {
-    const name = digest(token)
-    const cached = this.#permissions.get(name)
+    const cacheKey = digest(token)
+    const cached = this.#permissions.get(cacheKey)
     if (cached && this.isUnchanged(cached)) return cached
-    const refusal = this.#refusals.get(name)
+    const refusal = this.#refusals.get(cacheKey)
     if (refusal) throw refusal
 
     this.#checks++
@@ -254,14 +267,15 @@ export class TokenAuthenticator implements Authenticator {
     try {
       const permissions = this.#verify(token, header, keys)
       permissions.generation = this.#generation
-      this.#permissions.set(name, permissions, { size: token.length })
+      this.#permissions.set(cacheKey, permissions, { size: token.length })
       return permissions
     } catch (error) {
-      this.#refusals.set(name, error as Error)
+      this.#refusals.set(cacheKey, error as Error)
       throw error
     }
   }
 
+  /** Verifies a token once its keys have been fetched. The result is not cached. */
   async #readLater(token: string, header: TokenHeader, fetched: Promise<readonly Key[]>): Promise<TokenPermissions> {
     const generation = this.#generation
     const keys = await fetched.catch((error) => this.#failWithoutKeys(error))
@@ -272,6 +286,10 @@ export class TokenAuthenticator implements Authenticator {
     return permissions
   }
 
+  /**
+   * Checks a token's signature and claims, and returns its permissions. Throws NodeError if it is invalid, issued in
+   * the future, or revoked.
+   */
   #verify(token: string, { alg, kid }: TokenHeader, keys: readonly Key[]): TokenPermissions {
     this.#reportAvailable()
     const { claims, key } = this.#verifier.verify(token, keys)

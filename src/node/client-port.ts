@@ -76,8 +76,8 @@ export class ClientPort {
     ])
 
     const addPort = (address: Address, routes: readonly Route[], tls?: Tls): void => {
-      const own = { ...options, ...privateLimits }
-      const server = new HttpServer({ node, options: own, tls, privateCounters: context.counters })
+      const portOptions = { ...options, ...privateLimits }
+      const server = new HttpServer({ node, options: portOptions, tls, privateCounters: context.counters })
       server.context.router.add(routes)
       this.#privatePorts.push({ server, address })
     }
@@ -113,6 +113,7 @@ export class ClientPort {
     await Promise.all([this.server.close(graceMs), ...this.#privatePorts.map(({ server }) => server.close(0))])
   }
 
+  /** Returns the counters of the port, of its push connections and of the authenticator, for the node's status. */
   counters(): Numbers {
     const { context, connections, pushRegistry } = this.server
     const open = { http_connections: connections.size, moved: this.server.moved }

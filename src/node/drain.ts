@@ -36,7 +36,10 @@ export const handOver = async (node: NodeHandle, limitMs: number): Promise<void>
   if (isOnlySource(node)) node.report({ event: 'handover_incomplete', detail: { reason: incompleteHandover } })
 }
 
-/** True if a joining node still has to copy the retained messages, and no other ready member can supply them. */
+/**
+ * True if a joining node still has to copy the retained messages, and no other ready member can supply them. A joining
+ * node is not in the view yet, so the status lists it as `partitioned` and not ready.
+ */
 export const isOnlySource = (node: NodeHandle): boolean => {
   const others = node.ready ? node.status().members.filter(({ self }) => !self) : []
   const hasSuccessor = others.some(({ state, ready }) => state === 'partitioned' && !ready)
@@ -47,6 +50,7 @@ export const isOnlySource = (node: NodeHandle): boolean => {
 export const reportDiscarded = (node: NodeHandle, { channels, revocations, durable }: Engine): void => {
   if (!durable) return
   const [store] = channels
+  // The markers of purges are stored as last values, but do not count as such here.
   const count = (store?.lastValues.count ?? 0) - (store?.purges.count ?? 0)
   if (count === 0) return
 
@@ -66,6 +70,7 @@ export const reportDiscarded = (node: NodeHandle, { channels, revocations, durab
 export const endSubscribers = async (count: number, step: (input: Input) => void, limitMs: number): Promise<void> => {
   const durationMs = Math.min(count * subscriberMs, limitMs)
   for (let left = durationMs / groupMs; left > 1; left--) {
+    // End one of the remaining groups. For example, with four groups left, that is a quarter of the subscribers.
     step({ type: 'drain', share: 1 / left })
     await sleep(groupMs)
   }

@@ -194,13 +194,13 @@ class EmbeddedNode<Channels extends object> extends Client<Channels> implements 
     const wasReady = this.#isReady
     const members = this.#inner.hasFailed ? [] : this.#inner.status().members
     const inView = members.filter(({ in_view: inView, state }) => inView && state !== 'down' && state !== 'left')
-    const now = new Map(inView.map(({ id, name }) => [id as string, name]))
-    this.#members = now
+    const current = new Map(inView.map(({ id, name }) => [id as string, name]))
+    this.#members = current
     this.#isReady = this.#inner.ready && !this.#closing
 
     this.#events.emit('checked')
-    for (const [id, name] of before) if (!now.has(id)) this.#events.emit('peerLeft', name)
-    for (const [id, name] of now) if (!before.has(id)) this.#events.emit('peerJoined', name)
+    for (const [id, name] of before) if (!current.has(id)) this.#events.emit('peerLeft', name)
+    for (const [id, name] of current) if (!before.has(id)) this.#events.emit('peerJoined', name)
     if (this.#isReady !== wasReady) this.#events.emit(wasReady ? 'unready' : 'ready')
   }
 }
@@ -210,19 +210,23 @@ const refuse = (message: string): never => {
 }
 
 /** Fills in the defaults of a node inside a program, and checks the options. */
-const resolveEmbeddedOptions = (given: GivenOptions & Partial<Pick<Options, 'workers'>>, own: NodeOptions): Options => {
+const resolveEmbeddedOptions = (
+  given: GivenOptions & Partial<Pick<Options, 'workers'>>,
+  nodeOptions: NodeOptions,
+): Options => {
   const { listen, peerListen, join = [], auth = 'none' } = given
   if (given.workers) refuse('workers are processes: start them with carillon start')
-  if (own.authenticate && typeof own.authenticate !== 'function') refuse('authenticate must be a function')
-  if (own.authenticate && auth !== 'none') refuse('authenticate and auth are mutually exclusive')
+  if (nodeOptions.authenticate && typeof nodeOptions.authenticate !== 'function')
+    refuse('authenticate must be a function')
+  if (nodeOptions.authenticate && auth !== 'none') refuse('authenticate and auth are mutually exclusive')
   if (join.length > 0 && !peerListen) refuse('join needs peerListen: the other nodes must reach this one')
 
   const options = resolveOptions({
     ...(given as Partial<Options>),
-    logLevel: given.logLevel ?? (own.logger ? 'info' : 'warn'),
+    logLevel: given.logLevel ?? (nodeOptions.logger ? 'info' : 'warn'),
     // Set `insecure` so that the node may listen on a public address without the `auth` option. That is safe, because
     // `authenticate` checks every client.
-    ...(own.authenticate && { insecure: true }),
+    ...(nodeOptions.authenticate && { insecure: true }),
   })
   const name = options.name || (peerListen ? '' : `${hostname()}-${randomBytes(3).toString('hex')}`)
   return { ...options, name, listen: listen ?? '', peerListen: peerListen ?? '' }

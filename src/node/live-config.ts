@@ -29,13 +29,13 @@ export class LiveConfig {
   /** Puts a checked configuration into effect, and returns the names of the secret files that have changed. */
   replace(options: Options, secrets: Secrets): string[] {
     const changed = [...(secrets.files ?? [])].filter(([file, text]) => this.secrets.files?.get(file) !== text)
-    const known = this.remoteKeys?.known
+    const fetchedKeys = this.remoteKeys?.known
     this.options = options
     this.secrets = secrets
     this.#settings = undefined
     this.peerSecrets.splice(0, this.peerSecrets.length, ...secrets.secrets)
     this.#certificateEnds = secrets.tls ? certificateEnds(secrets.tls) : []
-    this.remoteKeys?.adopt(known)
+    this.remoteKeys?.adopt(fetchedKeys)
     if (this.remoteKeys) this.remoteKeys.onKnown = this.onKeysFetched
     return changed.map(([file]) => file)
   }

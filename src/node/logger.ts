@@ -28,7 +28,7 @@ export const redaction: readonly string[] = ['', '*.', '*.*.', '*.*.*.'].flatMap
   secretFields.map((name) => depth + name),
 )
 
-const names = new Map([
+const levelNames = new Map([
   [20, 'debug'],
   [30, 'info '],
   [40, 'WARN '],
@@ -52,7 +52,7 @@ export const asText = (line: string): string => {
     .filter(([name]) => !hiddenFields.has(name) && (name !== 'id' || entry.peer === undefined))
     .map(field)
   const message = String(entry.msg).replaceAll('_', ' ')
-  const level = names.get(Number(entry.level)) ?? entry.level
+  const level = levelNames.get(Number(entry.level)) ?? entry.level
   return `${[time, level, message, ...fields].join(' ')}\n`
 }
 
@@ -67,6 +67,10 @@ class LogOutput {
   #waiting: Buffer = Buffer.alloc(0)
   #timer: NodeJS.Timeout | undefined
 
+  /**
+   * Writes a line, or appends it to the buffer while earlier output is waiting. If the buffer is full, the line is
+   * dropped.
+   */
   write(line: string): void {
     const bytes = Buffer.from(line)
     if (this.#waiting.length === 0) this.#waiting = bytes
@@ -74,6 +78,10 @@ class LogOutput {
     if (!this.#timer) this.#flush()
   }
 
+  /**
+   * Writes the buffer to standard error (file descriptor 2). Retries later if that is full, and discards the buffer
+   * after any other error.
+   */
   #flush(): void {
     this.#timer = undefined
     try {
@@ -116,12 +124,12 @@ const passOn = (line: string, logger: ProgramLogger): void => {
  *
  * @internal
  */
-export const createLogger = ({ logLevel, logFormat }: LoggerOptions, own?: ProgramLogger): Logger => {
+export const createLogger = ({ logLevel, logFormat }: LoggerOptions, programLogger?: ProgramLogger): Logger => {
   const output = new LogOutput()
-  const text = logFormat === 'text' || (logFormat === 'auto' && process.stderr.isTTY)
+  const usesText = logFormat === 'text' || (logFormat === 'auto' && process.stderr.isTTY)
   const write = (line: string): void => {
-    if (own) queueMicrotask(() => passOn(withoutTokens(line), own))
-    else output.write(withoutTokens(text ? asText(line) : line))
+    if (programLogger) queueMicrotask(() => passOn(withoutTokens(line), programLogger))
+    else output.write(withoutTokens(usesText ? asText(line) : line))
   }
   return pino({ level: logLevel, base: null, redact: [...redaction] }, { write })
 }

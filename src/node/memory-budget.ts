@@ -67,6 +67,7 @@ export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMe
   const outside = Math.max(0, totalBytes - heap - ownBytes)
   const { core, http } = limits
   const lowered: string[] = []
+  /** Returns the limit `given`, but at most `most`, and records it if it was lowered. A limit of 0 becomes `most`. */
   const lower = (name: string, given: number, most: number): number => {
     if (given > most) lowered.push(`${name}: ${given} to ${most}`)
     return given > 0 ? Math.min(given, most) : most

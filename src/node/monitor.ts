@@ -131,6 +131,10 @@ export class Monitor {
     this.announce()
   }
 
+  /**
+   * The check that runs once a second: updates the message rates, announces the load, compares the settings with those
+   * of the other nodes, and balances subscribers.
+   */
   #check(nowMs: number): void {
     const state = this.node.http.state()
     const { published = 0, delivered = 0 } = state.status.counters
@@ -149,6 +153,7 @@ export class Monitor {
     this.#balance(status, nowMs)
   }
 
+  /** Notes whether the node has shed requests since the last check, and logs the start of each overload episode. */
   #noteShedding({ limits, queueDelayMs }: Traffic, nowMs: number): void {
     const count = limits.get('queue_delay') ?? 0
     if (count <= this.#shed.count) return
@@ -186,6 +191,10 @@ export class Monitor {
     this.node.step({ type: 'info', info })
   }
 
+  /**
+   * Returns this node's health: whether its auth configuration differs from that of most nodes, and whether it should
+   * be taken out of rotation. Also updates `shortfall`.
+   */
   #assess(subscribers: number, isFull: boolean, nowMs: number): Health {
     const status = this.node.status()
     const own = { id: status.id, access: accessOf([...this.node.settings.values()]) }
@@ -195,6 +204,8 @@ export class Monitor {
     const prevailing = findPrevailing([own, ...others])
     const differs = ({ access }: typeof own): boolean => access !== '' && access !== prevailing
     const isGraceOver = nowMs - this.reloadedMs >= this.limits.reloadGraceMs
+    // Just after a reload, the other nodes may not have reloaded yet, so a new mismatch counts only after a grace
+    // period.
     const isSure = this.health.hasAuthMismatch || isGraceOver
     const hasAuthMismatch = isSure && differs(own)
 
@@ -213,6 +224,7 @@ export class Monitor {
     return { isFull, hasAuthMismatch, isOutOfRotation, ...(hasTrackingMismatch && { hasTrackingMismatch }) }
   }
 
+  /** Updates the warnings about settings that differ from those of other running nodes, and logs each new one. */
   #compareSettings({ members, observers = [] }: Status): void {
     const running = members.filter(({ state }) => state === 'alive' || state === 'partitioned')
     const warnings = compareSettings(this.node.settings, [...running, ...observers])
@@ -221,6 +233,10 @@ export class Monitor {
     this.#differences = warnings
   }
 
+  /**
+   * Moves subscribers away if this node has more than its share and moving is allowed. Then measures how uneven the
+   * load is, and sets `lastingSkew` if it has been uneven for too long.
+   */
   #balance(status: Status, nowMs: number): void {
     const loads = loadsIn(status)
     const own = loads.find(({ id }) => id === status.id)

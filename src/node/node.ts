@@ -216,6 +216,10 @@ export class NodeRuntime implements NodeHandle {
     return this.config.digest(this.http.isReachable && !this.#parts.authenticate)
   }
 
+  /**
+   * Returns the engine's status, with the counters, gauges and warnings of the node's other parts. Throws NodeError
+   * while the node is starting.
+   */
   status(): NodeStatus {
     if (!this.#engine) throw new NodeError('not_ready', 'the node is starting')
     const engine = this.#engine.status(clock.now())
@@ -265,8 +269,9 @@ export class NodeRuntime implements NodeHandle {
       await this.stateFile?.open()
       const client = parseAddress(this.config.options.listen)
       const addresses = client ? await resolveAddresses(client.host) : []
-      const given = client?.port ?? 0
-      const wanted = this.#parts.role?.part === 'member' ? await reservePort(given, addresses[0]) : given
+      const configuredPort = client?.port ?? 0
+      const wanted =
+        this.#parts.role?.part === 'member' ? await reservePort(configuredPort, addresses[0]) : configuredPort
       const { port } = await this.http.listen(this.#parts.role ? [] : addresses, wanted)
       this.#setIdentity(client && { ...client, port }, await this.#backend.listen())
       this.#startEngine()
@@ -340,6 +345,7 @@ export class NodeRuntime implements NodeHandle {
     return this.#closing
   }
 
+  /** Performs the steps of `close` in order. All waits together end within the drain timeout. */
   async #drain(): Promise<void> {
     const end = performance.now() + this.config.options.drainTimeout * 1000
     const leftMs = (): number => (this.hasFailed ? 0 : Math.max(0, end - performance.now()))
@@ -392,6 +398,10 @@ export class NodeRuntime implements NodeHandle {
     this.#log = this.#log.child({ at: name })
   }
 
+  /**
+   * Creates the engine and restores its saved state. Then starts everything that needs it: the backend, the step loop,
+   * the monitor, webhooks and the bridges to Tryton's databases.
+   */
   #startEngine(): void {
     const { name, address, url } = this
     const isWorker = this.#parts.role?.part === 'worker'
@@ -439,6 +449,7 @@ export class NodeRuntime implements NodeHandle {
   }
 }
 
+/** Returns the uptime and the resident memory of this process. */
 const processGauges = (): Status['gauges'] => {
   const uptime = { uptime_seconds: Math.round(process.uptime()) }
   try {

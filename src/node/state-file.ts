@@ -58,6 +58,7 @@ export class StateFile {
     }
   }
 
+  /** Locks the file, unless this node has the lock already. Throws NodeError if another node has it. */
   async #lock(): Promise<void> {
     this.#unlock ??=
       (await lockFile(this.path)) ?? refuseOption('is in use by another node: give each node its own --state-file')
@@ -107,6 +108,9 @@ export class StateFile {
     await this.#unlock?.()
   }
 
+  /**
+   * Queues a save behind the running one, or joins the save that is already queued. Resolves with whether it succeeded.
+   */
   #save(): Promise<boolean> {
     this.#queued ??= this.#running.then(() => {
       this.#queued = undefined
@@ -116,6 +120,10 @@ export class StateFile {
     return this.#queued
   }
 
+  /**
+   * Performs one save, and resolves with whether it succeeded. A failure is logged once, and makes the next save
+   * rewrite the whole file. An unfinished rewrite queues another save.
+   */
   async #write(): Promise<boolean> {
     const journal = this.#journal
     if (!journal) return false
@@ -188,11 +196,13 @@ const followLinks = (path: string): Promise<string> =>
     return target ? followLinks(resolve(dirname(path), target)) : resolve(path)
   })
 
+/** Opens a file, passes its handle to `use`, and closes it. A new file is accessible only to its owner. */
 const withFile = async (path: string, flags: string, use?: (handle: FileHandle) => Promise<unknown>): Promise<void> => {
   const handle = await open(path, flags, 0o600)
   await Promise.resolve(use?.(handle)).finally(() => handle.close())
 }
 
+/** Returns the operations of the journal on the real state file at this path, and on its temporary file. */
 const diskAt = (current: string): Disk<Promise<unknown>> => {
   const paths = { current, next: `${current}.tmp` }
   return {

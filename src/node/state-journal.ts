@@ -98,8 +98,11 @@ export class StateJournal<Result> {
   }
 
   /**
-   * Makes all values durable that the node holds when the first operation is requested. Returns false, and writes
-   * nothing, if the node has not restored the file yet. After a failed operation, call `reset`.
+   * Saves all values that the node holds, by yielding disk operations that the caller must await one by one. It appends
+   * the latest changes, and begins or continues a rewrite of the file if one is due.
+   *
+   * Returns false, and writes nothing, if the node has not restored the file yet. After a failed operation, call
+   * `reset`.
    */
   *save(): Generator<Result, boolean> {
     const { state, disk, limits } = this
@@ -136,6 +139,7 @@ export class StateJournal<Result> {
     return true
   }
 
+  /** True if the file may still hold purged values, and the previous rewrite is long enough ago to start another. */
   get #mustDropPurged(): boolean {
     const { clockMs, purgeVersion } = this.#rewritten
     return this.state.purgeVersion !== purgeVersion && this.state.clockMs >= clockMs + purgeRewriteMs
@@ -149,6 +153,7 @@ export class StateJournal<Result> {
     this.state.changes()
   }
 
+  /** Creates the temporary file, takes a snapshot of the values, and writes the fingerprint and the cluster's name. */
   *#beginRewrite(): Generator<Result> {
     yield this.disk.create()
     this.#rewritten = { clockMs: this.state.clockMs, purgeVersion: this.state.purgeVersion }
@@ -170,12 +175,14 @@ export class StateJournal<Result> {
     return false
   }
 
+  /** Appends bytes to a file, and includes them in its length and checksum. */
   #append(file: FileName, written: Written, bytes: Uint8Array): Result {
     written.hash.update(bytes)
     written.length += bytes.length
     return this.disk.write(file, bytes, written.length - bytes.length)
   }
 
+  /** Makes the appended bytes durable: syncs them, and then writes and syncs a header that includes them. */
   *#commit(file: FileName, { length, hash }: Written): Generator<Result> {
     // Do not record a jump of the clock during this save. The values were written with their expiry times from before
     // the jump, and would look expired when the file is loaded.
@@ -213,12 +220,14 @@ export const parseFile = (file: Buffer): { body: BinaryReader; saved: SaveTime }
   }
 }
 
+/** Encodes values in the format of records between nodes: a table of metadata, and the payloads. */
 const encode = (slice: readonly SavedValue[]): Buffer => {
   const writer = new BinaryWriter(0)
   for (const part of packRecords(slice, 0)) writer.block(part)
   return writer.bytes
 }
 
+/** Yields the values of all remaining slices in the file's body. It is the inverse of `encode`. */
 function* readValues(body: BinaryReader): Generator<SavedValue> {
   while (!body.isAtEnd) yield* parseRecords([body.block(), body.block()], 0) as SavedValue[]
 }

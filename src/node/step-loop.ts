@@ -48,6 +48,7 @@ export class StepLoop {
 
   constructor(private readonly context: LoopContext) {}
 
+  /** Passes an input to the engine, or queues it if the engine is busy with another input or does not exist yet. */
   step(input: Input): void {
     // Ignore inputs after the node has closed. Sockets still report their closing then, and handling that would restart
     // the engine's timer.
@@ -93,6 +94,7 @@ export class StepLoop {
     this.context.afterSteps(engine)
   }
 
+  /** Gives the engine a tick if its deadline has come. The timer may fire early, and is then set again. */
   #wake(): void {
     const engine = this.#engine
     if (!engine || this.#closed) return
@@ -101,6 +103,7 @@ export class StepLoop {
     else this.#wakeTimer.set(engine.wakeAt, ms)
   }
 
+  /** Carries out one effect. Results go to their subscribers or publisher, and network requests to the backend. */
   #execute(effect: Effect): void {
     switch (effect.type) {
       case 'page':

@@ -1,5 +1,5 @@
-// Posts the batches of `core/occupancy/webhook-feed.ts` to `--webhook-url`, one at a time. They are signed by the
-// Standard Webhooks specification (https://www.standardwebhooks.com).
+// Posts the batches of `core/occupancy/webhook-feed.ts` to `--webhook-url`, one at a time. They are signed according to
+// the Standard Webhooks specification (https://www.standardwebhooks.com).
 import { createHmac } from 'node:crypto'
 import type { OccupancyTracker } from '../core/occupancy/tracker.js'
 import { type WebhookBatch, WebhookFeed } from '../core/occupancy/webhook-feed.js'
@@ -50,6 +50,7 @@ export class WebhookSender {
     this.#request?.abort()
   }
 
+  /** Posts the feed's next batch, if it has one, and schedules the next check. */
   #check(): void {
     const batch = this.#feed.next(clock.now().ms, this.node.health?.hasTrackingMismatch)
     if (batch) void this.#deliver(batch)
@@ -61,6 +62,7 @@ export class WebhookSender {
     this.#timer = setTimeout(() => this.#check(), delayMs).unref()
   }
 
+  /** Posts a batch, and tells the feed the result. Logs when webhooks begin to fail, and when they work again. */
   async #deliver(batch: WebhookBatch): Promise<void> {
     const { status, reason } = await this.#post(batch)
     if (this.#isClosed) return
@@ -75,7 +77,9 @@ export class WebhookSender {
     this.#checkIn(postLimits.busyCheckMs)
   }
 
-  /** Resolves with the status of the response, or with 0 if there is none. */
+  /**
+   * Posts a signed batch. Resolves with the response's status, or 0 if there is no response, and a text for the log.
+   */
   async #post(batch: WebhookBatch): Promise<{ status: number; reason: string }> {
     const { options, secrets } = this.node.config
     const request = new AbortController()

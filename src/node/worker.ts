@@ -109,6 +109,7 @@ export class ProcessMetrics {
     return this.#asking
   }
 
+  /** Answers a request for this process's metrics, or completes `ask` with the other process's reply. */
   async receive({ metrics }: MetricsMessage): Promise<void> {
     if (metrics === 'wanted') this.send({ metrics: await this.collect().catch(() => []) })
     else this.#answered(metrics)
@@ -120,6 +121,7 @@ const send = (message: WorkerMessage): void => {
   if (process.connected) process.send?.(message, () => {})
 }
 
+/** Parses the secrets from the file contents that the main process has sent, without reading any file. */
 const loadSecrets = async ({ options, files, ticketSecret }: WorkerConfiguration): Promise<Secrets> => ({
   ...(await readSecrets(options, async (file) => files?.get(file) ?? '')),
   ticketSecret,
@@ -165,6 +167,7 @@ class MainProcess implements Siblings {
     this.report()
   }
 
+  /** Sends this worker's state and its fetched token keys to the main process. */
   report(): void {
     if (!this.#node) return
     const { http, config } = this.#node
@@ -173,6 +176,7 @@ class MainProcess implements Siblings {
     send({ report: { ...own, status }, keys: config.remoteKeys?.known })
   }
 
+  /** Sends the periodic report. If the main process has been silent for too long, marks this worker as not ready. */
   #check(node: NodeRuntime): void {
     this.report()
     this.#missed++
@@ -185,6 +189,10 @@ class MainProcess implements Siblings {
     this.isMainHung = this.#missed > hungReports(node.config.options)
   }
 
+  /**
+   * Takes over the node's state from a message of the main process, moves the subscribers that it asks for, and opens
+   * or closes this worker's port.
+   */
   async #apply(node: NodeRuntime, message: NodeMessage, listening: () => void): Promise<void> {
     const { admin, server } = node.http
     this.#missed = 0

@@ -68,7 +68,7 @@ export class Workers implements Siblings {
   started: Promise<unknown> | undefined
 
   private constructor(count: number) {
-    this.#processes = Array.from({ length: count }, (_, i) => this.#worker(`worker ${i + 1}`))
+    this.#processes = Array.from({ length: count }, (_, i) => this.#createWorker(`worker ${i + 1}`))
   }
 
   /** Starts the node's main process, and launches its workers without waiting for them; see `started`. */
@@ -77,16 +77,17 @@ export class Workers implements Siblings {
     const siblings = new Workers(count)
     const role = { part: 'member', processes: count + 1 } as const
     const onChange = (): void => {
-      if (siblings.#node) siblings.#tell()
+      if (siblings.#node) siblings.#sendState()
     }
     siblings.#launch(await startNode(given, { role, siblings, onChange }))
     return siblings
   }
 
+  /** Starts the periodic check and all worker processes, once the main process's node is running. */
   #launch(node: NodeRuntime): void {
     this.#node = node
     this.#timer = setInterval(() => this.#check(), reportMs)
-    this.#tell()
+    this.#sendState()
     this.started = Promise.race([Promise.all(this.#processes.map((worker) => worker.start())), this.failed])
   }
 
@@ -109,7 +110,8 @@ export class Workers implements Siblings {
     clearInterval(this.#timer)
   }
 
-  #worker(name: string): SupervisedProcess {
+  /** Creates the supervisor of one worker process, without starting the process. */
+  #createWorker(name: string): SupervisedProcess {
     const launch = (): ChildProcess => {
       // Let workers accept connections themselves. Handing each one over from this process (SCHED_RR) costs more than
       // twice the CPU time.
@@ -134,11 +136,14 @@ export class Workers implements Siblings {
   }
 
   readonly collectMetrics = async (): Promise<readonly string[]> => {
-    const ofWorkers = this.#reporting.map(({ metrics }) => metrics.ask(reportMs))
+    const ofWorkers = this.#reportingWorkers.map(({ metrics }) => metrics.ask(reportMs))
     return (await Promise.all([this.node.http.admin.metrics.ofProcess(this.node.name), ...ofWorkers])).flat()
   }
 
-  get #reporting() {
+  /**
+   * The workers that have sent a report. One counts as `ready` if its report says so, and it has not gone silent since.
+   */
+  get #reportingWorkers() {
     return [...this.#running].flatMap(([worker, running]) => {
       const { report, missed } = running
       return report ? [{ ...running, worker, report, ready: report.status.ready && missed <= silentReports }] : []
@@ -160,11 +165,25 @@ export class Workers implements Siblings {
     const listen = formatAddress({ ...checkAddress(options.listen), port: node.http.port })
     // Only the main process, and no worker, opens the admin and health ports, and connects to the databases of Tryton
     // (an ERP system).
-    const own = { ...options, name, listen, adminListen: '', healthListen: '', stateFile: '', trytonListen: [] }
+    const workerOptions = {
+      ...options,
+      name,
+      listen,
+      adminListen: '',
+      healthListen: '',
+      stateFile: '',
+      trytonListen: [],
+    }
     const role = { part: 'worker', member, processes: this.#processes.length + 1 } as const
-    worker.send({ role, options: own, files: secrets.files, ticketSecret: this.#ticketSecret } satisfies PrimaryMessage)
+    worker.send({
+      role,
+      options: workerOptions,
+      files: secrets.files,
+      ticketSecret: this.#ticketSecret,
+    } satisfies PrimaryMessage)
   }
 
+  /** Handles an IPC message from a worker. See `WorkerMessage`. */
   #received(worker: SupervisedProcess, message: WorkerMessage): void {
     const running = this.#running.get(worker)
     if ('configuration' in message) {
@@ -175,19 +194,23 @@ export class Workers implements Siblings {
     else if ('stop' in message) process.send?.(message)
     else if ('remove' in message) this.node.monitor.remove(message.remove)
     else if (running) {
-      const isNews = running.report?.status.ready !== message.report.status.ready
+      const hasReadinessChanged = running.report?.status.ready !== message.report.status.ready
       running.report = message.report
       running.missed = 0
       this.node.config.remoteKeys?.adopt(message.keys)
-      if (isNews) this.#tell()
+      if (hasReadinessChanged) this.#sendState()
     }
   }
 
+  /**
+   * Handles the exit of a worker, and keeps its counters in the node's totals. If the worker will not be restarted,
+   * because it never became ready, the whole node fails.
+   */
   #ended(worker: SupervisedProcess, how: string, restartMs: number | undefined): void {
     const last = this.#running.get(worker)?.report
     this.#running.delete(worker)
     if (last) this.#past = this.#past ? plusWorker(this.#past, endedWorker(last)) : endedWorker(last)
-    this.#tell()
+    this.#sendState()
     if (restartMs === undefined) this.#fail(`${worker.name} ended ${how} before it was ready`)
     else this.node.report({ event: 'worker_exited', detail: { worker: worker.name, how, restart_ms: restartMs } })
   }
@@ -202,7 +225,7 @@ export class Workers implements Siblings {
       this.node.report({ event: 'worker_unresponsive', detail: { worker: worker.name } })
       worker.signal('SIGKILL')
     }
-    this.#tell(this.node.monitor.mayMove ? this.#planMoves() : undefined)
+    this.#sendState(this.node.monitor.mayMove ? this.#planMoves() : undefined)
   }
 
   /**
@@ -210,19 +233,21 @@ export class Workers implements Siblings {
    * nodes.
    */
   #planMoves(): ReadonlyMap<SupervisedProcess, Moves> {
-    const ready = this.#reporting.filter(({ ready }) => ready)
+    const ready = this.#reportingWorkers.filter(({ ready }) => ready)
     const loads = ready.map(({ worker, balancer, report: { status, traffic } }) => {
       return { ...traffic, id: status.id, weight: 1, worker, balancer }
     })
     const moves = new Map<SupervisedProcess, Moves>()
+    // Divide the node's surplus evenly among the workers. Each moves its part of the surplus, or as many subscribers as
+    // its own balancer asks for, whichever is more.
     for (const [i, load] of loads.toSorted((a, b) => b.subscribers - a.subscribers).entries()) {
-      const own = load.balancer.check(load, loads, performance.now())
+      const workerMoves = load.balancer.check(load, loads, performance.now())
       for (const kind of ['pushConnections', 'polls'] as const) {
         const part = Math.ceil(this.#surplus[kind] / (loads.length - i))
         this.#surplus[kind] -= part
-        own[kind] = Math.max(part, own[kind])
+        workerMoves[kind] = Math.max(part, workerMoves[kind])
       }
-      moves.set(load.worker, own)
+      moves.set(load.worker, workerMoves)
     }
     return moves
   }
@@ -231,10 +256,10 @@ export class Workers implements Siblings {
    * Combines the status reports of all processes, and sends the result to each worker. If the configuration has
    * changed, the worker is sent that first.
    */
-  #tell(moves?: ReadonlyMap<SupervisedProcess, Moves>): void {
+  #sendState(moves?: ReadonlyMap<SupervisedProcess, Moves>): void {
     const { http, config, health } = this.node
     const { unready } = http.admin
-    const reporting = this.#reporting
+    const reporting = this.#reportingWorkers
     const workers = reporting.map(({ worker: { name, pid = 0 }, report: { status, traffic }, ready }) => ({
       id: status.id,
       name,

@@ -62,6 +62,7 @@ export const isNetwork = (text: string): boolean => {
   return /^\d{1,3}$/.test(prefix) && Number(prefix) <= bits
 }
 
+/** A set of IP addresses and networks in CIDR notation. */
 export class Networks {
   readonly #list = new BlockList()
   readonly isEmpty: boolean

@@ -80,6 +80,7 @@ export class FairQueue {
     }
   }
 
+  /** Resolves when `#release` has given this task a slot. Rejects if the signal aborts first. */
   #wait(groups: readonly string[], signal: AbortSignal): Promise<void> {
     return new Promise((resolve, reject) => {
       const waiting = { groups, start: resolve }

@@ -35,14 +35,14 @@ export const lockFile = async (file: string): Promise<(() => Promise<void>) | un
   const unlock = (): Promise<void> => close().then(() => handle.close())
   // The path of a socket is limited to about 100 bytes. Linux has a short name for any open folder.
   const folder = process.platform === 'linux' ? `/proc/self/fd/${handle.fd}` : `${file}.lock`
-  const own = randomBytes(6).toString('hex')
+  const ownSocket = randomBytes(6).toString('hex')
 
   // Test the other sockets even if creating our own socket fails. On a full disk, the caller must still learn that the
   // file is locked.
-  const listening = listen(join(folder, own))
+  const listening = listen(join(folder, ownSocket))
   await listening.catch(() => {})
   try {
-    const isLocked = await hasOtherHolder(folder, own)
+    const isLocked = await hasOtherHolder(folder, ownSocket)
     if (!isLocked) {
       await listening
       return unlock
@@ -55,10 +55,10 @@ export const lockFile = async (file: string): Promise<(() => Promise<void>) | un
   return undefined
 }
 
-/** True if a process listens on a socket in this folder other than `own`. Removes the sockets of dead processes. */
-const hasOtherHolder = async (folder: string, own: string): Promise<boolean> => {
+/** True if a process listens on any socket in this folder but `ownSocket`. Removes the sockets of dead processes. */
+const hasOtherHolder = async (folder: string, ownSocket: string): Promise<boolean> => {
   for (const other of await readdir(folder)) {
-    if (other === own) continue
+    if (other === ownSocket) continue
     if (await isListening(join(folder, other))) return true
     await rm(join(folder, other), { force: true })
   }

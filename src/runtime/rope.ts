@@ -27,6 +27,7 @@ export class Rope {
     this.length = parts.reduce((length, part) => length + part.length, 0)
   }
 
+  /** Returns the whole body as one buffer, which is built at the first call. */
   whole(): Buffer {
     if (this.#whole) return this.#whole
     this.#whole = Buffer.allocUnsafeSlow(this.length)
@@ -54,16 +55,18 @@ export class RopeBuilder {
     if (this.#text.length >= partBytes) this.#endPart()
   }
 
+  /** Returns the body: a string if it is short, and otherwise a `Rope`. */
   end(): Output {
     if (!this.#parts) return this.#text
     const rope = new Rope([...this.#parts, this.#text])
     return rope.length <= stringMax ? rope.toString() : rope
   }
 
-  #endPart(long?: string): void {
+  /** Stores the text collected so far as a part, followed by `longPart` as a part of its own if that is given. */
+  #endPart(longPart?: string): void {
     this.#parts ??= []
     if (this.#text !== '') this.#parts.push(this.#text)
-    if (long !== undefined) this.#parts.push(long)
+    if (longPart !== undefined) this.#parts.push(longPart)
     this.#text = ''
   }
 }

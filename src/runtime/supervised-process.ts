@@ -159,6 +159,7 @@ export class SupervisedProcess {
     this.signal('SIGCONT')
   }
 
+  /** Starts the child process, with an IPC channel. */
   #launch(): ChildProcess {
     if ('launch' in this.plan) return this.plan.launch()
     const { command, args, env } = this.plan
@@ -166,6 +167,10 @@ export class SupervisedProcess {
     return spawn(command, args, { env, stdio: ['ignore', 'inherit', stderr, 'ipc'], serialization: 'advanced' })
   }
 
+  /**
+   * Reports a crash after `ranMs` of running. Schedules a restart if that is allowed, with a delay that doubles with
+   * each crash in a row.
+   */
   #crashed(how: string, ranMs: number): void {
     this.#crashes = ranMs >= steadyMs ? 1 : this.#crashes + 1
     const pauseMs = Math.min(backoffMs.max, backoffMs.first * 2 ** (this.#crashes - 1))

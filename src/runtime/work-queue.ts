@@ -290,6 +290,7 @@ export class WorkQueue {
     else this.defer(work, ownWork.throttled, request, client)
   }
 
+  /** Makes sure that `#run` is called in the next turn of the event loop. */
   #schedule(): void {
     if (this.#immediate) return
     this.#pausedMs = this.now()
@@ -360,7 +361,10 @@ export class WorkQueue {
     this.#mustServe = true
   }
 
-  /** Returns the task queue whose turn is next: that of the node's own work, or that of a user or IP address. */
+  /**
+   * Returns the account whose task runs next. The node's own work goes first, unless it has used more than its share.
+   * Otherwise it is the next principal in the round robin whose debt is below one quantum.
+   */
   #next(): WorkAccount | undefined {
     const own = this.#own
     if (this.#accounts.size === 0) own.debtMs = 0
@@ -378,6 +382,10 @@ export class WorkQueue {
     return account
   }
 
+  /**
+   * True if this task's request should be shed because it has waited too long. If its client has disconnected, the
+   * limit is shorter, and during overload it is shed immediately. Tasks without a request are never shed.
+   */
   #isLate({ request, queuedMs }: Task, nowMs: number): boolean {
     if (!request) return false
     if (!request.isAbandoned) return nowMs - queuedMs >= this.options.shedding.delayMaxMs
@@ -385,19 +393,21 @@ export class WorkQueue {
   }
 
   /**
-   * Runs the next queued task of a principal, or rejects it if it has waited too long. During overload, new connections
-   * are served newest first (adaptive LIFO), because the newest client is the furthest from its timeout. The
-   * backlog of a throttled client is served newest first, too. That backlog says nothing about the load of the node, so
-   * it counts neither towards the queueing delay nor as overload.
+   * Runs the next queued task of a principal, or sheds it if it has waited too long. Also updates the reported queueing
+   * delay.
+   *
+   * Two queues are served newest first (adaptive LIFO), because the newest client is the furthest from its timeout: new
+   * connections during overload, and the backlog of a throttled client. Such a backlog says nothing about the load of
+   * the node, so it counts neither towards the queueing delay nor as overload.
    */
   #serve({ principal, tasks }: WorkAccount, nowMs: number): void {
     const oldest = tasks.first ?? missing()
-    const ms = nowMs - oldest.queuedMs
-    const isLongestWait = ms > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs
+    const waitedMs = nowMs - oldest.queuedMs
+    const isLongestWait = waitedMs > this.#longestWait.ms || nowMs >= this.#longestWait.untilMs
     if (isLongestWait && !this.isThrottledTurn)
-      this.#longestWait = { ms, untilMs: nowMs + this.options.shedding.windowMs }
+      this.#longestWait = { ms: waitedMs, untilMs: nowMs + this.options.shedding.windowMs }
 
-    const isBacklog = this.isThrottledTurn && oldest.request !== undefined && ms >= this.options.shedding.targetMs
+    const isBacklog = this.isThrottledTurn && oldest.request !== undefined && waitedMs >= this.options.shedding.targetMs
     const isLifo = isBacklog || (principal === ownWork.connections && this.#isOverloaded)
     // A request that has waited too long is taken first in any case, so that it is shed in time.
     const takesNewest = isLifo && !this.#isLate(oldest, nowMs)
@@ -409,7 +419,7 @@ export class WorkQueue {
     } else task.work()
   }
 
-  /** Runs one task, and returns the time at which it ended. */
+  /** Runs the next task, and charges its duration to its account. Returns the time at which it ended. */
   #runTask(startMs: number): number {
     const account = this.#next()
     const own = this.#own
@@ -431,7 +441,7 @@ export class WorkQueue {
     const tookMs = endMs - startMs
     const weight = account.principal === ownWork.throttled ? throttledWeight : 1
     account.debtMs += weight * tookMs
-    // The time of a client's task earns the node's own work `ownWeight` times as much.
+    // For each millisecond of a client's task, the node's own work may run for `ownWeight` milliseconds.
     if (account !== own) own.debtMs = Math.max(0, own.debtMs) - ownWeight * tookMs
     return endMs
   }

@@ -32,6 +32,7 @@ export class WriteBatch {
 
   constructor(private readonly onError: (error: unknown) => void) {}
 
+  /** Writes a response immediately if no other has come just before it, and otherwise adds it to the batch. */
   add(write: PendingWrite, nowMs: number): void {
     const isAlone = nowMs - this.#lastMs > batchGapMs
     this.#lastMs = nowMs
@@ -39,6 +40,7 @@ export class WriteBatch {
     else this.#defer(write)
   }
 
+  /** Adds a response to the batch. The first one schedules the write, and a full batch is written immediately. */
   #defer(write: PendingWrite): void {
     this.#writes.add(write)
     const { length } = this.#writes
@@ -55,6 +57,7 @@ export class WriteBatch {
     if (this.#writes.length > 0) setImmediate(this.#writePortion)
   }
 
+  /** Writes pending responses in order, until about `maxBytes` have been written or none is left. */
   #write(maxBytes: number): void {
     const nowMs = performance.now()
     let left = maxBytes

@@ -27,6 +27,10 @@ interface OpenClient {
   readonly pushConnection?: PushConnection
 }
 
+/**
+ * Yields the push connections and waiting long polls of this process. Yields undefined for any other connection, so
+ * that the caller can pause a long scan.
+ */
 function* listAll({ pushRegistry, connections }: HttpServer): Generator<OpenClient | undefined> {
   for (const pushConnection of pushRegistry.connections) {
     const { request, openedMs, subscriptions } = pushConnection
@@ -62,20 +66,22 @@ const latestMs = 8.64e15
 const toTime = (monotonicMs: number): string =>
   new Date(Math.min(latestMs, Date.now() - performance.now() + monotonicMs)).toISOString()
 
+/** Describes one client for the response of `/clients`. */
 const describe = ({ pushRegistry }: HttpServer, node: string, client: OpenClient): ConnectedClient => {
   const { request, pushConnection, subscriptions, openedMs } = client
   const { publisher: user, untilMs = Number.POSITIVE_INFINITY } = request.identity
   const pushed = pushConnection?.subscriptions ?? []
+  // The transport's name is the one under which the registry keeps this connection's counters.
   const [transport = 'embedded'] =
     [...pushRegistry.counts].find(([, counts]) => counts === pushConnection?.counts) ?? []
-  const first = subscriptions.flatMap(({ channels }) => channels.slice(0, clientLimits.channels))
+  const firstChannels = subscriptions.flatMap(({ channels }) => channels.slice(0, clientLimits.channels))
   return {
     node,
     user,
     address: request.clientAddress,
     tenant: request.tenant,
     transport: pushConnection ? transport : 'poll',
-    channels: first.slice(0, clientLimits.channels).map(plainName),
+    channels: firstChannels.slice(0, clientLimits.channels).map(plainName),
     channel_count: subscriptions.reduce((sum, { channels }) => sum + channels.length, 0),
     since: toTime(openedMs),
     behind_bytes: pushed.reduce(

@@ -9,6 +9,7 @@ import type { HistoryPage } from '../../shared/inspection.js'
 
 type HistoryQuery = Pick<Subscribe, 'tenant' | 'channels' | 'from' | 'limit'>
 
+/** Reads one page of the channel from the core without waiting, and repeats the read if the core defers it. */
 const read = ({ node, workQueue }: PortContext, wanted: HistoryQuery): Promise<Delivery> =>
   new Promise((resolve, reject) => {
     const poll = (from: Subscribe['from']): void =>

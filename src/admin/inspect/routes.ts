@@ -20,17 +20,24 @@ export interface Inspected {
 }
 
 /**
- * Parses the common query parameters, and the route's own parameter `extra`. An unknown parameter is refused, because
- * ignoring a misspelled filter would give a misleading result.
+ * Parses the common query parameters, and the route's own parameter, whose name is `extra`. Returns the filter and the
+ * value of that parameter. An unknown parameter is refused, because ignoring a misspelled filter would give a
+ * misleading result.
  */
 const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimits, extra: string) => {
-  const [usual, most] = rowLimits[route]
-  const { tenant, channel, limit = usual, [extra]: own, ...rest } = Object.fromEntries(new URLSearchParams(query))
+  const [defaultLimit, most] = rowLimits[route]
+  const {
+    tenant,
+    channel,
+    limit = defaultLimit,
+    [extra]: extraValue,
+    ...rest
+  } = Object.fromEntries(new URLSearchParams(query))
   if (Object.keys(rest).length > 0) refuse(`the parameters are tenant, channel, limit and ${extra}`)
   if (!/^[1-9]\d*$/.test(`${limit}`) || Number(limit) > most) refuse(`limit must be a whole number from 1 to ${most}`)
   if (tenant !== undefined) checkTenant(tenant, context.options)
   if (channel !== undefined) checkChannel(channel, context.options)
-  return [{ tenant, channel, limit: Number(limit) } satisfies Filter, own] as const
+  return [{ tenant, channel, limit: Number(limit) } satisfies Filter, extraValue] as const
 }
 
 /**
@@ -38,6 +45,7 @@ const parseQuery = ({ query, context }: HttpRequest, route: keyof typeof rowLimi
  */
 export type Inspection = { readonly [path: string]: (request: HttpRequest) => Promise<object> }
 
+/** Creates the handlers of `/clients`, `/top`, `/revocations` and `/history`. */
 export const createInspection = (server: HttpServer, { surveys, stores }: Inspected): Inspection => {
   const askClients = defineClients(surveys, server)
   const askTop = defineTop(surveys, server, stores)

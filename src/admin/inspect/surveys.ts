@@ -114,7 +114,11 @@ export class Surveys {
     }
   }
 
-  #ask(text: string, hopeless: readonly string[]): Promise<readonly Reply[]> {
+  /**
+   * Sends a query to all processes, and collects their replies. Resolves once every running process has replied, or
+   * `waitMs` after this process's own reply. It does not wait for the processes named in `notAwaited`.
+   */
+  #ask(text: string, notAwaited: readonly string[]): Promise<readonly Reply[]> {
     return new Promise((resolve) => {
       const own = this.#describeSelf()
       const replies: Reply[] = []
@@ -131,7 +135,7 @@ export class Surveys {
         replies.push(received)
         if (received.id === own.id) timer = setTimeout(finish, surveyLimits.waitMs).unref()
         const isAwaited = ({ name, isRunning }: KnownNode): boolean =>
-          isRunning && (name === own.name || !hopeless.includes(name))
+          isRunning && (name === own.name || !notAwaited.includes(name))
         if (!findMissing([own, ...replies], replies).some(isAwaited)) finish()
       })
     })
@@ -152,6 +156,10 @@ export class Surveys {
     }
   }
 
+  /**
+   * Forwards a query to all neighbours, and answers it. `route` receives this process's reply and all that arrive
+   * later. If answering fails, the reply has no value.
+   */
   #spread(question: Survey, route: (reply: Survey) => void): void {
     this.#routes.set(keyOf(question), route)
     this.ports.send(question)
@@ -161,6 +169,10 @@ export class Surveys {
       .catch((error) => this.ports.failed(messageOf(error)))
   }
 
+  /**
+   * Runs the handler of a query, and returns the reply as JSON. Rejects if too many queries are running, or if the
+   * reply is too large.
+   */
   async #answer(text: string): Promise<string> {
     const { kind, question } = JSON.parse(text)
     const cost = this.#cheapKinds.has(kind) ? 0 : 1
@@ -176,6 +188,7 @@ export class Surveys {
     }
   }
 
+  /** Returns a reply without a value: this process's id and name, and all processes that it knows. */
   #describeSelf(): Reply {
     const { id, name } = this.ports.self
     const { name: node, members, observers = [], workers = [] } = this.ports.status()

@@ -47,6 +47,7 @@ class Ranking {
     this.#wanted = new Map(wanted.map(({ tenant, name }) => [keyOf(tenant, name), undefined]))
   }
 
+  /** Returns the open row with this tenant and name, and creates it if necessary. */
   row(tenant: string, name = ''): TopRow {
     const key = keyOf(tenant, name)
     const row = this.open.get(key) ?? { tenant, name, rate: 0, messages: 0, bytes: 0, subscribers: 0 }
@@ -54,6 +55,10 @@ class Ranking {
     return row
   }
 
+  /**
+   * Closes a row whose counts are complete, and inserts it into the ranking if it is among the `limit` highest. Ties
+   * are broken by bytes, and then by subscribers.
+   */
   finish(row: TopRow): void {
     const { sort, limit } = this.question
     const key = keyOf(row.tenant, row.name)
@@ -91,6 +96,7 @@ class Census {
     this.#glob = new Glob(question.channel ?? '*')
   }
 
+  /** True if this is an ordinary channel of a public tenant, and passes the query's filter. */
   #matches(tenant: string, name: string): boolean {
     if (kindOf(tenant) !== 'public' || isPatternName(name) || isMarkerName(name)) return false
     return (this.question.tenant ?? tenant) === tenant && this.#glob.matches(name)
@@ -104,6 +110,7 @@ class Census {
     return [this.#rankings.tenants.row(tenant), this.#rankings.users.row(tenant, user)]
   }
 
+  /** Counts the messages that are committed during `sampleMs`, for each channel, tenant and user. */
   async sampleRates(): Promise<void> {
     const tap = ({ tenant, channel, publisher }: Entry): void => {
       const names = namesIn(channel).filter((name) => this.#matches(tenant, name))
@@ -116,30 +123,34 @@ class Census {
     for (const { taps } of this.stores) taps.splice(taps.indexOf(tap), 1)
   }
 
+  /** Counts the retained messages and their bytes for each channel, tenant and user, and returns the rankings. */
   *countMessages(): Generator<void, TopRows> {
     // A message that was published to several channels is counted once for each channel, but only once in the totals of
     // its tenant and of its publisher.
-    const shared = new Set<unknown>()
+    const countedShared = new Set<unknown>()
     for (const store of this.stores)
       for (const { tenant, name, ring } of store.all()) {
         yield
         if (ring.length === 0 || !this.#matches(tenant, name)) continue
-        const own = this.#rankings.channels.row(tenant, name)
+        const channelRow = this.#rankings.channels.row(tenant, name)
         for (let i = 0; i < ring.length; i++) {
           const { size, publisher, channelRef } = ring.at(i) as Entry
-          const rows = shared.has(channelRef) ? [own] : [own, ...this.#owners(tenant, publisher)]
+          const rows = countedShared.has(channelRef) ? [channelRow] : [channelRow, ...this.#owners(tenant, publisher)]
           for (const row of rows) {
             row.messages++
             row.bytes += size
           }
-          if (channelRef instanceof SharedChannels) shared.add(channelRef)
+          if (channelRef instanceof SharedChannels) countedShared.add(channelRef)
           yield
         }
-        this.#rankings.channels.finish(own)
+        this.#rankings.channels.finish(channelRow)
       }
     return yield* this.#finish()
   }
 
+  /**
+   * Counts the subscribers of each channel, and the connected clients of each tenant and user. Returns the rankings.
+   */
   *countSubscribers(server: HttpServer): Generator<void, TopRows> {
     const { channels } = this.#rankings
     for (const store of this.stores)
@@ -158,6 +169,7 @@ class Census {
     return yield* this.#finish()
   }
 
+  /** Closes all rows that are still open, and returns the rankings. */
   *#finish(): Generator<void, TopRows> {
     for (const ranking of Object.values(this.#rankings)) {
       for (const row of ranking.open.values()) {
@@ -169,6 +181,7 @@ class Census {
   }
 }
 
+/** Counts the subscribers of a channel, including those of the patterns that match it. */
 const subscribersOf = ({ subscribers, patterns }: Channel): number =>
   patterns.reduce((sum, pattern) => sum + pattern.subscribers.length, subscribers.length)
 
@@ -209,9 +222,9 @@ export const defineTop = (
   })
   return async (question) => {
     const first = await askSubscribers(question)
-    // Decides which nodes count messages for a `/top` query. In a mesh cluster, each ready node has all messages, so
-    // this node counts alone. On JetStream, a node has only the messages of the tenants that it has opened, so all
-    // nodes must count.
+    // Decide which nodes count messages. In a mesh cluster, each ready node has all messages, so this node counts
+    // alone. On JetStream, a node has only the messages of the tenants that it has opened, so all nodes must count,
+    // which an empty `only` stands for.
     const only = node.ready && node.status().log.kind === 'mesh' ? surveys.ownName : ''
     const messages = await askMessages({ ...question, only, wanted: combine(question, first.values) }, first)
     const wanted = combine(question, [...first.values, ...messages.values])

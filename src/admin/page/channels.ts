@@ -28,6 +28,10 @@ export class ChannelTable {
     this.#sort.addEventListener('change', () => void this.refresh())
   }
 
+  /**
+   * Queries `/top` with the current filter and order, and redraws the tables. A response is ignored if a newer request
+   * has been sent since.
+   */
   async refresh(): Promise<void> {
     const channel = this.#field.value || '*'
     this.#requests++
@@ -51,6 +55,7 @@ export class ChannelTable {
     elementById('top-tables').replaceChildren(draw('users'), draw('tenants'))
   }
 
+  /** Draws the row of one channel. Its name is a button that shows the channel's live messages. */
   #drawRow(row: TopRow): Element {
     const { tenant, name: channel } = row
     const button = el('button', { type: 'button', title: 'Show live messages' }, el('bdi', {}, visible(channel)))

@@ -19,11 +19,13 @@ const glyphs: { readonly [S in NodePhase]: string } = {
   left: 'M-4.5 0H4.5',
 }
 
+/** Draws one node as a disc with the symbol of its state. Its name and a note are added unless the disc is small. */
 const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number, height: number): Element => {
   const { name, label, phase, isObserver } = node
   const { is, tone } = phases[phase]
   const classes = `node ${phase} ${tone}${isObserver ? ' observer' : ''}`
   const isSmall = radius < 10
+  // Work out how many letters of the name fit, at about 7.4 pixels each.
   const letters = Math.floor(Math.min(150, width / 3.2) / 7.4)
   const [state = ''] = is.split(':')
   const role = isObserver ? 'observer' : ''
@@ -46,6 +48,7 @@ const drawNode = (node: NodeModel, { x, y }: Spot, radius: number, width: number
 const drawLine = (classes: string, from: Spot, to: Spot): Element =>
   svg('line', { class: classes, x1: from.x, y1: from.y, x2: to.x, y2: to.y })
 
+/** Draws a link between two nodes: the wire, a flow in each direction, and a cross that marks a broken link. */
 const drawLink = ({ state, forth, back }: LinkModel, key: string, [a, b]: readonly [Spot, Spot]): Element =>
   svg(
     'g',
@@ -60,6 +63,7 @@ const drawLink = ({ state, forth, back }: LinkModel, key: string, [a, b]: readon
     }),
   )
 
+/** Redraws the picture of the cluster, to fit the current size of its element. */
 export const showGraph = ({ nodes, links }: Model): void => {
   const picture = elementById('picture')
   const box = picture.getBoundingClientRect()

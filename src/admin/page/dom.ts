@@ -6,6 +6,7 @@ import type { PageTable } from './tables.js'
 
 type Child = Node | string
 
+/** Sets an element's attributes, except for undefined ones, and appends its children. */
 const fill = <E extends Element>(element: E, attributes: Attributes, children: readonly Child[]): E => {
   for (const [name, value] of Object.entries(attributes))
     if (value !== undefined) element.setAttribute(name, String(value))
@@ -38,6 +39,7 @@ export const setText = (element: Element, text: string): void => {
   if (element.textContent !== text) element.textContent = text
 }
 
+/** Sets an element's text, and the class that gives it the colour of this tone. */
 export const setMessage = (element: Element, text: string, tone: Tone = ''): void => {
   setText(element, text)
   element.classList.remove('good', 'warn', 'bad')
@@ -84,6 +86,7 @@ export const showChildren = (parent: Element, wanted: readonly Node[]): void => 
     if (parent.childNodes[i] !== child) parent.insertBefore(child, parent.childNodes[i] ?? null)
 }
 
+/** Changes the DOM node `old` in place, so that it has the attributes, children or text of `wanted`. Returns `old`. */
 const update = (old: Node, wanted: Node): Node => {
   if (old instanceof Element && wanted instanceof Element) {
     for (const name of old.getAttributeNames()) if (!wanted.hasAttribute(name)) old.removeAttribute(name)

@@ -53,7 +53,9 @@ class Company {
   ) {
     const onError = (): void => {}
     this.#room = client.presence(channel, { member: name, onChange: () => this.#show(), onError })
-    client.subscribe(`typing:${channel}`, ({ message }) => message && this.#heard(String(message['name'])), { onError })
+    client.subscribe(`typing:${channel}`, ({ message }) => message && this.#startedTyping(String(message['name'])), {
+      onError,
+    })
   }
 
   /** Tells the other chat users that this person is typing. */
@@ -73,7 +75,8 @@ class Company {
     if (this.#typing.delete(name)) this.#show()
   }
 
-  #heard(name: string): void {
+  /** Shows that another person is typing, until the signal expires. */
+  #startedTyping(name: string): void {
     if (name === this.name) return
     clearTimeout(this.#typing.get(name))
     this.#typing.set(
@@ -83,6 +86,7 @@ class Company {
     this.#show()
   }
 
+  /** Redraws the line with the people who are online and those who are typing. */
   #show(): void {
     const { members, count } = this.#room
     const online = count === 0 ? [] : [`Online: ${members.map(({ id }) => id).join(', ') || count}`]
@@ -150,6 +154,7 @@ class Person {
     }
   }
 
+  /** Adds a received message, or a note about a gap, to this person's chat. */
   #receive(event: BusEvent): void {
     if (event.type === 'gap') {
       this.#note(`Gap: messages were missed (${event.reason})`)
@@ -165,6 +170,7 @@ class Person {
     showTally()
   }
 
+  /** Shows to which node this person is connected, and labels the button that stops that node. */
   #showStatus(status: SubscriptionStatus): void {
     if (status.type === 'ended') return
     const name = poller.nameOf(status.server)
@@ -173,10 +179,11 @@ class Person {
       setMessage(this.#state, `${name} is not responding. Trying another node…`, 'warn')
       return
     }
-    const left = this.#server
+    const previousServer = this.#server
     this.#server = status.server
-    if (left === undefined || left === status.server) setMessage(this.#state, `Connected to ${name}`, 'good')
-    else this.#showMove(poller.nameOf(left), name)
+    if (previousServer === undefined || previousServer === status.server)
+      setMessage(this.#state, `Connected to ${name}`, 'good')
+    else this.#showMove(poller.nameOf(previousServer), name)
     this.#lostAtMs = undefined
     this.#stop.hidden = !isTrial
     this.#stop.disabled = false
@@ -189,6 +196,7 @@ class Person {
     this.#note(`Switched from ${from} to ${to}`)
   }
 
+  /** Stops the node to which this person is connected, and shows any error in the chat. */
   async #stopNode(): Promise<void> {
     if (this.#server === undefined) return
     this.#stop.disabled = true
@@ -204,6 +212,7 @@ class Person {
     this.#add(el('li', { class: 'note' }, text))
   }
 
+  /** Appends a line to the chat, drops the oldest lines beyond `linesMax`, and scrolls to the end. */
   #add(item: HTMLElement): void {
     this.#messages.append(item)
     while (this.#messages.children.length > linesMax) this.#messages.firstElementChild?.remove()

@@ -20,6 +20,7 @@ export const perSecond = (rate: number | undefined): string => {
 const tenths = (value: number): string =>
   value >= 10 || Number.isInteger(value) ? `${Math.round(value)}` : value.toFixed(1)
 
+/** Formats a duration in the unit that suits it, from milliseconds to days. */
 export const duration = (ms: number | undefined): string => {
   if (ms === undefined) return '–'
   if (ms < 1000) return `${tenths(ms)} ms`
@@ -60,17 +61,18 @@ export type Tone = 'good' | 'warn' | 'bad' | ''
  */
 export type NodePhase = 'ready' | 'changing' | 'joining' | 'draining' | 'suspect' | 'partitioned' | 'down' | 'left'
 
+/** Returns the phase to show for a node, from how another node sees it and from the state that it reports itself. */
 export const describePhase = (
   { state, ready, in_view: inView }: Pick<MemberStatus, 'state' | 'ready' | 'in_view'>,
-  own: Status['state'] | undefined,
+  ownState: Status['state'] | undefined,
 ): NodePhase => {
   // A node that is outside the cluster and not yet ready is shown as "joining" rather than "partitioned", because every
   // new node is alone until it has joined.
   if (state === 'partitioned' && !ready) return 'joining'
   if (state !== 'alive') return state
-  if (own === 'draining') return 'draining'
+  if (ownState === 'draining') return 'draining'
   if (!ready || !inView) return 'joining'
-  return own === 'frozen' ? 'changing' : 'ready'
+  return ownState === 'frozen' ? 'changing' : 'ready'
 }
 
 export const phases: { readonly [S in NodePhase]: { readonly is: string; readonly tone: Tone } } = {
@@ -111,19 +113,19 @@ export const sentence = (all: readonly NodeSummary[]): Sentence => {
   // then is that one node responds.
   if (nodes.length === 0) return { text: 'The node is reachable.', tone: 'good' }
 
-  const said: string[] = []
+  const clauses: string[] = []
   let tone: Tone = 'good'
-  for (const [phase, { is, tone: its }] of Object.entries(phases)) {
+  for (const [phase, { is, tone: phaseTone }] of Object.entries(phases)) {
     const names = nodes.filter((node) => node.phase === phase).map(({ name }) => name)
     if (phase === 'ready' || names.length === 0) continue
     const shown = names.length > 4 ? `${names.length} nodes` : new Intl.ListFormat('en-GB').format(names)
-    said.push(`${shown} ${names.length > 1 ? 'are' : 'is'} ${is}`)
-    if (its === 'bad' || tone === 'good') tone = its
+    clauses.push(`${shown} ${names.length > 1 ? 'are' : 'is'} ${is}`)
+    if (phaseTone === 'bad' || tone === 'good') tone = phaseTone
   }
 
   const ready = nodes.filter(({ phase }) => phase === 'ready' || phase === 'changing').length
   const lead = tone === 'bad' ? `${ready} of ${formatCount(nodes.length, 'node')} ready: ` : ''
-  if (said.length > 0) return { text: `${lead}${said.join('; ')}.`, tone }
+  if (clauses.length > 0) return { text: `${lead}${clauses.join('; ')}.`, tone }
 
   const observers = nodes.filter(({ isObserver }) => isObserver).length
   const members = nodes.length - observers === 1 ? 'The node' : `All ${nodes.length - observers} nodes`

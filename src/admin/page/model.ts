@@ -10,7 +10,8 @@ const longMin = 17
 /** Splits a name into words and separators. */
 const splitWords = (name: string): readonly string[] => name.match(/[^-._:/ ]+|[-._:/ ]+/g) ?? [name]
 
-const shared = (all: readonly (readonly string[])[]): number => {
+/** Returns how many leading words all of these names have in common. */
+const countCommonWords = (all: readonly (readonly string[])[]): number => {
   const [first = []] = all
   // When removing the common prefix and suffix from node names, keep at least one word of each name.
   const most = Math.min(...all.map((words) => words.length)) - 1
@@ -25,10 +26,11 @@ const shared = (all: readonly (readonly string[])[]): number => {
 export const shortenLabels = (names: readonly string[]): readonly string[] => {
   if (names.length < 2 || names.every((name) => name.length < longMin)) return names
   const words = names.map(splitWords)
-  let begin = shared(words)
+  let begin = countCommonWords(words)
+  // Step back over a separator and the word before it.
   if (begin >= 2 && words.some((each) => /^\d/.test(each[begin] ?? ''))) begin -= 2
   const rest = words.map((each) => each.slice(begin))
-  const end = shared(rest.map((each) => [...each].reverse()))
+  const end = countCommonWords(rest.map((each) => [...each].reverse()))
   const labels = rest.map((each) =>
     each
       .slice(0, each.length - end)
@@ -83,6 +85,10 @@ const linkState = (a: MemberStatus, b: MemberStatus): LinkModel['state'] => {
   return a.unheard.includes(b.id) || b.unheard.includes(a.id) ? 'broken' : 'up'
 }
 
+/**
+ * Returns the link between each pair of running members. `publishes` says for each member whether it is accepting
+ * messages, which then flow along its links.
+ */
 const listLinks = (members: readonly MemberStatus[], publishes: readonly boolean[]): readonly LinkModel[] =>
   members.flatMap((a, from) =>
     members.slice(from + 1).flatMap((b, i) => {
@@ -135,14 +141,14 @@ export const createModel = (poller: Poller): Model => {
   })
 
   const publishes = nodes.map(({ point }) => Boolean(point?.published))
-  const followed = observers.flatMap((_, i): LinkModel[] => {
+  const observerLinks = observers.flatMap((_, i): LinkModel[] => {
     const follows = nodes[members.length + i]?.own?.observer?.source
     const from = members.findIndex(({ name }) => name === follows)
     const forth = Boolean(nodes[from]?.point?.committed)
     return from < 0 ? [] : [{ from, to: members.length + i, state: 'up', forth, back: false }]
   })
   // Show links only for a mesh cluster. Nodes that use JetStream do not connect to each other.
-  return { nodes, links: status?.log.kind === 'mesh' ? [...listLinks(members, publishes), ...followed] : [] }
+  return { nodes, links: status?.log.kind === 'mesh' ? [...listLinks(members, publishes), ...observerLinks] : [] }
 }
 
 /** The metrics of the whole cluster. A metric is undefined if no node has reported it. */

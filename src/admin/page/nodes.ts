@@ -8,6 +8,7 @@ const describeState = ({ phase, heardMs, isObserver }: NodeModel): string => {
   return phase === 'down' ? `${is} for ${duration(heardMs)}` : is
 }
 
+/** Returns the number of a node's workers, as in `4`, or `3 of 4` if some are not ready. */
 const describeWorkers = ({ own }: NodeModel): string | undefined => {
   if (!own?.workers?.length) return own && 'none'
   const ready = own.workers.filter((worker) => worker.ready).length

@@ -32,6 +32,10 @@ const poller = new Poller(
 const tail = new Tail(poller, token)
 const channels = new ChannelTable(poller, (followed) => tail.follow(followed))
 
+/**
+ * Returns the sentence at the top of the page: a problem with access or the connection if there is one, or else the
+ * state of the cluster.
+ */
 const headlineFor = ({ nodes }: Model): Sentence => {
   const { report, refused, silence } = poller.listening
   if (refused) return { text: 'Enter a token to see the status of this node.', tone: 'warn' }
@@ -46,6 +50,7 @@ const headlineFor = ({ nodes }: Model): Sentence => {
   return remark && state.tone === 'good' ? { text: `${state.text} ${remark}`, tone: 'warn' } : state
 }
 
+/** Shows the headline, and updates the page's title and the classes that depend on the connection. */
 const showHeadline = (model: Model): void => {
   const { nodes } = model
   const { report, refused } = poller.listening
@@ -84,6 +89,7 @@ const render = (): void => {
 
 /** The pending animation frame, so that several changes cause only one redraw. */
 let frame = 0
+/** Called after each poll. Asks for a token if the node has refused access, and schedules a redraw. */
 const changed = (): void => {
   const { refused } = poller.listening
   if (refused) {

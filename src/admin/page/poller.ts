@@ -184,12 +184,17 @@ export class Poller {
     }
   }
 
+  /**
+   * Returns the time until a node is polled again. It is longer in a hidden tab, and for a node that does not respond,
+   * unless the page shows that node's view.
+   */
   #chooseInterval(source: PolledNode): number {
     if (this.ports.isHidden()) return hiddenMs
     const isResponding = source.silence === undefined
     return isResponding || source === this.listening ? everyMs : awayMs
   }
 
+  /** Resolves after `ms`, or earlier if `wake` is called. */
   #pause(ms: number): Promise<void> {
     return new Promise((resolve) => {
       this.#wakers.add(resolve)
@@ -200,6 +205,7 @@ export class Poller {
     })
   }
 
+  /** Polls `/cluster` on one node, and records its report, its refusal or its silence. Then drops stale reports. */
   async #ask(source: PolledNode): Promise<void> {
     const token = this.ports.token()
     try {
@@ -212,15 +218,19 @@ export class Poller {
       if (token !== this.ports.token()) return await this.#ask(source)
       if (answer.ok) this.#received(source, response)
       else if (answer.status < 500) this.#refused(source, { status: answer.status, ...response.error })
-      else this.#missed(source, response.error.message)
+      else this.#noteSilence(source, response.error.message)
     } catch (error) {
       const isLate = error instanceof Error && error.name === 'TimeoutError'
-      this.#missed(source, isLate ? `no response within ${timeoutMs / 1000} s` : unreachable)
+      this.#noteSilence(source, isLate ? `no response within ${timeoutMs / 1000} s` : unreachable)
     }
     for (const [name, report] of this.#reports) if (!this.#isFresh(report)) this.#reports.delete(name)
     this.changed()
   }
 
+  /**
+   * Records a node's report. If the page shows this node's view of the cluster, or has no fresh view, the report also
+   * decides which nodes are polled.
+   */
   #received(source: PolledNode, response: Status | NodeDirectory): void {
     const isPartial = !('counters' in response)
     source.report = {
@@ -228,13 +238,13 @@ export class Poller {
       isPartial,
       atMs: this.ports.now(),
     }
-    if (!isPartial) this.#keep(source.report)
+    if (!isPartial) this.#storeReport(source.report)
     source.silence = undefined
     source.refused = undefined
 
     if (this.isDisconnected) this.listening = source
     if (this.listening !== source) return
-    this.#learn(source)
+    this.#updateSources(source)
     const missesNodes = this.isProxied || this.responding.length < this.#sources.size
     if (!isPartial && missesNodes) void this.#survey()
   }
@@ -250,11 +260,12 @@ export class Poller {
     const answer = await this.inspect<{ readonly nodes: readonly Status[] }>('/cluster/nodes', {}, timeoutMs)
     this.#isSurveying = false
     if (typeof answer === 'string') return
-    for (const status of answer.nodes) this.#keep({ status, isPartial: false, atMs: this.ports.now() })
+    for (const status of answer.nodes) this.#storeReport({ status, isPartial: false, atMs: this.ports.now() })
     this.changed()
   }
 
-  #keep(report: NodeReport): void {
+  /** Stores a node's report with its rates since the previous one. A report that follows too soon is ignored. */
+  #storeReport(report: NodeReport): void {
     const last = this.#reports.get(report.status.name)
     if (last && report.atMs - last.atMs < rateMs) return
     this.#reports.set(report.status.name, { ...report, point: last && computePoint(last, report) })
@@ -266,13 +277,17 @@ export class Poller {
     source.silence = undefined
   }
 
-  #missed(source: PolledNode, why: string): void {
+  /**
+   * Records that a node has not responded. If the page was showing that node's view, it switches to a node that
+   * responds, or else polls all nodes immediately.
+   */
+  #noteSilence(source: PolledNode, why: string): void {
     source.silence = why
     if (source !== this.listening) return
     const other = this.sources.find((each) => each.report && each.silence === undefined && this.#isFresh(each.report))
     if (other) {
       this.listening = other
-      this.#learn(other)
+      this.#updateSources(other)
     } else this.wake()
   }
 
@@ -281,14 +296,14 @@ export class Poller {
    * report lacks it, because the cluster may know that node by another URL. If the page was opened through a proxy, no
    * other nodes are polled: they do not accept the proxy's origin, so each attempt would only log a CORS error.
    */
-  #learn({ report, url: own }: PolledNode): void {
+  #updateSources({ report, url: own }: PolledNode): void {
     const nodes = [...(report?.status.members ?? []), ...(report?.status.observers ?? [])]
     const others = nodes.filter(({ name }) => name !== report?.status.name).map(({ url }) => url)
-    const [first = ''] = this.#sources.keys()
-    this.isProxied = others.length > 0 && !nodes.some(({ url }) => addressOf(url) === addressOf(first))
-    const known = new Set([own, ...others.slice(0, this.isProxied ? 0 : othersMax)])
-    for (const url of this.#sources.keys()) if (!known.has(url) && url !== first) this.#sources.delete(url)
-    for (const url of known) if (!this.#sources.has(url)) this.#add(url)
+    const [homeUrl = ''] = this.#sources.keys()
+    this.isProxied = others.length > 0 && !nodes.some(({ url }) => addressOf(url) === addressOf(homeUrl))
+    const wantedUrls = new Set([own, ...others.slice(0, this.isProxied ? 0 : othersMax)])
+    for (const url of this.#sources.keys()) if (!wantedUrls.has(url) && url !== homeUrl) this.#sources.delete(url)
+    for (const url of wantedUrls) if (!this.#sources.has(url)) this.#add(url)
   }
 }
 
@@ -331,7 +346,10 @@ const ofDirectory = ({ ready, members, observers = [] }: NodeDirectory, url: str
   }
 }
 
-/** If the status comes from an observer, removes that observer from the list of members. */
+/**
+ * If the status comes from an observer, removes that observer from the list of members. An observer lists itself first
+ * in `observers`.
+ */
 const withoutObserver = (status: Status): Status => ({
   ...status,
   members: status.members.filter(({ id }) => id !== status.observers?.[0]?.id),

@@ -20,6 +20,7 @@ const formatTime = (time: string | undefined): string =>
 
 const noChannels = '(none: unsubscribed, or paused by a slow handler)'
 
+/** Returns the table of connected clients, with one row for each. */
 export const clientTable = ({ clients }: ClientList): PageTable => {
   const rows = clients.map(({ node, user = '-', address, tenant, transport, since, expires, channels, ...client }) => {
     const progress = client.behind ? 'catching up' : 'none'
@@ -50,6 +51,7 @@ export const figuresOf = (row: TopRow): readonly string[] => [
   whole(row.subscribers),
 ]
 
+/** Returns the table of the top channels, users or tenants. That of tenants has no column for a name. */
 export const topTable = (top: TopRows, kind: keyof TopRows): PageTable => {
   const titles = { channels: ['Channel'], users: ['User'], tenants: [] }[kind]
   const rows = top[kind].map((row) => [...titles.map(() => row.name || '(anonymous)'), row.tenant, ...figuresOf(row)])

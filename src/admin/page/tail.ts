@@ -32,6 +32,7 @@ const formatContent = (text: string, id: string): string =>
     .replace(/^\{\s*,/, '{')
     .replace(/,\s*\}$/, '}')
 
+/** Draws one message or gap of the live list. `withChannel` adds the channel's name, which a pattern needs. */
 const renderLine = (event: BusEvent, withChannel: boolean): HTMLElement => {
   if (event.type === 'gap') return el('li', { class: 'warn' }, `Gap: messages were missed (${event.reason}).`)
   const names = withChannel ? `${(event.channels ?? [event.channel]).join(', ')}  ` : ''
@@ -87,6 +88,7 @@ export class Tail {
     }
   }
 
+  /** Unsubscribes, and clears and hides the list of messages. */
   stop(): void {
     void this.#client?.close()
     this.#client = undefined
@@ -97,12 +99,14 @@ export class Tail {
     setMessage(this.#news, '')
   }
 
+  /** Queues an event for the next redraw, which happens at most every `showMs`. */
   #add(event: BusEvent, withChannel: boolean): void {
     if (this.#waiting.length === 0) setTimeout(() => this.#show(withChannel), showMs)
     this.#waiting.push(event)
     if (this.#waiting.length > linesMax) this.#waiting.shift()
   }
 
+  /** Puts the queued events at the top of the list, and drops the oldest lines beyond `linesMax`. */
   #show(withChannel: boolean): void {
     const lines = this.#waiting.splice(0).map((event) => renderLine(event, withChannel))
     this.#list.prepend(...lines.reverse())
@@ -114,6 +118,7 @@ export class Tail {
     else if (status.type === 'waiting') setMessage(this.#news, `${status.reason}; trying another node`, 'warn')
   }
 
+  /** Shows why the subscription has ended, and asks for a token if access was refused. */
   #fail(error: unknown): void {
     const why = this.#describeError(error)
     setMessage(this.#news, `Stopped: ${why}`, 'bad')
@@ -121,6 +126,7 @@ export class Tail {
     if (needsToken) this.token.ask(why)
   }
 
+  /** Returns the text that the page shows for an error of the subscription. */
   #describeError(error: unknown): string {
     if (!(error instanceof RefusedError)) return error instanceof Error ? error.message : String(error)
     if (error.code !== 'not_found') return `${error.status} ${error.code}: ${error.message}`

@@ -12,6 +12,7 @@ export const storedToken = (): string => {
   }
 }
 
+/** Stores the token for this browser tab. An empty token is removed. */
 const save = (token: string): void => {
   try {
     if (token === '') sessionStorage.removeItem(key)
@@ -35,7 +36,7 @@ export class TokenBox {
       this.#take(this.#field.value.trim(), changed)
     })
     elementById('forget').addEventListener('click', () => this.#take('', changed))
-    this.#mark()
+    this.#updateButtons()
   }
 
   get value(): string {
@@ -52,13 +53,14 @@ export class TokenBox {
     this.#open(true, false)
   }
 
+  /** Saves a new token, closes the form, and calls `changed`. An empty token forgets the old one. */
   #take(token: string, changed: () => void): void {
     this.#token = token
     this.#asked = undefined
     this.#field.value = ''
     save(token)
     setText(elementById('token-news'), '')
-    this.#mark()
+    this.#updateButtons()
     this.#open(false)
     this.#button.focus()
     changed()
@@ -70,7 +72,8 @@ export class TokenBox {
     if (isOpen && withFocus) this.#field.focus()
   }
 
-  #mark(): void {
+  /** Makes the buttons show whether a token is set. */
+  #updateButtons(): void {
     setText(this.#button, this.#token === '' ? 'Token' : 'Token ✓')
     this.#button.setAttribute('aria-label', this.#token === '' ? 'Token: not set' : 'Token: set')
     elementById('forget').hidden = this.#token === ''
