@@ -90,6 +90,7 @@ export const readStringOrNone = (reader: JsonReader): string | undefined => {
   return undefined
 }
 
+/** Reads a JSON array, calling `readItem` with the index of each element. `name` names the field in the error. */
 export const readList = <Item>(
   reader: JsonReader,
   name: string,

@@ -64,7 +64,7 @@ export class JsonReader {
    * This reader's id for `findStringEnd`. That function caches a copy of the bytes that it last searched, and uses the
    * id to tell which reader they belong to.
    */
-  readonly #user: number
+  readonly #readerId: number
   /** True if the string that was read last contains a non-ASCII character. */
   #isWide = false
   /** True if any string so far has contained a non-ASCII character. */
@@ -79,7 +79,7 @@ export class JsonReader {
     private readonly start = 0,
     private readonly last = bytes.length,
   ) {
-    this.#user = registerReader(bytes)
+    this.#readerId = registerReader(bytes)
     this.#valuesLeft = limits.jsonValues
     this.at = start
     this.#skipSpace()
@@ -275,7 +275,7 @@ export class JsonReader {
     this.#isEscaped = false
     this.#isWide = false
     for (;;) {
-      const found = findStringEnd(this.bytes, at, this.last, this.#user)
+      const found = findStringEnd(this.bytes, at, this.last, this.#readerId)
       if (found < 0) {
         this.#isWide = true
         this.#isAnyWide = true
@@ -291,6 +291,7 @@ export class JsonReader {
     this.at = at + 1
   }
 
+  /** Validates the escape sequence at the current backslash, and returns the offset after it. */
   #skipEscape(): number {
     this.#valuesLeft--
     if (this.#valuesLeft < 0) throw tooManyValues(this.limits)
@@ -306,6 +307,7 @@ export class JsonReader {
     return this.at + 1
   }
 
+  /** Validates and skips a number: an optional minus, the integer part, and an optional fraction and exponent. */
   #skipNumber(): void {
     if (this.#code(this.at) === minus) this.at++
     if (this.#code(this.at) === zero) this.at++
@@ -367,6 +369,7 @@ const spells = (bytes: Buffer, from: number, to: number, name: string): boolean 
     let code = bytes[at++]
     if (code === backslash && bytes[at++] === letterU) {
       code = 0
+      // Decode the four hex digits of a `\u` escape.
       for (const end = at + 4; at < end; at++) code = 16 * code + hexValue(bytes[at] ?? 0)
     }
     if (code !== name.charCodeAt(i)) return false

@@ -62,14 +62,14 @@ const makeFinder = (): Finder => {
 
 /** The JavaScript version of `findStringEnd`, which tests one byte at a time. */
 export const walk = (bytes: Buffer, from: number, to: number): number => {
-  let high = 0
+  let allBits = 0
   let at = from
   for (; at < to; at++) {
     const code = bytes[at] ?? missing()
     if (code < 0x20 || code === quote || code === backslash) break
-    high |= code
+    allBits |= code
   }
-  return high < 0x80 ? at : at | signBit
+  return allBits < 0x80 ? at : at | signBit
 }
 
 /** Extracts the byte offset from a result of `findStringEnd`, by clearing the sign bit that flags non-ASCII bytes. */
@@ -86,13 +86,13 @@ export const shared = Buffer.from(memory, 0, sharedBytes)
 const scratch = Buffer.from(memory, sharedBytes, scratchBytes)
 
 /**
- * Describes the bytes that were last copied into WebAssembly memory for searching: the offsets `from` to `to` in the
- * input of the JSON reader whose id is `user`.
+ * Describes the bytes that were last copied into WebAssembly memory for searching: the offsets `copiedFrom` to
+ * `copiedTo` in the input of the JSON reader whose id is `copiedReader`.
  */
-let user = 0
-let from = 0
-let to = 0
-let users = 0
+let copiedReader = 0
+let copiedFrom = 0
+let copiedTo = 0
+let lastReaderId = 0
 
 /**
  * Returns an id for a new JSON reader of these bytes, to be passed to `findStringEnd`. The id is 0 if the bytes are the
@@ -100,40 +100,45 @@ let users = 0
  */
 export const registerReader = (bytes: Buffer): number => {
   if (bytes === shared) return 0
-  users++
-  return users
+  lastReaderId++
+  return lastReaderId
 }
 
 /**
  * Copies the input, starting at offset `at`, into the scratch area of the WebAssembly memory, where the SIMD search can
  * read it. Does nothing if the scratch area already holds those bytes.
  */
-const copyToScratch = (bytes: Buffer, by: number, at: number, end: number): void => {
-  if (user === by && at >= from && at < to) return
-  user = by
-  from = at
-  to = at + bytes.copy(scratch, 0, at, Math.min(end, at + scratchBytes))
+const copyToScratch = (bytes: Buffer, readerId: number, at: number, end: number): void => {
+  if (copiedReader === readerId && at >= copiedFrom && at < copiedTo) return
+  copiedReader = readerId
+  copiedFrom = at
+  copiedTo = at + bytes.copy(scratch, 0, at, Math.min(end, at + scratchBytes))
 }
 
-const findInCopy = (bytes: Buffer, start: number, end: number, by: number): number => {
+/**
+ * Implements `findStringEnd` for bytes outside the WebAssembly memory. Copies them into the scratch area, one part at a
+ * time, and searches there. A short text is searched in JavaScript instead.
+ */
+const findInCopy = (bytes: Buffer, start: number, end: number, readerId: number): number => {
   if (end - start < copyMinBytes) return walk(bytes, start, end)
-  let high = 0
-  for (let at = start; at < end; at = to) {
-    copyToScratch(bytes, by, at, end)
-    const base = sharedBytes - from
-    const found = find(base + at, base + Math.min(to, end))
-    high |= found & signBit
+  let nonAsciiBit = 0
+  for (let at = start; at < end; at = copiedTo) {
+    copyToScratch(bytes, readerId, at, end)
+    // Adding `base` turns an offset in the input into an address in the WebAssembly memory.
+    const base = sharedBytes - copiedFrom
+    const found = find(base + at, base + Math.min(copiedTo, end))
+    nonAsciiBit |= found & signBit
     const offset = decodeIndex(found) - base
-    if (offset < Math.min(to, end)) return offset | high
+    if (offset < Math.min(copiedTo, end)) return offset | nonAsciiBit
   }
-  return end | high
+  return end | nonAsciiBit
 }
 
 /**
  * Returns the offset of the next quote, backslash or control character in a JSON string, or `end` if there is none. The
  * result's sign bit is set if the search passed a non-ASCII byte; `decodeIndex` clears that bit.
- * `by` identifies the calling JSON reader, and comes from `registerReader`. A copy of the input is cached under that
- * id, so the input must not change between calls.
+ * `readerId` identifies the calling JSON reader, and comes from `registerReader`. A copy of the input is cached under
+ * that id, so the input must not change between calls.
  */
-export const findStringEnd = (bytes: Buffer, start: number, end: number, by: number): number =>
-  by === 0 ? find(start, end) : findInCopy(bytes, start, end, by)
+export const findStringEnd = (bytes: Buffer, start: number, end: number, readerId: number): number =>
+  readerId === 0 ? find(start, end) : findInCopy(bytes, start, end, readerId)

@@ -61,6 +61,10 @@ export class SharedLimit {
     return this.#capacityBeside(this.usedBy(group))
   }
 
+  /**
+   * Returns how much more a group with the usage `own` may use: its share of what the others leave free, less that
+   * usage.
+   */
   #capacityBeside(own: number): number {
     return Math.ceil((own + this.max - this.used) * this.share) - own
   }
@@ -154,10 +158,11 @@ export class Holdings<Item> {
     this.#closeIfEmpty(principal, held)
   }
 
+  /** Returns a principal's entry, and creates it if there is none. */
   #open(principal: string): Held<Item> {
-    const known = this.#byPrincipal.get(principal)
-    const held = known ?? { items: undefined, amounts: this.#zeros.slice() }
-    if (!known) this.#byPrincipal.set(principal, held)
+    const existing = this.#byPrincipal.get(principal)
+    const held = existing ?? { items: undefined, amounts: this.#zeros.slice() }
+    if (!existing) this.#byPrincipal.set(principal, held)
     return held
   }
 

@@ -47,7 +47,7 @@ export const formatUserAgent = (name: string): string => `carillon (${encodeURIC
  * Returns a DNS lookup function that always yields this IP address. The certificate is still checked against the host
  * name.
  */
-const answering =
+const fixedLookup =
   (address: string): LookupFunction =>
   (_host, options, done) => {
     const family = isIP(address)
@@ -79,7 +79,7 @@ class Dial {
     this.#socket = new WebSocket(`${tls ? 'wss' : 'ws'}://${address}/peer`, {
       ...(tls ? peerDial(tls) : {}),
       ...socketOptions(dependencies.options),
-      ...(dependencies.ip && { lookup: answering(dependencies.ip) }),
+      ...(dependencies.ip && { lookup: fixedLookup(dependencies.ip) }),
       headers: { 'User-Agent': formatUserAgent(self.name), [protocolHeader]: announce(protocols) },
       finishRequest: (request) => {
         request.on('socket', (raw) => {
@@ -98,6 +98,7 @@ class Dial {
     })
   }
 
+  /** Resolves with undefined once the handshake has succeeded, or with the failure once the socket has closed. */
   run(): Promise<DialFailure | undefined> {
     const { options, signal } = this.dependencies
     const socket = this.#socket
@@ -130,6 +131,7 @@ class Dial {
     return this.#awaitsUpgrade && !this.dependencies.tls && !this.dependencies.signal.aborted
   }
 
+  /** Ends an attempt that has run out of time, during the handshake or before it. */
   #expire(): void {
     this.#awaitsUpgrade = false
     this.#failure ??= this.#greeting ? tooSlow : { code: 'ETIMEDOUT' }
@@ -137,6 +139,9 @@ class Dial {
     else this.#socket.terminate()
   }
 
+  /**
+   * Agrees on a protocol version from the upgrade response, and starts the handshake. Calls `done` if that succeeds.
+   */
   #greet({ socket: raw, headers }: IncomingMessage, done: () => void): void {
     const { protocols, handshake, options, met, greeted } = this.dependencies
     const protocol = agree(protocols, headers[protocolHeader.toLowerCase()])
@@ -179,7 +184,7 @@ interface TlsServer {
 const detectTls = async ({ address, ip, options, signal }: DialDependencies): Promise<TlsServer | undefined> => {
   const { host, port } = parseAddress(address) ?? { host: '', port: 0 }
   // This connection only tests whether the server speaks TLS, and sends no data, so it need not verify the certificate.
-  const socket = connect({ host, port, ...(ip && { lookup: answering(ip) }), rejectUnauthorized: false })
+  const socket = connect({ host, port, ...(ip && { lookup: fixedLookup(ip) }), rejectUnauthorized: false })
   // The socket may emit more errors after the first error has ended the probe. Ignore them, so that they are not thrown
   // as unhandled.
   socket.on('error', () => {})

@@ -187,6 +187,7 @@ export class Dialer {
     }
   }
 
+  /** Records that a peer has a link, so its addresses are not dialled any more, and their back-off is reset. */
   linked(peer: NodeId): void {
     for (const target of this.#targetsOf(peer)) {
       target.attempts = 0
@@ -213,6 +214,7 @@ export class Dialer {
     if (this.#incompatible.delete(peer)) this.#report()
   }
 
+  /** Schedules new attempts at the addresses of a peer whose link was lost. */
   unlinked(peer: NodeId): void {
     for (const target of this.#targetsOf(peer)) if (!target.dialling) this.#retry(target)
   }
@@ -243,6 +245,10 @@ export class Dialer {
     return [...this.#targets.values()].filter((target) => target.peer === peer)
   }
 
+  /**
+   * Adds an address and dials it immediately. Returns undefined if it is already listed or invalid, or if the list is
+   * full. `seed` is true for an address of `--join` or `--observe`.
+   */
   #add(address: string, seed: boolean, ip?: string): DialTarget | undefined {
     const key = keyOf(address, ip)
     const isFull = this.#targets.size >= this.dependencies.options.addressesMax
@@ -263,6 +269,10 @@ export class Dialer {
     this.#report()
   }
 
+  /**
+   * Tells the core which addresses have rejected this node, and whether it is still unknown if a cluster exists.
+   * Nothing is sent if both are unchanged.
+   */
   #report(): void {
     const targets = [...this.#targets.values()]
     const seeds = targets.filter(({ seed }) => seed)
@@ -299,6 +309,7 @@ export class Dialer {
     target.timer = undefined
   }
 
+  /** Records which peer is at a target's address. A different peer resets the back-off. */
   #assign(target: DialTarget, peer: NodeId, own: boolean): void {
     if (target.peer !== peer) target.attempts = 0
     target.peer = peer
@@ -317,6 +328,10 @@ export class Dialer {
     this.#schedule(target, delayMs(target.attempts, this.dependencies.options, this.dependencies.random()))
   }
 
+  /**
+   * Makes one connection attempt, unless the target's peer has a link. The attempt is postponed while that peer is
+   * blocked.
+   */
   async #dial(target: DialTarget): Promise<void> {
     const { peer } = target
     if (peer !== undefined && this.dependencies.linked(peer)) return
@@ -335,6 +350,10 @@ export class Dialer {
     if (isStillWanted) this.#handleOutcome(target, outcome)
   }
 
+  /**
+   * Records the result of an attempt, and schedules the next one unless the peer now has a link. If nothing listens at
+   * the peer's own address, tells the core that the peer's process has ended.
+   */
   #handleOutcome(target: DialTarget, outcome: DialOutcome): void {
     target.isTried = true
     target.refusal = outcome.type === 'refused' ? outcome.reason : undefined
@@ -369,14 +388,14 @@ const keyOf = (address: string, ip: string | undefined): string => (ip ? `${addr
 const canDial = (address: string): boolean => parseAddress(address) !== undefined && URL.canParse(`ws://${address}/`)
 
 /**
- * Returns the delay before the next connection attempt, with exponential back-off. It has jitter, so that nodes do not
- * all dial at the same moment.
+ * Returns the delay before the next connection attempt, with exponential back-off. `random`, from 0 to 1, adds jitter,
+ * so that nodes do not all dial at the same moment.
  */
-export const delayMs = (attempts: number, options: PeerOptions, chance: number): number => {
-  if (attempts === 0) return options.redialMs * chance
-  if (attempts === 1) return options.redialAgainMs * (0.75 + chance / 2)
+export const delayMs = (attempts: number, options: PeerOptions, random: number): number => {
+  if (attempts === 0) return options.redialMs * random
+  if (attempts === 1) return options.redialAgainMs * (0.75 + random / 2)
   const full = Math.min(options.dialMaxMs, options.dialMinMs * 2 ** Math.min(attempts - 2, 30))
-  return full * (0.5 + chance / 2)
+  return full * (0.5 + random / 2)
 }
 
 /** True if a DNS lookup has failed without an answer, as opposed to the answer that the name does not exist. */

@@ -66,6 +66,9 @@ export class PeerHandshake {
     this.hello = packValue([magic, options.protocol, ...(hello.pack(options.self) as unknown[])])
   }
 
+  /**
+   * Parses the peer's hello, and keeps it for the proofs. Returns an error if it is invalid or names another cluster.
+   */
   readHello(frame: Uint8Array): Hello | PeerError {
     const theirs = attempt(() => parseHello(frame, this.protocol))
     if (theirs instanceof PeerError) return theirs
@@ -92,14 +95,17 @@ export class PeerHandshake {
     const theirs = attempt(() => proof.parse(unpack(frame)))
     if (theirs instanceof PeerError) return theirs
     const role = otherRole(this.role)
-    const known = this.#secrets.filter((secret) => isSame(theirs.mac, this.#mac(secret, role)))
-    this.#provenSecret = known[0]
+    const matching = this.#secrets.filter((secret) => isSame(theirs.mac, this.#mac(secret, role)))
+    this.#provenSecret = matching[0]
 
     const neitherHasSecret = this.#secrets.length === 0 && theirs.mac.length === 0
     if (this.#provenSecret || neitherHasSecret) return undefined
     return new PeerError(closeCodes.wrongSecret, secretsDiffer)
   }
 
+  /**
+   * Computes the proof of the node with this role: an HMAC of the role and of both hellos, the dialling node's first.
+   */
   #mac(secret: Uint8Array, role: Role): Uint8Array {
     const dialler = this.role === 'dial' ? this.hello : this.#theirHello
     const accepter = this.role === 'dial' ? this.#theirHello : this.hello
@@ -167,6 +173,7 @@ export class HandshakeExchange {
     this.dependencies.on.refused(refusal)
   }
 
+  /** Counts received bytes, and refuses a peer that sends more than `preauthBytes` before it is authenticated. */
   #count(length: number): void {
     this.#receivedBytes += length
     if (this.#isVerified || this.#receivedBytes <= this.dependencies.options.preauthBytes) return
@@ -181,12 +188,16 @@ export class HandshakeExchange {
     if (refusal) this.refuse(refusal)
   }
 
+  /**
+   * Handles the peer's next frame: first its hello, and then its proof. Returns an error if the peer must be refused.
+   */
   #handle(frame: Uint8Array): PeerError | undefined {
     if (frame.length > this.dependencies.options.preauthBytes) return tooManyBytes()
     if (this.#isDeciding) return badFrame('a frame too early')
     return this.#hello ? this.#verify(this.#hello, frame) : this.#readHello(frame)
   }
 
+  /** Handles the peer's hello. The accepting node replies with its own hello, and the dialling node with its proof. */
   #readHello(frame: Uint8Array): PeerError | undefined {
     const { socket, handshake, on } = this.dependencies
     const hello = handshake.readHello(frame)
@@ -200,6 +211,10 @@ export class HandshakeExchange {
     return refusal
   }
 
+  /**
+   * Handles the peer's proof. The dialling node is then done. The accepting node first lets `admit` decide whether to
+   * keep the link, and then sends its own proof.
+   */
   #verify(hello: Hello, frame: Uint8Array): PeerError | undefined {
     const { socket, handshake, on } = this.dependencies
     const refusal = handshake.verify(frame)
@@ -221,6 +236,7 @@ export class HandshakeExchange {
     return undefined
   }
 
+  /** Ends a successful handshake, and hands the socket over to the listener. */
   #finish({ id, name, address, observes }: Hello): void {
     const { socket, raw, handshake, on } = this.dependencies
     const peer = { id, name, address, observes, dialled: handshake.role === 'dial', protocol: handshake.protocol }
@@ -236,10 +252,10 @@ export class HandshakeExchange {
  * Parses a peer's hello frame. The protocol number is checked first, because it decides how the other fields are read.
  */
 const parseHello = (frame: Uint8Array, protocol: number): Hello => {
-  const [word, spoken, ...fields] = array(unpack(frame), 2, 16)
-  if (word !== magic) throw badFrame('no greeting')
-  if (count.parse(spoken) !== protocol)
-    throw new PeerError(closeCodes.wrongVersion, `its hello has protocol ${spoken}, but ${protocol} was agreed`)
+  const [theirMagic, theirProtocol, ...fields] = array(unpack(frame), 2, 16)
+  if (theirMagic !== magic) throw badFrame('no greeting')
+  if (count.parse(theirProtocol) !== protocol)
+    throw new PeerError(closeCodes.wrongVersion, `its hello has protocol ${theirProtocol}, but ${protocol} was agreed`)
   return hello.parse(fields)
 }
 

@@ -19,8 +19,9 @@ export const peerDefaults = {
   unauthenticatedMax: 64,
   /**
    * The maximum size of one frame, in bytes. A larger frame closes the link with code 1009. A frame must hold the
-   * largest message that any node may accept (16 MiB), after 512 KiB of other messages. The core does not count their
-   * tenant, publisher, sender and position, which can make a short message more than ten times as large.
+   * largest message that any node may accept (16 MiB), after 512 KiB of other messages. The rest is a margin for each
+   * message's tenant, publisher, sender and position. The core does not count those bytes, and they can make a short
+   * message more than ten times as large.
    */
   frameBytes: 24 * 2 ** 20,
   /**

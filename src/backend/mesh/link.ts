@@ -229,6 +229,7 @@ export class Link {
     else if (this.#silentChecks >= pingAfter && this.open) this.#socket.ping()
   }
 
+  /** Decodes a frame and passes on its message, or reports that the peer has broken the protocol. */
   #receive(frame: Uint8Array | PeerError): void {
     if (this.#ignoresMessages) return
     const message = frame instanceof PeerError ? frame : decode(frame)

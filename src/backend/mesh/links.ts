@@ -194,6 +194,7 @@ export class Links {
     this.#unlink(link, code)
   }
 
+  /** Returns the current links, the dialled addresses, and the numbers of unauthenticated and refused connections. */
   status() {
     return {
       links: [...this.#links.values()].map(({ peer, queued }) => ({ ...peer, queued })),
@@ -242,6 +243,10 @@ export class Links {
     return (refusal) => greeting.refuse(refusal)
   }
 
+  /**
+   * Dials an address once, and adds the link if the handshake succeeds. The attempt is given up as soon as the peer's
+   * hello shows that it already has a working link, or that another attempt to reach it is in progress.
+   */
   async #connect(address: string, ip?: string): Promise<DialOutcome> {
     const sinceMs = performance.now()
     let reached: Hello | undefined
@@ -280,8 +285,8 @@ export class Links {
   #createHandshake(role: Role, protocol: number): PeerHandshake {
     const { self, cluster, secrets } = this.dependencies
     const { id, name, address, observes = false } = self
-    const own = { cluster, id, name, address, observes, nonce: randomBytes(nonceBytes) }
-    return new PeerHandshake({ role, self: own, secrets, protocol })
+    const hello = { cluster, id, name, address, observes, nonce: randomBytes(nonceBytes) }
+    return new PeerHandshake({ role, self: hello, secrets, protocol })
   }
 
   /**
@@ -323,6 +328,10 @@ export class Links {
     else this.#addLink(connection, sinceMs)
   }
 
+  /**
+   * Classifies a connection attempt for the dialer, and logs unusual failures. `reached` is the peer's hello, if it has
+   * sent one.
+   */
   #outcome(address: string, reached: Hello | undefined, failure: DialFailure | undefined): DialOutcome {
     if (reached?.id === this.dependencies.self.id) return { type: 'self' }
     const isLinked = !failure || failure.code === closeCodes.doubled
@@ -335,6 +344,7 @@ export class Links {
     return isAnswer(failure.code) ? { type: 'refused', reason } : { type: 'failed' }
   }
 
+  /** Counts a sent frame of this size. A size of 0 means that nothing was sent. */
   #count(bytes: number): void {
     if (bytes > 0) this.counters.peer_frames_sent++
     this.counters.peer_bytes_sent += bytes
@@ -389,6 +399,7 @@ export class Links {
     return this.dependencies.self.observes === true && (dialled || this.#dialer.isSeed(id, address))
   }
 
+  /** Removes a peer's current link, and tells the log and the core. */
   #unlink(link: Link, code: number): void {
     const { id, name } = link.peer
     this.#links.delete(id)
@@ -396,6 +407,10 @@ export class Links {
     this.dependencies.step({ type: 'unlinked', peer: id })
   }
 
+  /**
+   * Handles a link whose socket has closed. If the peer has no other link, it is dialled again. The periodic check
+   * stops with the last link.
+   */
   #closed(link: Link, code: number): void {
     const { id } = link.peer
     this.#open.delete(link)
@@ -444,6 +459,7 @@ export class RefusalLog {
     readonly report: (report: Report) => void,
   ) {}
 
+  /** Counts a refusal, and logs it unless the same address and reason were logged within `everyMs`. */
   add(address: string, reason: string, code: number | string): void {
     this.count++
     const now = performance.now()

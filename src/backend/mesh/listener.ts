@@ -91,15 +91,15 @@ export class PeerListener {
     this.#sockets = new WebSocketServer({ noServer: true, clientTracking: false, ...socketOptions(options) })
     this.#sockets.on('headers', (headers) => headers.push(`${protocolHeader}: ${announce(protocols)}`))
 
-    const plain = { maxHeaderSize: options.preauthBytes }
+    const httpOptions = { maxHeaderSize: options.preauthBytes }
     const refuse = (_request: IncomingMessage, response: ServerResponse): void => {
       response
         .writeHead(426, { Connection: 'close', Upgrade: 'websocket', 'Content-Type': 'text/plain' })
         .end(peersOnly)
     }
     this.#server = tls
-      ? createSecureServer({ ...plain, ...peerPort(tls), handshakeTimeout: options.preauthMs }, refuse)
-      : createServer(plain, refuse)
+      ? createSecureServer({ ...httpOptions, ...peerPort(tls), handshakeTimeout: options.preauthMs }, refuse)
+      : createServer(httpOptions, refuse)
 
     if (tls) this.#server.on('connection', (raw) => this.#awaitTls(raw))
     this.#server.on('tlsClientError', (error: NodeJS.ErrnoException, raw: TLSSocket) =>
@@ -152,6 +152,10 @@ export class PeerListener {
     raw.on('close', () => this.#beforeTls.delete(ends))
   }
 
+  /**
+   * Registers a connection as unauthenticated, and starts the time limit of its handshake. If there are too many such
+   * connections, another is closed to make space.
+   */
   #accept(raw: Socket): void {
     const sinceMs = this.#beforeTls.get(describeEndpoints(raw))?.sinceMs ?? performance.now()
     this.#beforeTls.delete(describeEndpoints(raw))
@@ -193,9 +197,13 @@ export class PeerListener {
   #refuse(raw: Socket, reason: string, code: number, status = code): void {
     this.#on.refused(raw.remoteAddress ?? '', reason, code)
     raw.on('error', () => {})
-    raw.end(plain(status), () => raw.destroy())
+    raw.end(emptyResponse(status), () => raw.destroy())
   }
 
+  /**
+   * Completes the WebSocket upgrade of an incoming peer, and starts its handshake. A request with an `Origin` header
+   * comes from a web page, and is refused.
+   */
   #upgrade(request: IncomingMessage, raw: Socket, head: Buffer): void {
     const from = raw.remoteAddress ?? ''
     const waiting = this.#unauthenticated.get(raw)
@@ -253,5 +261,5 @@ const oldestOfBusiest = <Waiting extends { readonly from: string }>(all: Iterabl
   return busiest[0]
 }
 
-const plain = (status: number): string =>
+const emptyResponse = (status: number): string =>
   `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\nConnection: close\r\nContent-Length: 0\r\n\r\n`

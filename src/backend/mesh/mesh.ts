@@ -77,8 +77,8 @@ export class Mesh implements Backend {
    */
   get #joinAddresses(): readonly string[] {
     const { join, observe, listen } = this.#options
-    const own = listen && this.#dependencies.self.address
-    return [...join, ...observe].filter((other) => other !== own || isNamed(other))
+    const ownAddress = listen && this.#dependencies.self.address
+    return [...join, ...observe].filter((other) => other !== ownAddress || isNamed(other))
   }
 
   async listen(): Promise<Address | undefined> {
@@ -100,6 +100,7 @@ export class Mesh implements Backend {
     this.#links.seeds(this.#joinAddresses)
   }
 
+  /** Carries out a network request of the core. Other effects are ignored. */
   carryOut(effect: Effect): void {
     switch (effect.type) {
       case 'send':
@@ -129,6 +130,10 @@ export class Mesh implements Backend {
     return this.#links.close()
   }
 
+  /**
+   * Looks up the IP addresses of a host name. A failure becomes a warning until a later lookup succeeds, and is logged
+   * once.
+   */
   async #resolve(name: string): Promise<readonly string[]> {
     try {
       const ips = await resolveHost(name)
@@ -142,6 +147,7 @@ export class Mesh implements Backend {
     }
   }
 
+  /** Returns the warning for a host name that does not resolve, and says whether this node is alone because of that. */
   #warningFor(name: string): string {
     const isKnown = (address: string): boolean => !this.#unknownNames.has(parseAddress(address)?.host ?? '')
     const waits = isTemporary(this.#unknownNames.get(name))

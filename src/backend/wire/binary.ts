@@ -23,6 +23,7 @@ export class BinaryWriter {
     return this.#bytes.subarray(0, this.#at)
   }
 
+  /** Writes a varint: seven bits in each byte, lowest first. The top bit (128) says that another byte follows. */
   integer(value: number): void {
     const bytes = this.#reserve(integerBytes)
     let rest = value
@@ -33,6 +34,7 @@ export class BinaryWriter {
     bytes[this.#at++] = rest
   }
 
+  /** Writes a string as its length in bytes, followed by its UTF-8. */
   text(value: string): void {
     if (value.length <= shortBytes) {
       const isWritten = this.#shortAscii(value)
@@ -67,6 +69,7 @@ export class BinaryWriter {
     return true
   }
 
+  /** Makes room for `length` more bytes, and returns the buffer, which may be a new one. */
   #reserve(length: number): Buffer {
     const needed = this.#at + length
     if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.bytes], 2 * needed)
@@ -84,6 +87,9 @@ export class BinaryReader {
     return this.#at === this.bytes.length
   }
 
+  /**
+   * Reads a varint of at most `max`: seven bits from each byte, lowest first, until a byte without the top bit (128).
+   */
   integer(max = Number.MAX_SAFE_INTEGER): number {
     let value = 0
     let weight = 1
@@ -99,6 +105,7 @@ export class BinaryReader {
     throw badFrame(`expected an integer up to ${max}`)
   }
 
+  /** Reads a length-prefixed UTF-8 string of `minBytes` to `maxBytes` bytes. */
   text(maxBytes: number, minBytes = 0): string {
     const length = this.integer(maxBytes)
     const from = this.#at

@@ -105,6 +105,7 @@ const observers = list(
 const rosterNodes = list(struct<RosterNode>({ id: nodeId, name: text(512), silentMs: count }), nodesMax)
 const roster = struct<Roster>({ founder: nodeId, nodes: rosterNodes, hasLoss: flag })
 
+/** A run of committed records. It is encoded as its origin, its first sequence number, and the records. */
 const run: Field<CommittedRun> = {
   pack: ({ origin, first, records }) => [origin, first, packRecords(records, first - 1)],
   parse: (raw) => {
@@ -135,6 +136,10 @@ const errors = list(
   messagesMax,
 )
 
+/**
+ * The outcome of a forwarded publish: whether it succeeded, the fields of either case, and any errors of single
+ * messages.
+ */
 const outcome: Field<Outcome> = {
   pack: (value) => {
     const rest = value.ok ? accepted.pack(value) : refused.pack({ limit: undefined, ...value })
@@ -225,6 +230,7 @@ const encodeBatch = ({ view, ackVector, first, records }: RecordBatch): Uint8Arr
   return writer.bytes
 }
 
+/** Parses a batch in the format of `encodeBatch`. Throws `PeerError` if it is invalid. */
 const parseBatch = (bytes: Uint8Array): RecordBatch => {
   const reader = new BinaryReader(parseBlock(bytes))
   if (reader.integer() !== batchTag) throw badFrame('expected a batch')
@@ -235,6 +241,7 @@ const parseBatch = (bytes: Uint8Array): RecordBatch => {
 
   const first = reader.integer()
   const blocks: Buffer[] = []
+  // There are at most two blocks: the table of metadata, and the payloads.
   for (let left = reader.integer(2); left > 0; left--) blocks.push(reader.block())
   if (!reader.isAtEnd) throw badFrame('bytes after the end')
   return { type: 'batch', view, ackVector, first, records: parseConsecutive(blocks, first) }
@@ -252,12 +259,13 @@ const range = struct<Omit<PagePart, 'records'>>({
   floors: list(floor, floorsMax),
 })
 
+/** The part of a page for one origin: its range, and its records, which must not go beyond the end of that range. */
 const pagePart: Field<PagePart> = {
   pack: (part) => [range.pack(part), packRecords(part.records, part.after)],
   parse: (raw) => {
-    const [first, second] = array(raw, 2, 2)
-    const part = range.parse(first)
-    const records = parseRecords(second, part.after)
+    const [rawRange, rawRecords] = array(raw, 2, 2)
+    const part = range.parse(rawRange)
+    const records = parseRecords(rawRecords, part.after)
     const last = records.at(-1)
     const seq = last ? lastSeqOf(last) : part.after
     const time = last ? lastTimeOf(last) : 0
@@ -284,6 +292,7 @@ type Of<Type extends PackedMessage['type']> = Omit<Extract<LinkMessage, { type: 
 
 const shape = <Type extends PackedMessage['type']>(fields: FieldCodecs<Of<Type>>): Field<Of<Type>> => struct(fields)
 
+/** For each type of message, its tag on the wire and the codec of its fields. */
 const shapes: { readonly [Type in PackedMessage['type']]: readonly [tag: number, body: Field<Of<Type>>] } = {
   heartbeat: [1, shape<'heartbeat'>({ states: list(memberState, nodesMax) })],
   propose: [3, shape<'propose'>({ id: viewId, members: ascending })],
@@ -408,11 +417,13 @@ const types = new Map(Object.entries(shapes).map(([type, [tag]]) => [tag, type a
  */
 const findBodyCodec = (type: PackedMessage['type']): Field<object> => shapes[type][1] as Field<object>
 
+/** Converts a message to the array that is sent as MessagePack: its tag, followed by its fields. */
 const pack = (message: PackedMessage): unknown[] => [
   shapes[message.type][0],
   ...(findBodyCodec(message.type).pack(message) as unknown[]),
 ]
 
+/** Converts an unpacked array back to a message. Throws `PeerError` if its tag is unknown or a field is invalid. */
 const parse = (raw: unknown): LinkMessage => {
   const [tag, ...fields] = array(raw, 1, 18)
   const type = types.get(Number(count.parse(tag)))

@@ -11,6 +11,7 @@ export interface Field<T> {
 
 const notValid = (what: string): PeerError => badFrame(`expected ${what}`)
 
+/** Returns a field whose value is sent unchanged. Parsing checks it with `holds`, and `what` names it in the error. */
 const asIs = <T>(what: string, holds: (raw: unknown) => raw is T): Field<T> => ({
   pack: (value) => value,
   parse: (raw) => {
@@ -44,6 +45,7 @@ export const nodeId = asIs('a node id', (raw): raw is NodeId => parseNodeId(raw)
 
 const byteOrderMark = 0xfeff
 
+/** Returns a field for a string of `minBytes` to `maxBytes` bytes of UTF-8. */
 export const text = (maxBytes: number, minBytes = 0): Field<string> => ({
   // Send a string that starts with a byte order mark as raw bytes, because msgpackr 2.1.3 would drop that mark from a
   // long string.
@@ -74,6 +76,7 @@ export const list = <T>(item: Field<T>, max: number): Field<readonly T[]> => ({
   parse: (raw) => array(raw, 0, max).map((each) => item.parse(each)),
 })
 
+/** Returns a field for two values, which are encoded as an array. */
 const pair = <A, B>(a: Field<A>, b: Field<B>): Field<readonly [A, B]> => ({
   pack: ([first, second]) => [a.pack(first), b.pack(second)],
   parse: (raw) => {

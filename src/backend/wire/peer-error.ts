@@ -56,9 +56,10 @@ export const isAnswer = (code: number | string): boolean => {
 
 const otherTls = 'only one of the two nodes uses TLS, or no node is at that address: check --tls-cert and --join'
 
+/** Explains to the operator why dialling a peer has failed with this close code or error, and what to check. */
 export const describeCloseCode = (code: number | string): string => {
-  const known = meanings.get(code)
-  if (known) return known
+  const meaning = meanings.get(code)
+  if (meaning) return meaning
   if (typeof code === 'number' || !isAnswer(code)) return `no link (${code})`
   // An unexpected HTTP status means that the address belongs to a web server rather than a peer port. Status 400 is the
   // exception, because a node with TLS sends it in response to a plain connection.

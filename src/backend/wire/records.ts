@@ -110,6 +110,7 @@ const dedupKeyFields = [
  */
 const startAfter = (seq: number): StampedBlock => ({ tenant: '', channel: '', head: '', tail: '', seq, time: 0 })
 
+/** Returns the flags of `has` that say which optional fields a record needs, given the record that precedes it. */
 const flagsOf = (record: StampedBlock, before: StampedBlock): number => {
   const { dedupKey, number, position } = record
   let flags = 0
@@ -138,6 +139,7 @@ class RowWriter extends BinaryWriter {
   readonly #channels = new Map<string, number>()
   #origins: readonly NodeId[] = []
 
+  /** Writes the metadata of one record, omitting what can be derived from the previous record, `before`. */
   row(record: StampedBlock, before: StampedBlock): void {
     const flags = flagsOf(record, before)
     this.integer(flags)
@@ -163,14 +165,19 @@ class RowWriter extends BinaryWriter {
     if (record.columns) this.#columns(record.columns)
   }
 
+  /** Writes a channel's index among the channels so far. A new channel gets the next index, followed by its name. */
   #channel(channel: string): void {
-    const known = this.#channels.get(channel)
-    this.integer(known ?? this.#channels.size)
-    if (known !== undefined) return
+    const index = this.#channels.get(channel)
+    this.integer(index ?? this.#channels.size)
+    if (index !== undefined) return
     this.#channels.set(channel, this.#channels.size)
     this.text(channel)
   }
 
+  /**
+   * Writes the number of further messages in a block, and the length and channel of each. The first message is left
+   * out, because the row itself describes it.
+   */
   #columns({ channels, lengths }: NonNullable<Block['columns']>): void {
     this.integer(lengths.length - 1)
     for (let i = 1; i < lengths.length; i++) {
@@ -179,6 +186,9 @@ class RowWriter extends BinaryWriter {
     }
   }
 
+  /**
+   * Writes when a last value expires, and which record it is a copy of. The sequence number 0 means that it is no copy.
+   */
   #lastValue({ untilMs, original }: LastValue): void {
     this.integer(untilMs)
     this.integer(original?.seq ?? 0)
@@ -208,6 +218,7 @@ class RowWriter extends BinaryWriter {
     if (!isShared(position)) this.integer(position.time)
   }
 
+  /** Writes a dedup key. Each optional field is preceded by 1 if it is present, and replaced by 0 if not. */
   #dedupKey(dedupKey: DedupKey): void {
     this.text(dedupKey.user)
     this.text(dedupKey.key)
@@ -225,6 +236,7 @@ class RowReader extends BinaryReader {
 
   /** Reads the record that follows the record `before`. Its payload begins at the offset `at` of `content`. */
   row(before: StampedBlock, content: Buffer, at: number): StampedBlock {
+    // `has.columns` is the highest flag, so the largest valid value has that bit and all lower ones set.
     const flags = this.integer(2 * has.columns - 1)
     const time = lastTimeOf(before) + this.integer()
     const tail = new Piece(content, at, this.integer(content.length - at))
@@ -262,6 +274,7 @@ class RowReader extends BinaryReader {
     return record
   }
 
+  /** Reads a last value's expiry and, unless the next sequence number is 0, the record of which it is a copy. */
   #lastValue({ time, channel }: StampedBlock): LastValue {
     if (isJoined(channel)) throw badFrame('a last value on several channels')
     const untilMs = this.integer()
@@ -272,6 +285,10 @@ class RowReader extends BinaryReader {
     return { untilMs, original: { seq, time: originalTime, origin: { id } } }
   }
 
+  /**
+   * Reads the channels and lengths of a block's further messages. The first message's length is what they leave of the
+   * payload bytes.
+   */
   #columns(flags: number, { channel, tail, dedupKey }: StampedBlock): NonNullable<Block['columns']> {
     const singleMessageFlags = has.head | has.lastValue | has.since | has.preceding
     const hasIdempotencyKey = dedupKey?.digest !== undefined
@@ -292,14 +309,19 @@ class RowReader extends BinaryReader {
     return { channels, lengths }
   }
 
+  /** Reads a channel's index. An index just past the channels so far means a new channel, whose name follows. */
   #channel(): string {
-    const known = this.#channels[this.integer(this.#channels.length)]
-    if (known !== undefined) return known
+    const earlier = this.#channels[this.integer(this.#channels.length)]
+    if (earlier !== undefined) return earlier
     const channel = this.text(channelBytes, 1)
     this.#channels.push(channel)
     return channel
   }
 
+  /**
+   * Reads the less common optional fields into `record`. If it has a `head`, that is split off the start of its
+   * payload.
+   */
   #rareFields(flags: number, record: Mutable<StampedBlock>): void {
     if (flags & has.batchRemaining) record.batchRemaining = this.integer(2 ** 16 - 1)
     if (flags & has.tenant) record.tenant = this.text(nameBytes, 1)
@@ -315,6 +337,7 @@ class RowReader extends BinaryReader {
     record.tail = new Piece(bytes, at + headLength, length - headLength)
   }
 
+  /** Reads a log position as `RowWriter` has written it. Without a list of origins, the previous list applies. */
   #position(): PositionSource {
     const bits = this.integer(positionHasOrigins | positionHasTime)
     if (bits & positionHasOrigins) {
@@ -328,6 +351,7 @@ class RowReader extends BinaryReader {
     return bits & positionHasTime ? { time: this.integer(), origins, seqs } : sharePosition(origins, seqs)
   }
 
+  /** Reads a dedup key: its user and key, and each optional field that is marked as present. */
   #dedupKey(): DedupKey {
     const dedupKey: Mutable<DedupKey> = { user: this.text(nameBytes), key: this.text(nameBytes, 1) }
     for (const [field, max] of dedupKeyFields) {
@@ -359,6 +383,7 @@ export const packRecords = (records: readonly StampedBlock[], after: number): Ui
   return [rows.bytes, content]
 }
 
+/** Returns a value of raw bytes as a Buffer, without copying. Throws `PeerError` for any other value. */
 export const parseBlock = (raw: unknown): Buffer => {
   if (raw instanceof Buffer) return raw
   const { buffer, byteOffset, length } = block.parse(raw)
@@ -371,9 +396,9 @@ export const parseBlock = (raw: unknown): Buffer => {
  */
 export const parseRecords = (raw: unknown, after: number): StampedBlock[] => {
   if (array(raw, 0, 2).length === 0) return []
-  const [first, second] = array(raw, 2, 2)
-  const rows = new RowReader(parseBlock(first))
-  const content = parseBlock(second)
+  const [rawRows, rawContent] = array(raw, 2, 2)
+  const rows = new RowReader(parseBlock(rawRows))
+  const content = parseBlock(rawContent)
 
   const records: StampedBlock[] = []
   let before = startAfter(after)

@@ -47,6 +47,10 @@ class Scan {
     if (this.#at < this.bytes.length) throw badFrame('bytes after the end')
   }
 
+  /**
+   * Checks and skips one value, at this depth of nesting. Its first byte gives its type and, for a short array or
+   * string, its length.
+   */
   #value(depth: number): void {
     const byte = this.bytes[this.#at++]
     if (byte === undefined) throw badFrame('cut off')
@@ -100,6 +104,7 @@ class Scan {
     if (this.#at > this.bytes.length) throw badFrame('cut off')
   }
 
+  /** Skips a string of this many bytes, and checks that it is valid UTF-8. */
   #text(length: number): void {
     let from = this.#at
     this.#skip(length)

@@ -21,6 +21,7 @@ export const protocolHeader = 'Carillon-Protocol'
 
 export const announce = ({ min, max }: Protocols): string => `${min}-${max}`
 
+/** Parses a header of the form `MIN-MAX`. Returns undefined if it is invalid. */
 const parseRange = (header: unknown): Protocols | undefined => {
   const match = /^(\d{1,6})-(\d{1,6})$/.exec(String(header))
   if (!match) return undefined

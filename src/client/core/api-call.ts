@@ -71,8 +71,10 @@ export class ApiCall {
   /**
    * Returns whether this write may be sent now. A write waits for the unfinished earlier writes for the same user,
    * because a retry of an earlier write could undo it. It need not wait if all of those writes have the same `ban` as
-   * this write. For each user, `earlierBans` holds that common `ban`. If the writes differ, it holds a call instead,
-   * which equals no `ban`.
+   * this write.
+   *
+   * `earlierBans` maps each user to the `ban` of those earlier writes. Once two writes differ, the call object is
+   * stored in its place. That equals no `ban`, so all later writes for the user wait.
    */
   #takeTurn(earlierBans: Map<string, unknown>): boolean {
     const { user, ban } = this.request.fields
@@ -82,6 +84,9 @@ export class ApiCall {
     return maySend
   }
 
+  /**
+   * Sends one attempt. A valid response resolves the call. A failure schedules a retry, unless it is a final refusal.
+   */
   #send(attempt: Attempt): void {
     const { network } = this
     const { route, expects, waitMs } = this.request

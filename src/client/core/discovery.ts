@@ -51,6 +51,7 @@ export class Discovery {
     if (needsList && network.isDue(this.#nextMs)) this.#requestList()
   }
 
+  /** Requests `/cluster` from the current node, updates the pool from the response, and schedules the next request. */
   #requestList(): void {
     const { network, feed } = this
     const { options, pool, now } = network

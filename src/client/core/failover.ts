@@ -80,8 +80,11 @@ export class Failover {
   readonly #retryAfterMs = new Map<string, number>()
   /** The time from which the current connection has lasted long enough to reset the back-off. See `connected`. */
   #steadyFromMs = Number.POSITIVE_INFINITY
+  /** True once a refused token has been replaced, since the last success. */
   #hasRenewed = false
+  /** How many times nodes have denied access since the last success. See `refusalsMax`. */
   #refusals = 0
+  /** The value of `Network.pageReturns` at the previous attempt, to detect that it has changed. */
   #pageReturns = 0
   /**
    * Makes the next attempt wait for a new token. The client numbers its calls of the application's token function, and
@@ -195,6 +198,7 @@ export class Failover {
     this.#forgetFailures()
   }
 
+  /** Forgets which servers have failed or denied access, so that each may be tried again. */
   #forgetFailures(): void {
     this.isOverloaded = false
     this.#refusals = 0

@@ -58,11 +58,11 @@ export class FeedConnection implements Attempt {
   #poll(wanted: readonly FeedEntry[], isReturn: boolean, listener: ExchangeListener): Exchange {
     const { path, options } = this.network
     const subscriptions = wanted.map((entry) => this.#request(entry, isReturn && entry.server === this.server))
-    // Check whether this server has already accepted every subscription. If one is new, the long poll must return
-    // without waiting, so that the subscription gets its starting cursor immediately and cannot miss messages if the
-    // poll fails.
-    const isKnown = wanted.every(({ server }) => server === this.server)
-    if (isKnown) {
+    // Check whether this server has already accepted every subscription. If not, the long poll must return without
+    // waiting, so that a new subscription gets its starting cursor immediately and cannot miss messages if the poll
+    // fails.
+    const areAllAccepted = wanted.every(({ server }) => server === this.server)
+    if (areAllAccepted) {
       for (const entry of wanted) entry.state = 'on'
     }
 
@@ -71,7 +71,7 @@ export class FeedConnection implements Attempt {
     const isCurrent = wanted.every(
       ({ subscriber, awaitsState }) => subscriber.backlog.hasReachedPresent && !awaitsState,
     )
-    const waitMs = isKnown && isCurrent ? options.pollTimeoutMs : 0
+    const waitMs = areAllAccepted && isCurrent ? options.pollTimeoutMs : 0
     const body = JSON.stringify({ subscriptions, limit: pollLimit, timeout: waitMs / 1000, compact: 1 })
     return this.network.fetch(this, { path: `${path}/poll`, body }, waitMs + options.attemptTimeoutMs, listener)
   }

@@ -75,8 +75,9 @@ export class FeedLiveness {
   }
 
   /**
-   * Notes that frames have arrived. If the timeouts were extended for a slow link, they are halved again once a halved
-   * timeout would have been enough for the length of one full timeout.
+   * Notes that frames have arrived. If the timeouts were extended for a slow link, they are halved again once frames
+   * have arrived promptly for the length of one full timeout. Promptly means that no pause was longer than half of the
+   * timeout.
    */
   received(connection: FeedConnection): void {
     const { limitMs } = connection.exchange
@@ -96,6 +97,7 @@ export class FeedLiveness {
     this.network.timeoutMultiplier = Math.min(feedLimits.timeoutMultiplierMax, 2 * this.network.timeoutMultiplier)
   }
 
+  /** Halves the timeouts, if they were extended for a slow link. */
   shortenTimeouts(connection: FeedConnection): void {
     if (this.network.timeoutMultiplier === 1) return
     this.#promptSinceMs = this.receivedMs

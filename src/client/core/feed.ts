@@ -235,6 +235,7 @@ export class Feed {
     return wanted
   }
 
+  /** Opens a connection for the `wanted` subscriptions, unless the client must still wait for a back-off or a token. */
   #connect(wanted: ReadonlySet<FeedEntry>): void {
     const { network } = this
     const next = this.#failover.next()
@@ -291,7 +292,7 @@ export class Feed {
    * changed no timeout and no subscription's state, so that the state machine can skip its evaluation.
    */
   #receive(connection: FeedConnection, texts: readonly string[]): boolean {
-    const fed = new Set<FeedEntry>()
+    const updated = new Set<FeedEntry>()
     const { limitMs } = connection.exchange
     let messages = 0
     this.#liveness.received(connection)
@@ -307,12 +308,12 @@ export class Feed {
       else if (frame.type === 'unsubscribed') this.#liveness.passCheck()
       else if (!entry || entry.isRemoved) continue
       else if (frame.error) this.#refused(connection, entry, parseErrorFrame(frame))
-      else if (this.#feed(connection, entry, frame, text)) {
-        fed.add(entry)
+      else if (this.#addToBacklog(connection, entry, frame, text)) {
+        updated.add(entry)
         if (frame.type === 'message') messages++
       }
     }
-    for (const { subscriber } of fed) this.network.notify(() => subscriber.received())
+    for (const { subscriber } of updated) this.network.notify(() => subscriber.received())
 
     const wereAllMessages = messages === texts.length
     const isTimeoutUnchanged = connection.exchange.limitMs === limitMs
@@ -334,7 +335,7 @@ export class Feed {
    * Adds a frame's event or cursor to a subscription's backlog. Returns false if the frame was dropped because the
    * backlog is overfull.
    */
-  #feed(connection: FeedConnection, entry: FeedEntry, frame: Frame, text: string): boolean {
+  #addToBacklog(connection: FeedConnection, entry: FeedEntry, frame: Frame, text: string): boolean {
     const { network } = this
     const { server, transport, exchange } = connection
     const { backlog } = entry.subscriber
@@ -360,6 +361,7 @@ export class Feed {
     return true
   }
 
+  /** Records that the first frame of a subscription has arrived, which proves that the node and the transport work. */
   #worked(connection: FeedConnection): void {
     connection.isLive = true
     if (connection.transport !== 'poll') this.#liveness.passCheck()

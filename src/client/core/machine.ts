@@ -87,6 +87,7 @@ export class ClientMachine {
     return this.#network.pool.urls
   }
 
+  /** Applies one input at the time `now`, and returns the effects that `Client` must perform. */
   step(input: ClientInput, now: ClientTime): readonly ClientEffect[] {
     const network = this.#network
     network.now.ms = now.ms

@@ -207,6 +207,9 @@ export class Network {
     this.effects.push({ type: 'notify', notify })
   }
 
+  /**
+   * Starts an HTTP request to a node. It times out if nothing arrives for `limitMs`, plus extra time for a large body.
+   */
   fetch({ server, token }: Attempt, request: FetchRequest, limitMs: number, listener: ExchangeListener): Exchange {
     const { body } = request
     const path = this.pool.qualify(server, request.path)
@@ -225,6 +228,7 @@ export class Network {
     return exchange
   }
 
+  /** Opens a WebSocket to a node. */
   connect({ server, token }: Attempt, route: string, listener: ExchangeListener): Exchange {
     const path = this.pool.qualify(server, route)
     const exchange = this.#add(path, this.options.attemptTimeoutMs, listener)
@@ -232,6 +236,7 @@ export class Network {
     return exchange
   }
 
+  /** Registers a new request or socket under the next id, and starts its timeout. */
   #add(path: string, limitMs: number, listener: ExchangeListener, size = 0): Exchange {
     this.#lastIo++
     const exchange = { io: this.#lastIo, path, listener, sinceMs: this.now.ms, limitMs, size }

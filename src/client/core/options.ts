@@ -107,16 +107,16 @@ export const transportsFor: { readonly [choice in ClientOptions['transport']]: r
 }
 
 /**
- * Throws TypeError if `given` has an option that is not in `known`, so that a typo is not silently ignored. `what`
+ * Throws TypeError if `given` has an option that is not in `allowed`, so that a typo is not silently ignored. `what`
  * names the calling function in the error message. Options ending in `Ms` must be non-negative numbers, because `NaN`
  * would disable a timeout.
  */
-export const checkOptions = (what: string, given: object, known: readonly string[]): void => {
+export const checkOptions = (what: string, given: object, allowed: readonly string[]): void => {
   if (typeof given !== 'object') throw new TypeError(`the options of ${what} must be an object`)
   for (const name in given) {
     const value: unknown = given[name as keyof object]
     if (value === undefined) continue
-    if (!known.includes(name)) throw new TypeError(`${what} has no option ${name}: it has ${known.join(', ')}`)
+    if (!allowed.includes(name)) throw new TypeError(`${what} has no option ${name}: it has ${allowed.join(', ')}`)
     const isDuration = typeof value === 'number' && value >= 0
     if (name.endsWith('Ms') && !isDuration) throw new TypeError(`${name} must be a number of milliseconds`)
   }

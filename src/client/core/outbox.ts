@@ -239,6 +239,7 @@ export class Outbox {
     return this.#items.size === 0
   }
 
+  /** Queues a message for publishing, or rejects it if the queue is full. */
   add(publish: PublishCall): void {
     const { network } = this
     const { ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = publish.options
@@ -409,6 +410,7 @@ export class Outbox {
       // Check the response's shape, because a proxy may respond with status 200 and a page of its own.
       const results = response?.versions ?? response?.message_ids
       const expectedType = response?.versions ? 'number' : 'string'
+      // A complete response has a result for the batch's last message, too.
       const hasAllResults = typeof results?.[batch.length - 1] === expectedType
       if (response && hasAllResults) this.#resolve(request, response)
       else failed(parseErrorReply(path, reply))
@@ -445,7 +447,7 @@ export class Outbox {
     const isBehind = this.#failover.isOverloaded || this.#items.size > this.#batchCount || this.#size > sizeMax
     let size = 0
     let index = 0
-    let expected: number | undefined
+    let expectedNumber: number | undefined
     for (const item of this.#items.values()) {
       index++
       if (index <= skip) continue
@@ -477,9 +479,9 @@ export class Outbox {
       // consecutive numbers. Numbers are missing from the queue when a later request was confirmed before an earlier
       // one.
       if (item.key === undefined) {
-        const number = item.number ?? Math.max(this.#producer.next, expected ?? 0)
-        if (expected !== undefined && number !== expected) break
-        expected = number + 1
+        const number = item.number ?? Math.max(this.#producer.next, expectedNumber ?? 0)
+        if (expectedNumber !== undefined && number !== expectedNumber) break
+        expectedNumber = number + 1
       }
       batch.push(item)
     }
@@ -583,7 +585,8 @@ export class Outbox {
     // come.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
 
-    // A message is resolved unless the node has refused it, or it has already timed out or been cancelled.
+    // Remove each stored message from the queue, and note whether its promise is still to be resolved. That is not the
+    // case if the node has refused the message, or if it has left the queue earlier through a timeout or cancellation.
     const shouldResolve = batch.map((item, i) => {
       const isRefused = errors.some(({ index }) => index === i)
       return !isRefused && this.#remove(item)
@@ -683,6 +686,9 @@ function refuseLossyValue(this: { readonly [name: string]: unknown }, name: stri
   throw notJson(`${subject} ${description}${advice}`)
 }
 
+/** How many levels of nesting `isPlain` inspects. A deeper or circular value counts as not plain. */
+const plainDepthMax = 4
+
 /**
  * True if the value consists only of plain JSON types. Such a value is serialized without the validating replacer
  * function, which makes `JSON.stringify` three times slower.
@@ -703,7 +709,7 @@ const isPlain = (value: unknown, depth: number): boolean => {
 export const encodeMessage = (message: unknown): string => {
   let json: string | undefined
   try {
-    json = isPlain(message, 4) ? JSON.stringify(message) : JSON.stringify(message, refuseLossyValue)
+    json = isPlain(message, plainDepthMax) ? JSON.stringify(message) : JSON.stringify(message, refuseLossyValue)
   } catch (error) {
     throw error instanceof RefusedError ? error : notJson(`cannot be written as JSON: ${messageOf(error)}`)
   }

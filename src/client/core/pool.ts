@@ -154,6 +154,10 @@ export class Pool {
     if (this.#home === url) this.#home = undefined
   }
 
+  /**
+   * Chooses a node, preferring in this order: one that is not in `besides`, is healthy, is in rotation, and is an
+   * observer.
+   */
   #choose(nowMs: number, besides: ReadonlySet<string>): string {
     const proven = [...this.#nodes.values()].filter((node) => node.proven)
     const nodes = narrow(proven, ({ url }) => !besides.has(url))
@@ -170,6 +174,7 @@ export class Pool {
     return [...this.#nodes.values()].some((node) => isHealthy(node, nowMs) && !besides.has(node.url))
   }
 
+  /** Records that a node has responded, so that it counts as usable and its back-off ends. */
   worked(url: string): void {
     const node = this.#nodes.get(url)
     if (!node) return
@@ -307,9 +312,9 @@ export class Pool {
    * server, and a plain HTTP URL only if the application listed a plain HTTP server.
    */
   #isAllowed(url: string): boolean {
-    const given = [...this.#nodes.values()].filter((node) => node.given)
-    if (loopback.test(url) && !given.some((node) => loopback.test(node.url))) return false
-    return url.startsWith('https:') || given.some((node) => node.url.startsWith('http:'))
+    const listed = [...this.#nodes.values()].filter((node) => node.given)
+    if (loopback.test(url) && !listed.some((node) => loopback.test(node.url))) return false
+    return url.startsWith('https:') || listed.some((node) => node.url.startsWith('http:'))
   }
 
   /** Picks two random nodes and prefers the one with less load ("the power of two choices", Mitzenmacher, 2001). */
