@@ -40,6 +40,9 @@ export class PendingPublish {
    */
   #conflicts: (Refusal | undefined)[] | undefined
 
+  /**
+   * Prepares the result of a publish. A duplicate gets the id of its original now, and all other messages are `fresh`.
+   */
   constructor(
     { publisher, minReplicas, messages }: Publish,
     readonly sinceMs: number,
@@ -89,6 +92,10 @@ export class PendingPublish {
     this.#conflicts[message] = first.conflict
   }
 
+  /**
+   * Returns the result for the publisher, given that `replicas` nodes hold the messages. The publish fails if a bug has
+   * lost a message, a dedup key was reused, there are too few replicas, or a message was never committed here.
+   */
   outcome(replicas: number): Outcome {
     const { ids, duplicates, minReplicas } = this
     if (this.#hasFailed) return { ok: false, ...internalError, unknown: true }
@@ -140,6 +147,7 @@ export class PendingPublishes {
     return (this.#oldest?.sinceMs ?? Number.POSITIVE_INFINITY) + this.context.timeoutMs
   }
 
+  /** The pending publish that arrived first. It is the first in the list, unless an overtaken publish is older. */
   get #oldest(): PendingPublish | undefined {
     let oldest = this.first
     if (this.#overtaken.size === 0) return oldest
@@ -149,6 +157,7 @@ export class PendingPublishes {
     return oldest
   }
 
+  /** Appends a publish to the list, and notes whether it arrived before a publish that is already listed. */
   add(publish: PendingPublish): void {
     if (publish.sinceMs < this.#latestMs) this.#overtaken.add(publish)
     else this.#latestMs = publish.sinceMs
@@ -173,6 +182,7 @@ export class PendingPublishes {
     this.context.results.published(publish.publisher, outcome, publish.sinceMs)
   }
 
+  /** Ends each publish that has reached its time limit, with the outcome that `timedOut` returns. */
   expire(nowMs: number): void {
     let oldest = this.#oldest
     while (oldest && this.nextMs <= nowMs) {
@@ -219,7 +229,7 @@ export const stopping: Refusal = { code: 'draining', reason: 'this node is stopp
  * no limit, because no limit was reached.
  */
 export const outdated = overloaded(undefined, 'this node was paused, so the request may be stale: retry it')
-const late: Refusal = {
+const waitedTooLong: Refusal = {
   code: 'not_ready',
   reason: 'this node could not accept the request in time; nothing was published',
 }
@@ -271,6 +281,10 @@ export class Publishing {
     return Math.min(this.queue.nextMs, this.#early.nextMs, log.pending.nextMs)
   }
 
+  /**
+   * Checks a publish for duplicates and against the limits. Then refuses it, appends it to the log, or lets it wait for
+   * its producer's previous request or for the log to open. `sinceMs` is when the publish first arrived.
+   */
   publish(publish: Publish, sinceMs = this.context.results.nowMs): void {
     const { results } = this.context
     const { dedupKeys } = this.context.channels()
@@ -290,7 +304,7 @@ export class Publishing {
     }
 
     if (refusal) results.refuse(publish, refusal)
-    else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)
+    else if (this.#isEarly(publish)) this.#waitForPrevious(publish, sinceMs)
     else if (this.context.isOpen()) this.#append(publish, sinceMs, repeats)
     else if (this.#queueHeadroom.take(publish.principal, 1, this.queue.size)) this.queue.addPublish(publish, sinceMs)
     else results.refuse(publish, queueFull)
@@ -309,15 +323,16 @@ export class Publishing {
     return !this.context.channels().dedupKeys.has(tenant, dedupKey, number - 1)
   }
 
-  #postpone(publish: Publish, sinceMs: number): void {
+  /** Queues a publish until its producer's previous request is stored, or refuses it if that queue has no room. */
+  #waitForPrevious(publish: Publish, sinceMs: number): void {
     const { results, options } = this.context
     const user = userOf(publish)
-    const held = this.#early.bytesOf(user)
+    const userBytes = this.#early.bytesOf(user)
     // Limit each user to a fraction of the queue space that other users are not using. Otherwise one large request
     // could fill the whole queue.
-    const left = options.unacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - held)
+    const availableBytes = options.unacknowledgedBytes * earlyLimits.bytesShare - (this.#early.bytes - userBytes)
     const userShare = user === undefined ? 1 : 1 - shareLimits.wideReserve
-    const fits = held + sizeOfAll(publish.messages) <= left * userShare
+    const fits = userBytes + sizeOfAll(publish.messages) <= availableBytes * userShare
     if (fits && this.#earlyHeadroom.take(user, 1, this.#early.size)) this.#early.addPublish(publish, sinceMs)
     else results.refuse(publish, outOfOrder)
   }
@@ -356,6 +371,10 @@ export class Publishing {
     return channels.lastValues.check(messages) ?? channels.reserve(tenant, messages, undefined, results.nowMs)
   }
 
+  /**
+   * Appends the messages of a publish that are not duplicates to the log. If all are duplicates, it usually responds
+   * immediately. `repeats` has the original of each duplicate.
+   */
   #append(publish: Publish, sinceMs: number, repeats: readonly (Repeat | undefined)[]): void {
     const { results, log } = this.context
     const pending = new PendingPublish(publish, sinceMs, repeats)
@@ -380,7 +399,7 @@ export class Publishing {
   expire(nowMs: number): boolean {
     const { log, results } = this.context
     log.pending.expire(nowMs)
-    for (const { request } of this.queue.takeExpired(nowMs)) results.refuse(request, late)
+    for (const { request } of this.queue.takeExpired(nowMs)) results.refuse(request, waitedTooLong)
     for (const { request } of this.#early.takeExpired(nowMs)) results.refuse(request, outOfOrder)
 
     this.#checkedAt = results.counters.committed
@@ -447,6 +466,7 @@ class RequestQueue {
     this.#requests.set(request.subscriber, { request, sinceMs, bytes: 0 })
   }
 
+  /** Queues a publish. Payloads that point into a reusable buffer are copied, so that they outlast the current step. */
   addPublish(publish: Publish, sinceMs: number): void {
     const messages = publish.messages.map((block) => (hasOwnBuffer(block) ? block : detachBlock(block)))
     const request = { ...publish, messages }
@@ -477,6 +497,7 @@ class RequestQueue {
     return this.takeExpired(Number.POSITIVE_INFINITY)
   }
 
+  /** Removes and returns the requests that have reached their time limit, oldest first. */
   takeExpired(nowMs: number): readonly QueuedRequest[] {
     const expired: QueuedRequest[] = []
     for (const [key, queued] of this.#requests) {

@@ -107,10 +107,10 @@ const capacityOf = ({ subscribers, capacity }: Load): number => subscribers + ca
 const shareOf = (own: Load, loads: readonly Load[], total = countAll(loads)): number => {
   const totalWeight = loads.reduce((sum, load) => sum + load.weight, 0)
   const perWeight = total / totalWeight
-  const small = loads.find((load) => capacityOf(load) < perWeight * load.weight)
-  if (!small || small.id === own.id) return Math.min(capacityOf(own), perWeight * own.weight)
-  const others = loads.toSpliced(loads.indexOf(small), 1)
-  return shareOf(own, others, total - capacityOf(small))
+  const limited = loads.find((load) => capacityOf(load) < perWeight * load.weight)
+  if (!limited || limited.id === own.id) return Math.min(capacityOf(own), perWeight * own.weight)
+  const others = loads.toSpliced(loads.indexOf(limited), 1)
+  return shareOf(own, others, total - capacityOf(limited))
 }
 
 /**
@@ -184,7 +184,7 @@ export class Balancer {
   /** The last time at which the load was unbalanced. */
   #unevenMs = 0
   #round: Round | undefined
-  #part = 0
+  #movedFraction = 0
   #pauseMs = 0
   #pausedUntilMs = 0
   /**
@@ -202,7 +202,7 @@ export class Balancer {
   check(own: Load, loads: readonly Load[], nowMs: number): number {
     const { debounceMs, roundMs, movesPerSecond, allowance } = balancerLimits
     this.#observeCluster(loads, nowMs)
-    if (this.#round && nowMs >= this.#round.endMs) this.#judge(this.#round, loads, nowMs)
+    if (this.#round && nowMs >= this.#round.endMs) this.#finishRound(this.#round, loads, nowMs)
     this.#observeSkew(loads, nowMs)
 
     const share = shareOf(own, loads)
@@ -211,7 +211,12 @@ export class Balancer {
     const isAllowanceSpent = this.#spent >= allowance.shares * share
     if (excess < 1 || mustWait || isAllowanceSpent) return 0
 
-    this.#round ??= { endMs: nowMs + roundMs, loads, budget: Math.ceil(own.subscribers * this.#part), moved: 0 }
+    this.#round ??= {
+      endMs: nowMs + roundMs,
+      loads,
+      budget: Math.ceil(own.subscribers * this.#movedFraction),
+      moved: 0,
+    }
     const { budget, moved } = this.#round
     const budgetPerSecond = (budget * 1000) / roundMs
     // Per second, move at most a third of the subscribers that this node has above its fair share. That excess is only
@@ -245,6 +250,7 @@ export class Balancer {
     if (haveNodesChanged || hasBeenEvenForLong) this.#reset(ids, nowMs)
   }
 
+  /** Notes whether the load is uneven. Uneven load must fall below a lower threshold to count as even again. */
   #observeSkew(loads: readonly Load[], nowMs: number): void {
     const threshold = this.#isUneven ? balancerLimits.stopSkew : balancerLimits.startSkew
     this.#isUneven = measureSkew(loads) > threshold
@@ -261,11 +267,15 @@ export class Balancer {
     this.#evenMs = nowMs
     this.#unevenMs = nowMs
     this.#round = undefined
-    this.#part = balancerLimits.part.first
+    this.#movedFraction = balancerLimits.part.first
     this.#pauseMs = balancerLimits.pauseMs.first
   }
 
-  #judge({ loads: before, moved }: Round, loads: readonly Load[], nowMs: number): void {
+  /**
+   * Ends a round of moves. If it has reduced the imbalance, the next round may move more. Otherwise the balancer backs
+   * off.
+   */
+  #finishRound({ loads: before, moved }: Round, loads: readonly Load[], nowMs: number): void {
     const { part, pauseMs } = balancerLimits
     this.#round = undefined
     // Count this round of rebalancing as a success if the underloaded nodes have gained at least 1/(4N) of the
@@ -273,9 +283,9 @@ export class Balancer {
     // is lower because some clients are still reconnecting.
     const hasHelped = measureGain(before, loads) >= moved / (4 * loads.length)
     if (hasHelped) {
-      this.#part = Math.min(part.max, this.#part * 3)
+      this.#movedFraction = Math.min(part.max, this.#movedFraction * 3)
     } else {
-      this.#part = Math.max(part.min, this.#part / 5)
+      this.#movedFraction = Math.max(part.min, this.#movedFraction / 5)
       this.#pausedUntilMs = nowMs + this.#pauseMs
       this.#pauseMs = Math.min(pauseMs.max, this.#pauseMs * 3)
     }

@@ -14,8 +14,8 @@ import {
   leaseName,
   leaseTenantOf,
   occupancyTenant,
+  presenceKindOf,
   siblingName,
-  splitPresenceName,
 } from './channels/names.js'
 import type { Purges } from './channels/purges.js'
 import type { Revocations } from './channels/revocations.js'
@@ -69,6 +69,7 @@ export class Engine {
   #effects: Effect[] = nothing
   #sweptMs = Number.NEGATIVE_INFINITY
 
+  /** Creates the node's id, its replicated log of the class `Log`, and the tracking of presence and occupancy. */
   constructor({ options, random, now, Log }: EngineOptions) {
     this.id = makeNodeId(now.wall, random)
     this.#options = options
@@ -165,6 +166,7 @@ export class Engine {
     else this.#effects.push(effect)
   }
 
+  /** Passes an input to the log, and also to presence and occupancy where it concerns them. */
   #take(input: Input, nowMs: number): void {
     const log = this.#log
     switch (input.type) {
@@ -228,15 +230,19 @@ export class Engine {
     if (this.#leases.mayBeOutdated(this.#results.nowMs)) return outdated
     if (this.#ownPublishes.isOverBudget(principal)) return overUserQuota('too many presence changes: retry later')
     for (const { channel } of messages) this.#rooms.charge(principal, tenant, channel, this.#ownPublishes)
-    const updates = messages.filter(({ channel }) => splitPresenceName(channel)[3] === 'update')
+    const updates = messages.filter(({ channel }) => presenceKindOf(channel) === 'update')
     const copies = updates.map(({ channel }) => ({ channel: siblingName(channel, 'copy') }))
     return this.#reserve(tenant, [...messages, ...copies], principal)
   }
 
+  /**
+   * Passes a poll to the log, and makes its subscriber a member of the rooms that it names. An exception fails only
+   * this subscriber.
+   */
   #subscribe(request: Subscribe): void {
     const log = this.#log
     try {
-      const earlier = this.#effects.length
+      const effectsBefore = this.#effects.length
       const refusal = log.draining ? stopping : this.#reserveRooms(request)
       if (refusal) {
         log.cancel(request.subscriber)
@@ -247,7 +253,7 @@ export class Engine {
 
       if (!request.memberships) return
       // The subscriber joins its presence rooms only if the log has not refused the request either.
-      const wasRefused = this.#effects.slice(earlier).some(({ type }) => type === 'refuse')
+      const wasRefused = this.#effects.slice(effectsBefore).some(({ type }) => type === 'refuse')
       if (!wasRefused) this.#leases.hold(request, this.#results.nowMs)
     } catch (error) {
       log.cancel(request.subscriber)
@@ -272,6 +278,7 @@ export class Engine {
     }
   }
 
+  /** Reserves the channels for the leases and member lists of a poll's rooms. Returns a refusal if a quota is full. */
   #reserveRooms({ subscriber: { principal }, tenant, memberships }: Subscribe): Refusal | undefined {
     if (!memberships) return undefined
     const leases = memberships.map((membership) => ({ channel: leaseName(membership) }))
@@ -317,6 +324,9 @@ export class Engine {
     eviction.report(this.#results)
   }
 
+  /**
+   * Publishes the presence leases that are due and, if this node is the announcer, the member lists that have changed.
+   */
   #publishPresence(nowMs: number): void {
     this.#leases.check(nowMs, this.#ownPublishes, (tenant) => this.#log.leasesOf(tenant))
     // Do not publish presence member lists just after this process was paused for long. Another node has probably taken
@@ -326,6 +336,7 @@ export class Engine {
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
   }
 
+  /** Removes expired occupancy leases, and publishes those of this process that have changed or are due. */
   #publishOccupancy(nowMs: number): void {
     this.occupancy?.table.sweep(nowMs)
     // A new node that may still be found by its former cluster writes no leases. Its log thus stays empty, and it can
@@ -335,6 +346,7 @@ export class Engine {
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
   }
 
+  /** Returns the node's state, counters and gauges, for `/cluster` and the metrics. */
   status(now: Now): Status {
     const { counters, gauges, ...state } = this.#log.status(now)
     const { publishTimes, deliveryTimes } = this.#results
@@ -352,6 +364,7 @@ export class Engine {
     }
   }
 
+  /** Returns the gauges that all kinds of log have: the node's limits, and its usage over all message stores. */
   #gauges(): Status['gauges'] {
     const { subscriptions, memory, eviction, budgets, memoryCapacity, subscribers } = this.#usage
     const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap }

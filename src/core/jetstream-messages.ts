@@ -212,7 +212,11 @@ export type LogEvent =
   | { readonly type: 'heard'; readonly announcement: Announcement }
   | TenantEvent
 
-export type TenantEvent = { readonly tenant: string } /** `stream` is undefined if the tenant has none. */ & (
+/** An event from JetStream that concerns one tenant. */
+export type TenantEvent = { readonly tenant: string } & TenantEventDetails
+
+type TenantEventDetails =
+  /** The response to an `open` request. `stream` is undefined if the tenant has no JetStream stream. */
   | { readonly type: 'opened'; readonly stream: JetStreamDescription | undefined }
   | { readonly type: 'open_failed'; readonly reason: string }
   /**
@@ -268,14 +272,14 @@ export type TenantEvent = { readonly tenant: string } /** `stream` is undefined 
       readonly values: readonly SavedValue[]
       readonly next?: number
     }
-)
 
 /** How far the clocks of the NATS servers may differ. */
 const serverSkewMs = 5000
 
 /**
- * True if `value` is later than the saved value of its channel. A lower offset is later if it was stored much later,
- * because a single NATS server reuses the sequence numbers that it has lost in a power failure.
+ * True if `value` is newer than the `saved` value of its channel. Within one JetStream stream, the higher offset is
+ * newer. So is a value that was stored much later, whatever its offset, because a single NATS server reuses the
+ * sequence numbers that it has lost in a power failure. Between two streams, the value of the newer stream wins.
  */
 export const replaces = (value: SavedValue, saved: SavedValue): boolean =>
   value.stream === saved.stream

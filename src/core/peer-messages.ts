@@ -499,6 +499,7 @@ export interface KnownMember {
   readonly url: string
 }
 
+/** Copies only a node's identity and addresses out of a larger object, such as its state or its options. */
 export const knownMember = (id: NodeId, { name, address, url }: Omit<KnownMember, 'id'>): KnownMember => ({
   id,
   name,
@@ -693,7 +694,7 @@ export type ObserverMessage =
   | Forward
   | Forwarded
 
-const types: ReadonlySet<PeerMessage['type']> = new Set<ObserverMessage['type']>([
+const observerTypes: ReadonlySet<PeerMessage['type']> = new Set<ObserverMessage['type']>([
   'unfollow',
   'following',
   'committed',
@@ -706,4 +707,5 @@ const types: ReadonlySet<PeerMessage['type']> = new Set<ObserverMessage['type']>
   'pong',
 ])
 
-export const isOfObserver = (message: PeerMessage): message is ObserverMessage => types.has(message.type)
+/** True if this message is of a type that only observers and their sources exchange. */
+export const isOfObserver = (message: PeerMessage): message is ObserverMessage => observerTypes.has(message.type)

@@ -22,14 +22,19 @@ import type {
 /** The upper bounds of the buckets of the latency histograms, in milliseconds. */
 const boundsMs: readonly number[] = [0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000]
 
+/** The close code for a link whose peer has violated the protocol. */
+const protocolViolationCode = 4400
+
+/** Counts latencies in the buckets of `boundsMs`, for the metrics. */
 export class Histogram {
   readonly #counts = new Array<number>(boundsMs.length + 1).fill(0)
   #sum = 0
 
+  /** Counts `count` measurements of this duration, in the first bucket whose upper bound is at least `ms`. */
   add(ms: number, count = 1): void {
-    let i = 0
-    while (i < boundsMs.length && ms > (boundsMs[i] ?? missing())) i++
-    this.#counts[i] = (this.#counts[i] ?? missing()) + count
+    let bucket = 0
+    while (bucket < boundsMs.length && ms > (boundsMs[bucket] ?? missing())) bucket++
+    this.#counts[bucket] = (this.#counts[bucket] ?? missing()) + count
     this.#sum += ms * count
   }
 
@@ -132,9 +137,10 @@ export class Results {
 
   /** Closes the link to a peer that has violated the protocol. */
   hangup(peer: NodeId, reason: string): void {
-    this.emit({ type: 'hangup', peer, code: 4400, reason })
+    this.emit({ type: 'hangup', peer, code: protocolViolationCode, reason })
   }
 
+  /** Refuses a poll or a publish. For a publish, the outcome says that nothing was stored. */
   refuse(request: Subscribe | Publish, { code, reason, limit, errors }: Refusal): void {
     if (request.type === 'subscribe') {
       this.emit({ type: 'refuse', subscriber: request.subscriber, code, reason, limit })

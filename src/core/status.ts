@@ -148,7 +148,7 @@ export interface MemberStatus extends KnownMember, Partial<NodeInfo> {
   readonly lag: number
   /** Milliseconds since the last heartbeat from this member, received directly or by gossip. */
   readonly heard_ms: number
-  /** The running nodes that this member cannot hear: nothing arrives from them on its own links to them. */
+  /** The running nodes from which this member receives nothing on a direct link. */
   readonly unheard: readonly NodeId[]
 }
 

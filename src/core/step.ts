@@ -113,7 +113,7 @@ export interface Subscribe {
    * caught up, and `push` from then on.
    */
   readonly isPush?: true
-  /** If true, the delivery of a poll for one channel includes `evictedId`. */
+  /** If true, the delivery of a poll for one channel includes the id of its last evicted message (`evictedId`). */
   readonly showsEvicted?: true
   /**
    * If true, each returned message includes its `provenance`: who published it and when. Only operators may see this

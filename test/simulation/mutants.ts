@@ -63,7 +63,7 @@ export const mutants = {
   },
   /** R3: a report of a member counts only once this node holds the member's own log up to it. */
   rowsNeedLog: {
-    edits: [['if (have(id) < (pending[j] ?? missing())) continue', '']],
+    edits: [['if (receivedOf(id) < (pending[member] ?? missing())) continue', '']],
     caughtBy: ['messages', 6, 'I4'],
   },
   /** A batch is delivered once all members hold all of it. */
@@ -207,12 +207,12 @@ export const mutants = {
   },
   /** Promise 5: a member that lags behind a greater view is not ready. */
   laggingIsUnready: {
-    edits: [['isStuck || isGraceOver ? greater : undefined', 'undefined']],
+    edits: [['isStuck || isGraceOver ? betterPeer : undefined', 'undefined']],
     caughtBy: ['weak', 27, 'current'],
   },
   /** Promise 5: a member that confirms records, but ever later, is excluded. */
   excludeStragglers: {
-    edits: [['const isHalfAhead = ', 'const isHalfAhead = false && ']],
+    edits: [['const isHalfKeepingUp = ', 'const isHalfKeepingUp = false && ']],
     caughtBy: 'memberFallsBehind',
   },
   /** Promise 5: the members agree to exclude a slow member even if it is older than the proposer. */
@@ -228,7 +228,7 @@ export const mutants = {
   /** R9: a joining node takes no member away from the others, even if its clock makes it look the oldest. */
   joinWhole: {
     edits: [
-      ['else if (this.mesh.catchUp.leader)', 'else if (this.mesh.catchUp.leader && this.#wanted.length < 2)'],
+      ['else if (this.mesh.catchUp.leader)', 'else if (this.mesh.catchUp.leader && this.#wantedMembers.length < 2)'],
       ['const isJoining = ', 'const isJoining = false && '],
       ['peer.state.isLagging ? peer.id : viewText(peer.state.view)', 'peer.id'],
     ],
@@ -292,7 +292,7 @@ export const mutants = {
   },
   /** R7: a waiting subscriber that was ahead of its node has not missed what the node had yet to fetch. */
   aheadIsRead: {
-    edits: [['this.#without(before, ahead)', 'before']],
+    edits: [['this.#withoutLogsReadElsewhere(before, ahead)', 'before']],
     caughtBy: 'subscriberWaitsAhead',
   },
   /** R8: each channel remembers what it evicted of each origin. */
@@ -343,7 +343,7 @@ export const mutants = {
   },
   /** R8: no origin is forgotten while a node outside of the view may still know it. */
   forgetWhole: {
-    edits: [['!members.mayLiveOutside(proposed, nowMs)', 'true']],
+    edits: [['!detector.mayLiveOutside(proposed, nowMs)', 'true']],
     caughtBy: 'splitOutlastsMessages',
   },
   /** R8: an origin is forgotten only when later messages reveal the gap to cursors that do not name it. */
@@ -368,7 +368,7 @@ export const mutants = {
   },
   /** R8: there are never more dead origins than cursors have capacity for. */
   boundedPast: {
-    edits: [['named.length <= most', 'true']],
+    edits: [['listedInCursors.length <= deadMax', 'true']],
     caughtBy: 'diesOften',
   },
   /** R8: a cursor that names a later record has read a dead origin, even if it does not name it. */
@@ -396,7 +396,7 @@ export const mutants = {
   },
   /** R11: a restarted node has no vote until a quorum has admitted it. */
   recovery: {
-    edits: [['const isSafe = remembers || isHandedOver', 'const isSafe = true']],
+    edits: [['const isSafe = overlapsEarlierQuorums || isHandedOver', 'const isSafe = true']],
     caughtBy: ['majorityrestarts', 7, 'deaf'],
   },
   /** R11: a view waits for absent nodes that may hold acknowledged messages. */
@@ -416,7 +416,7 @@ export const mutants = {
   },
   /** A node without `--join` is ready from its start, but does not vouch for the logs that it has copied. */
   founderDoesNotVouch: {
-    edits: [['ready && view.ballot > 0', 'ready']],
+    edits: [['ready && hasBeenInView(view)', 'ready']],
     caughtBy: 'founderKeepsOrphans',
   },
   /** A joining node that loses its links for a moment causes no gap. */
@@ -436,7 +436,7 @@ export const mutants = {
   },
   /** A node that has announced its leaving proposes no view, not even to report a gap. */
   leaverAnnouncesNothing: {
-    edits: [['if (!this.isOut) this.#propose(this.#wanted)', 'this.#propose(this.#wanted)']],
+    edits: [['if (!this.isOut) this.#propose(this.#wantedMembers)', 'this.#propose(this.#wantedMembers)']],
     caughtBy: 'leavingHolderProposesNothing',
   },
   /** The cursors of a dead cluster also get a gap if the node with the copy founds the next cluster. */
@@ -461,7 +461,7 @@ export const mutants = {
   },
   /** R11: clusters that were founded separately report a gap when they meet. */
   foreignRoster: {
-    edits: [['|| voters.some((voter) => isForeignTo(best, voter))', '']],
+    edits: [['|| voters.some((voter) => isForeignTo(bestRoster, voter))', '']],
     caughtBy: 'equalFoundersMeet',
   },
   /** R11: joining nodes form no view among themselves, which would count as another cluster. */
@@ -516,7 +516,7 @@ export const mutants = {
   },
   /** R11: a goodbye hands the vote over, so a planned restart needs no third node. */
   handOver: {
-    edits: [['remembers || isHandedOver', 'remembers']],
+    edits: [['overlapsEarlierQuorums || isHandedOver', 'overlapsEarlierQuorums']],
     caughtBy: 'plannedRestartWhileOneIsDown',
   },
   /** R11: while the quorums of the nodes differ, a view needs a majority of all nodes. */
@@ -526,7 +526,7 @@ export const mutants = {
   },
   /** R11: in a cluster of 2 of 2 or 3 of 4, fewer votes suffice. */
   smallCluster: {
-    edits: [['votes + quorum > known.size && keepsSize', 'false']],
+    edits: [['votes + quorum > nodesByName.size && keepsSize', 'false']],
     caughtBy: 'evenClustersRecover',
   },
   /** R11: a cursor that has visited a separately founded cluster gets a gap when it returns. */
@@ -551,7 +551,7 @@ export const mutants = {
   },
   /** R10: the holes of a closed log are passed after all messages of the view change, so these have one id. */
   holesComeLast: {
-    edits: [['merge(mesh, open)', 'merge(mesh, decisions)']],
+    edits: [['merge(mesh, trimmedDecisions)', 'merge(mesh, decisions)']],
     caughtBy: ['majority', 27, 'ids'],
   },
   /** Records that the previous view has committed get their ids without the holes that another view has left. */
@@ -561,7 +561,7 @@ export const mutants = {
   },
   /** R10: records stay if a view that the majority does not know may have acknowledged them. */
   keepOtherViews: {
-    edits: [['compareViews(view, before.view) <= 0', 'true']],
+    edits: [['compareViews(view, earlierClosing.view) <= 0', 'true']],
     caughtBy: 'emptyNodeCompletesMajority',
   },
 
@@ -569,7 +569,7 @@ export const mutants = {
 
   /** Each cursor names a node of its cluster. */
   cursorNamesCluster: {
-    edits: [['components.push([oldest, 0, none])', '{}']],
+    edits: [['entries.push([oldest, 0, none])', '{}']],
     caughtBy: 'restartBeforeFirstCursorMoves',
   },
   /** A gap stays due at an observer that still knows the former cluster. */
@@ -582,7 +582,9 @@ export const mutants = {
 
   /** A key is free after the retention time, even if no other key was used since. */
   keysExpire: {
-    edits: [['!dedupRecord || this.#isOver(dedupRecord, nowMs)) return undefined', '!dedupRecord) return undefined']],
+    edits: [
+      ['!dedupRecord || this.#hasExpired(dedupRecord, nowMs)) return undefined', '!dedupRecord) return undefined'],
+    ],
     caughtBy: 'useKeyAgain',
   },
   /** A record says up to where its node knew the keys. All nodes decide by that, not by their own options. */
@@ -620,7 +622,7 @@ export const mutants = {
   },
   /** A request waits for the previous one of its producer. */
   producerOrder: {
-    edits: [['else if (this.#isEarly(publish)) this.#postpone(publish, sinceMs)', '']],
+    edits: [['else if (this.#isEarly(publish)) this.#waitForPrevious(publish, sinceMs)', '']],
     caughtBy: ['producers', 1, 'C9'],
   },
 
@@ -663,12 +665,12 @@ export const mutants = {
   },
   /** An origin is forgotten only after a later message, because observers forget it later than members. */
   forgetAfterMessage: {
-    edits: [['origin.received === 0 && !missed', '!missed']],
+    edits: [['origin.received === 0 && !mayBeUnseen', '!mayBeUnseen']],
     caughtBy: 'observerMissesQuietRestart',
   },
   /** An origin is not forgotten while an observer may serve that has not learned of its end. */
   forgetAfterLag: {
-    edits: [['if (this.#isNews(origin, nowMs)) return false', '']],
+    edits: [['if (this.#hasDiedRecently(origin, nowMs)) return false', '']],
     caughtBy: 'observerMissesRestart',
   },
   /** An observer drops all that it has when its source belongs to another cluster. */
@@ -710,7 +712,7 @@ export const mutants = {
   },
   /** A message wakes the subscribers of its patterns. */
   patternWakes: {
-    edits: [['for (const pattern of channel.patterns) this.#touch(pattern)', '']],
+    edits: [['for (const pattern of channel.patterns) this.#markChanged(pattern)', '']],
     caughtBy: ['features', 1, 'C2'],
   },
   /** A poll whose search stops answers immediately. */
@@ -720,7 +722,7 @@ export const mutants = {
   },
   /** A message in several rings comes once. */
   mergeOnce: {
-    edits: [['if (previous?.is(first.entry)) pass', 'if (false) pass']],
+    edits: [['if (previous?.is(earliest.entry)) chargeSkip', 'if (false) chargeSkip']],
     caughtBy: ['features', 1, 'shared'],
   },
   /** A full ring removes a message from itself only. */
@@ -798,7 +800,7 @@ export const mutants = {
   },
   /** A cursor that lacks an old value gets a gap. */
   lastValueOld: {
-    edits: [['channel.markOldValue(atMs - options.retentionMs, into)', '']],
+    edits: [['channel.markOldValue(mergeBeforeMs - options.retentionMs, sharedFloor)', '']],
     caughtBy: 'deletionIsMissed',
   },
   /** A deletion stays after its time to live. */
@@ -972,7 +974,7 @@ export const mutants = {
   },
   /** No origin is retired while a node may live outside the view. */
   agePartition: {
-    edits: [['!this.rules.hasLongLived || members.mayLiveOutside(proposed, nowMs)', '!this.rules.hasLongLived']],
+    edits: [['!this.rules.hasLongLived || detector.mayLiveOutside(proposed, nowMs)', '!this.rules.hasLongLived']],
     caughtBy: 'noRetirementInPartition',
   },
   /** A retired origin leaves a floor when it is forgotten. */
@@ -1058,7 +1060,7 @@ export const mutants = {
   },
   /** A repeated state never replaces the copy of a later update. */
   repeatsKeepLaterCopies: {
-    edits: [['if (!kept?.text ||', 'if (true ||']],
+    edits: [['if (!stored?.text ||', 'if (true ||']],
     caughtBy: 'repeatIsOutdated',
   },
   /** A list with members is published again before it expires. */
@@ -1320,7 +1322,7 @@ export const mutants = {
   },
   /** A hole does not make a scan go back again. */
   streamScansHoles: {
-    edits: [['lacksSome && !this.needsAllChannels', 'lacksSome']],
+    edits: [['skipsSeqs && !this.needsAllChannels', 'skipsSeqs']],
     caughtBy: 'scanCrossesHoles',
   },
   /** A read is repeated if its messages are purged before it ends. */

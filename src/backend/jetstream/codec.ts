@@ -55,6 +55,7 @@ const parse = <T>(field: Field<T>, bytes: Uint8Array): T | undefined => {
 
 export const encodeBatch = (value: JetStreamBatch): Uint8Array => pack(batch, value)
 
+/** Decodes a stored batch. Returns undefined unless it is valid and consists of single messages of this tenant. */
 export const decodeBatch = (bytes: Uint8Array, tenant: string): JetStreamBatch | undefined => {
   const read = parse(batch, bytes)
   const isValid = (message: Block): boolean => message.tenant === tenant && !message.columns
@@ -63,6 +64,7 @@ export const decodeBatch = (bytes: Uint8Array, tenant: string): JetStreamBatch |
 
 export const encodeValue = (value: SavedValue): Uint8Array => pack(savedValue, { ...value, messages: [value.message] })
 
+/** Decodes a saved value. Returns undefined unless it is valid and is a last value of this tenant. */
 export const decodeValue = (bytes: Uint8Array, tenant: string): SavedValue | undefined => {
   const read = parse(savedValue, bytes)
   const message = read?.messages[0]

@@ -20,9 +20,11 @@ export interface Delivered extends Omit<Delivery, 'batch'> {
 const wordsMin = 9
 const wordsOfNewServers = 12
 
+/** Extracts a message's metadata from its reply subject. Returns undefined if JetStream did not write the subject. */
 export const parseReplySubject = (reply: string | undefined): Delivered | undefined => {
   const words = reply?.split('.') ?? []
   if (words[0] !== '$JS' || words[1] !== 'ACK' || words.length < wordsMin) return undefined
+  // The four numbers are the last tokens, except that newer servers append one more token.
   const end = words.length >= wordsOfNewServers ? words.length - 1 : words.length
   const [seq = 0, delivery = 0, time = 0, pending = 0] = words.slice(end - 4, end).map(Number)
   const storedMs = Math.floor(time / nanosPerMs)
@@ -72,6 +74,7 @@ export class JetStreamConsumer {
   #name = ''
   #closed = false
 
+  /** Subscribes to a new inbox, to which the consumer delivers once `start` has created it. */
   constructor(options: ConsumerOptions) {
     const { connection, nats } = options
     this.#options = options
@@ -135,6 +138,7 @@ export class JetStreamConsumer {
     return true
   }
 
+  /** Stops receiving messages, and deletes the consumer on the server if it has already been created. */
   close(): void {
     if (this.#closed) return
     this.#closed = true
@@ -148,6 +152,10 @@ export class JetStreamConsumer {
     if (!connection.isClosed()) manager.consumers.delete(this.#stream, this.#name).catch(() => {})
   }
 
+  /**
+   * Handles a message in the consumer's inbox: either a status message, or a stored batch, which is queued for the
+   * core.
+   */
   #receive(message: Msg): void {
     if (this.#closed) return
     const { headers } = message

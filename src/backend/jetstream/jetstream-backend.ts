@@ -121,13 +121,14 @@ class JetStreamBackend implements Backend {
     }
   }
 
+  /** Carries out a request that the core has for NATS. Effects of other types are ignored. */
   carryOut(effect: Effect): void {
     if (effect.type !== 'log') return
     const { request } = effect
     if (request.type === 'announce')
       this.#publish(formatAnnouncementSubject(this.#prefix), encodeAnnouncement(request.announcement))
     else if (request.type === 'close') this.#closeConsumer(request.tenant)
-    else void this.#answer(request)
+    else void this.#runAndReport(request)
   }
 
   /**
@@ -145,7 +146,7 @@ class JetStreamBackend implements Backend {
     if (this.#access && !this.#access.connection.isClosed()) this.#access.connection.publish(subject, bytes)
   }
 
-  #heard(event: LogEvent): void {
+  #tellCore(event: LogEvent): void {
     this.#dependencies.step({ type: 'log', event })
   }
 
@@ -167,6 +168,9 @@ class JetStreamBackend implements Backend {
     this.#timer = setTimeout(() => void this.#connect(), retryMs)
   }
 
+  /**
+   * Sets up a new NATS connection: subscribes to announcements and surveys, and tells the core that NATS is reachable.
+   */
   async #start(connection: NatsConnection): Promise<void> {
     const { nats } = this.#dependencies
     this.#connection = connection
@@ -175,7 +179,7 @@ class JetStreamBackend implements Backend {
     connection.subscribe(formatAnnouncementSubject(this.#prefix), {
       callback: (error, message) => {
         const announcement = error ? undefined : decodeAnnouncement(message.data)
-        if (announcement) this.#heard({ type: 'heard', announcement })
+        if (announcement) this.#tellCore({ type: 'heard', announcement })
       },
     })
 
@@ -192,41 +196,46 @@ class JetStreamBackend implements Backend {
     }
 
     const access = { nats, connection, manager, denied: this.#denied }
-    void this.#watch(access)
+    void this.#watchConnection(access)
     this.#connected(access)
   }
 
-  async #watch(access: NatsAccess): Promise<void> {
+  /** Reports disconnects, reconnects and permission errors. Connects anew if the NATS client closes the connection. */
+  async #watchConnection(access: NatsAccess): Promise<void> {
     for await (const status of access.connection.status()) {
       if (this.#closed) return
       if (status.type === 'disconnect') this.#disconnected(`the connection to ${status.server} is lost`)
       if (status.type === 'reconnect') this.#connected(access)
       if (status.type === 'error' && status.error instanceof access.nats.transport.PermissionViolationError)
-        this.#deny(status.error.subject.replace(/\.[^.]+$/, '.*'))
+        this.#noteDenied(status.error.subject.replace(/\.[^.]+$/, '.*'))
     }
     this.#connectLater('the connection is closed')
   }
 
-  #deny(subject: string): void {
+  /** Logs that the NATS user lacks the permission for a subject, unless that was logged recently. */
+  #noteDenied(subject: string): void {
     if (this.#denied.has(subject)) return
     this.#denied.set(subject, true)
     this.#dependencies.report({ event: 'jetstream_denied', detail: { subject } })
   }
 
-  #refuse(name: string, reason: string): void {
+  /** Logs that NATS has refused a request for the tenant `name`, unless a refusal for it was logged recently. */
+  #noteRefused(name: string, reason: string): void {
     if (this.#refused.has(name)) return
     const tenant = describeTenant(name)
     this.#refused.set(name, `JetStream refuses a request for ${tenant} (${reason})`)
     this.#dependencies.report({ event: 'jetstream_refused', detail: { tenant, reason } })
   }
 
+  /** Logs that the connection to NATS is up, and tells the core that it may send requests. */
   #connected(access: NatsAccess): void {
     this.#access = access
     const server = access.connection.info?.server_name ?? ''
     this.#dependencies.report({ event: 'log_connected', detail: { server } })
-    this.#heard({ type: 'connected' })
+    this.#tellCore({ type: 'connected' })
   }
 
+  /** Logs the loss of the connection, closes all consumers, and tells the core that NATS is unreachable. */
   #disconnected(reason: string): void {
     if (this.#access || !this.#connection)
       this.#dependencies.report({ event: 'jetstream_disconnected', detail: { reason } })
@@ -234,9 +243,13 @@ class JetStreamBackend implements Backend {
     for (const tenant of this.#consumers.keys()) this.#closeConsumer(tenant)
     // Give the core a generic reason. Clients see it in error responses, so it must not reveal the addresses of the
     // NATS servers.
-    this.#heard({ type: 'away', reason: 'there is no connection; see jetstream_disconnected in the log of the node' })
+    this.#tellCore({
+      type: 'away',
+      reason: 'there is no connection; see jetstream_disconnected in the log of the node',
+    })
   }
 
+  /** Stops all timers and consumers, waits briefly for NATS to receive what was sent, and closes the connection. */
   async close(): Promise<void> {
     this.#closed = true
     this.#access = undefined
@@ -253,23 +266,24 @@ class JetStreamBackend implements Backend {
   }
 
   /** Runs a request and reports its result or failure to the core. */
-  async #answer(request: Question): Promise<void> {
+  async #runAndReport(request: Question): Promise<void> {
     const report = (result: TenantResult): void => {
-      if (!this.#closed) this.#heard({ tenant: request.tenant, ...result })
+      if (!this.#closed) this.#tellCore({ tenant: request.tenant, ...result })
     }
     let result: TenantResult
     try {
       if (!this.#access) throw new Error('there is no connection to NATS')
       result = await this.#run(this.#access, request, report)
     } catch (error) {
-      if (isLasting(error)) this.#refuse(request.tenant, error.message)
+      if (isLasting(error)) this.#noteRefused(request.tenant, error.message)
       result = createFailure(request, messageOf(error))
     }
 
     if (result.type === 'saved' && result.refused) {
-      for (const reason of result.refused.values()) this.#refuse(request.tenant, reason)
+      for (const reason of result.refused.values()) this.#noteRefused(request.tenant, reason)
     }
-    if (result.type === 'store_failed' && result.code === 'quota_exceeded') this.#refuse(request.tenant, result.reason)
+    if (result.type === 'store_failed' && result.code === 'quota_exceeded')
+      this.#noteRefused(request.tenant, result.reason)
     report(result)
   }
 
@@ -310,6 +324,7 @@ class JetStreamBackend implements Backend {
   }
 }
 
+/** Returns the event that tells the core that this request has failed. */
 const createFailure = (request: Question, reason: string): TenantResult => {
   if (request.type === 'open') return { type: 'open_failed', reason }
   if (request.type === 'read' || request.type === 'restore') return { type: 'broken', epoch: request.epoch, reason }

@@ -103,6 +103,10 @@ const parseUrls = (log: string): readonly URL[] =>
 /** The certificates and credentials for NATS, which a reload may replace. */
 export type NatsSecrets = Pick<BackendOptions, 'tls' | 'natsLogin'>
 
+/**
+ * Returns the credentials for one connection attempt: a user and password from the server URLs, a token, or a
+ * credentials file, which signs the server's `nonce`.
+ */
 const authenticate = ({ transport }: Nats, { natsLogin }: NatsSecrets, nonce?: string): Transport.Auth => {
   const { servers = '', token, credentials } = natsLogin ?? {}
   const login = parseUrls(servers).find(({ username }) => username !== '')

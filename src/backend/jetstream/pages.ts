@@ -44,7 +44,7 @@ export const pageLimits = {
   retryMs: 50,
 }
 
-const behind = 'a server has not caught up with the stream yet'
+const replicaLagReason = 'a server has not caught up with the stream yet'
 
 interface PageOptions extends NatsAccess, PageRange {
   readonly prefix: string
@@ -76,22 +76,22 @@ const lookUp = async (
   const { manager, prefix, tenant, until, purgedBefore = 0 } = options
   const name = formatStreamName(prefix, tenant)
   const before = await manager.streams.info(name)
-  const known = streamFrom(before)
+  const streamBefore = streamFrom(before)
   // Read the JetStream stream sequentially instead of looking up messages by subject, if messages were deleted manually
   // or a new stream leader has not caught up yet. Lookups would skip the missing messages without noticing. In a stream
   // with a purge, holes are expected.
-  const hasUnexplainedHoles = hasHoles(known) && purgedBefore < known.first
-  if (hasUnexplainedHoles || known.last < until) return undefined
+  const hasUnexplainedHoles = hasHoles(streamBefore) && purgedBefore < streamBefore.first
+  if (hasUnexplainedHoles || streamBefore.last < until) return undefined
 
   // `heads` has the next message of each subject. The page is built by taking the earliest of them again and again.
-  const start = Math.max(from, known.first)
-  const next = async (subject: string, seq: number) => {
+  const start = Math.max(from, streamBefore.first)
+  const findNext = async (subject: string, seq: number) => {
     const query = { seq, next_by_subj: subject }
     const found = seq > until ? null : await manager.streams.getMessage(name, query)
     return { subject, found, seq: Math.min(found?.seq ?? until + 1, until + 1) }
   }
   const subjects = [formatSubject(prefix, tenant), ...channels.map((each) => formatSubject(prefix, tenant, each))]
-  const heads = await Promise.all(subjects.map((subject) => next(subject, start)))
+  const heads = await Promise.all(subjects.map((subject) => findNext(subject, start)))
 
   const messages: JetStreamMessage[] = []
   const endMs = performance.now() + pageLimits.lookupMs
@@ -118,7 +118,7 @@ const lookUp = async (
       end = seq
       break
     }
-    heads.push(await next(subject, seq + 1))
+    heads.push(await findNext(subject, seq + 1))
   }
 
   const after = await manager.streams.info(name)
@@ -147,22 +147,27 @@ const scan = async (options: PageOptions): Promise<JetStreamPage> => {
   const fromSeq = typeof from === 'number' ? from : 0
   const sinceMs = typeof from === 'number' ? 0 : from.sinceMs
   const batch = Math.max(1, Math.min(pageLimits.scanned, until + 1 - fromSeq))
+
   const { page, serverMs } = await scanRaw(options, name, from, { batch, max_bytes: bytes })
   const info = await manager.streams.info(name)
   const stream = streamFrom(info)
   const start = page[0]?.seq ?? stream.last + 1
 
-  const skipped =
+  // If the page starts later than requested, ask the leader whether it still has the message just before the page.
+  const skippedMessage =
     start > Math.max(fromSeq, stream.first) && (await manager.streams.getMessage(name, { seq: start - 1 }))
   // A page may skip messages that are about to expire, because a replica can expire them before the leader does.
   // An empty page may not, because the skipped message could have been published after the scan.
   const maxAgeMs = info.config.max_age / nanosPerMs
   const expiredMs = maxAgeMs > 0 && page.length > 0 ? serverMs + requestMs - maxAgeMs : 0
-  const isReplicaBehind = skipped && skipped.time.getTime() >= Math.max(sinceMs, expiredMs)
-  // An empty page is also wrong if the leader has not reached `from` yet, or has stored a message since that time.
-  const expectsMessages = typeof from === 'number' ? from > stream.last : stream.lastMs >= sinceMs
-  const isWronglyEmpty = page.length === 0 && stream.messages > 0 && expectsMessages
-  if (isReplicaBehind || isWronglyEmpty) throw new Error(behind)
+  const isReplicaBehind = skippedMessage && skippedMessage.time.getTime() >= Math.max(sinceMs, expiredMs)
+
+  // An empty page for a sequence number is wrong if the leader's log ends before that number: the leader is lagging.
+  const isLeaderBehind = typeof from === 'number' && from > stream.last
+  // An empty page for a start time is wrong if the leader has a message that was stored at or after that time.
+  const hasMessageSinceStart = typeof from !== 'number' && stream.lastMs >= sinceMs
+  const isWronglyEmpty = page.length === 0 && stream.messages > 0 && (isLeaderBehind || hasMessageSinceStart)
+  if (isReplicaBehind || isWronglyEmpty) throw new Error(replicaLagReason)
 
   // If a purge may explain why the page starts late, the page begins where it was requested, with a hole.
   const mayStartWithHole = fromSeq > 0 && start <= (options.purgedBefore ?? 0)
@@ -172,7 +177,7 @@ const scan = async (options: PageOptions): Promise<JetStreamPage> => {
   const messages = page
     .slice(0, completeCount)
     .map(({ data, ...delivered }) => ({ ...delivered, batch: decodeBatch(data, tenant) }))
-  if (page.length > 0 && messages.length === 0) throw new Error(behind)
+  if (page.length > 0 && messages.length === 0) throw new Error(replicaLagReason)
   return { start: first, end: messages.at(-1)?.seq ?? start - 1, messages, stream }
 }
 

@@ -46,6 +46,10 @@ const plain = /^[A-Za-z0-9-][A-Za-z0-9_-]{0,63}$/
  */
 const encodedMax = 160
 
+/**
+ * Encodes a name for use in a subject or JetStream stream name. A plain name stays as it is. Any other name becomes `_`
+ * and its base64url form or, if that is too long, `__` and its hash.
+ */
 const encodeToken = (name: string): string => {
   if (plain.test(name)) return name
   const text = Buffer.from(name).toString('base64url')
@@ -128,6 +132,7 @@ export const openStream = async (
   // Record the creation time, and raise `max_age` to what this node's flags need. The next call retries a failure.
   const description = `Carillon: ${describeTenant(tenant)}, created ${createdOf(info)}`
   const { max_age: age } = info.config
+  // A `max_age` of 0 means no limit, and stays as it is.
   const isUnlimited = !age
   const max_age = isUnlimited ? age : Math.max(age, ageMsOf(options, tenant) * nanosPerMs)
   const isOutdated = description !== info.config.description || max_age > age
@@ -137,6 +142,7 @@ export const openStream = async (
   }
 
   const stream = streamFrom(info)
+  // Find out whether the newest message was deleted, so that a node that loads the tenant does not wait for it.
   let lacksLast = false
   if (hasHoles(stream) && kindOf(tenant) !== 'values') {
     const last = await access.manager.streams.getMessage(name, { seq: stream.last })
@@ -250,6 +256,7 @@ const create = async (access: NatsAccess, options: JetStreamOptions, tenant: str
 const mayBeFull = ({ config, state }: Pick<StreamInfo, 'config' | 'state'>): boolean =>
   config.max_bytes > 0 && state.first_seq > 1 && 2 * state.bytes > config.max_bytes
 
+/** Converts the info that NATS reports for a JetStream stream into the description that the core uses. */
 export const streamFrom = ({ config, created, state }: StreamInfo): JetStreamDescription => ({
   id: createStreamId(config.name, createdOf({ config, created, state })),
   name: config.name,
@@ -278,7 +285,7 @@ const confirmMs = 2000
 /** The bytes reserved for the message id header, which NATS counts towards the size of the message. */
 const headerBytes = 128
 /** The JetStream error code for a message that exceeds the JetStream stream's maximum message size. */
-const tooLarge = 10054
+const tooLargeCode = 10054
 
 /** Returns the sequence number in the response to a write, or throws the error of NATS with its `code`. */
 export const readConfirmation = (reply: Msg): number => {
@@ -308,7 +315,7 @@ export const store = async (
     const reply = await connection.request(subject, data, { timeout: confirmMs, headers })
     return { type: 'stored', ticket, seq: readConfirmation(reply) }
   } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === tooLarge) return refused(error.message)
+    if (error instanceof Error && 'code' in error && error.code === tooLargeCode) return refused(error.message)
     if (isLasting(error))
       return {
         ...failed(`NATS refuses the message: ${error.message}`),

@@ -26,19 +26,19 @@ export const saveValues = async (
 ): Promise<TenantResult> => {
   const { nats, connection, manager } = access
   const prefix = options.jetstreamPrefix
-  const own = valueTenantOf(tenant)
-  const name = formatStreamName(prefix, own)
+  const valueTenant = valueTenantOf(tenant)
+  const name = formatStreamName(prefix, valueTenant)
 
-  const find = async (channel: string) => {
-    const subject = formatSubject(prefix, own, channel)
+  const findSaved = async (channel: string) => {
+    const subject = formatSubject(prefix, valueTenant, channel)
     const last = await manager.streams.getMessage(name, { last_by_subj: subject })
     return { subject, seq: last?.seq ?? 0, saved: last && decodeValue(last.data, tenant) }
   }
 
   // The JetStream stream's maximum age is that of the longest retention rule. So NATS would keep a value with a shorter
   // age long after it has expired.
-  const drop = async (channel: string, index: number): Promise<void> => {
-    const { seq, saved } = await find(channel)
+  const deleteIfExpired = async (channel: string, index: number): Promise<void> => {
+    const { seq, saved } = await findSaved(channel)
     if (!saved) return
     const hasExpired = (saved.message.lastValue?.untilMs ?? 0) <= serverMs
     const isPurged = saved.offset < (purgedBefore[index] ?? 0)
@@ -47,7 +47,7 @@ export const saveValues = async (
 
   // A compare-and-set, which is repeated until `untilMs` if another node writes the subject in between.
   const save = async (value: SavedValue, untilMs: number): Promise<void> => {
-    const { subject, seq, saved } = await find(value.message.channel)
+    const { subject, seq, saved } = await findSaved(value.message.channel)
     if (saved && !replaces(value, saved)) return
     if (performance.now() > untilMs) throw new Error('saving a last value took too long')
     const headers = nats.transport.headers()
@@ -60,9 +60,9 @@ export const saveValues = async (
   }
 
   // A deletion that fails is repeated by the next load.
-  await Promise.allSettled(expired.map(drop))
+  await Promise.allSettled(expired.map(deleteIfExpired))
 
-  const opened = values.length > 0 ? openStream(access, options, { tenant: own, creates: true }) : undefined
+  const opened = values.length > 0 ? openStream(access, options, { tenant: valueTenant, creates: true }) : undefined
   // The marker of a purge may have to last longer than the values of any rule. If the JetStream stream dropped it
   // earlier, purged messages would become readable again.
   const markers = values.filter(({ message }) => isMarkerName(message.channel))
@@ -75,7 +75,7 @@ export const saveValues = async (
   const raised = markers.length > 0 ? raiseAge() : undefined
 
   const refused = new Map<string, string>()
-  const attempt = async (value: SavedValue): Promise<void> => {
+  const saveOrNoteRefusal = async (value: SavedValue): Promise<void> => {
     try {
       await (markers.includes(value) ? raised : opened)
       await save(value, performance.now() + requestMs)
@@ -84,7 +84,7 @@ export const saveValues = async (
       refused.set(value.message.channel, `NATS refuses to save it in the stream ${name}: ${error.message}`)
     }
   }
-  await Promise.all(values.map(attempt))
+  await Promise.all(values.map(saveOrNoteRefusal))
   return { type: 'saved', ticket, refused }
 }
 
@@ -95,17 +95,17 @@ export const restoreValues = async (
   { tenant, epoch, from }: Extract<LogRequest, { type: 'restore' }>,
 ): Promise<TenantResult> => {
   const prefix = options.jetstreamPrefix
-  const own = valueTenantOf(tenant)
+  const valueTenant = valueTenantOf(tenant)
   // Create a missing JetStream stream rather than believe that there are no values: a server that has just started may
   // not know of the stream yet. If NATS has no room for it, then it does not exist.
-  const stream = await openStream(access, options, { tenant: own, creates: true }).catch(ignoreFull)
+  const stream = await openStream(access, options, { tenant: valueTenant, creates: true }).catch(ignoreFull)
   if (!stream) return { type: 'restored', epoch, values: [] }
 
   // Write an empty message to learn where the JetStream stream ends. A read is not reliable, because a new leader
   // responds to reads before it has applied its log. If NATS is full and refuses the write, the read's result must
   // suffice.
   const writtenSeq = await access.connection
-    .request(formatSubject(prefix, own), '', { timeout: requestMs })
+    .request(formatSubject(prefix, valueTenant), '', { timeout: requestMs })
     .then(readConfirmation)
     .catch(ignoreFull)
   const last = writtenSeq || stream.last

@@ -42,6 +42,7 @@ class MessageList {
     return this.#heads.length === 0
   }
 
+  /** Appends a message to the circular list of its origin. The newest message is the one before the head. */
   push(entry: Entry): void {
     const head = this.#heads.find(({ origin }) => origin === entry.origin)
     if (head) head.older.linkTo(entry)
@@ -49,6 +50,7 @@ class MessageList {
     entry.linkTo(head ?? entry)
   }
 
+  /** Unlinks a message from its origin's circular list. If it was the head, the next message becomes the head. */
   remove(entry: Entry): void {
     const { older, newer } = entry
     const index = this.#heads.findIndex((head) => head.is(entry))
@@ -95,6 +97,9 @@ class Account implements Evictable {
     this.shares = createShares(rule, this)
   }
 
+  /**
+   * Evicts this publisher's oldest message, and up to `bytesMax` bytes of its batch. Returns false if nothing is left.
+   */
   evictOldest(bytesMax = 0): boolean {
     const { oldest } = this.messages
     // Only messages that are charged to a publisher's account can be evicted, and the newest messages are normally not
@@ -104,6 +109,9 @@ class Account implements Evictable {
     return true
   }
 
+  /**
+   * Removes this publisher's empty channels, oldest first, while `isNeeded` returns true. Returns false if it has none.
+   */
   dropDead(isNeeded: () => boolean): boolean {
     if (!this.dead?.channels.size) return false
     for (const channel of this.dead.channels) {
@@ -158,9 +166,9 @@ export class Accounts {
   }
 
   /**
-   * Charges the next batch of messages to its publisher's memory account, unless the batch is among the store's newest
-   * messages, which are exempt. Returns the number of messages charged. If that is 0, the caller must remove this store
-   * from `Eviction.uncharged`.
+   * Charges the oldest uncharged messages to their publisher, about `countMax` at most, unless only the store's newest
+   * messages (`recentShare`) are left. Returns the number of messages charged. If that is 0, the caller must remove
+   * this store from `Eviction.uncharged`.
    */
   chargeNext(countMax: number): number {
     const { bytes, heap } = this.#recent
@@ -170,6 +178,7 @@ export class Accounts {
     return count
   }
 
+  /** Adds message bytes and heap bytes to the totals of this store and of the node. Negative amounts release them. */
   #addTotal(bytes: number, heap: number): void {
     this.bytes += bytes
     this.#heap += heap
@@ -207,7 +216,7 @@ export class Accounts {
       const retention = retentionOf(entries[i] as Entry)
       const isAlike = (entry: Entry): boolean =>
         entry.publisher === publisher && entry.tenant === tenant && retentionOf(entry) === retention
-      const account = this.#open({ tenant, retention }, publisher)
+      const account = this.#findOrAddAccount({ tenant, retention }, publisher)
       const { messages, shares } = account
       const wasEmpty = messages.isEmpty
 
@@ -222,6 +231,7 @@ export class Accounts {
         heap += heapOf(entry)
       }
 
+      // The account's own heap memory is added with its first message, and released with its last message.
       if (wasEmpty || messages.isEmpty) this.#addTotal(0, count * costs.account)
       shares.bytes.add(count * bytes)
       shares.heap.add(count * heap)
@@ -235,8 +245,8 @@ export class Accounts {
    */
   assign(channel: Channel, publisher: string | undefined): void {
     if (channel.publisher === publisher && channel.ring.length > 1) return
-    const previous = channel.publisher === undefined ? undefined : this.#open(channel, channel.publisher)
-    const next = publisher === undefined ? undefined : this.#open(channel, publisher)
+    const previous = channel.publisher === undefined ? undefined : this.#findOrAddAccount(channel, channel.publisher)
+    const next = publisher === undefined ? undefined : this.#findOrAddAccount(channel, publisher)
     channel.publisher = next?.publisher
 
     // A channel without messages is also listed in `dead`, from which channels are removed first.
@@ -251,6 +261,7 @@ export class Accounts {
     if (previous) this.#countChannel(previous, channel, -1)
   }
 
+  /** Adds a channel's memory to a publisher's account if `count` is 1, or subtracts it if `count` is -1. */
   #countChannel(account: Account, { tenant, name, floorBytes }: Channel, count: 1 | -1): void {
     const { channels } = account.shares
     const isFirst = channels.amount === 0
@@ -265,11 +276,14 @@ export class Accounts {
     this.#closeIfEmpty(account)
   }
 
-  #open({ tenant: name, retention }: Pick<Channel, 'tenant' | 'retention'>, publisher: string): Account {
+  /**
+   * Returns a publisher's account within a tenant and retention rule, and creates whichever of the three is missing.
+   */
+  #findOrAddAccount({ tenant: name, retention }: Pick<Channel, 'tenant' | 'retention'>, publisher: string): Account {
     let tenant = this.#tenants.get(name)
     let rule = tenant?.rules.get(retention)
-    const known = rule?.publishers.get(publisher)
-    if (known) return known
+    const existing = rule?.publishers.get(publisher)
+    if (existing) return existing
 
     tenant ??= { name, rules: new Map(), ...createShares(this.usage.eviction) }
     rule ??= { retention, publishers: new Map(), ...createShares(tenant) }
@@ -280,6 +294,7 @@ export class Accounts {
     return account
   }
 
+  /** Deletes an account that has neither messages nor channels, and its rule and tenant if they are then empty too. */
   #closeIfEmpty({ messages, shares, tenant, rule, publisher }: Account): void {
     if (!messages.isEmpty || shares.channels.amount > 0) return
     rule.publishers.delete(publisher)

@@ -56,9 +56,10 @@ export abstract class ChannelMap {
   }
 
   find(tenant: string, name: string): Channel | undefined {
-    return this.#of(tenant)?.channels.get(name)
+    return this.#findTenant(tenant)?.channels.get(name)
   }
 
+  /** Returns those of the named channels and patterns that exist at this node. */
   findAll({ tenant, channels: names }: Pick<Subscribe, 'tenant' | 'channels'>): Channel[] {
     // Handle the common case of one channel with an array literal, because waiting polls keep the returned array.
     // Pushing to an empty array would make V8 reserve 17 slots.
@@ -83,7 +84,7 @@ export abstract class ChannelMap {
     const { tenant, glob, searchFrom } = pattern
     if (searchFrom === undefined) return 0
     let work = 0
-    for (const channel of this.#of(tenant)?.names?.from(searchFrom) ?? []) {
+    for (const channel of this.#findTenant(tenant)?.names?.from(searchFrom) ?? []) {
       if (!channel.name.startsWith(glob.prefix)) break
       pattern.searchFrom = channel.name
       if (work > 0 && work >= workMax) return work
@@ -102,9 +103,10 @@ export abstract class ChannelMap {
 
   /** Yields a tenant's channels that retain messages or floors, in the order of their names, starting at `name`. */
   protected sortedFrom(tenant: string, name: string): Iterable<Channel> {
-    return this.#of(tenant)?.names?.from(name) ?? []
+    return this.#findTenant(tenant)?.names?.from(name) ?? []
   }
 
+  /** Adds a matching channel to a pattern, which inherits the channel's floors and is charged for the link's memory. */
   #link(pattern: Pattern, channel: Channel): void {
     pattern.channels.add(channel)
     pattern.isAllLastValue &&= channel.isLastValue
@@ -112,8 +114,9 @@ export abstract class ChannelMap {
     this.addHeap(pattern, costs.match)
   }
 
+  /** Creates and registers a channel, or a pattern if the name is that of a pattern. It must not exist yet. */
   protected add(tenant: string, name: string): Channel {
-    const tenantChannels = this.#of(tenant) ?? this.#begin(detachString(tenant))
+    const tenantChannels = this.#findTenant(tenant) ?? this.#addTenant(detachString(tenant))
     const { name: tenantName, channels, patterns } = tenantChannels
     const Kind = isPatternName(name) ? Pattern : Channel
     const channel = new Kind(tenantName, detachString(name), this.#records, this.rules.of(tenantName, name))
@@ -129,16 +132,17 @@ export abstract class ChannelMap {
    */
   protected index(channel: Channel): void {
     if (isMarkerName(channel.name)) return
-    const tenant = this.#of(channel.tenant)
+    const tenant = this.#findTenant(channel.tenant)
     const patterns = tenant?.patterns.matching(channel.name) ?? []
     tenant?.names?.add(channel)
     if (patterns.length > 0) channel.patterns = patterns.slice()
     for (const pattern of patterns) this.#link(pattern, channel)
   }
 
+  /** Undoes `index`: removes a channel from the sorted name index, and from the patterns that match it. */
   protected unindex(channel: Channel): void {
     if (isMarkerName(channel.name)) return
-    this.#of(channel.tenant)?.names?.delete(channel)
+    this.#findTenant(channel.tenant)?.names?.delete(channel)
     for (const pattern of channel.patterns) {
       const wasLinked = pattern.channels.delete(channel)
       if (wasLinked) this.addHeap(pattern, -costs.match)
@@ -146,8 +150,9 @@ export abstract class ChannelMap {
     channel.patterns = []
   }
 
+  /** Removes a channel or pattern from the map, and its tenant too if that has no other channel. */
   protected delete(channel: Channel): void {
-    const tenant = this.#of(channel.tenant)
+    const tenant = this.#findTenant(channel.tenant)
     tenant?.channels.delete(channel.name)
     if (channel instanceof Pattern) {
       tenant?.patterns.delete(channel)
@@ -158,12 +163,12 @@ export abstract class ChannelMap {
     this.#recent = undefined
   }
 
-  #of(name: string): TenantChannels | undefined {
+  #findTenant(name: string): TenantChannels | undefined {
     if (this.#recent?.name !== name) this.#recent = this.#tenants.get(name)
     return this.#recent
   }
 
-  #begin(name: string): TenantChannels {
+  #addTenant(name: string): TenantChannels {
     const tenant = new TenantChannels(name)
     this.#tenants.set(name, tenant)
     return tenant

@@ -11,7 +11,7 @@ import { Accounts } from './accounts.js'
 import { type Channel, Pattern } from './channel.js'
 import { ChannelMap } from './channel-map.js'
 import { Glob } from './glob.js'
-import { isPatternName, kindOf, namesIn, plainName, splitPresenceName } from './names.js'
+import { isPatternName, kindOf, namesIn, plainName, presenceKindOf } from './names.js'
 import { costs, includedFloors, type Usage } from './usage.js'
 
 /**
@@ -120,6 +120,7 @@ export abstract class ChannelRegistry extends ChannelMap {
     const { tenant, heapBytes, principal: previous } = channel
     maintenance.release(previous, channel)
     holdings.release(previous, channel)
+    // The tenant's usage stays the same (the amount 0). Only the user's charge moves.
     memory.add(tenant, 0, previous, -heapBytes)
     channels.add(tenant, 0, previous, -1)
 
@@ -140,15 +141,15 @@ export abstract class ChannelRegistry extends ChannelMap {
   /** Returns a refusal if these new leases, states or patterns would take a user beyond `maintenanceLimits`. */
   #checkMaintenance(principal: string, names: readonly string[]): Refusal | undefined {
     const { overlappingPatterns } = maintenanceLimits
-    const isJoin = names.some((name) => isPatternName(name) || splitPresenceName(name)[3] === 'lease')
+    const isJoin = names.some((name) => isPatternName(name) || presenceKindOf(name) === 'lease')
     const count = isJoin ? maintenanceLimits.count : maintenanceLimits.withStates
-    const own = this.usage.maintenance.get(principal) ?? new Set()
-    if (own.size + names.length > count)
+    const held = this.usage.maintenance.get(principal) ?? new Set()
+    if (held.size + names.length > count)
       return overUserQuota(`a user has at most ${count} rooms, states and patterns at a node: unused ones soon expire`)
 
     const added = names.filter(isPatternName).map((name) => new Glob(plainName(name)))
     if (added.length === 0) return undefined
-    const existing = [...own].flatMap((channel) => (channel instanceof Pattern ? channel.glob : []))
+    const existing = [...held].flatMap((channel) => (channel instanceof Pattern ? channel.glob : []))
     const prefixes = [...added, ...existing].map(({ prefix }) => prefix)
     if (countOverlap(prefixes) <= overlappingPatterns) return undefined
     return overUserQuota(
@@ -181,9 +182,10 @@ export abstract class ChannelRegistry extends ChannelMap {
     this.addHeap(channel, bytes - floorBytes)
   }
 
+  /** Returns the channel with this name. If there is none, creates it and charges its heap memory. */
   open(tenant: string, name: string): Channel {
-    const known = this.find(tenant, name)
-    if (known) return known
+    const existing = this.find(tenant, name)
+    if (existing) return existing
     const channel = this.add(tenant, name)
     this.addHeap(channel, costs.channel + name.length)
     return channel

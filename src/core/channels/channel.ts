@@ -436,6 +436,7 @@ export class WaitingSubscription extends TimeoutNode {
     return this.isPush && !this.isBehind
   }
 
+  /** Adds this subscription to the subscriber list of each of its channels, and remembers its index in each list. */
   join(): void {
     const { channels } = this
     const [only] = channels

@@ -46,7 +46,7 @@ export class Channels extends ChannelRegistry {
    */
   #pass = 1
   /** The channels from which messages were evicted since the last call of `#finishEviction`. */
-  #losers: Channel[] = []
+  #evictedFrom: Channel[] = []
   /**
    * The messages that were evicted from all their channels since the last call of `#finishEviction`, and are waiting to
    * be freed.
@@ -120,7 +120,8 @@ export class Channels extends ChannelRegistry {
     return dirty
   }
 
-  #touch(channel: Channel): void {
+  /** Queues a channel for the next wake-up of subscribers, unless it has none or is already queued. */
+  #markChanged(channel: Channel): void {
     if (channel.changedIn === this.#round || channel.subscribers.length === 0) return
     channel.changedIn = this.#round
     this.#dirty.push(channel)
@@ -131,15 +132,15 @@ export class Channels extends ChannelRegistry {
    * call this method: waiting subscribers have already received the evicted message, or are about to be woken for it.
    */
   #wake(channel: Channel): void {
-    this.#touch(channel)
-    for (const pattern of channel.patterns) this.#touch(pattern)
+    this.#markChanged(channel)
+    for (const pattern of channel.patterns) this.#markChanged(pattern)
   }
 
   /**
    * Notifies the memory accounting, presence tracking and the matching patterns that a channel has gained or lost
    * messages.
    */
-  #changed(channel: Channel, hasLost: boolean): void {
+  #noteContentChanged(channel: Channel, hasLost: boolean): void {
     const { last } = channel.ring
     if (!last) channel.hasValue = false
     // A pinned message is never evicted to free memory, so its channel is in no publisher's account.
@@ -160,10 +161,10 @@ export class Channels extends ChannelRegistry {
    */
   keep(run: Run, nowMs: number): Repeat | undefined {
     this.nowMs = nowMs
-    const first = this.dedupKeys.admit(run[0], nowMs)
-    if (first) this.#discard(run[0])
+    const original = this.dedupKeys.admit(run[0], nowMs)
+    if (original) this.#discard(run[0])
     else this.#insert(run)
-    return first
+    return original
   }
 
   /**
@@ -193,6 +194,10 @@ export class Channels extends ChannelRegistry {
     entry.origin.drop(entry.seq)
   }
 
+  /**
+   * Adds a run of messages to their channels and to the memory accounting. Then evicts whatever they replace or push
+   * out, and the new messages themselves if they are already purged or too old.
+   */
   #insert(run: Run): void {
     const { origin, seq, acceptedAtMs, lastValue } = run[0]
     const channels = this.#fillRings(run)
@@ -200,9 +205,9 @@ export class Channels extends ChannelRegistry {
     // Replace the publisher's name in the records with the equal string that the channel already holds. Each request
     // brings its own copy of the name, so the node would otherwise keep one extra string for each request whose
     // messages it retains.
-    const shared = channels[0]?.publisher === run[0].publisher ? channels[0].publisher : run[0].publisher
+    const sharedPublisher = channels[0]?.publisher === run[0].publisher ? channels[0].publisher : run[0].publisher
     for (const entry of run) {
-      entry.publisher = shared
+      entry.publisher = sharedPublisher
       entry.kept = true
       entry.isPinned = lastValue !== undefined || channelsOf(entry)[0]?.retention.pinnedMs !== undefined
     }
@@ -220,6 +225,7 @@ export class Channels extends ChannelRegistry {
       this.#finishEviction()
     }
 
+    // A message that arrives late may be covered by a purge that was committed before it arrived.
     const { time } = lastValue?.original ?? run[0]
     if (time <= this.purges.latest) this.#purgeNew(run)
 
@@ -247,7 +253,7 @@ export class Channels extends ChannelRegistry {
     for (const entry of run) {
       const { channelRef } = entry
       if (channelRef instanceof Channel && channelRef.metIn === pass) channelRef.ring.push(entry)
-      else this.#enter(entry, pass, channels)
+      else this.#addToRings(entry, pass, channels)
     }
     for (const tap of this.taps) {
       for (const entry of run) tap(entry)
@@ -259,7 +265,7 @@ export class Channels extends ChannelRegistry {
    * Inserts a message into the buffer of each channel that it was published to, and updates those channels'
    * bookkeeping. The channels are appended to the output array `channels`.
    */
-  #enter(entry: Entry, pass: number, channels: Channel[]): void {
+  #addToRings(entry: Entry, pass: number, channels: Channel[]): void {
     const { channelRef } = entry
     // Look up or create the record's channel, unless that was already done when the record arrived and the channel
     // still exists.
@@ -270,7 +276,7 @@ export class Channels extends ChannelRegistry {
       // the batch arrived late and the buffer already has newer messages.
       if (channel.ring.insert(entry)) channel.metIn = pass
       this.#wake(channel)
-      this.#changed(channel, false)
+      this.#noteContentChanged(channel, false)
       channels.push(channel)
     }
   }
@@ -369,12 +375,13 @@ export class Channels extends ChannelRegistry {
     const { lastValue, origin, seq, expiresMs } = entry
     // `#evictFrom` raises no floor for a last value with a TTL, because it assumes that a newer value has replaced it.
     // A purged value has no replacement, so raise the floor here. Subscribers that missed the value then get a gap.
-    if (lastValue && !lastValue.original && expiresMs > this.nowMs) this.#raise(channel, origin, seq, this.nowMs)
+    if (lastValue && !lastValue.original && expiresMs > this.nowMs) this.#raiseFloor(channel, origin, seq, this.nowMs)
     if (channelsOf(entry).length === 1) this.#expire(entry)
     else this.#evictFrom(channel, entry)
     this.#finishEviction()
   }
 
+  /** Finds or creates the channel of a record, or all its channels if it was published to several. */
   #openFor({ tenant, channel }: Entry): Channel | SharedChannels {
     if (!isJoined(channel)) return this.open(tenant, channel)
     const channels = namesIn(channel).map((name) => this.open(tenant, name))
@@ -450,11 +457,11 @@ export class Channels extends ChannelRegistry {
       isLogDiscarded || (lastValue && (lastValue.original || seq <= Math.max(origin.evictedUpTo, origin.expiredUpTo)))
     const isLoss = entry.ttlMs === undefined || (entry.expiresMs > this.nowMs && !isReplaced)
     if (isLoss && !isReportedAnyway) {
-      this.#raise(channel, entry.origin, entry.seq, this.nowMs)
+      this.#raiseFloor(channel, entry.origin, entry.seq, this.nowMs)
       channel.noteEvicted(entry)
     }
 
-    if (channel.metIn !== this.#pass) this.#losers.push(channel)
+    if (channel.metIn !== this.#pass) this.#evictedFrom.push(channel)
     channel.metIn = this.#pass
 
     // A message with several channels is freed only when its last channel evicts it.
@@ -469,18 +476,21 @@ export class Channels extends ChannelRegistry {
 
   /** Frees the messages that `#evictFrom` has removed, and updates each of their channels and accounts once. */
   #finishEviction(): void {
-    if (this.#losers.length === 0) return
-    const { losers, evicted } = this.#takeEvicted()
+    if (this.#evictedFrom.length === 0) return
+    const { channels, evicted } = this.#takeEvicted()
     // Update the accounts first, so that no message is evicted a second time if the code below throws.
     this.#charge(evicted, -1)
     for (const entry of evicted) entry.kept = false
-    for (const channel of losers) this.#changed(channel, true)
+    for (const channel of channels) this.#noteContentChanged(channel, true)
     for (const entry of evicted) this.#discard(entry)
   }
 
-  #takeEvicted(): { losers: Channel[]; evicted: Entry[] } {
-    const taken = { losers: this.#losers, evicted: this.#evicted }
-    this.#losers = []
+  /**
+   * Returns the messages that `#evictFrom` has removed and their channels, and empties both lists for the next round.
+   */
+  #takeEvicted(): { channels: Channel[]; evicted: Entry[] } {
+    const taken = { channels: this.#evictedFrom, evicted: this.#evicted }
+    this.#evictedFrom = []
     this.#evicted = []
     this.#pass++
     return taken
@@ -545,14 +555,14 @@ export class Channels extends ChannelRegistry {
     const channel = this.open(floor.tenant, floor.channel)
     const knownSeq = channel.floors.get(origin)?.seq ?? 0
     if (floor.id && floor.seq > knownSeq) channel.lastEvicted = { origin, id: detachString(floor.id) }
-    this.#raise(channel, origin, floor.seq, nowMs)
+    this.#raiseFloor(channel, origin, floor.seq, nowMs)
     this.#noteLateLoss(this.purges.covering(floor.tenant, floor.channel, 0))
     this.countChannel(channel)
     this.#wake(channel)
-    this.#changed(channel, true)
+    this.#noteContentChanged(channel, true)
   }
 
-  #raise(channel: Channel, origin: OriginLog, seq: number, nowMs: number): void {
+  #raiseFloor(channel: Channel, origin: OriginLog, seq: number, nowMs: number): void {
     channel.raise(origin, seq, nowMs)
     origin.highestFloor = Math.max(origin.highestFloor, seq)
     this.floorListener?.raised(channel, origin, seq)
@@ -560,7 +570,7 @@ export class Channels extends ChannelRegistry {
 
   /** Marks all channels as changed, so all subscribers are checked. */
   touchAll(): void {
-    for (const channel of this.all()) this.#touch(channel)
+    for (const channel of this.all()) this.#markChanged(channel)
   }
 
   /**
@@ -571,8 +581,8 @@ export class Channels extends ChannelRegistry {
   sweep(nowMs: number, isNew = true): void {
     this.nowMs = nowMs
     const { rules, options } = this
-    const atMs = nowMs - floorRetentions * options.retentionMs
-    const into = rules.ordinaryFloor
+    const mergeBeforeMs = nowMs - floorRetentions * options.retentionMs
+    const sharedFloor = rules.ordinaryFloor
     if (isNew) {
       this.removeReleased(sweepCount)
       this.#sweepLeft = sweepCount
@@ -595,9 +605,9 @@ export class Channels extends ChannelRegistry {
       if (hasRemovedPatterns) channel.patterns = channel.patterns.filter(({ gone }) => !gone)
       const isDone = this.#dropExpired(channel, nowMs)
       if (!isDone) this.#interrupted = channel
-      if (rules.isLongLived(channel.retention)) channel.mergeFloors(atMs - rules.ages[0], 'evictedUpTo')
-      else channel.mergeFloors(atMs, into)
-      channel.markOldValue(atMs - options.retentionMs, into)
+      if (rules.isLongLived(channel.retention)) channel.mergeFloors(mergeBeforeMs - rules.ages[0], 'evictedUpTo')
+      else channel.mergeFloors(mergeBeforeMs, sharedFloor)
+      channel.markOldValue(mergeBeforeMs - options.retentionMs, sharedFloor)
       this.dropIfUnused(channel)
       this.chargeFloors(channel)
     }

@@ -87,7 +87,7 @@ export class DedupKeys {
 
   /** True if the producer's message with this sequence number is already stored. */
   has(tenant: string, dedupKey: DedupKey, number: number): boolean {
-    return this.#cover(tenant, dedupKey, number) !== undefined
+    return this.#findCoveringRecord(tenant, dedupKey, number) !== undefined
   }
 
   /**
@@ -104,9 +104,9 @@ export class DedupKeys {
   /** Returns the stored message of which a new message is a duplicate, or undefined if it is new. */
   find(message: NewMessage, nowMs: number): Repeat | undefined {
     const { tenant, dedupKey, number = 0 } = message
-    const dedupRecord = dedupKey && this.#cover(tenant, dedupKey, number)
-    if (!dedupKey || !dedupRecord || this.#isOver(dedupRecord, nowMs)) return undefined
-    return this.#describe(dedupRecord, dedupKey, message)
+    const dedupRecord = dedupKey && this.#findCoveringRecord(tenant, dedupKey, number)
+    if (!dedupKey || !dedupRecord || this.#hasExpired(dedupRecord, nowMs)) return undefined
+    return this.#describeOriginal(dedupRecord, dedupKey, message)
   }
 
   /**
@@ -116,11 +116,11 @@ export class DedupKeys {
   admit(entry: Entry, nowMs: number): Repeat | undefined {
     const { tenant, dedupKey, number } = entry
     if (!dedupKey) return undefined
-    const dedupRecord = this.#cover(tenant, dedupKey, number)
+    const dedupRecord = this.#findCoveringRecord(tenant, dedupKey, number)
     // The accepting node has already checked the records up to `keyCheckedUpTo`.
     const isUnchecked = dedupRecord && dedupRecord.time > (dedupKey.keyCheckedUpTo ?? 0)
-    if (isUnchecked && !this.#isOver(dedupRecord, nowMs - graceMs))
-      return this.#describe(dedupRecord, dedupKey, entry.borrow())
+    if (isUnchecked && !this.#hasExpired(dedupRecord, nowMs - graceMs))
+      return this.#describeOriginal(dedupRecord, dedupKey, entry.borrow())
     this.hold(entry)
     return undefined
   }
@@ -129,7 +129,7 @@ export class DedupKeys {
    * Returns the id of a duplicate's original, with a conflict if the two differ in content. With an idempotency key,
    * their digests are compared. For a producer, the payloads are compared, if the original's payload is still stored.
    */
-  #describe(dedupRecord: Entry, dedupKey: DedupKey, message: NewMessage): Repeat {
+  #describeOriginal(dedupRecord: Entry, dedupKey: DedupKey, message: NewMessage): Repeat {
     const { tenant, number = 0 } = message
     if (dedupKey.digest !== undefined) {
       const isSameContent = dedupKey.digest === dedupRecord.dedupKey?.digest
@@ -143,9 +143,9 @@ export class DedupKeys {
       const later = this.#entry(cell)
       const distance = later.number - number
       if (distance > later.preceding) continue
-      const first = later.origin.at(later.seq - distance)
-      const isOther = first && first.contentBytes > 0 && differs(first.borrow(), message)
-      return { id: idBefore(later, distance), conflict: isOther ? keyConflict : undefined }
+      const original = later.origin.at(later.seq - distance)
+      const hasOtherContent = original && original.contentBytes > 0 && differs(original.borrow(), message)
+      return { id: idBefore(later, distance), conflict: hasOtherContent ? keyConflict : undefined }
     }
 
     // This publish is a duplicate of a stored message whose exact id is no longer known. Respond with the id of a later
@@ -240,7 +240,7 @@ export class DedupKeys {
   /**
    * Each record retained for duplicate detection covers a range of a producer's sequence numbers. This method merges
    * the range of the new record at `index` with the earlier ranges that it overlaps or touches. All records in the
-   * merged range get the same range start, `since`, as `#cover` expects.
+   * merged range get the same range start, `since`, as `#findCoveringRecord` expects.
    */
   #joinRanges(cells: readonly number[], index: number, entry: Entry): void {
     const { number, since } = entry
@@ -267,7 +267,7 @@ export class DedupKeys {
     entry.isDedupRecord = true
     if (Array.isArray(dedupRecords)) dedupRecords[dedupRecords.length - 1] = entry.cell
     else dedupKeys.set(dedupKey.key, entry.cell)
-    letGo(previous)
+    releaseDedupRecord(previous)
     return true
   }
 
@@ -284,7 +284,7 @@ export class DedupKeys {
       const dedupRecord = this.#entry(cell)
       const nextSince = this.#entryOrNone(cells[i + 1])?.since ?? ackedBelow
       if (nextSince <= dedupRecord.number) {
-        letGo(dedupRecord)
+        releaseDedupRecord(dedupRecord)
       } else {
         cells[kept] = cell
         kept++
@@ -295,7 +295,7 @@ export class DedupKeys {
 
   #drop(cells: number[], index: number): void {
     const [cell] = cells.splice(index, 1)
-    letGo(this.#entry(cell))
+    releaseDedupRecord(this.#entry(cell))
   }
 
   /**
@@ -306,7 +306,7 @@ export class DedupKeys {
     const { orderedLog, budgets } = this.context
     const hasDedupRecords = budgets.keys.dedupRecords + budgets.producers.dedupRecords > 0
     const isDue = (entry: Entry): boolean => {
-      const isStillNeeded = entry.isDedupRecord && !this.#isOver(entry, nowMs - graceMs)
+      const isStillNeeded = entry.isDedupRecord && !this.#hasExpired(entry, nowMs - graceMs)
       if (isStillNeeded || !eviction.mayContinue()) return false
       eviction.work++
       return true
@@ -325,6 +325,7 @@ export class DedupKeys {
     this.#releaseWhile(origin, (entry) => entry.seq <= seq)
   }
 
+  /** Releases the dedup records of one log in order, from where the last call stopped, while `isDue` returns true. */
   #releaseWhile(origin: OriginLog, isDue: (entry: Entry) => boolean): void {
     let seq = this.#expiredUpTo.get(origin) ?? 0
     let entry = origin.next(seq, origin.committed)
@@ -336,6 +337,9 @@ export class DedupKeys {
     this.#expiredUpTo.set(origin, seq)
   }
 
+  /**
+   * Stops using a record to detect duplicates, and updates its user's budget. Does nothing if it is no dedup record.
+   */
   release(entry: Entry): void {
     const { tenant, dedupKey } = entry
     if (!entry.isDedupRecord || !dedupKey) return
@@ -369,7 +373,7 @@ export class DedupKeys {
    * Returns the dedup record which proves that this producer's message with sequence number `number` is stored, or
    * undefined if there is none. For an idempotency key, `number` is always 0.
    */
-  #cover(tenant: string, dedupKey: DedupKey, number: number): Entry | undefined {
+  #findCoveringRecord(tenant: string, dedupKey: DedupKey, number: number): Entry | undefined {
     const cells = listCells(this.#findAccount(tenant, dedupKey).dedupKeys.get(dedupKey.key))
     const dedupRecord = this.#entryOrNone(cells[this.#search(cells, number)])
     return dedupRecord && dedupRecord.since <= number ? dedupRecord : undefined
@@ -392,7 +396,7 @@ export class DedupKeys {
    * True if this record's idempotency key or producer number has expired. The check uses the monotonic clock, so a
    * wrong or jumping wall clock cannot expire a key early.
    */
-  #isOver({ acceptedAtMs, dedupKey }: Entry, nowMs: number): boolean {
+  #hasExpired({ acceptedAtMs, dedupKey }: Entry, nowMs: number): boolean {
     return nowMs - acceptedAtMs > (dedupKey?.holdMs ?? this.context.holdMs)
   }
 }
@@ -406,19 +410,19 @@ export const findConflicts = (messages: readonly NewMessage[], repeats: readonly
   // Only a batch with idempotency keys can use one key twice, so only such a batch is searched for conflicts. In a
   // producer's batch, every message has a different sequence number.
   const hasKeys = messages.length > 1 && messages.some(({ dedupKey }) => dedupKey && dedupKey.ackedBelow === undefined)
-  const firsts = hasKeys ? new Map<string, NewMessage>() : undefined
+  const firstByKey = hasKeys ? new Map<string, NewMessage>() : undefined
   return messages.map((message, i): Refusal | undefined => {
     const { dedupKey, number } = message
-    if (!firsts || !dedupKey || repeats[i]) return repeats[i]?.conflict
+    if (!firstByKey || !dedupKey || repeats[i]) return repeats[i]?.conflict
     const isProducer = dedupKey.digest === undefined
     const key = isProducer ? `carillon:${dedupKey.key}:${number}` : dedupKey.key
-    const first = firsts.get(key)
+    const first = firstByKey.get(key)
     if (!first) {
-      firsts.set(key, message)
+      firstByKey.set(key, message)
       return undefined
     }
-    const isOther = isProducer ? differs(first, message) : dedupKey.digest !== first.dedupKey?.digest
-    return isOther ? keyConflict : undefined
+    const hasOtherContent = isProducer ? differs(first, message) : dedupKey.digest !== first.dedupKey?.digest
+    return hasOtherContent ? keyConflict : undefined
   })
 }
 
@@ -426,7 +430,7 @@ const listCells = (dedupRecords: DedupRecords | undefined): number[] =>
   typeof dedupRecords === 'number' ? [dedupRecords] : (dedupRecords ?? [])
 
 /** Stops keeping a record for duplicate detection. The record is freed, unless a channel still retains its message. */
-const letGo = (entry: Entry): void => {
+const releaseDedupRecord = (entry: Entry): void => {
   entry.isDedupRecord = false
   entry.dedupKey = undefined
   if (!entry.kept) entry.origin.drop(entry.seq)
@@ -458,10 +462,10 @@ export const completeDedupKeys = (
   keyCheckedUpTo: number,
   holdMs?: number,
 ): ((dedupKey: DedupKey | undefined) => DedupKey | undefined) => {
-  let given: DedupKey | undefined
+  let previous: DedupKey | undefined
   let completed: DedupKey | undefined
   return (dedupKey) => {
-    if (dedupKey !== given)
+    if (dedupKey !== previous)
       completed = dedupKey && {
         user: dedupKey.user,
         key: dedupKey.key,
@@ -470,7 +474,7 @@ export const completeDedupKeys = (
         keyCheckedUpTo,
         holdMs,
       }
-    given = dedupKey
+    previous = dedupKey
     return completed
   }
 }

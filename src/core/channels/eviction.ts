@@ -114,7 +114,7 @@ export class Eviction implements Retained {
    */
   isBehind = false
   /** The account from which a message was most recently evicted. It is cleared once `report` has logged it. */
-  #loser: Evictable | undefined
+  #lastEvictedAccount: Evictable | undefined
   /**
    * The heap memory, in bytes, of the channels that are charged to publishers, as of the last check by `fitChannels`.
    */
@@ -160,7 +160,7 @@ export class Eviction implements Retained {
     while (this.#chargeAll() && this.excess > 0 && this.#mayFit()) {
       const { largest } = total.bytes > options.retentionBytes ? this.bytes : this.heap
       if (!largest?.evictOldest(this.excess)) return
-      this.#loser = largest
+      this.#lastEvictedAccount = largest
     }
   }
 
@@ -204,7 +204,7 @@ export class Eviction implements Retained {
         this.#isCrowded(name, channelShares.withMessages) ||
         this.#isCrowded(name, lastResort.own, account.shares.channels, lastResort.free)
       if (!mustEvictMessages || !account.evictOldest()) return
-      this.#loser = account
+      this.#lastEvictedAccount = account
       this.work++
     }
   }
@@ -237,10 +237,13 @@ export class Eviction implements Retained {
 
   /** Logs which publisher's messages were evicted early to free memory. */
   report(results: Pick<Results, 'nowMs' | 'report'>): void {
-    if (!this.#loser || results.nowMs < this.#reportedMs + reportMs) return
-    results.report('messages_evicted', { tenant: this.#loser.tenant.name, user: this.#loser.publisher })
+    if (!this.#lastEvictedAccount || results.nowMs < this.#reportedMs + reportMs) return
+    results.report('messages_evicted', {
+      tenant: this.#lastEvictedAccount.tenant.name,
+      user: this.#lastEvictedAccount.publisher,
+    })
     this.#reportedMs = results.nowMs
-    this.#loser = undefined
+    this.#lastEvictedAccount = undefined
   }
 
   /**

@@ -18,6 +18,9 @@ export class Glob {
     this.#middle = rest
   }
 
+  /**
+   * True if the text begins with the prefix, ends with the suffix, and has all other parts in order between the two.
+   */
   matches(text: string): boolean {
     const suffix = this.#suffix
     if (suffix === undefined) return text === this.prefix

@@ -57,6 +57,7 @@ export const auditChannels = (channels: Channels): string[] => {
   return broken
 }
 
+/** Checks one channel: no floor is beyond the committed records, and its ring holds only retained records, in order. */
 const auditChannel = ({ ring, floors, name }: Channel): string[] => {
   const broken: string[] = []
   for (const [{ id, committed }, { seq }] of floors)
@@ -77,6 +78,7 @@ const auditChannel = ({ ring, floors, name }: Channel): string[] => {
  */
 export const auditOrigins = (orderedLog: OrderedLog): string[] => orderedLog.origins.flatMap(auditOrigin)
 
+/** Returns the violations of the invariants I1, I3 and I7 in one origin's log. */
 const auditOrigin = (origin: OriginLog): string[] => {
   const { id, received, committed, evictedUpTo } = origin
   const broken: string[] = []

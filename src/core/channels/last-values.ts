@@ -28,14 +28,14 @@ import { costs, type Usage } from './usage.js'
  */
 export const lastValueLimits = { share: 0.5, leastBytes: 512 }
 
-const full: Refusal = {
+const quotaFull: Refusal = {
   code: 'quota_exceeded',
   limit: 'last_values',
   reason:
     'the quota of this user or tenant for last values is full: store fewer or smaller values, or raise --retention-bytes and the heap',
 }
 
-const shared: Refusal = {
+const notSingleChannel: Refusal = {
   code: 'bad_request',
   reason: 'a last value (--channel-retention with an age) has one channel: publish one message for each channel',
 }
@@ -62,6 +62,7 @@ export class LastValues {
    */
   readonly #copies = new NameIndex<{ readonly name: string; readonly channel: Channel }>()
 
+  /** Also creates the quota for last values, unless another store of this node already has. All stores share it. */
   constructor(channels: ChannelMap, options: CoreOptions, usage: Usage, purges: Purges) {
     const channelBytes = Math.min(usage.memory.max, options.maxChannels * costs.channel)
     this.#channels = channels
@@ -103,10 +104,10 @@ export class LastValues {
     let bytes = 0
     const refusals = splitAll(blocks).map(({ channel, head, tail, attributes }) => {
       if (!isLastValue(channel)) return undefined
-      if (isJoined(channel)) return shared
+      if (isJoined(channel)) return notSingleChannel
       const value = { channel, attributes, contentBytes: head.length + tail.length }
       const growth = growthOf(value, this.#channels.find(tenant, channel))
-      if (growth > 0 && !this.#admits(tenant, bytes + growth, principalOf({ tenant, publisher }))) return full
+      if (growth > 0 && !this.#admits(tenant, bytes + growth, principalOf({ tenant, publisher }))) return quotaFull
       bytes += growth
       return undefined
     })
@@ -234,6 +235,10 @@ export function* copyValues(origins: readonly OriginLog[], log: OrderedLog, nowM
 /** A copy of a last value. It names the order position of its original, and its `ttlMs` is the time that remains. */
 export type ValueCopy = NewMessage & { readonly lastValue: Required<LastValue> }
 
+/**
+ * Returns a last value as a message that can be appended to another log. The copy records the position of the original,
+ * and keeps the value's expiry time.
+ */
 export const copyOf = (entry: Entry, log: OrderedLog, nowMs: number): ValueCopy => {
   const { tenant, channel, head, tail, publisher, attributes, origin, seq, time, expiresMs, lastValue } = entry
   const original = lastValue?.original ?? { seq, time, origin: { id: origin.id } }

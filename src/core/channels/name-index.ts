@@ -20,6 +20,7 @@ export class NameIndex<Item extends HasName> {
   /** The blocks in ascending order. An empty block is removed immediately. */
   readonly #blocks: Item[][] = []
 
+  /** Inserts an item at its sorted position, and splits its block in two if the block has grown too long. */
   add(item: Item): void {
     const blocks = this.#blocks
     const at = Math.min(search(blocks, item.name, lastName), blocks.length - 1)

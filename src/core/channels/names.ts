@@ -110,6 +110,9 @@ export const joinPresenceName = (...parts: PresenceName): string => parts.join('
 
 export const splitPresenceName = (name: string): PresenceName => name.split('\0') as unknown as PresenceName
 
+/** Returns which kind of presence data an internal presence channel stores. */
+export const presenceKindOf = (name: string): PresenceKind => splitPresenceName(name)[3]
+
 export const leaseName = ({ channel, id, presenceSession = '' }: Membership): string =>
   joinPresenceName(channel, id, presenceSession, 'lease')
 

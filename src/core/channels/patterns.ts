@@ -8,6 +8,7 @@ import type { Pattern } from './channel.js'
 export class PatternIndex {
   readonly #byLength = new Map<number, Map<string, Set<Pattern>>>()
 
+  /** Indexes a pattern by its prefix, and by the length of that prefix. */
   add(pattern: Pattern): void {
     const { prefix } = pattern.glob
     const byPrefix = this.#byLength.get(prefix.length) ?? new Map<string, Set<Pattern>>()
@@ -17,6 +18,7 @@ export class PatternIndex {
     this.#byLength.set(prefix.length, byPrefix)
   }
 
+  /** Removes a pattern from the index, together with any map that becomes empty. */
   delete(pattern: Pattern): void {
     const { prefix } = pattern.glob
     const byPrefix = this.#byLength.get(prefix.length)
@@ -27,6 +29,7 @@ export class PatternIndex {
     if (byPrefix.size === 0) this.#byLength.delete(prefix.length)
   }
 
+  /** Returns all patterns that match a channel name. Only patterns whose prefix begins the name are tested. */
   matching(name: string): Pattern[] {
     const found: Pattern[] = []
     for (const [length, byPrefix] of this.#byLength) {

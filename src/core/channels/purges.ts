@@ -122,7 +122,7 @@ export class Purges {
 
   /** Updates the index for a marker's record: `count` is 1 when the record is stored, and -1 when it is removed. */
   update(entry: Entry, count: 1 | -1): void {
-    const marker = this.#open(entry.tenant, targetOf(entry.channel))
+    const marker = this.#findOrAddMarker(entry.tenant, targetOf(entry.channel))
     const { time } = orderPositionOf(entry)
     this.quota.add(ownerOf(entry), count)
     this.count += count
@@ -140,12 +140,13 @@ export class Purges {
     this.pending.set(marker, marker.prefix)
   }
 
-  #open(tenant: string, target: string): Marker {
+  /** Returns the marker for a channel or pattern, and creates one with the time 0 if there is none. */
+  #findOrAddMarker(tenant: string, target: string): Marker {
     const prefix = prefixOf(target)
     const isPattern = isPatternName(target)
     const name = keyOf(tenant, prefix, isPattern)
-    const known = this.#byKey.get(name)
-    if (known) return known
+    const existing = this.#byKey.get(name)
+    if (existing) return existing
 
     const marker = { name, tenant, prefix, isPattern, time: 0, missedBefore: 0, untilMs: 0, records: 0 }
     this.#byKey.set(name, marker)
@@ -204,7 +205,8 @@ export class Purges {
   concerns({ tenant, channels }: Selection, isWanted: (marker: Marker) => boolean): boolean {
     if (this.#byKey.size === 0) return false
 
-    // Check the markers within each pattern. A pattern such as `a.b.*` is skipped if `a.*` is selected too, so that no
+    // Check the markers whose target starts with the prefix of a selected pattern: for the pattern `a.*`, these include
+    // the markers of `a.b` and `a.b.*`. If both `a.*` and `a.b.*` are selected, only `a.*` is searched, so that no
     // marker is checked twice.
     const prefixes = [...new Set(channels.filter(isPatternName).map(prefixOf))]
     const hasShorterPrefix = (prefix: string): boolean =>
@@ -218,7 +220,7 @@ export class Purges {
       }
     }
 
-    // Check the markers that cover a selected channel, or a whole selected pattern.
+    // Check the markers that cover a whole selected channel or pattern: the marker of `a.*` covers `a.b` and `a.b.*`.
     return channels.some((name) => this.#matching(tenant, prefixOf(name)).some(isWanted))
   }
 }

@@ -82,6 +82,7 @@ export class RetentionRules {
   readonly #lease: Retention
   readonly #list: Retention
 
+  /** Parses the rules of `--channel-retention`, and adds the default rule and the fixed rules for presence channels. */
   constructor(options: CoreOptions) {
     const { channelRetention, retentionCount, retentionMs: ageMs, presenceTimeoutMs } = options
     const jetStreamAgeMs = options.jetStreamRetentionMs || ageMs

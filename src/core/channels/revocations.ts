@@ -44,6 +44,10 @@ export interface Revocation {
 /** `key` is the idempotency key of the revocation's record, if it had one. */
 type StoredRevocation = Revocation & { readonly cell: number; readonly key: string | undefined }
 
+/**
+ * Returns the message that stores a revocation. Its channel names the kind, tenant and user, and its payload has the
+ * times.
+ */
 export const toMessage = ({ kind, tenant, user, atMs, untilMs, caller }: Revocation): NewMessage => ({
   tenant: revocationTenant,
   channel: [kind, tenant, user].join('\0'),
@@ -52,6 +56,7 @@ export const toMessage = ({ kind, tenant, user, atMs, untilMs, caller }: Revocat
   ...(caller && { publisher: caller }),
 })
 
+/** Reads a revocation from its stored message. This is the inverse of `toMessage`. */
 const parse = ({ channel, tail, publisher }: Entry): Revocation => {
   const [kind, tenant = '', user = ''] = channel.split('\0')
   const [atMs = 0, untilMs = 0] = tail.match(/\d+/g)?.map(Number) ?? []
@@ -108,11 +113,11 @@ export class Revocations {
   update(entry: Entry, count: 1 | -1): void {
     const revocation = { ...parse(entry), cell: entry.cell, key: entry.dedupKey?.key }
     const { user } = revocation
-    const own = (this.byUser.get(user) ?? []).filter(({ cell }) => cell !== entry.cell)
+    const ofUser = (this.byUser.get(user) ?? []).filter(({ cell }) => cell !== entry.cell)
     this.quota.add(revocation.caller ?? revocation.tenant, count)
     if (count > 0 && !this.has(revocation)) this.changed.add(user)
-    if (count > 0) own.push(revocation)
-    if (own.length > 0) this.byUser.set(user, own)
+    if (count > 0) ofUser.push(revocation)
+    if (ofUser.length > 0) this.byUser.set(user, ofUser)
     else this.byUser.delete(user)
   }
 
@@ -124,10 +129,10 @@ export class Revocations {
   /** True if this node has exactly this revocation, or a newer revocation that has replaced it. */
   has(revocation: Revocation): boolean {
     const { atMs, untilMs } = revocation
-    const own = this.current(revocation)
-    if (!own) return false
-    const isSame = own.atMs === atMs && own.untilMs === untilMs
-    return isSame || own.atMs > atMs
+    const stored = this.current(revocation)
+    if (!stored) return false
+    const isSame = stored.atMs === atMs && stored.untilMs === untilMs
+    return isSame || stored.atMs > atMs
   }
 
   /**
@@ -141,10 +146,10 @@ export class Revocations {
     issuedMs: number | undefined,
     wallMs: number,
   ): Revocation | undefined {
-    const own = this.byUser.get(user) ?? []
+    const ofUser = this.byUser.get(user) ?? []
     const isLifted = ({ tenant, atMs }: Revocation): boolean =>
-      own.some((each) => each.untilMs === 0 && [tenant, allTenants].includes(each.tenant) && each.atMs >= atMs)
-    const active = own.filter(({ tenant, untilMs, caller }) => {
+      ofUser.some((each) => each.untilMs === 0 && [tenant, allTenants].includes(each.tenant) && each.atMs >= atMs)
+    const active = ofUser.filter(({ tenant, untilMs, caller }) => {
       if (untilMs <= wallMs) return false
       return tenant === allTenants || isWanted(tenant, Boolean(caller))
     })

@@ -24,10 +24,10 @@ export interface SavedState extends SaveTime {
   readonly fingerprint: string
   /**
    * Takes the content of the file, before the engine's first step. A later value of a channel replaces an earlier one.
-   * `saved` is the time of the last save. `isOwn` is true if the writer of the file had the same `fingerprint`. If
-   * `isOwn` is false, this method throws a NodeError when the file does not fit this node's options.
+   * `saved` is the time of the last save. `hasSameOptions` is true if the writer of the file had the same
+   * `fingerprint`. If it is false, this method throws a NodeError when the file does not fit this node's options.
    */
-  load(values: Iterable<SavedValue>, saved: SaveTime, isOwn: boolean): void
+  load(values: Iterable<SavedValue>, saved: SaveTime, hasSameOptions: boolean): void
   /**
    * Returns all values in slices, so that the engine can run steps between two slices. A value that changes in the
    * meantime may be left out. The next call of `changes` then returns that value.

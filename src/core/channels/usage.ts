@@ -92,6 +92,7 @@ export class Usage {
   /** Shares the byte limit for unacknowledged messages fairly between users. */
   readonly unconfirmed: Headroom
 
+  /** Derives all of the node's quotas and memory budgets from its options. A `maxMemory` of 0 means no limit. */
   constructor(options: CoreOptions) {
     const maxMemory = options.maxMemory || Number.POSITIVE_INFINITY
     const createBudget = (kind: keyof typeof dedupShares): DedupQuota =>

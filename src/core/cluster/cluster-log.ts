@@ -258,6 +258,7 @@ export abstract class ClusterLog {
     this.now = now
   }
 
+  /** Serves a poll, unless this node refuses clients, or the poll must first wait at the `ReadBarrier`. */
   subscribe(request: Subscribe): void {
     const { refusal } = this
     if (refusal) {
@@ -274,6 +275,7 @@ export abstract class ClusterLog {
     this.store.subscribers.cancel(subscriber)
   }
 
+  /** Handles the inputs that members and observers treat alike, and passes those from other nodes to `receive`. */
   take(input: LogInput): void {
     switch (input.type) {
       case 'tick':

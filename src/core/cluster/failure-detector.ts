@@ -244,6 +244,7 @@ export class FailureDetector {
     return [...this.#links]
   }
 
+  /** Records that the direct link to a peer has opened (`up`) or closed. A new link counts as a sign of life. */
   link(id: NodeId, up: boolean, nowMs: number): void {
     if (up) this.#links.add(id)
     else this.#links.delete(id)
@@ -304,14 +305,15 @@ export class FailureDetector {
   learn(heartbeat: Heartbeat, nowMs: number) {
     for (const state of heartbeat.states) {
       if (state.id === this.self) continue
-      const known = this.#peers.get(state.id)
-      if (known) known.update(state, nowMs)
+      const existing = this.#peers.get(state.id)
+      if (existing) existing.update(state, nowMs)
       else if (this.#makeSpace(nowMs)) this.#admit(new PeerState(state, nowMs), nowMs)
     }
     this.#countHearers()
-    return this.#judgeNames(nowMs)
+    return this.#resolveNameConflicts(nowMs)
   }
 
+  /** Adds a newly discovered peer to the table. Its link may already be open. */
   #admit(peer: PeerState, nowMs: number): void {
     peer.linked = this.#links.has(peer.id)
     if (peer.linked) peer.heardMs = nowMs
@@ -323,7 +325,7 @@ export class FailureDetector {
    * Resolves name conflicts, which arise because a restarted node keeps its name and gets a new id. For each name, one
    * peer is chosen (a live one first, then a ready one, then the newest), and the others are marked as superseded.
    */
-  #judgeNames(nowMs: number) {
+  #resolveNameConflicts(nowMs: number) {
     const owners = new Map<string, PeerState>()
     for (const peer of this.#peers.values()) {
       const owner = owners.get(peer.state.name)

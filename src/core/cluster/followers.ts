@@ -82,6 +82,7 @@ export class Followers implements CommitListener {
     return this.#sentMs + (this.#runs.length > 0 ? observerPauseMs : heartbeatMs)
   }
 
+  /** Passes a message from an observer to its handler. */
   receive(from: NodeId, message: ObserverMessage): void {
     if (message.type === 'unfollow') this.#unfollow(from)
     else if (message.type === 'observers') this.#announce(from, message.observers)
@@ -95,6 +96,10 @@ export class Followers implements CommitListener {
     results.emit({ type: 'send', to: [from], message: { type: 'directory', observers: this.log.allObservers } })
   }
 
+  /**
+   * Responds to an observer's ping: how far this node holds each log, and how suitable it is to follow. A node that
+   * refuses clients reports the lowest rank.
+   */
   #pong(from: NodeId, sentMs: number): void {
     const { results, refusal, behindMs, rank, orderedLog } = this.log
     const have = orderedLog.logEnds()
@@ -139,7 +144,7 @@ export class Followers implements CommitListener {
    */
   add(observer: NodeId, transfer: number): void {
     if (this.log.refusal) return
-    this.log.results.emit({ type: 'send', to: [observer], message: this.#state(transfer) })
+    this.log.results.emit({ type: 'send', to: [observer], message: this.#describeFollowing(transfer) })
     // If this is the first follower, clear the buffer of unsent commits. Anything in it is left over from earlier
     // followers, and is out of date.
     if (this.#followers.size === 0) this.#clear()
@@ -151,7 +156,11 @@ export class Followers implements CommitListener {
     this.#bytes = 0
   }
 
-  #state(transfer: number): Following {
+  /**
+   * Returns the message that ends an observer's catch-up: how far each log is committed, and what is known of dead
+   * nodes.
+   */
+  #describeFollowing(transfer: number): Following {
     const { orderedLog, tombstones, clockTimes, viewMembers } = this.log
     return {
       type: 'following',
@@ -218,6 +227,7 @@ export class Followers implements CommitListener {
     if (nowMs >= this.nextMs) this.#send(nowMs)
   }
 
+  /** Sends the buffered commits to all followers. Without commits, the frame serves as a heartbeat. */
   #send(nowMs: number): void {
     const before = this.#runs.length > 0 ? this.#before : this.#position()
     const message: Committed = {

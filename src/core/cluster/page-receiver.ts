@@ -88,6 +88,7 @@ export class PageReceiver {
     }
   }
 
+  /** Sends the transfer's request or, once pages have arrived, an acknowledgement of the last accepted page. */
   #ask(peer: NodeId, transfer: IncomingTransfer): void {
     const { request, taken } = transfer
     transfer.askedMs = this.log.now.ms
@@ -126,6 +127,7 @@ export class PageReceiver {
     return 'taken'
   }
 
+  /** Records how many records are left to copy. Every `losingMs`, checks whether that number has failed to shrink. */
   #noteProgress(remaining: number, ms: number): void {
     const last = this.#checked
     this.#remaining = remaining

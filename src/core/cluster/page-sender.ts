@@ -88,18 +88,22 @@ export class PageSender {
     for (const transfer of this.#transfers.values()) transfer.raised(channel, origin, seq)
   }
 
+  /**
+   * Handles a receiver's `fetch`, which either acknowledges pages of the current transfer or opens a new transfer. A
+   * request for an older transfer is ignored.
+   */
   receive(from: NodeId, fetch: Fetch): void {
     const { now } = this.log
-    const known = this.#transfers.get(from)
-    if (known && fetch.transfer < known.number) return
+    const current = this.#transfers.get(from)
+    if (current && fetch.transfer < current.number) return
 
-    if (known?.number === fetch.transfer) {
-      const hasProgressed = known.acknowledge(fetch.taken, now.ms)
+    if (current?.number === fetch.transfer) {
+      const hasProgressed = current.acknowledge(fetch.taken, now.ms)
       // Respond to a repeated request with an empty page, from which the receiver learns whether earlier pages were
       // lost.
-      if (!hasProgressed && !known.isOver) this.#send(from, known, 0)
+      if (!hasProgressed && !current.isOver) this.#send(from, current, 0)
     } else if (fetch.taken === 0) {
-      const transfer = new OutgoingTransfer(this.log, fetch, known)
+      const transfer = new OutgoingTransfer(this.log, fetch, current)
       this.#transfers.set(from, transfer)
       // The first page is empty, so that the receiver can measure the round-trip time without any queueing delay.
       this.#send(from, transfer, 0)
@@ -129,6 +133,9 @@ export class PageSender {
     }
   }
 
+  /**
+   * Sends the next page of a transfer. If that page completes an observer's catch-up, the observer becomes a follower.
+   */
   #send(peer: NodeId, transfer: OutgoingTransfer, bytesMax: number): void {
     this.#pages++
     const page = transfer.createPage(this.#pages, bytesMax)
@@ -205,6 +212,10 @@ class OutgoingTransfer {
    */
   #bytesInBatches = 0
 
+  /**
+   * Starts a transfer after the records that the receiver already has (`have`). `replaced` is the receiver's previous
+   * transfer, whose undelivered floors this transfer takes over.
+   */
   constructor(log: SenderContext, { transfer, purpose, have, until }: Fetch, replaced: OutgoingTransfer | undefined) {
     const { orderedLog, channels } = log.store
     this.#log = log
@@ -287,6 +298,10 @@ class OutgoingTransfer {
     return this.window.acknowledge(taken, nowMs)
   }
 
+  /**
+   * Called when a channel's floor rises to `seq`. If the evicted record has not been sent yet, remembers the channel,
+   * so that its floor is sent instead. With too many such channels, all channels are searched again.
+   */
   raised(channel: Channel, origin: OriginLog, seq: number): void {
     if (this.isOver || seq <= this.#sentOf(origin) || !this.#owesFloor(origin, seq)) return
     this.#raised.add(channel)
@@ -357,6 +372,7 @@ class OutgoingTransfer {
     return bytes
   }
 
+  /** Adds a copy of a run of records to the page, and returns its size in bytes. */
   #addRun({ origin, records }: OpenPart, run: Run): number {
     try {
       const copy = run[0].copy(this.#log.now.ms, run)
@@ -395,6 +411,10 @@ class OutgoingTransfer {
     return bytes
   }
 
+  /**
+   * Finishes one log's part of a page: computes the range that it covers and what is lost in that range, and notes the
+   * range as sent. A page that completes the transfer also gets the floors that many channels share.
+   */
   #closePart({ origin, after, end, next, records, floors }: OpenPart, isComplete: boolean): PagePart {
     const { id } = origin
     // Extend the range of sequence numbers that this catch-up page covers, so that it includes the evicted records just
@@ -453,6 +473,7 @@ class SendWindow {
     // Do not resize the send window when an empty catch-up page is acknowledged. Its round trip can be very short even
     // while many bytes are in flight, so the bandwidth would be overestimated.
     if (last.bytes === 0) return true
+    // `gain` is the target round-trip time divided by the measured one: above 1 the window grows, at most doubling.
     const gain = Math.min(2, (1.5 * this.#shortestMs + queueMs) / roundTripMs)
     // Shrink the send window only if catch-up pages are queueing on the way to the receiver. Without queueing, few
     // bytes in flight mean only that there was little to send, and not that the link is slow.

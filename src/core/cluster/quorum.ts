@@ -70,30 +70,31 @@ export const assessQuorum = (voters: readonly [Voter, ...Voter[]], rules: Quorum
   if (quorum === 1) return { awaited: [], roster: { ...voters[0].roster, nodes: [], hasLoss: owesGap } }
 
   // Use the roster that gives these voters the most votes.
-  const best = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
-  const votes = countVotes(best, voters)
-  // List the nodes of all rosters by name. `best` comes last, so that its entry wins if a name occurs twice.
-  const listed = [...rosters, best].flatMap(({ nodes }) => nodes)
-  const known = new Map(listed.map((node) => [node.name, node]))
+  const bestRoster = rosters.reduce((a, b) => (countVotes(b, voters) > countVotes(a, voters) ? b : a))
+  const votes = countVotes(bestRoster, voters)
+  // List the nodes of all rosters by name. `bestRoster` comes last, so that its entry wins if a name occurs twice.
+  const listed = [...rosters, bestRoster].flatMap(({ nodes }) => nodes)
+  const nodesByName = new Map(listed.map((node) => [node.name, node]))
   const isVoter = (name: string): boolean => voters.some((voter) => voter.name === name)
-  const absent = [...known.values()].filter(({ id, name }) => !isGone(id) && !isVoter(name))
+  const absent = [...nodesByName.values()].filter(({ id, name }) => !isGone(id) && !isVoter(name))
 
   // Check that these voters overlap with every earlier quorum. Having `quorum` votes guarantees an overlap. Fewer votes
   // also do if the quorum is large for the cluster, such as 2 of 2 or 3 of 4. But with fewer votes, no new node may be
   // added while another node is absent, because the absent node would keep computing quorums with the old cluster size.
-  const keepsSize = absent.length === 0 || voters.every(({ name }) => known.has(name))
-  const remembers = known.size === 0 || votes >= quorum || (votes + quorum > known.size && keepsSize)
-  const isSafe = remembers || isHandedOver
+  const keepsSize = absent.length === 0 || voters.every(({ name }) => nodesByName.has(name))
+  const overlapsEarlierQuorums =
+    nodesByName.size === 0 || votes >= quorum || (votes + quorum > nodesByName.size && keepsSize)
+  const isSafe = overlapsEarlierQuorums || isHandedOver
 
   // Check whether the whole cluster is present, in which case there is nobody to wait for. `quorum` is meant to be
   // a majority, so the cluster has at most `2 * quorum - 1` nodes.
   const isComplete = voters.length >= 2 * quorum - 1
-  const hasLoss = !isSafe || owesGap || voters.some((voter) => isForeignTo(best, voter))
+  const hasLoss = !isSafe || owesGap || voters.some((voter) => isForeignTo(bestRoster, voter))
   const nodes = [...absent, ...voters].map(({ id, name }) => ({ id, name, silentMs: silentMs(id) }))
   const awaited = isSafe || isComplete ? [] : absent
 
   // While the cluster is resized, `quorum` may be the majority of a smaller cluster. Two views could then each reach
   // their own quorum, so a view also needs a majority of all nodes.
   const lacksMajority = isResizing && !(isSafe && voters.length > absent.length)
-  return { awaited: lacksMajority ? absent : awaited, roster: { founder: best.founder, nodes, hasLoss } }
+  return { awaited: lacksMajority ? absent : awaited, roster: { founder: bestRoster.founder, nodes, hasLoss } }
 }

@@ -34,6 +34,7 @@ export class ReadBarrier {
     return first ? this.#dueMs(first) : Number.POSITIVE_INFINITY
   }
 
+  /** Returns when a waiting read may continue: immediately if its records are committed, and else after `barrierMs`. */
   #dueMs({ sinceMs, ends }: HeldRead): number {
     const { orderedLog, tombstones } = this.log
     const isCommitted = ([id, seq]: LogEnd) => (orderedLog.get(id)?.committed ?? tombstones.forgottenOf(id)) >= seq
@@ -60,6 +61,9 @@ export class ReadBarrier {
     }
   }
 
+  /**
+   * Lets the waiting reads that are due continue, in order of arrival. Stops at the first read that must still wait.
+   */
   release(): void {
     for (const [subscriber, read] of this.reads) {
       if (this.#dueMs(read) > this.log.now.ms) return

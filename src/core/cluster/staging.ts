@@ -166,6 +166,10 @@ export class Staging {
     return staged
   }
 
+  /**
+   * Stores a copied block in `log`, which is either the staging buffer or, for a direct commit, the origin's own log.
+   * Only a block in the staging buffer needs further bookkeeping.
+   */
   #append(staged: Staged, log: OriginLog, block: StampedBlock): void {
     const { seq, position, ageMs = 0, batchRemaining = 0 } = block
     const run = this.#store(log, block, this.context.now.ms - ageMs)
@@ -260,6 +264,7 @@ export class Staging {
     }
   }
 
+  /** Copies the staged records up to the sequence number `to` into the origin's log. */
   #moveRecords({ log, from }: Staged, origin: OriginLog, to: number): void {
     const { ms } = this.context.now
     // If this node already holds a copied record but has not committed it, take over the results of the sender's
@@ -267,8 +272,9 @@ export class Staging {
     for (const held of origin.between(Math.max(from, origin.committed), to)) {
       if (held.positionSource) continue
       const copy = log.at(held.seq)?.copy(ms)
+      // The sender no longer has this record, so it has committed and evicted it.
       if (!copy) origin.drop(held.seq)
-      else if (copy.position) held.decide(copy)
+      else if (copy.position) held.copyCommitFrom(copy)
     }
 
     if (to <= origin.received) return

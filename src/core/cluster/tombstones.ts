@@ -117,41 +117,46 @@ export class Tombstones {
    * Lamport time of its last record. All members must discard a log together. Otherwise cursors from a member without
    * the log would look incomplete to a member that still has it.
    */
-  expired(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): LogEnd[] {
-    const carried = this.due(members, view, proposed, nowMs).filter(({ lastValueSeqs }) => lastValueSeqs.size === 0)
-    return carried.map(({ id, time }) => [id, time])
+  expired(detector: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): LogEnd[] {
+    const withoutValues = this.due(detector, view, proposed, nowMs).filter(
+      ({ lastValueSeqs }) => lastValueSeqs.size === 0,
+    )
+    return withoutValues.map(({ id, time }) => [id, time])
   }
 
   /**
    * Returns the dead nodes' logs that are due to be discarded, including logs whose last values must first be copied to
    * a live member's log.
    */
-  due(members: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
-    const atMs = nowMs - originRetentions * this.options.retentionMs
+  due(detector: FailureDetector, view: readonly NodeId[], proposed: readonly NodeId[], nowMs: number): OriginLog[] {
+    const oldBeforeMs = nowMs - originRetentions * this.options.retentionMs
     // True if some node has served clients separately from this view since the log's last record arrived. Those clients
     // may not have seen that record.
-    const missed = ({ id, touchedMs }: OriginLog): boolean => members.servedOtherViews(id, touchedMs)
-    const dead = this.#dead(members, view, nowMs)
+    const mayBeUnseen = ({ id, touchedMs }: OriginLog): boolean => detector.servedOtherViews(id, touchedMs)
+    const dead = this.#dead(detector, view, nowMs)
     const crowding = this.#crowding(dead)
-    const mayForget = !members.mayLiveOutside(proposed, nowMs)
+    const mayForget = !detector.mayLiveOutside(proposed, nowMs)
 
     // Only an empty log is certain to have been read. A cursor from a network partition can be later than the log's
     // records without having passed them, and no running node may remember that partition.
-    const isRead = (origin: OriginLog): boolean => origin.received === 0 && !missed(origin)
+    const isRead = (origin: OriginLog): boolean => origin.received === 0 && !mayBeUnseen(origin)
     // True if subscribers of long-lived channels may still return with cursors that need this log.
     const isNeeded = ({ time, retirement }: OriginLog): boolean =>
       this.rules.hasLongLived && this.#ageMsOf(Math.max(time, retirement?.time ?? 0)) <= this.rules.ages[0]
 
-    const isOver = (origin: OriginLog): boolean => {
-      if (crowding.has(origin)) return this.#hasLater(origin) || !missed(origin)
+    const mayDiscard = (origin: OriginLog): boolean => {
+      // With too many dead logs, the oldest ones go early, provided that a loss would still be noticed.
+      if (crowding.has(origin)) return this.#hasLater(origin) || !mayBeUnseen(origin)
+      // Otherwise a log goes only when no outside node may be running, and nothing needs the log any longer.
       if (!mayForget) return false
-      const isOldAndEmpty = origin.touchedMs < atMs && !origin.oldest()
+      // The log must be old, and have no retained message left.
+      const isOldAndEmpty = origin.touchedMs < oldBeforeMs && !origin.oldest()
       if (!isOldAndEmpty) return false
       if (isNeeded(origin)) return false
-      if (this.#isNews(origin, nowMs)) return false
+      if (this.#hasDiedRecently(origin, nowMs)) return false
       return this.#isGapRevealed(origin, nowMs) || isRead(origin)
     }
-    return dead.filter(isOver)
+    return dead.filter(mayDiscard)
   }
 
   /** The retirements that the members have agreed on. */
@@ -164,18 +169,18 @@ export class Tombstones {
    * clients must be able to tell from a later record that a cursor has read the retired log.
    */
   retiring(
-    members: FailureDetector,
+    detector: FailureDetector,
     view: readonly NodeId[],
     proposed: readonly NodeId[],
     nowMs: number,
   ): Retirement[] {
-    if (!this.rules.hasLongLived || members.mayLiveOutside(proposed, nowMs)) return []
-    return this.#dead(members, view, nowMs).flatMap((origin) => {
+    if (!this.rules.hasLongLived || detector.mayLiveOutside(proposed, nowMs)) return []
+    return this.#dead(detector, view, nowMs).flatMap((origin) => {
       const { id, received: seq, time: lastTime, retirement } = origin
       const end = this.#ends.get(id)
       if (retirement || seq === 0 || !end?.later) return []
       const isOld = this.#ageMsOf(lastTime) > originRetentions * this.options.retentionMs
-      if (!isOld || this.#isNews(origin, nowMs)) return []
+      if (!isOld || this.#hasDiedRecently(origin, nowMs)) return []
       return { id, seq, after: [...end.after], lastTime, time: 0 }
     })
   }
@@ -195,8 +200,8 @@ export class Tombstones {
     if (retirements.length > 0) this.orderedLog.arrange()
   }
 
-  #dead(members: FailureDetector, view: readonly NodeId[], nowMs: number): OriginLog[] {
-    const isPresent = (id: NodeId): boolean => view.includes(id) || members.isAlive(members.get(id), nowMs)
+  #dead(detector: FailureDetector, view: readonly NodeId[], nowMs: number): OriginLog[] {
+    const isPresent = (id: NodeId): boolean => view.includes(id) || detector.isAlive(detector.get(id), nowMs)
     return this.orderedLog.origins.filter(({ id, received, committed }) => committed === received && !isPresent(id))
   }
 
@@ -204,7 +209,7 @@ export class Tombstones {
    * True if the log's node died so recently that a lagging observer may not know it yet. Such an observer keeps serving
    * clients for up to `--max-observer-lag`.
    */
-  #isNews({ id }: OriginLog, nowMs: number): boolean {
+  #hasDiedRecently({ id }: OriginLog, nowMs: number): boolean {
     const later = this.#ends.get(id)?.later
     return later !== undefined && later.sinceMs > nowMs - this.options.maxObserverLagMs
   }
@@ -221,12 +226,12 @@ export class Tombstones {
    * happens when a node in a crash loop leaves more logs than fit into a cursor.
    */
   #crowding(dead: readonly OriginLog[]): ReadonlySet<OriginLog> {
-    const most = Math.floor(this.options.cursorOriginsMax * deadShare)
-    const named = dead.filter(({ received }) => received > 0)
-    if (named.length <= most) return new Set()
-    named.sort((a, b) => a.time - b.time || (a.id < b.id ? -1 : 1))
-    const keptCount = Math.floor(most * keptShare)
-    return new Set(named.slice(0, named.length - keptCount))
+    const deadMax = Math.floor(this.options.cursorOriginsMax * deadShare)
+    const listedInCursors = dead.filter(({ received }) => received > 0)
+    if (listedInCursors.length <= deadMax) return new Set()
+    listedInCursors.sort((a, b) => a.time - b.time || (a.id < b.id ? -1 : 1))
+    const keptCount = Math.floor(deadMax * keptShare)
+    return new Set(listedInCursors.slice(0, listedInCursors.length - keptCount))
   }
 
   /**
@@ -303,10 +308,10 @@ export class Tombstones {
         this.#ends.delete(id)
         continue
       }
-      const known = this.#ends.get(id)
-      const end = known?.seq === received ? known : { seq: received, after: new Map<NodeId, number>() }
+      const previous = this.#ends.get(id)
+      const end = previous?.seq === received ? previous : { seq: received, after: new Map<NodeId, number>() }
       this.#ends.set(id, end)
-      if (isRetired && end === known) continue
+      if (isRetired && end === previous) continue
       for (const member of members) {
         if (!end.after.has(member)) end.after.set(member, this.orderedLog.received(member))
       }
@@ -322,6 +327,7 @@ export class Tombstones {
     this.orderedLog.remove(id)
     const later = this.#ends.get(id)?.later
     const member = seq > 0 && later && this.orderedLog.get(later.member)
+    // Replace the log by a floor at that later record. The oldest surplus floors are merged into `evictedUpTo`.
     if (member) {
       member.proxyFloors.push({ forgotten: id, seq: later.seq })
       const excess = member.proxyFloors.length - proxyFloorsMax
@@ -330,9 +336,10 @@ export class Tombstones {
     }
 
     this.#ends.delete(id)
+    // Remember where the log ended, so that old cursors can be checked. Only the newest such entries are kept.
     this.#forgotten.set(id, Math.max(seq, this.#forgotten.get(id) ?? 0))
-    const [first] = this.#forgotten.keys()
-    if (this.#forgotten.size > forgottenMax && first) this.#forgotten.delete(first)
+    const [oldestId] = this.#forgotten.keys()
+    if (this.#forgotten.size > forgottenMax && oldestId) this.#forgotten.delete(oldestId)
     return origin
   }
 

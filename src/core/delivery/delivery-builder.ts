@@ -88,6 +88,10 @@ export class DeliveryBuilder {
     return start
   }
 
+  /**
+   * Converts the request's `from` into a read position. Returns undefined for an invalid cursor, unless the request has
+   * `lenientMs`: it then starts with the messages of that many recent milliseconds.
+   */
   #resolve({ from, lenientMs }: Subscribe): ReadPosition | undefined {
     if (typeof from === 'object' && 'cursor' in from) {
       const cursor = this.#parse(from.cursor)
@@ -103,6 +107,7 @@ export class DeliveryBuilder {
     return start
   }
 
+  /** Parses a cursor, or returns the cached result if the text is the same as last time. Undefined if it is invalid. */
   #parse(text: string): Cursor | undefined {
     if (this.#parsed?.text === text) return this.#parsed.cursor
     const { orderedLog, options } = this.context
@@ -119,7 +124,7 @@ export class DeliveryBuilder {
    * for many channels marks all channels as changed.
    */
   ofSubscription({ ahead }: WaitingSubscription, channels: readonly Channel[], before?: Position): ReadPosition {
-    const start = before && ahead ? this.#without(before, ahead) : before
+    const start = before && ahead ? this.#withoutLogsReadElsewhere(before, ahead) : before
     const reading = start ? this.at(start) : this.tip
     reading.isLongLived = channels.every(({ retention }) => this.context.channels.rules.isLongLived(retention))
     if (!ahead) return reading
@@ -140,16 +145,16 @@ export class DeliveryBuilder {
    * to that position at another node. `ahead` is the subscriber's cursor from that node. If those entries stayed, the
    * subscriber would wrongly be told that it has missed messages.
    */
-  #without(before: Position, ahead: Cursor): Position {
+  #withoutLogsReadElsewhere(before: Position, ahead: Cursor): Position {
     const { orderedLog } = this.context
     const reached = new Map(ahead.origins.map((id, i) => [id, ahead.seqs[i] ?? missing()]))
-    const isBehind = (id: NodeId, i: number): boolean =>
+    const wasReadElsewhere = (id: NodeId, i: number): boolean =>
       !orderedLog.has(id) && (reached.get(id) ?? 0) >= (before.seqs[i] ?? missing())
-    if (!before.origins.some(isBehind)) return before
+    if (!before.origins.some(wasReadElsewhere)) return before
     return {
       time: before.time,
-      origins: before.origins.filter((id, i) => !isBehind(id, i)),
-      seqs: before.seqs.filter((_, i) => !isBehind(before.origins[i] as NodeId, i)),
+      origins: before.origins.filter((id, i) => !wasReadElsewhere(id, i)),
+      seqs: before.seqs.filter((_, i) => !wasReadElsewhere(before.origins[i] as NodeId, i)),
     }
   }
 
@@ -158,7 +163,12 @@ export class DeliveryBuilder {
     return this.make([], this.tip, [], undefined)
   }
 
-  #page(limit: number, bytes = this.context.options.deliveryBytes, workMax = Number.POSITIVE_INFINITY): PageBudget {
+  /** Returns the limits for one search: at most `limit` messages, `bytes` of payload and `workMax` units of work. */
+  #createBudget(
+    limit: number,
+    bytes = this.context.options.deliveryBytes,
+    workMax = Number.POSITIVE_INFINITY,
+  ): PageBudget {
     const { results, options, channels } = this.context
     return {
       limit,
@@ -179,11 +189,11 @@ export class DeliveryBuilder {
     // request for many last-value channels, because each of those channels holds only one message.
     const isOrdinaryRead =
       start.recentMs === undefined && (start.last === undefined || areManyLastValues(channels, options))
-    if (isOrdinaryRead) return unread(channels, start, this.#page(limit, bytes, options.stepWorkMax))
+    if (isOrdinaryRead) return unread(channels, start, this.#createBudget(limit, bytes, options.stepWorkMax))
 
     // Use a work budget that is large enough to finish the search now. A search by `last` or `recentMs` has no cursor
     // yet, so it could not be resumed in a later step.
-    const page = this.#page(limit, bytes, freshStartWork * options.lastChannelsMax)
+    const page = this.#createBudget(limit, bytes, freshStartWork * options.lastChannelsMax)
     // Give up early if the patterns match more than four times as many channels as one request may read. The margin is
     // needed because this cheap count includes empty channels, which linger for three retention periods. The exact
     // limit is checked below, on the channels that have messages.
@@ -213,7 +223,7 @@ export class DeliveryBuilder {
    */
   offer(request: WaitingSubscription, channels: readonly Channel[], before: Position): readonly Delivery[] {
     const reading = this.ofSubscription(request, channels, before)
-    const found = unread(channels, reading, this.#page(request.limit))
+    const found = unread(channels, reading, this.#createBudget(request.limit))
     const gap = request.gap ?? findGap(channels, reading)
     if (found.length === 0 && gap === request.gap) return []
     return [this.make(channels, reading, found, gap)]
@@ -221,15 +231,15 @@ export class DeliveryBuilder {
 
   /** Yields all messages since `before` as deliveries for push subscriptions, split into batches of limited size. */
   *pages(subscription: WaitingSubscription, channels: readonly Channel[], before: Position): Generator<Delivery> {
-    const page = this.#page(this.context.options.pushBatchMax)
-    const at = this.ofSubscription(subscription, channels, before)
+    const page = this.#createBudget(this.context.options.pushBatchMax)
+    const reading = this.ofSubscription(subscription, channels, before)
     for (let isFirst = true; ; isFirst = false) {
-      const found = unread(channels, at, page)
-      const gap = findGap(channels, at)
+      const found = unread(channels, reading, page)
+      const gap = findGap(channels, reading)
       // Only the first delivery may consist of a gap alone.
       const hasContent = found.length > 0 || (isFirst && gap)
       if (!hasContent) return
-      yield this.make(channels, at, found, gap)
+      yield this.make(channels, reading, found, gap)
     }
   }
 
@@ -397,6 +407,7 @@ export const endsAt = (orderedLog: OrderedLog, entry: Entry | undefined, id: str
   return position?.origins === orderedLog.ids && position.seqs.every((seq, slot) => orderedLog.committed[slot] === seq)
 }
 
+/** Converts a stored record into a message for subscribers. `late` marks a message that is delivered out of order. */
 export const toDelivered = (
   { channel, head, tail, attributes }: Entry,
   id: string,
@@ -449,6 +460,7 @@ const deliverRun = (run: Run, messages: DeliveredMessage[], from: number): numbe
   return at
 }
 
+/** Returns who published a message, and how many milliseconds ago. */
 const provenanceOf = (entry: Entry, nowMs: number): DeliveredMessage['provenance'] => ({
   publisher: entry.publisher,
   // If this message is a last value that was republished after its node died, report the age of the original message,

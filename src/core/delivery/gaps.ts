@@ -44,6 +44,7 @@ export const findGap = (channels: readonly Channel[], reading: ReadPosition): Ga
   return areFloorsUnchanged ? undefined : 'evicted'
 }
 
+/** True if these channels may have evicted a message that the subscriber has neither read nor been told is lost. */
 const hasFloorAhead = (channels: readonly Channel[], reading: ReadPosition): boolean => {
   for (const origin of reading.orderedLog.origins) {
     // There may be dozens of retired logs, and nearly every subscriber has read them all.

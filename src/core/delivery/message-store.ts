@@ -62,25 +62,25 @@ export class MessageStore {
    */
   commit(run: Run): Repeat | undefined {
     const { results, options, ageMs } = this.context
-    const age = Math.max(0, ageMs(run[0]))
-    if (age < options.retentionMs) results.deliveryTimes.add(age, run.length)
+    const messageAgeMs = Math.max(0, ageMs(run[0]))
+    if (messageAgeMs < options.retentionMs) results.deliveryTimes.add(messageAgeMs, run.length)
     // The time to live counts from the publish, however long the message took to reach this node.
     if (run[0].ttlMs !== undefined && this.hasClusterClock) {
-      for (const entry of run) entry.acceptedAtMs = Math.min(entry.acceptedAtMs, results.nowMs - age)
+      for (const entry of run) entry.acceptedAtMs = Math.min(entry.acceptedAtMs, results.nowMs - messageAgeMs)
     }
     results.counters.committed += run.length
 
     try {
-      if (run[0].contentBytes === 0) return this.#lose(run)
+      if (run[0].contentBytes === 0) return this.#dropAsLost(run)
       this.listener?.commit(run, results.nowMs)
       if (run[0].lastValue?.original) this.channels.lastValues.revealCopy(run[0])
-      const first = this.channels.keep(run, results.nowMs)
-      if (first) this.listener?.repeats()
+      const original = this.channels.keep(run, results.nowMs)
+      if (original) this.listener?.repeats()
       this.#enforceBudgets()
-      return first
+      return original
     } catch (error) {
       results.contain(error)
-      return this.#lose(run)
+      return this.#dropAsLost(run)
     }
   }
 
@@ -88,7 +88,7 @@ export class MessageStore {
    * Drops a batch of messages that could not be stored because of a bug, and marks them as lost, so that subscribers
    * get a gap event. Observers are made to resynchronize, so that they learn of the loss too.
    */
-  #lose(run: Run): undefined {
+  #dropAsLost(run: Run): undefined {
     const { origin, seq } = lastOf(run)
     origin.failedSeq = Math.max(origin.failedSeq, seq)
     for (const entry of run) this.channels.abandon(entry)
@@ -104,12 +104,12 @@ export class MessageStore {
     const { results } = this.context
     const { contentBytes, seq, origin } = run[0]
     try {
-      if (contentBytes === 0 && seq <= origin.failedSeq) this.#lose(run)
+      if (contentBytes === 0 && seq <= origin.failedSeq) this.#dropAsLost(run)
       else this.channels.adopt(run, results.nowMs)
       this.#enforceBudgets()
     } catch (error) {
       results.contain(error)
-      this.#lose(run)
+      this.#dropAsLost(run)
     }
   }
 
@@ -135,12 +135,12 @@ export class MessageStore {
       } else if (floor.kind === 'expired' && floor.fingerprint === this.channels.rules.fingerprint) {
         // The sender must have the same retention rules. Otherwise its `expiredUpTo` may concern channels that are
         // long-lived here.
-        this.#raise(origin, 'expiredUpTo', floor.seq)
+        this.#raiseSharedFloor(origin, 'expiredUpTo', floor.seq)
       } else {
-        this.#raise(origin, 'evictedUpTo', floor.seq)
+        this.#raiseSharedFloor(origin, 'evictedUpTo', floor.seq)
       }
     }
-    this.#raise(origin, 'evictedUpTo', lost)
+    this.#raiseSharedFloor(origin, 'evictedUpTo', lost)
   }
 
   /** Returns the floors of a log that cover many channels but not all, in the form in which `skip` accepts them. */
@@ -150,7 +150,8 @@ export class MessageStore {
     return [expired, ...prefixes]
   }
 
-  #raise(origin: OriginLog, floor: MergedFloor, seq: number): void {
+  /** Raises a floor that many channels share to `seq`, and has all waiting subscribers checked for a gap. */
+  #raiseSharedFloor(origin: OriginLog, floor: MergedFloor, seq: number): void {
     if (seq <= origin[floor]) return
     origin[floor] = seq
     this.channels.touchAll()

@@ -90,7 +90,7 @@ export class ReadPosition {
   hasMore = false
   originsMax = Number.POSITIVE_INFINITY
   /** The origins that the subscriber's cursor names, unless they are those of this node. */
-  #named: readonly NodeId[] | undefined
+  #cursorOrigins: readonly NodeId[] | undefined
 
   constructor(
     readonly orderedLog: OrderedLog,
@@ -98,12 +98,16 @@ export class ReadPosition {
     readonly seqs: number[] = orderedLog.origins.map(() => 0),
   ) {}
 
+  /**
+   * Converts a cursor or log position into a read position in this node's log. If the cursor lists other origins than
+   * this node does, `unknownOrigins` decides whether the subscriber has missed messages.
+   */
   static at(orderedLog: OrderedLog, cursor: Position | Cursor, unknownOrigins: UnknownOrigins): ReadPosition {
-    const isOurs = cursor.origins === orderedLog.ids
+    const hasSameOrigins = cursor.origins === orderedLog.ids
     // If the cursor has no entry for a node's log, start reading that log after its discarded part, which counts as
     // already read. The discarded part is empty, unless the cluster discarded the log of a node that has since
     // rejoined.
-    const seqs = isOurs
+    const seqs = hasSameOrigins
       ? orderedLog.withRetired(cursor.seqs).slice()
       : orderedLog.origins.map(({ forgotten }) => forgotten)
     const reading = new ReadPosition(orderedLog, cursor.time, seqs)
@@ -111,14 +115,14 @@ export class ReadPosition {
     if ('reported' in cursor) reading.reported = cursor.reported
     if ('floorsHash' in cursor) reading.floorsHash = cursor.floorsHash
     if ('lastOrigin' in cursor) reading.lastOrigin = cursor.lastOrigin
-    if (!isOurs) reading.#readOtherOrigins(cursor, unknownOrigins)
+    if (!hasSameOrigins) reading.#readOtherOrigins(cursor, unknownOrigins)
     return reading
   }
 
   /** Reads the entries of a cursor whose list of origins is not this node's current list. */
   #readOtherOrigins(cursor: Position | Cursor, unknownOrigins: UnknownOrigins): void {
     const { orderedLog } = this
-    this.#named = cursor.origins
+    this.#cursorOrigins = cursor.origins
 
     // Track whether the cursor names any node that is known here. If so, the cursor's unknown nodes are on the other
     // side of a network partition, and their messages are delayed but not lost.
@@ -134,7 +138,7 @@ export class ReadPosition {
         // know the node.
         isRelated ||= mark !== gapReported
       } else {
-        this.#meet(id, seq, mark, unknownOrigins)
+        this.#readUnknownOrigin(id, seq, mark, unknownOrigins)
       }
     })
     this.#addForgotten(cursor.origins, unknownOrigins)
@@ -169,7 +173,7 @@ export class ReadPosition {
   }
 
   /** Handles a cursor's entry for a log that this node does not have. See `OriginStatus` for the cases. */
-  #meet(id: NodeId, seq: number, mark: OriginMark, unknownOrigins: UnknownOrigins): void {
+  #readUnknownOrigin(id: NodeId, seq: number, mark: OriginMark, unknownOrigins: UnknownOrigins): void {
     const { options } = unknownOrigins
     const originStatus = options.originStatus(id, seq)
     if (originStatus === 'missed') {
@@ -223,10 +227,9 @@ export class ReadPosition {
   }
 
   /**
-   * Lowers `reported`, the log position up to which the subscriber gets no more gap events, so that it is not ahead of
-   * this node's commits. This node's response may move the cursor past last values (the retained newest messages of
-   * channels) that only another node has. That node must still be able to report a gap, or it would silently skip or
-   * repeat those values.
+   * Lowers `reported` so that it is not ahead of this node's commits. Up to `reported`, the subscriber gets no more gap
+   * events. But this node's response may move the cursor past last values that only another node has, and that node
+   * must still be able to report the gap.
    */
   limitExcuses(): void {
     if (!this.reported) return
@@ -245,7 +248,7 @@ export class ReadPosition {
    */
   mergedFloor(origin: OriginLog): number {
     const { prefixFloors, slot } = origin
-    const evictedUpTo = Math.max(origin.floorFor(this.#named), this.isLongLived ? 0 : origin.expiredUpTo)
+    const evictedUpTo = Math.max(origin.floorFor(this.#cursorOrigins), this.isLongLived ? 0 : origin.expiredUpTo)
     if (!this.request) return evictedUpTo
     const hasPrefixFloorAhead = prefixFloors.highest > Math.max(evictedUpTo, this.seqs[slot] ?? missing())
     if (!hasPrefixFloorAhead) return evictedUpTo
@@ -279,6 +282,9 @@ export class ReadPosition {
     return this.unknownOrigins.some(({ mark, inGracePeriod }) => mark === gapPending && !inGracePeriod)
   }
 
+  /**
+   * Notes that the subscriber is being sent the gap for its unknown origins, except those still in their grace period.
+   */
   markGapReported(): void {
     for (const origin of this.unknownOrigins) {
       if (!origin.inGracePeriod) origin.mark = gapReported
@@ -297,6 +303,7 @@ export class ReadPosition {
     return same
   }
 
+  /** Raises this position's sequence numbers to at least `seqs`. Returns false if any of them was already higher. */
   #mergeSlots(seqs: readonly number[]): boolean {
     let exact = true
     for (let slot = 0; slot < seqs.length; slot++) {
@@ -308,6 +315,7 @@ export class ReadPosition {
     return exact
   }
 
+  /** Returns a position's sequence numbers in the order of this node's origins. Unknown origins are left out. */
   #toSlots(position: Position): number[] {
     const seqs = this.orderedLog.origins.map(() => 0)
     position.origins.forEach((id, i) => {
@@ -354,9 +362,9 @@ export class ReadPosition {
    * Returns the entries for unknown nodes that the next cursor keeps. If they do not all fit, the oldest entries whose
    * gap was already reported are dropped. Should such a node come back, its messages are delivered again.
    */
-  #kept(): UnknownOrigin[] {
-    const known = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), 0)
-    const excess = this.unknownOrigins.length + Math.max(1, known) - this.originsMax
+  #unknownOriginsToKeep(): UnknownOrigin[] {
+    const knownCount = this.seqs.reduce((count, seq) => (seq > 0 ? count + 1 : count), 0)
+    const excess = this.unknownOrigins.length + Math.max(1, knownCount) - this.originsMax
     if (excess <= 0) return this.unknownOrigins
     const reported = this.unknownOrigins
       .filter(({ mark }) => mark === gapReported)
@@ -365,28 +373,29 @@ export class ReadPosition {
     return this.unknownOrigins.filter((each) => !dropped.has(each))
   }
 
+  /** Returns this position as a cursor, with the entries for known and unknown origins sorted by id. */
   cursor(): Cursor {
-    const unknown = this.#kept().filter(({ seq, mark }) => seq > 0 || mark === gapPending)
-    const components = unknown.map(({ id, seq, mark }): [NodeId, number, OriginMark] => [id, seq, mark])
+    const unknown = this.#unknownOriginsToKeep().filter(({ seq, mark }) => seq > 0 || mark === gapPending)
+    const entries = unknown.map(({ id, seq, mark }): [NodeId, number, OriginMark] => [id, seq, mark])
     const seqs = this.orderedLog.withoutRetired(this.seqs)
     for (const { id, slot } of this.orderedLog.origins) {
       const seq = seqs[slot] ?? missing()
-      if (seq > 0) components.push([id, seq, none])
+      if (seq > 0) entries.push([id, seq, none])
     }
 
     // If the cursor would name no node of this cluster, as happens before the first message is published, add an entry
     // for the oldest node with sequence number 0. If the whole cluster later restarts, the new nodes do not know that
     // node id, and so can tell that the subscriber may have missed messages.
     const [oldest] = this.orderedLog.ids
-    const namesNoKnownNode = components.length === unknown.length
-    if (oldest && namesNoKnownNode && unknown.length < this.originsMax) components.push([oldest, 0, none])
+    const namesNoKnownNode = entries.length === unknown.length
+    if (oldest && namesNoKnownNode && unknown.length < this.originsMax) entries.push([oldest, 0, none])
 
-    components.sort((a, b) => (a[0] < b[0] ? -1 : 1))
+    entries.sort((a, b) => (a[0] < b[0] ? -1 : 1))
     return {
       time: this.time,
-      origins: components.map(([id]) => id),
-      seqs: components.map(([, seq]) => seq),
-      marks: components.map(([, , mark]) => mark),
+      origins: entries.map(([id]) => id),
+      seqs: entries.map(([, seq]) => seq),
+      marks: entries.map(([, , mark]) => mark),
     }
   }
 
@@ -458,6 +467,10 @@ export class UnknownOrigins {
     return this.#mayHaveJustJoined(id) || this.options.expectsCluster?.() === true
   }
 
+  /**
+   * True if this unknown node could be a new member that this node has not heard of yet. The first call for an id
+   * starts its grace period.
+   */
   #mayHaveJustJoined(id: NodeId): boolean {
     const { viewSince, latestMs, graceMs, currentMs } = this.options
     const startedAtMs = startTimeOf(id)

@@ -84,20 +84,23 @@ export class Subscribers {
     return this.#waiting.nextMs
   }
 
+  /** Serves a poll or push subscription. An exception fails only this subscriber, and does not stop the node. */
   subscribe(request: Subscribe): void {
     try {
       this.#subscribe(request)
     } catch (error) {
-      this.#fail(error, [request])
+      this.#failSubscribers(error, [request])
     }
   }
 
-  #fail(error: unknown, affected: readonly (Subscribe | WaitingSubscription)[]): void {
+  /** Cancels the subscribers that an unexpected exception has affected, and reports the error for them. */
+  #failSubscribers(error: unknown, affected: readonly (Subscribe | WaitingSubscription)[]): void {
     const subscribers = affected.map(({ subscriber }) => subscriber)
     for (const subscriber of subscribers) this.cancel(subscriber)
     this.#results.contain(error, subscribers)
   }
 
+  /** Finds the position at which a request starts, and serves it from there. Refuses an invalid cursor. */
   #subscribe(request: Subscribe): void {
     const start = this.builder.resolveStart(request)
     if (!start) {
@@ -108,8 +111,8 @@ export class Subscribers {
     if (this.awaitsPurge(request)) return
     if (!this.openPatterns(request)) return
 
-    if (request.isPush) this.#follow(request, start)
-    else this.#read(request, start)
+    if (request.isPush) this.#servePush(request, start)
+    else this.#servePoll(request, start)
   }
 
   /**
@@ -170,7 +173,7 @@ export class Subscribers {
   /**
    * Serves a poll from `start`: responds immediately if there is anything to send, and otherwise lets the poll wait.
    */
-  #read(request: Subscribe, start: ReadPosition): void {
+  #servePoll(request: Subscribe, start: ReadPosition): void {
     const { subscriber, lenientMs } = request
     this.cancel(subscriber)
     const channels = this.context.channels.findAll(request)
@@ -199,7 +202,7 @@ export class Subscribers {
     if (!this.#admits(request)) return
     const ahead = this.#aheadOf(start, gap)?.cursor()
     const all = channels.length === request.channels.length ? channels : this.context.channels.openAll(request)
-    this.#wait(request, all, ahead, gap)
+    this.#addWaitingPoll(request, all, ahead, gap)
   }
 
   /**
@@ -220,7 +223,7 @@ export class Subscribers {
    * Serves a push subscription from `start`. The subscription is registered even while it is still reading missed
    * messages, so that it keeps its slot in the subscriber limits.
    */
-  #follow(request: Subscribe, start: ReadPosition): void {
+  #servePush(request: Subscribe, start: ReadPosition): void {
     const { subscriber } = request
     const subscription = this.#openPushSubscription(request)
     if (!subscription) return
@@ -247,7 +250,7 @@ export class Subscribers {
     // Register the subscriber as a poll until this node has caught up with the subscriber's cursor. A subscriber that
     // is ahead of this node cannot share the deliveries of the push subscriptions.
     this.cancel(subscriber)
-    this.#wait(request, this.context.channels.openAll(request), ahead.cursor())
+    this.#addWaitingPoll(request, this.context.channels.openAll(request), ahead.cursor())
   }
 
   /**
@@ -276,11 +279,12 @@ export class Subscribers {
    */
   #openPushSubscription(request: Subscribe): WaitingSubscription | undefined {
     const { subscriber, channels } = request
-    const known = subscriber.subscription
-    if (known instanceof WaitingSubscription && known.isPush) {
+    const existing = subscriber.subscription
+    if (existing instanceof WaitingSubscription && existing.isPush) {
       const hasSameChannels =
-        known.channels.length === channels.length && known.channels.every(({ name }, index) => name === channels[index])
-      if (hasSameChannels) return known
+        existing.channels.length === channels.length &&
+        existing.channels.every(({ name }, index) => name === channels[index])
+      if (hasSameChannels) return existing
     }
 
     this.cancel(subscriber)
@@ -323,7 +327,7 @@ export class Subscribers {
     // Serve as many channels as possible through the fast path, and keep the rest for the general path.
     if (isInOrder) {
       const direct = new DirectPush(this.builder, before)
-      changed = changed.filter((channel) => !this.#push(channel, direct, waking))
+      changed = changed.filter((channel) => !this.#pushDirectly(channel, direct, waking))
     }
 
     if (changed.length > 0) {
@@ -331,7 +335,7 @@ export class Subscribers {
         try {
           this.#deliver(audience, waking)
         } catch (error) {
-          this.#fail(error, audience.subscriptions)
+          this.#failSubscribers(error, audience.subscriptions)
         }
       }
     }
@@ -343,7 +347,7 @@ export class Subscribers {
    * Serves all subscribers of a channel through the fast path (`DirectPush`). Returns false if the fast path cannot be
    * used.
    */
-  #push(channel: Channel, direct: DirectPush, waking: Waking): boolean {
+  #pushDirectly(channel: Channel, direct: DirectPush, waking: Waking): boolean {
     const { results } = this.context
     try {
       const delivery = direct.answer(channel)
@@ -357,10 +361,10 @@ export class Subscribers {
         const isWithinBudget = this.#charge(subscription, work, waking)
         if (!isWithinBudget) waking.deferred.push(subscription)
         else if (subscription.isPush) results.push([subscription.subscriber], delivery)
-        else if (this.#takes(subscription, delivery)) results.page([subscription.subscriber], delivery)
+        else if (this.#endPollIfDeliverable(subscription, delivery)) results.page([subscription.subscriber], delivery)
       }
     } catch (error) {
-      this.#fail(error, channel.subscribers)
+      this.#failSubscribers(error, channel.subscribers)
     }
     return true
   }
@@ -376,8 +380,9 @@ export class Subscribers {
     return spent <= this.context.options.stepWorkMax
   }
 
+  /** Tells the shell to resubmit the subscribers that this step had no work budget for. They resume from `before`. */
   #defer({ deferred, before }: Waking): void {
-    const plain: Subscriber[] = []
+    const sharingCursor: Subscriber[] = []
     for (const subscription of deferred) {
       const { ahead, gap, subscriber } = subscription
       subscription.isBehind = true
@@ -385,9 +390,9 @@ export class Subscribers {
       // has not been told yet. Such a subscriber must resume from its own cursor, not from the cursor that the other
       // deferred subscribers share.
       if (ahead || gap) this.#results.emit({ type: 'deferred', subscribers: [subscriber] })
-      else plain.push(subscriber)
+      else sharingCursor.push(subscriber)
     }
-    this.#results.emit({ type: 'deferred', subscribers: plain, cursor: formatPosition(before) })
+    this.#results.emit({ type: 'deferred', subscribers: sharingCursor, cursor: formatPosition(before) })
   }
 
   /** Serves the subscribers of one audience. The deliveries are built once for each group (see `groupKeyOf`). */
@@ -417,7 +422,7 @@ export class Subscribers {
       if (principal !== undefined) workByPrincipal.set(principal, spent + group.work + sendWork)
       const [delivery] = group.deliveries
       if (!delivery) continue
-      if (isPush || this.#takes(subscription, delivery)) group.subscribers.push(subscription.subscriber)
+      if (isPush || this.#endPollIfDeliverable(subscription, delivery)) group.subscribers.push(subscription.subscriber)
     }
 
     for (const { isPush, deliveries, subscribers } of groups.values()) {
@@ -429,13 +434,14 @@ export class Subscribers {
     }
   }
 
+  /** Builds the deliveries for the subscription `first`, as a group that other subscribers can join to share them. */
   #createGroup(first: WaitingSubscription, channels: readonly Channel[], before: Position): Group {
-    const { work } = this.#results
+    const workBefore = this.#results.work
     const { isPush } = first
     const deliveries = isPush
       ? [...this.builder.pages(first, channels, before)]
       : this.builder.offer(first, channels, before)
-    return { isPush, deliveries, work: this.#results.work - work, subscribers: [] }
+    return { isPush, deliveries, work: this.#results.work - workBefore, subscribers: [] }
   }
 
   /** Sends the current cursor to each of the given push subscribers that has received all messages. */
@@ -453,32 +459,36 @@ export class Subscribers {
 
   /** Ends the fraction `share` of all polls and push subscriptions, because the node is stopping. */
   end(share = 1): void {
-    const some = (all: readonly WaitingSubscription[]): WaitingSubscription[] =>
+    const takeShare = (all: readonly WaitingSubscription[]): WaitingSubscription[] =>
       all.slice(0, Math.ceil(all.length * share))
-    this.#endPolls(some(this.#waiting.allPolls()))
+    this.#endPolls(takeShare(this.#waiting.allPolls()))
 
-    const pushed = some(this.#waiting.allPushSubscriptions())
+    const pushed = takeShare(this.#waiting.allPushSubscriptions())
     const current = pushed.filter(({ isCurrent }) => isCurrent).map(({ subscriber }) => subscriber)
     for (const subscription of pushed) this.#end(subscription)
     if (current.length > 0) this.#results.page(current, this.builder.empty())
   }
 
+  /**
+   * Ends these polls with a response that has no messages. A poll that is ahead of this node, or is owed a gap, gets
+   * its own response. All others share one.
+   */
   #endPolls(polls: readonly WaitingSubscription[]): void {
-    const plain: Subscriber[] = []
+    const sharingResponse: Subscriber[] = []
     for (const poll of polls) {
       const { isBehind, ahead, gap, subscriber, channels } = poll
       this.#end(poll)
       // Skip a deferred poll, because it is about to be resubmitted and receives its response then.
       if (isBehind) continue
       if (!ahead && !gap) {
-        plain.push(subscriber)
+        sharingResponse.push(subscriber)
         continue
       }
-      const at = this.builder.ofSubscription(poll, channels)
-      const reason = at.hasNewGap ? 'unknown_cursor' : gap
-      this.#results.page([subscriber], this.builder.make(channels, at, [], reason))
+      const reading = this.builder.ofSubscription(poll, channels)
+      const reason = reading.hasNewGap ? 'unknown_cursor' : gap
+      this.#results.page([subscriber], this.builder.make(channels, reading, [], reason))
     }
-    if (plain.length > 0) this.#results.page(plain, this.builder.empty())
+    if (sharingResponse.length > 0) this.#results.page(sharingResponse, this.builder.empty())
   }
 
   /**
@@ -486,7 +496,7 @@ export class Subscribers {
    * Tryton bus protocol is never sent a delivery without messages. Any gap event in such a delivery is saved, and sent
    * with the client's next message.
    */
-  #takes(poll: WaitingSubscription, { messages, gap }: Delivery): boolean {
+  #endPollIfDeliverable(poll: WaitingSubscription, { messages, gap }: Delivery): boolean {
     if (poll.lenient && messages.length === 0) {
       poll.gap = gap?.reason
       return false
@@ -495,7 +505,11 @@ export class Subscribers {
     return true
   }
 
-  #wait(
+  /**
+   * Lets a poll wait for new messages. `ahead` is its cursor if that is ahead of this node's log, and `gap` is a gap
+   * that it has yet to be told about.
+   */
+  #addWaitingPoll(
     { subscriber, limit, waitMs, lenientMs }: Subscribe,
     channels: readonly Channel[],
     ahead?: Cursor,
@@ -522,7 +536,8 @@ export class Subscribers {
  */
 const groupKeyOf = (subscription: WaitingSubscription): number | WaitingSubscription => {
   if (subscription.ahead || subscription.gap) return subscription
-  return subscription.isPush ? 0 : subscription.limit
+  const pushKey = 0
+  return subscription.isPush ? pushKey : subscription.limit
 }
 
 const hasList = ({ name, ring }: Channel): boolean => ring.length > 0 && isPresenceName(name)

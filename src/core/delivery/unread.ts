@@ -62,7 +62,7 @@ export const bytesOf = ({ contentBytes, channelRef }: Entry): number =>
   contentBytes + (channelRef instanceof SharedChannels ? channelRef.name.length : 0)
 
 /** True if the subscriber has read everything that this node has committed. */
-const atTip = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
+const hasReadAll = ({ orderedLog: { committed }, seqs }: ReadPosition): boolean => {
   for (let slot = 0; slot < committed.length; slot++) {
     if ((seqs[slot] ?? missing()) < (committed[slot] ?? missing())) return false
   }
@@ -78,7 +78,8 @@ const isLarge = ({ ring }: Channel): boolean => ring.length > smallRing
 /** Returns the first page of messages on these channels after the subscriber's position. */
 export const unread = (channels: readonly Channel[], reading: ReadPosition, wanted: PageBudget): readonly Entry[] => {
   reading.hasMore = false
-  if (atTip(reading)) return nothing
+  if (hasReadAll(reading)) return nothing
+  // Each unknown origin in the cursor lengthens every message id, so return fewer messages if there are many.
   const { length } = reading.unknownOrigins
   const page = length === 0 ? wanted : { ...wanted, limit: Math.min(wanted.limit, Math.ceil(namedOriginsMax / length)) }
 
@@ -94,8 +95,8 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
     const [only] = all
     const found =
       only && all.length === 1
-        ? uncovered(only, startOf(only), reading, page)
-        : first(merged(all, startOf, reading, page), reading, page)
+        ? readOneChannel(only, startOf(only), reading, page)
+        : firstPage(mergeChannels(all, startOf, reading, page), reading, page)
     if (found.length > 0 || !reading.hasMore) return found
   }
 
@@ -103,12 +104,12 @@ export const unread = (channels: readonly Channel[], reading: ReadPosition, want
   // channels to merge their message lists, or the merge spent its work budget on expired or already read messages. A
   // scan advances the cursor even if it finds nothing, which a merge does not.
   reading.hasMore = false
-  return first(scanned(channels, reading, page), reading, page)
+  return firstPage(scanLog(channels, reading, page), reading, page)
 }
 
 /**
- * Returns the newest `count` messages of each channel. Expired messages are not counted, unless skipping them takes too
- * much work.
+ * Returns the first page of the newest `count` messages of each channel. Expired messages are not counted, unless
+ * skipping them takes too much work.
  */
 export const newest = (
   channels: readonly Channel[],
@@ -117,15 +118,22 @@ export const newest = (
   page: PageBudget,
 ): readonly Entry[] => {
   const { step } = page
+  // Skipping expired messages may take half of the work budget. The other half is left for collecting the messages.
+  const skipWorkMax = page.workMax / 2
+
+  // Walks backwards through a channel until it has passed `count` unexpired messages, and returns that index.
   const startOf = ({ ring }: Channel): number => {
-    let from = Math.max(0, ring.length - count)
-    // Start one message earlier for each expired message among the newest ones.
-    for (let i = ring.length - 1; from > 0 && i >= from && step.work < page.workMax / 2; i--) {
-      const { expiresMs } = ring.at(i) ?? missing()
-      if (expiresMs <= step.nowMs) from--
+    let index = ring.length
+    let lacking = count
+    while (lacking > 0 && index > lacking && step.work < skipWorkMax) {
+      index--
+      const { expiresMs } = ring.at(index) ?? missing()
+      const hasExpired = expiresMs <= step.nowMs
+      if (!hasExpired) lacking--
       step.work++
     }
-    return from
+    // If the walk has stopped early, assume that the remaining messages are unexpired.
+    return Math.max(0, index - lacking)
   }
   return startFresh(channels, startOf, reading, page)
 }
@@ -159,11 +167,11 @@ const startFresh = (
     if (entry && channel.hasLostAfter(entry)) reading.missed = 'evicted'
     return index
   }
-  return first(merged(channels, checkedStartOf, reading, page), reading, page)
+  return firstPage(mergeChannels(channels, checkedStartOf, reading, page), reading, page)
 }
 
 /** Charges one unit of work for skipping a record, and ends the search if the step's work budget is used up. */
-const pass = (reading: ReadPosition, { step, workMax }: PageBudget): void => {
+const chargeSkip = (reading: ReadPosition, { step, workMax }: PageBudget): void => {
   step.work++
   if (step.work > workMax) reading.hasMore = true
 }
@@ -172,32 +180,32 @@ const pass = (reading: ReadPosition, { step, workMax }: PageBudget): void => {
  * Returns as many unread messages of a single channel as fit into one response, starting at this index of the channel's
  * ring buffer.
  */
-const uncovered = ({ ring }: Channel, from: number, reading: ReadPosition, page: PageBudget): readonly Entry[] => {
+const readOneChannel = ({ ring }: Channel, from: number, reading: ReadPosition, page: PageBudget): readonly Entry[] => {
   // Create the array only when the first message is found, as a literal. Usually there is just one message, and pushing
   // to an empty array would make V8 reserve 17 slots.
   let found: Entry[] | undefined
-  let left = page.bytes
+  let bytesLeft = page.bytes
   for (let i = from; i < ring.length && !reading.hasMore; i++) {
     const entry = ring.at(i)
     if (!entry || !reading.wants(entry, page.step.nowMs)) {
-      pass(reading, page)
+      chargeSkip(reading, page)
       continue
     }
-    left -= bytesOf(entry)
+    bytesLeft -= bytesOf(entry)
     if (!found) found = [entry]
-    else if (left >= 0 && found.length < page.limit) found.push(entry)
+    else if (bytesLeft >= 0 && found.length < page.limit) found.push(entry)
     else reading.hasMore = true
   }
   return found ?? nothing
 }
 
 /** Returns as many of the given messages as fit within the count and size limits of one response. */
-const first = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }: PageBudget): readonly Entry[] => {
+const firstPage = (entries: Iterable<Entry>, reading: ReadPosition, { limit, bytes }: PageBudget): readonly Entry[] => {
   const found: Entry[] = []
-  let left = bytes
+  let bytesLeft = bytes
   for (const entry of entries) {
-    left -= bytesOf(entry)
-    const isTooLarge = left < 0 && found.length > 0
+    bytesLeft -= bytesOf(entry)
+    const isTooLarge = bytesLeft < 0 && found.length > 0
     reading.hasMore = found.length >= limit || isTooLarge
     if (reading.hasMore) break
     found.push(entry)
@@ -217,7 +225,7 @@ const findHead = (ring: Ring, from: number, reading: ReadPosition, page: PageBud
   for (let at = from; at < ring.length && !reading.hasMore; at++) {
     const entry = ring.at(at)
     if (entry && reading.wants(entry, page.step.nowMs)) return { ring, at, entry }
-    pass(reading, page)
+    chargeSkip(reading, page)
   }
   return undefined
 }
@@ -245,7 +253,7 @@ const siftDown = (heap: Head[], from: number): void => {
  * Yields the unread messages of several channels in order and without duplicates, using a k-way merge. The merge is
  * lazy, because a subscriber may have a thousand full channels but reads only the first page.
  */
-function* merged(
+function* mergeChannels(
   channels: readonly Channel[],
   startOf: (channel: Channel) => number,
   reading: ReadPosition,
@@ -254,13 +262,13 @@ function* merged(
   const heads = channels.flatMap((channel) => findHead(channel.ring, startOf(channel), reading, page) ?? [])
   for (let at = heads.length >> 1; at >= 0; at--) siftDown(heads, at)
   let previous: Entry | undefined
-  for (let first = heads[0]; first && !reading.hasMore; first = heads[0]) {
-    if (previous?.is(first.entry)) pass(reading, page)
-    else yield first.entry
-    previous = first.entry
+  for (let earliest = heads[0]; earliest && !reading.hasMore; earliest = heads[0]) {
+    if (previous?.is(earliest.entry)) chargeSkip(reading, page)
+    else yield earliest.entry
+    previous = earliest.entry
 
     // Replace the top of the heap by the channel's next message or, if the channel has no more, by the last heap item.
-    const next = findHead(first.ring, first.at + 1, reading, page)
+    const next = findHead(earliest.ring, earliest.at + 1, reading, page)
     const replacement = next ?? heads.pop()
     if (replacement && heads.length > 0) heads[0] = replacement
     siftDown(heads, 0)
@@ -280,14 +288,14 @@ const readDense = (channels: readonly Channel[], reading: ReadPosition, page: Pa
   const followed = new Set<unknown>(channels)
   const heads = firstUnread(reading)
   const found: Entry[] = []
-  let left = page.bytes
+  let bytesLeft = page.bytes
   let skipped = 0
   for (let entry = earliestOf(heads); entry; entry = earliestOf(heads)) {
     if (entry.channelRef instanceof SharedChannels || skipped > found.length) return undefined
     const isFollowed = entry.kept && followed.has(entry.channelRef)
     if (isFollowed && reading.wants(entry, page.step.nowMs)) {
-      left -= entry.contentBytes
-      const isTooLarge = left < 0 && found.length > 0
+      bytesLeft -= entry.contentBytes
+      const isTooLarge = bytesLeft < 0 && found.length > 0
       reading.hasMore = found.length >= page.limit || isTooLarge
       if (reading.hasMore) break
       found.push(entry)
@@ -357,7 +365,7 @@ function* walk(reading: ReadPosition, lastValues: LastValues): Generator<readonl
  * Scans the logs of all nodes, merged in the cluster-wide message order, and yields the unread messages that belong to
  * these channels.
  */
-function* scanned(
+function* scanLog(
   channels: readonly Channel[],
   reading: ReadPosition,
   { step, workMax, lastValues }: PageBudget,

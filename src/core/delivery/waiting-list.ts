@@ -49,6 +49,7 @@ export class Timeouts {
     return this.#soonest * bucketMs
   }
 
+  /** Appends a subscription to the list of its timeout bucket, or to the list of push subscriptions. */
   add(subscription: WaitingSubscription): void {
     const bucket = subscription.isPush ? this.#pushSubscriptions : this.#openBucket(subscription)
     link(bucket.last, subscription)
@@ -58,19 +59,22 @@ export class Timeouts {
     else if (bucket.number < this.#soonest) this.#soonest = bucket.number
   }
 
+  /** Finds or creates the bucket for a poll's timeout. Deletes the previously used bucket if it has become empty. */
   #openBucket({ untilMs }: WaitingSubscription): TimeoutBucket {
     const number = Math.ceil(untilMs / bucketMs)
-    const old = this.#recent
-    if (old?.number === number) return old
-    if (old && old.next === old) this.#buckets.delete(old.number)
+    const previous = this.#recent
+    if (previous?.number === number) return previous
+    if (previous && previous.next === previous) this.#buckets.delete(previous.number)
     const bucket = this.#buckets.get(number) ?? new TimeoutBucket(number)
     this.#buckets.set(number, bucket)
     this.#recent = bucket
     return bucket
   }
 
+  /** Unlinks a subscription from its list, and deletes its bucket if that is then empty. */
   remove(subscription: WaitingSubscription): void {
     const { last, next } = subscription
+    // A subscription that links to itself is in no list.
     if (next === subscription) return
     link(last, next)
     link(subscription, subscription)
@@ -133,6 +137,9 @@ export class WaitingList extends Timeouts {
     this.channels.usage.countSubscriber(subscription, 1)
   }
 
+  /**
+   * Removes a subscription from its quotas, channels and timeout bucket. Channels that are left unused are released.
+   */
   override remove(subscription: WaitingSubscription): void {
     this.channels.usage.countSubscriber(subscription, -1)
     subscription.leave()

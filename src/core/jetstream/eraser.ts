@@ -39,6 +39,7 @@ export class Eraser {
     this.pending.set(channel, { seq, dueMs: context.results.nowMs - ageMs + delayMs })
   }
 
+  /** Asks NATS to delete the messages of the purges that are due, unless a request is in flight or has just failed. */
   tick(): void {
     const { name: tenant, context, reader, log } = this.tenant
     const { nowMs } = context.results
@@ -58,6 +59,9 @@ export class Eraser {
     context.results.emit({ type: 'log', request: { type: 'erase', tenant, stream: log.origin.id, markers } })
   }
 
+  /**
+   * Handles the response to an erase request: forgets the purges that are done, or schedules a retry after a failure.
+   */
   heard(event: TenantEvent): void {
     if (event.type !== 'erased') return
     const { name: tenant, context } = this.tenant

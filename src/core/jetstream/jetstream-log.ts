@@ -94,7 +94,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   /** The earliest timer deadline among the tenants that the current engine step has not touched. */
   #nextMs = Number.POSITIVE_INFINITY
   /** The tenant of each subscriber's latest request, so that a cancellation can be routed to it. */
-  readonly #asked = new WeakMap<Subscriber, JetStreamTenant>()
+  readonly #tenantBySubscriber = new WeakMap<Subscriber, JetStreamTenant>()
   /** For each user, the tenants whose JetStream streams that user has created since `sinceMs`. */
   #created = { sinceMs: 0, byPrincipal: new Map<string, Set<string>>() }
   readonly #nodes = new KnownNodes(this)
@@ -120,7 +120,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   storeOf(tenant: string, open = false, principal?: string): MessageStore | undefined {
-    const found = open ? this.#use(tenant, principal) : this.#tenants.get(tenant)
+    const found = open ? this.#useTenant(tenant, principal) : this.#tenants.get(tenant)
     return found instanceof JetStreamTenant ? found.log.store : undefined
   }
 
@@ -130,7 +130,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
    */
   announces(name: string): boolean {
     const tenant = this.#tenants.get(name)
-    if (tenant && !tenant.leases) this.#use(leaseTenantOf(name))
+    if (tenant && !tenant.leases) this.#useTenant(leaseTenantOf(name))
     if (!tenant?.knowsLeases || !this.#nodes.isOldest(name, this.now.ms)) return false
     const candidateMs = this.#nodes.candidateSinceMs.get(name)
     if (candidateMs === undefined) this.#nodes.announceSoon()
@@ -186,6 +186,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     return !reader?.isLoaded || reader.failure !== undefined || reader.currentMs < this.#outageMs
   }
 
+  /** The refusal for all clients while this node lacks the revocations, or is still loading other nodes' tenants. */
   get loading(): Refusal | undefined {
     if (this.#lacksRevocations) {
       const cause = this.#tenants.get(revocationTenant)?.reader.reason || 'in progress'
@@ -225,16 +226,20 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     return this.#number
   }
 
+  /**
+   * Passes a publish to its tenant, which is opened if necessary. Refuses the publish if the tenant cannot be opened.
+   */
   publish(publish: Publish): void {
-    const tenant = this.#use(publish.messages[0]?.tenant ?? '', publish.principal)
+    const tenant = this.#useTenant(publish.messages[0]?.tenant ?? '', publish.principal)
     if (tenant instanceof JetStreamTenant) tenant.publish(publish)
     else this.context.results.refuse(publish, tenant)
   }
 
+  /** Passes a poll to its tenant, which is opened if necessary. Refuses the poll if the tenant cannot be opened. */
   subscribe(request: Subscribe): void {
-    const tenant = this.#use(request.tenant, request.subscriber.principal)
+    const tenant = this.#useTenant(request.tenant, request.subscriber.principal)
     if (tenant instanceof JetStreamTenant) {
-      this.#asked.set(request.subscriber, tenant)
+      this.#tenantBySubscriber.set(request.subscriber, tenant)
       tenant.subscribe(request)
     } else {
       this.context.results.refuse(request, tenant)
@@ -242,31 +247,37 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   cancel(subscriber: Subscriber): void {
-    this.#asked.get(subscriber)?.cancel(subscriber)
+    this.#tenantBySubscriber.get(subscriber)?.cancel(subscriber)
   }
 
+  /** Asks each tenant to refresh the cursors of those `subscribers` that belong to it. */
   #refreshCursors(subscribers: readonly Subscriber[]): void {
     for (const tenant of this.#tenants.values()) {
-      const own = subscribers.filter((subscriber) => this.#asked.get(subscriber) === tenant)
+      const own = subscribers.filter((subscriber) => this.#tenantBySubscriber.get(subscriber) === tenant)
       tenant.log.store.subscribers.refreshCursors(own)
     }
   }
 
   /** Returns the tenant, and opens it on first use. Returns a refusal if the tenant cannot be opened. */
-  #use(name: string, principal?: string): JetStreamTenant | Refusal {
+  #useTenant(name: string, principal?: string): JetStreamTenant | Refusal {
     const tenant = this.#tenants.get(name) ?? this.#open(name, principal)
     if (tenant instanceof JetStreamTenant) this.#touched.push(tenant)
     return tenant
   }
 
+  /** Opens a tenant for the user `principal`. Returns a refusal if NATS is unreachable or too many tenants are open. */
   #open(name: string, principal: string | undefined): JetStreamTenant | Refusal {
     const hasParent = kindOf(name) === 'leases' && name !== occupancyTenant
     if (!hasParent) return this.away ?? this.#checkCapacity(principal) ?? this.#add(name, principal)
     // The presence leases of a tenant are opened whenever that tenant is open, and count against no limit.
-    const parent = this.#use(publicTenantOf(name), principal)
+    const parent = this.#useTenant(publicTenantOf(name), principal)
     return parent instanceof JetStreamTenant ? this.#add(name, parent) : parent
   }
 
+  /**
+   * Creates a tenant, and starts to load its JetStream stream. `chargedTo` is the user that has caused this or, for an
+   * internal tenant of presence leases, the parent tenant.
+   */
   #add(name: string, chargedTo: string | JetStreamTenant | undefined): JetStreamTenant {
     const tenant = new JetStreamTenant(detachString(name), this, this.context, chargedTo)
     this.#tenants.set(tenant.name, tenant)
@@ -275,26 +286,31 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     return tenant
   }
 
+  /** Returns a refusal if this user, or the node as a whole, may not open another tenant. */
   #checkCapacity(principal: string | undefined): Refusal | undefined {
     const { open, openPerPrincipal, valuesPerPrincipal } = tenantLimits
-    const own = [...this.#tenants.values()].filter(
+    const openedByUser = [...this.#tenants.values()].filter(
       ({ chargedTo }) => principal !== undefined && chargedTo === principal,
     )
-    if (own.length >= openPerPrincipal)
+    if (openedByUser.length >= openPerPrincipal)
       return overUserQuota(
         `a user may open at most ${openPerPrincipal} tenants at a node: unused ones close in two minutes`,
       )
 
-    const valueShare = own.reduce((sum, tenant) => sum + tenant.valueShare, 0)
+    const valueShare = openedByUser.reduce((sum, tenant) => sum + tenant.valueShare, 0)
     if (valueShare >= valuesPerPrincipal)
       return overUserQuota(
         "this user's other tenants are still loading, or have many last values: unused ones close in two minutes",
       )
 
-    if (this.#public.length < open) return undefined
+    if (this.#publicTenants.length < open) return undefined
     return overloaded('tenants', `a node has at most ${open} tenants open: route them over more nodes`)
   }
 
+  /**
+   * Counts the creation of a tenant's JetStream stream against the user's daily limit. Returns a refusal if the limit
+   * is reached. Requests without a user have no limit.
+   */
   chargeStream(tenant: string, principal: string | undefined): Refusal | undefined {
     const { createdPerPrincipal, creationMs } = tenantLimits
     if (principal === undefined) return undefined
@@ -312,7 +328,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
   }
 
   /** The open tenants, without the internal tenants that hold presence leases or revocations. */
-  get #public(): readonly JetStreamTenant[] {
+  get #publicTenants(): readonly JetStreamTenant[] {
     return [...this.#tenants.values()].filter(({ name }) => kindOf(name) === 'public')
   }
 
@@ -322,8 +338,9 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     return sum
   }
 
+  /** Passes an input of the engine to its handler. */
   take(input: LogInput): void {
-    if (input.type === 'log') this.#heard(input.event)
+    if (input.type === 'log') this.#onEvent(input.event)
     else if (input.type === 'tick') this.#tick()
     else if (input.type === 'refreshCursors') this.#refreshCursors(input.subscribers)
     else if (input.type === 'info') this.info = input.info
@@ -331,7 +348,10 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     else if (input.type === 'leave') this.#leave()
   }
 
-  #heard(event: LogEvent): void {
+  /**
+   * Handles an event from the NATS backend: a change of the connection, an announcement, or an event for one tenant.
+   */
+  #onEvent(event: LogEvent): void {
     switch (event.type) {
       case 'connected':
         if (this.#wasConnected && this.#isLongAway) this.#outageMs = this.now.ms
@@ -340,7 +360,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
         this.#connectedMs = this.now.ms
         this.#nodes.announce(this.now.ms)
         for (const { reader } of this.#touchAll()) reader.open()
-        if (this.context.options.hasUsers) this.#use(revocationTenant)
+        if (this.context.options.hasUsers) this.#useTenant(revocationTenant)
         break
       case 'away':
         this.#away = { reason: event.reason, sinceMs: this.#away?.sinceMs ?? this.now.ms }
@@ -350,10 +370,14 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
         this.#takeAnnouncement(event.announcement)
         break
       default:
-        this.#pass(event)
+        this.#passToTenant(event)
     }
   }
 
+  /**
+   * Records another node's announcement, checks that both nodes use the same JetStream streams, and preloads that
+   * node's tenants if it asks for a standby.
+   */
   #takeAnnouncement(announcement: Announcement): void {
     if (announcement.id === this.context.self) return
     this.#nodes.heard(announcement, this.now.ms)
@@ -368,13 +392,13 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
    * node.
    */
   #standBy({ tenants }: Announcement): void {
-    if (this.#nodes.isRouted(this.#public)) return
+    if (this.#nodes.isRouted(this.#publicTenants)) return
     for (const { name, isUsed, hasStream } of tenants) {
       const isNew = !this.#tenants.has(name)
       const isOverLimit = isNew && this.#tenants.size >= tenantLimits.standbyOpen
       if (!isUsed || !hasStream || isOverLimit) continue
 
-      const tenant = this.#use(name)
+      const tenant = this.#useTenant(name)
       if (!(tenant instanceof JetStreamTenant)) continue
       if (isNew) tenant.usedMs = Number.NEGATIVE_INFINITY
       tenant.standbyMs = this.now.ms
@@ -384,14 +408,15 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     for (const tenant of this.#awaited) tenant.changed()
   }
 
-  #pass(event: TenantEvent): void {
+  /** Passes an event from NATS to its tenant, unless that tenant has been closed. */
+  #passToTenant(event: TenantEvent): void {
     const tenant = this.#tenants.get(event.tenant)
     if (!tenant) return
-    const { creates } = tenant.reader
+    const wasCreatingStream = tenant.reader.isCreatingStream
     this.#touched.push(tenant)
     tenant.heard(event)
     // Announce a newly created JetStream stream immediately, because subscribers at other nodes may be waiting for it.
-    if (creates && tenant.reader.stream) this.#nodes.announceSoon()
+    if (wasCreatingStream && tenant.reader.stream) this.#nodes.announceSoon()
   }
 
   #touchAll(): readonly JetStreamTenant[] {
@@ -399,11 +424,12 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     return [...this.#touched]
   }
 
+  /** Runs the timers of all tenants, closes the idle tenants, and checks whether start-up is complete. */
   #tick(): void {
     this.#nodes.tick(this.now.ms)
     this.#nextMs = Number.POSITIVE_INFINITY
     for (const tenant of this.#touchAll()) tenant.tick()
-    for (const tenant of this.#public) {
+    for (const tenant of this.#publicTenants) {
       const idleMs = this.now.ms - Math.max(tenant.usedMs, tenant.standbyMs)
       const isBusy = tenant.publishing.size > 0 || tenant.saver.isBehind || tenant.eraser.pending.size > 0
       if (idleMs > tenantLimits.idleMs && !isBusy) this.#close(tenant)
@@ -411,6 +437,9 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     if (this.isStarting) this.#continueStart()
   }
 
+  /**
+   * Ends start-up once the other nodes have had time to announce their tenants, and this node has loaded those tenants.
+   */
   #continueStart(): void {
     for (const tenant of this.#awaited) {
       // During start-up, stop waiting for an unreadable JetStream stream, unless another node has recently asked this
@@ -425,6 +454,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     if (hasGreeted && this.#awaited.size === 0) this.isStarting = false
   }
 
+  /** Closes a tenant and its presence leases: ends its publishes and subscriptions, and stops its NATS consumer. */
   #close(tenant: JetStreamTenant): void {
     if (tenant.leases) this.#close(tenant.leases)
     tenant.publishing.expire(Number.POSITIVE_INFINITY)
@@ -455,7 +485,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     const { name, url } = options
     const ready = this.unready === undefined
     const isUsed = ({ usedMs }: JetStreamTenant): boolean => this.now.ms - usedMs <= tenantLimits.idleMs
-    const tenants = this.#public.map((tenant) => {
+    const tenants = this.#publicTenants.map((tenant) => {
       const { name, reader, knowsLeases } = tenant
       return {
         name,
@@ -467,7 +497,7 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     })
 
     const usedBytes = this.#sum((tenant) => (isUsed(tenant) ? (tenant.reader.stream?.bytes ?? 0) : 0))
-    const isRouted = this.#nodes.isRouted(this.#public)
+    const isRouted = this.#nodes.isRouted(this.#publicTenants)
     const needsStandby = !isRouted && usedBytes >= tenantLimits.standbyBytes
     // If a proxy seems to route clients by tenant, announce a weight of 0, which takes this node out of load balancing.
     // A client that this node disconnected to balance load would only be routed back to it.
@@ -481,12 +511,13 @@ export class JetStreamLog implements ReplicatedLog, LeaseSource, SharedState {
     return this.#wasConnected ? 'frozen' : 'joining'
   }
 
+  /** Describes this node, the other nodes and the open JetStream streams, for `/cluster` and the metrics. */
   status(now: Now): LogState {
     const { unready } = this
     const members = this.#nodes.statuses(now.ms)
     const inView = members.filter((member) => member.in_view).map(({ name }) => name)
     const streams = [...this.#tenants.values()].map((tenant) => tenant.status())
-    const warnings = this.#public.flatMap(({ reader }) => reader.conflict ?? [])
+    const warnings = this.#publicTenants.flatMap(({ reader }) => reader.conflict ?? [])
 
     return {
       ...(warnings.length > 0 && { warnings }),
@@ -549,6 +580,7 @@ class KnownNodes {
     return this.#announcedMs + heartbeatsPerAnnouncement * this.log.context.options.heartbeatMs
   }
 
+  /** Sends this node's announcement, and notes for which tenants it offers to publish the presence member lists. */
   announce(nowMs: number): void {
     const { announcement } = this.log
     const offered = announcement.tenants.filter(({ knowsLeases }) => knowsLeases && announcement.ready)
@@ -561,6 +593,7 @@ class KnownNodes {
     this.#announcedMs = Number.NEGATIVE_INFINITY
   }
 
+  /** If an announcement is due, sends it, and logs or forgets the nodes that have gone silent. */
   tick(nowMs: number): void {
     if (nowMs < this.nextMs) return
     this.announce(nowMs)
@@ -592,6 +625,7 @@ class KnownNodes {
     this.log.context.results.report('member_lost', { name, reason: 'it is silent' })
   }
 
+  /** Stores the latest announcement of another node, as a sign that the node is alive. */
   heard(announcement: Announcement, nowMs: number): void {
     // A restarted node has the same name and a newer id, and replaces the entry of its previous incarnation.
     for (const [id, other] of this.#others) {
@@ -626,6 +660,7 @@ class KnownNodes {
     return true
   }
 
+  /** True if other live nodes have this tenant open, but none of them is up to date on its presence leases. */
   isInterrupted(tenant: string, nowMs: number): boolean {
     const alive = [...this.#others.values()].filter((other) => this.#isAlive(other, nowMs))
     const open = alive.flatMap(({ tenants }) => tenants.get(tenant) ?? [])
@@ -653,6 +688,7 @@ class KnownNodes {
     return inOwnTenants > inSharedTenants
   }
 
+  /** Returns the status of this node and of every other known node, sorted by name. */
   statuses(nowMs: number): MemberStatus[] {
     const describe = ({ id, name, url, ready, info }: Announcement): MemberStatus => {
       return { id, name, address: '', url, ready, ...info, ...ownStatus }

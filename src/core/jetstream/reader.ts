@@ -102,7 +102,7 @@ export class JetStreamReader {
    */
   stream: JetStreamDescription | undefined
   /** True while this node tries to create the JetStream stream. */
-  creates = false
+  isCreatingStream = false
   /** The sequence number of the next JetStream message to read. */
   next = 0
   /** When the last successful request for the JetStream stream's state was sent. */
@@ -115,8 +115,10 @@ export class JetStreamReader {
   reason = 'it has not been opened yet'
   /** True if a request to NATS has failed since the current consumer started. */
   #hasFailed = false
+  /** The id of the current read, or 0 if there is none. Events from NATS that carry another id are ignored. */
   #epoch = 0
-  #delivery = 0
+  /** The number of the last delivery from the current consumer. NATS numbers a consumer's deliveries from 1. */
+  #lastDelivery = 0
   #heardMs = 0
   /** When the current read began, and when this node asked NATS to create its consumer. */
   #readMs = 0
@@ -126,10 +128,10 @@ export class JetStreamReader {
   /** When the pending `open` request was sent. Undefined if none is pending. */
   #openingMs: number | undefined
   /** The number of messages that were waiting when the current consumer started. */
-  #pending = Number.POSITIVE_INFINITY
+  #pendingAtStart = Number.POSITIVE_INFINITY
   /**
    * The sequence number of the JetStream stream's last message when the current read began. The load waits for that
-   * message, because a lagging replica may not count it in `#pending`.
+   * message, because a lagging replica may not count it in `#pendingAtStart`.
    */
   #lastAtRead = 0
   /** How far the clock of the NATS servers is ahead of this node's monotonic clock, in milliseconds. */
@@ -177,6 +179,7 @@ export class JetStreamReader {
     return this.isLoaded && this.stream !== undefined
   }
 
+  /** True if the tenant may have last values, which must be saved and restored. Revocations and purge markers count. */
   get hasValues(): boolean {
     const { name, log } = this.tenant
     return kindOf(name) === 'revocations' || log.store.channels.lastValues.isInUse || this.stream?.hasMarkers === true
@@ -217,11 +220,16 @@ export class JetStreamReader {
     return `node ${rival.name} uses another stream for ${this.tenant.name}: connect all nodes to one JetStream domain`
   }
 
-  /** Compares this node's JetStream stream with the one that another node announces. */
+  /**
+   * Compares this node's JetStream stream with the stream `id` that the node `name` announces. If they differ,
+   * remembers that node as a rival, and asks NATS for the stream's state. If they still differ after that check, this
+   * node refuses the tenant (see `conflict`).
+   */
   compare(name: string, id: string): void {
     if (id === '' || id === this.stream?.id) return
-    const known = this.#rival && this.#rival.untilMs >= this.#nowMs ? this.#rival : { sinceMs: this.#nowMs }
-    this.#rival = { ...known, name, id, untilMs: this.#nowMs + silentMs }
+    // A rival that has not expired keeps its start time and its confirmation.
+    const earlier = this.#rival && this.#rival.untilMs >= this.#nowMs ? this.#rival : { sinceMs: this.#nowMs }
+    this.#rival = { ...earlier, name, id, untilMs: this.#nowMs + silentMs }
     this.check()
   }
 
@@ -230,6 +238,7 @@ export class JetStreamReader {
     return this.#missingMs !== undefined && this.checkedMs < this.#missingMs + missingMs
   }
 
+  /** True if the JetStream stream is open, but this node's copy was last known to be complete over `staleMs` ago. */
   get isStale(): boolean {
     return this.isOpen && this.#nowMs - this.currentMs > staleMs
   }
@@ -284,7 +293,7 @@ export class JetStreamReader {
     const { name } = this.tenant
     // Try to create the JetStream stream of revocations before believing that there is none, which would admit banned
     // users.
-    this.#ask({ type: 'open', tenant: name, creates: this.creates || kindOf(name) === 'revocations' })
+    this.#sendRequest({ type: 'open', tenant: name, creates: this.isCreatingStream || kindOf(name) === 'revocations' })
   }
 
   /** Requests the JetStream stream's state from NATS now, unless such a request is already in flight. */
@@ -292,17 +301,18 @@ export class JetStreamReader {
     if (this.#openingMs === undefined) this.open()
   }
 
-  #ask(request: LogRequest): void {
+  #sendRequest(request: LogRequest): void {
     this.tenant.context.results.emit({ type: 'log', request })
   }
 
+  /** Marks the JetStream stream as unreadable, abandons its consumer, and schedules the next attempt with back-off. */
   lose(reason: string): void {
     const { name, context } = this.tenant
     if (this.state !== 'lost') context.results.report('stream_lost', { tenant: describeTenant(name), reason })
     this.state = 'lost'
     this.reason = reason
     this.#openingMs = undefined
-    this.creates = false
+    this.isCreatingStream = false
     this.#epoch = 0
     this.#checkAtMs = this.#nowMs + this.#pauseMs
     this.#pauseMs = Math.min(pauseMs.most, 2 * this.#pauseMs)
@@ -313,7 +323,7 @@ export class JetStreamReader {
    * Handles a failed request to NATS by marking the JetStream stream as lost. If the stream is not loaded yet, the
    * first failure is only retried, because a new stream may still be electing its leader.
    */
-  #failed(reason: string): void {
+  #onFailure(reason: string): void {
     if (this.isOpen || this.#hasFailed) this.lose(reason)
     else this.#openAgain()
     this.#hasFailed = true
@@ -330,61 +340,67 @@ export class JetStreamReader {
   }
 
   /**
-   * Runs the reader's timers. The engine calls this method four times a second, which is precise enough for these
-   * timers.
+   * Runs the reader's timers: repeats a request that NATS has not responded to, detects a silent consumer, and checks
+   * the JetStream stream's state periodically. The engine calls this method four times a second.
    */
   tick(): void {
     const nowMs = this.#nowMs
     const isRestarting = this.isLoaded && this.state === 'loading'
-    const awaitsConsumer = !this.#needsValues && this.#pending === Number.POSITIVE_INFINITY
+    const awaitsConsumer = !this.#needsValues && this.#pendingAtStart === Number.POSITIVE_INFINITY
     if (isRestarting && awaitsConsumer && nowMs >= this.#consumerMs + this.#patience.ms) {
       this.#patience.double()
-      this.#read()
+      this.#startRead()
     } else if (this.#openingMs !== undefined) {
-      if (nowMs >= this.#openingMs + silentMs) this.#failed('NATS does not respond')
+      if (nowMs >= this.#openingMs + silentMs) this.#onFailure('NATS does not respond')
     } else if (this.#isReading && nowMs >= this.#heardMs + silentMs) {
-      this.#failed('the log is silent')
+      this.#onFailure('the log is silent')
     } else if (nowMs >= this.#checkAtMs) {
       this.open()
     }
   }
 
+  /** Passes an event from NATS to its handler. Events of an abandoned read, which have an old `epoch`, are ignored. */
   heard(event: TenantEvent): void {
     if ('epoch' in event && event.epoch !== this.#epoch) return
     switch (event.type) {
       case 'opened':
-        this.#opened(event.stream)
+        this.#onOpened(event.stream)
         break
       case 'open_failed':
       case 'broken':
-        this.#failed(event.reason)
+        this.#onFailure(event.reason)
         break
       case 'gone':
-        this.#again()
+        this.#restartConsumer()
         break
       case 'restored':
-        this.#restored(event)
+        this.#onRestored(event)
         break
       case 'reading':
-        this.#begin(event)
+        this.#onConsumerStarted(event)
         break
       case 'arrived':
-        this.#arrived(event.messages)
+        this.#onMessages(event.messages)
         break
       case 'idle':
         this.#heardMs = this.#nowMs
         // Restart the consumer if the server has delivered more messages than have arrived. Also restart it if it goes
         // idle during the initial load, which means that the JetStream stream has deleted the messages that were still
         // pending.
-        if (event.delivery > this.#delivery || this.state === 'loading') this.#again()
-        else if (this.next > (this.stream?.last ?? 0)) this.#reach(0)
+        if (event.delivery > this.#lastDelivery || this.state === 'loading') this.#restartConsumer()
+        else if (this.next > (this.stream?.last ?? 0)) this.#updateLag(0)
         break
       default:
     }
   }
 
-  #opened(stream: JetStreamDescription | undefined): void {
+  /**
+   * Handles the response to an `open` request: the JetStream stream's current state, or undefined if NATS has no such
+   * stream. Discards this node's copy if the stream was deleted or replaced, and then continues to read.
+   */
+  #onOpened(stream: JetStreamDescription | undefined): void {
     if (this.#openingMs === undefined) return
+    // A stream that has only just gone missing is treated as unreadable, and not yet as deleted.
     const wasMissing = this.#missingMs !== undefined
     if (stream) this.#missingMs = undefined
     else this.#missingMs ??= this.#nowMs
@@ -394,6 +410,7 @@ export class JetStreamReader {
       return
     }
 
+    // Record the check. A late response means that NATS was interrupted, and needs time to recover.
     if (this.isLoaded && this.#isOverdue) this.#steadyFromMs = this.#nowMs + interruption.recoveryMs
     this.checkedMs = this.#openingMs
     this.#openingMs = undefined
@@ -406,7 +423,7 @@ export class JetStreamReader {
     const mayLoseMessages = stream?.replicas === 1 || wasMissing
     const hasShrunk = stream !== undefined && mayLoseMessages && stream.last < this.#readAtOpen
     const isReplaced = this.stream?.id !== stream?.id || hasShrunk
-    if (this.stream && isReplaced) this.#forget(this.stream)
+    if (this.stream && isReplaced) this.#forgetStream(this.stream)
 
     if (stream) this.#follow(stream)
     else this.#awaitStream()
@@ -414,6 +431,10 @@ export class JetStreamReader {
     this.tenant.changed()
   }
 
+  /**
+   * Settles a suspected conflict with another node, once this node has checked its own JetStream stream again. Logs the
+   * conflict if the two nodes still use different streams, and otherwise forgets it.
+   */
   #confirmRival(): void {
     const { name, context } = this.tenant
     if (!this.#rival || this.#rival.isConfirmed) return
@@ -423,7 +444,8 @@ export class JetStreamReader {
     else this.#rival = undefined
   }
 
-  #forget({ name }: JetStreamDescription): void {
+  /** Logs that the JetStream stream was deleted or replaced, and discards everything that was read from it. */
+  #forgetStream({ name }: JetStreamDescription): void {
     this.tenant.context.results.report('stream_replaced', {
       tenant: describeTenant(this.tenant.name),
       stream: name,
@@ -444,37 +466,52 @@ export class JetStreamReader {
     this.isLoaded = true
     this.next = 1
     this.#hasFailed = false
-    this.#reach(0)
-    if (this.creates) this.open()
+    this.#updateLag(0)
+    if (this.isCreatingStream) this.open()
   }
 
+  /**
+   * Stores the state that NATS has reported for an existing JetStream stream, and makes sure that a consumer reads it.
+   */
   #follow(stream: JetStreamDescription): void {
     const isNew = this.stream === undefined
     this.stream = stream
-    this.creates = false
+    this.isCreatingStream = false
     if (isNew) {
       this.isLoaded = false
       this.tenant.log.adopt(stream.id)
+      this.#startRead()
     } else if (this.#isReading) {
-      // If the same message is unread at two checks in a row, assume that it was deleted before delivery. Restarting
-      // the consumer shows which message comes next.
-      const hasUnread = stream.last >= this.next
-      const isStuck = hasUnread && this.#stuckAt === this.next
-      this.#stuckAt = hasUnread ? this.next : 0
-      const isNextDeleted = isStuck || stream.first > this.next
-      if (this.state === 'following' && isNextDeleted) this.#again()
-      return
+      this.#restartIfNextIsDeleted(stream)
+    } else {
+      this.#startRead()
     }
-    this.#read()
   }
 
-  #read(): void {
+  /**
+   * Restarts the consumer if NATS seems to have deleted the next unread message, because the new consumer shows which
+   * message comes next. A message also counts as deleted if it is unread at two checks in a row.
+   */
+  #restartIfNextIsDeleted(stream: JetStreamDescription): void {
+    const hasUnread = stream.last >= this.next
+    const isStuck = hasUnread && this.#stuckAt === this.next
+    this.#stuckAt = hasUnread ? this.next : 0
+    const isNextDeleted = isStuck || stream.first > this.next
+    if (this.state === 'following' && isNextDeleted) this.#restartConsumer()
+  }
+
+  /**
+   * Begins a new read of the JetStream stream. Fetches the saved last values first if the read may skip messages, and
+   * otherwise starts the consumer immediately.
+   */
+  #startRead(): void {
     this.state = 'loading'
-    this.#delivery = 0
+    this.#lastDelivery = 0
     this.#heardMs = this.#nowMs
     this.#readMs = this.#nowMs
     this.#epoch = this.tenant.shared.takeNumber()
-    this.#pending = Number.POSITIVE_INFINITY
+    this.#pendingAtStart = Number.POSITIVE_INFINITY
+    // Note which messages the load must wait for: those up to the stream's last one, except the deleted ones.
     const { first = 1, last: upTo = 0, lacksLast } = this.stream ?? {}
     this.#deletedUpTo = lacksLast ? upTo : first - 1
     this.#lastAtRead = upTo
@@ -487,22 +524,24 @@ export class JetStreamReader {
     if (this.hasValues && mustRestore) {
       this.#needsValues = true
       this.#saved = { upTo, values: new Map() }
-      this.#ask({ type: 'restore', tenant: this.tenant.name, epoch: this.#epoch, from: 1 })
+      this.#sendRequest({ type: 'restore', tenant: this.tenant.name, epoch: this.#epoch, from: 1 })
     } else {
       this.#startConsumer()
     }
   }
 
-  #restored({ values, next, epoch }: Extract<TenantEvent, { type: 'restored' }>): void {
+  /** Collects one page of saved last values. Requests the `next` page, or starts the consumer after the last page. */
+  #onRestored({ values, next, epoch }: Extract<TenantEvent, { type: 'restored' }>): void {
     this.#heardMs = this.#nowMs
     for (const value of values) {
       if (value.stream === this.stream?.id) this.#saved?.values.set(value.message.channel, value)
     }
     this.#needsValues = next !== undefined
     if (next === undefined) this.#startConsumer()
-    else this.#ask({ type: 'restore', tenant: this.tenant.name, epoch, from: next })
+    else this.#sendRequest({ type: 'restore', tenant: this.tenant.name, epoch, from: next })
   }
 
+  /** Asks NATS for a consumer that starts at the next unread message or, for the first load, at a point in time. */
   #startConsumer(): void {
     const { name, context } = this.tenant
     this.#consumerMs = this.#nowMs
@@ -510,17 +549,21 @@ export class JetStreamReader {
     // which may be wrong.
     const sinceMs = Math.max(0, (this.stream?.lastMs ?? 0) - loadMs(context.options.retentionMs))
     const from = this.next > 0 ? this.next : { sinceMs }
-    this.#ask({ type: 'read', tenant: name, epoch: this.#epoch, from })
+    this.#sendRequest({ type: 'read', tenant: name, epoch: this.#epoch, from })
   }
 
-  /** Starts a new consumer, because a message or the consumer itself was lost. */
-  #again(): void {
+  /** Starts a new consumer after the last message read, because a message or the previous consumer was lost. */
+  #restartConsumer(): void {
     this.tenant.shared.counters.stream_restarts++
-    this.#read()
+    this.#startRead()
   }
 
-  #begin({ stream, from, pending, serverMs }: Extract<TenantEvent, { type: 'reading' }>): void {
-    this.#pending = pending
+  /**
+   * Handles the confirmation that NATS has created the consumer, which starts at the sequence number `from` and has
+   * `pending` messages to deliver. Also estimates the clock of the NATS servers from `serverMs`.
+   */
+  #onConsumerStarted({ stream, from, pending, serverMs }: Extract<TenantEvent, { type: 'reading' }>): void {
+    this.#pendingAtStart = pending
     this.#patience.observe(this.#nowMs - this.#consumerMs)
     // Assume that the NATS server read its clock just after the request was sent, not when the response arrived. The
     // response may have been queued behind many messages, and using its arrival time would make all those messages seem
@@ -531,25 +574,29 @@ export class JetStreamReader {
       return
     }
     this.#heardMs = this.#nowMs
-    if (this.#pass(from)) this.#finishLoading()
+    if (this.#skipTo(from)) this.#finishLoading()
   }
 
-  #arrived(messages: readonly Delivery[]): void {
+  /**
+   * Passes the consumer's messages to the tenant in order, without repeats. Restarts the consumer if a hole in the
+   * delivery numbers shows that a message was lost in transit.
+   */
+  #onMessages(messages: readonly Delivery[]): void {
     this.#heardMs = this.#nowMs
     for (const message of messages) {
-      if (message.delivery <= this.#delivery) continue
-      const isOneLost = message.delivery > this.#delivery + 1
+      if (message.delivery <= this.#lastDelivery) continue
+      const isOneLost = message.delivery > this.#lastDelivery + 1
       if (isOneLost || this.next === 0) {
-        this.#again()
+        this.#restartConsumer()
         return
       }
-      this.#delivery = message.delivery
+      this.#lastDelivery = message.delivery
 
       if (message.seq < this.next) continue
-      if (!this.#pass(message.seq)) return
+      if (!this.#skipTo(message.seq)) return
       this.next = message.seq + 1
       const ageMs = this.#measureAge(message)
-      this.#reach(ageMs)
+      this.#updateLag(ageMs)
       this.tenant.take(message, ageMs)
     }
     this.#finishLoading()
@@ -571,7 +618,7 @@ export class JetStreamReader {
    * Updates this node's lag behind the JetStream stream, given that it has now read every message older than `ageMs`.
    * The old messages that are read during the initial load do not count as lag.
    */
-  #reach(ageMs: number): void {
+  #updateLag(ageMs: number): void {
     this.currentMs = Math.max(this.currentMs, this.#nowMs - ageMs)
     if (this.state !== 'loading') this.#lagMs = ageMs
   }
@@ -580,7 +627,7 @@ export class JetStreamReader {
    * Skips ahead to `seq`, because the unread messages before it are old or deleted, and restores the last values among
    * them. Returns false if the read must begin again, because those values have not been fetched.
    */
-  #pass(seq: number): boolean {
+  #skipTo(seq: number): boolean {
     if (seq <= this.next) return true
     const { log, shared } = this.tenant
     if (this.hasValues && seq - 1 > (this.#saved?.upTo ?? 0)) {
@@ -613,13 +660,17 @@ export class JetStreamReader {
     }
   }
 
+  /**
+   * Switches from loading to following, provided that all messages that existed when the read began have been read or
+   * skipped. Otherwise the load continues.
+   */
   #finishLoading(): void {
-    if (this.state !== 'loading' || this.#delivery < this.#pending) return
-    const hasPassed = this.#pass(this.#deletedUpTo + 1)
+    if (this.state !== 'loading' || this.#lastDelivery < this.#pendingAtStart) return
+    const hasPassed = this.#skipTo(this.#deletedUpTo + 1)
     if (!hasPassed || this.next <= this.#lastAtRead) return
 
     this.#saved = undefined
-    this.#reach(this.#nowMs - this.checkedMs)
+    this.#updateLag(this.#nowMs - this.checkedMs)
     // Start with a nonzero lag, because the messages that were stored during the initial load are still unread.
     this.#lagMs = this.#nowMs - this.currentMs
     this.state = 'following'

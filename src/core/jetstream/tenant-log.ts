@@ -159,11 +159,11 @@ export class TenantLog {
     if (ageMs > this.context.options.retentionMs) this.origin.agedUpTo = endOf(seq)
 
     const seen = endOf(batch?.seen ?? 0)
-    const complete = completeDedupKeys(seen)
+    const completeDedupKey = completeDedupKeys(seen)
     const taken = messages.map((message, i): CommittedMessage => {
       const offset = offsetOf(seq, i, messages.length)
       const run = this.origin.append(message, offset, offset, now.ms - ageMs)
-      run[0].dedupKey = complete(message.dedupKey)
+      run[0].dedupKey = completeDedupKey(message.dedupKey)
       this.store.orderedLog.commit(run)
       if (this.#isOutdatedList(message, seen)) {
         this.store.channels.abandon(run[0])
@@ -174,7 +174,8 @@ export class TenantLog {
       return { entry: run[0], first }
     })
 
-    // Another program has stored this JetStream message. Cursors must still move past it.
+    // `taken` is empty if the JetStream message holds no batch, for example because another program has stored it. No
+    // commit has advanced the log then, so advance it here: cursors must still move past the message.
     if (taken.length === 0) {
       this.origin.skip(endOf(seq), this.origin.time, now.ms)
       this.store.orderedLog.advanceTo(this.origin, endOf(seq))
@@ -209,7 +210,8 @@ export class TenantLog {
     if (start.missed && request.lenientMs !== undefined) start.recentMs = this.context.options.retentionMs
     // A request for the last N messages (`from=last`) may time out and return a cursor that continues its search. Serve
     // such a cursor from the JetStream stream, even if this node has the messages in memory.
-    if (start.reported?.time && !start.missed) return start
+    const continuesLastRead = Boolean(start.reported?.time) && !start.missed
+    if (continuesLastRead) return start
     // The node has all last values in memory.
     if (this.#hasOnly(request, ({ lastsMs }) => lastsMs !== undefined)) return undefined
 
@@ -222,6 +224,7 @@ export class TenantLog {
 
     const isDeleted = ({ losses }: Channel): boolean =>
       (losses.get(this.origin)?.first ?? Number.POSITIVE_INFINITY) <= offset
+    // A subscriber from `earliest` gets a gap if its channels had messages that JetStream no longer provides.
     if (start.isEarliest && this.store.channels.findAll(request).some(isDeleted)) start.missed = 'evicted'
     return start
   }
@@ -251,21 +254,22 @@ export class TenantLog {
     if (request.channels.every((name) => isPresenceName(plainName(name)))) return true
 
     const { options } = this.context
-    const named = this.store.channels.findAll(request)
-    if (countMatches(named) > options.lastChannelsMax) return false
+    const channelsAndPatterns = this.store.channels.findAll(request)
+    if (countMatches(channelsAndPatterns) > options.lastChannelsMax) return false
     const mergedFloor = start.mergedFloor(this.origin)
     if (recentMs !== undefined) {
       const mayBeRemoved = mergedFloor > this.origin.evictedUpTo
       if (recentMs > options.retentionMs || mayBeRemoved) return false
-      return !listed(named).some((channel) => this.#hasEvictedRecent(channel, recentMs))
+      return !listed(channelsAndPatterns).some((channel) => this.#hasEvictedRecent(channel, recentMs))
     }
 
     const isShort = (channel: Channel): boolean => this.#hasFewerThan(channel, last)
     // JetStream may hold older messages than this node has in memory. The poll can then be served from memory only if
     // it has no wildcard pattern, and each of its channels has enough messages in memory. A pattern could match old
     // channels that this node has never seen.
-    if (mergedFloor > offset) return named.length === request.channels.length && !named.some(isShort)
-    return !listed(named).some((channel) => this.#evictedUpTo(channel) > offset && isShort(channel))
+    if (mergedFloor > offset)
+      return channelsAndPatterns.length === request.channels.length && !channelsAndPatterns.some(isShort)
+    return !listed(channelsAndPatterns).some((channel) => this.#evictedUpTo(channel) > offset && isShort(channel))
   }
 
   /** Returns the log position of the newest message that this channel has evicted, or 0. */
@@ -299,10 +303,10 @@ export class TenantLog {
   #hasFewerThan(channel: Channel, count: number): boolean {
     const { results, options } = this.context
     const { ring, retention } = channel
-    const from = this.#contiguousFrom(channel)
+    const firstIndex = this.#contiguousFrom(channel)
     let lacking = retention.isState ? 1 : count
     for (let i = ring.length - 1; lacking > 0; i--) {
-      const unexamined = i - from + 1
+      const unexamined = i - firstIndex + 1
       if (unexamined < lacking) return true
       results.work++
       if (results.work >= 2 * options.stepWorkMax) return true

@@ -195,16 +195,21 @@ export class JetStreamTenant {
    */
   #requireStream(principal: string | undefined): Refusal | undefined {
     const { reader } = this
-    if (reader.state !== 'absent' || reader.creates) return undefined
+    if (reader.state !== 'absent' || reader.isCreatingStream) return undefined
     const refusal = this.shared.chargeStream(publicTenantOf(this.name), principal)
     if (refusal) return refusal
-    reader.creates = true
+    reader.isCreatingStream = true
     reader.check()
     return undefined
   }
 
+  /**
+   * Passes a publish on to admission, or refuses it. A client's publish creates the tenant's JetStream stream if there
+   * is none. `sinceMs` is when the publish arrived, if it has been queued before.
+   */
   publish(publish: Publish, sinceMs?: number): void {
     const isOwn = publish.publisher instanceof OwnPublisher
+    // The node's own presence messages must not create a tenant's first JetStream stream. Only a client may.
     const awaitsClient = isOwn && !this.#isWritten && this.name !== occupancyTenant
     let refusal: Refusal | undefined
     if (!awaitsClient) refusal = this.#requireStream(publish.principal) ?? this.saver.check(publish)
@@ -215,6 +220,10 @@ export class JetStreamTenant {
     else this.publishing.publish(publish, sinceMs)
   }
 
+  /**
+   * Handles a poll, which replaces the subscriber's previous one. The poll is refused if the tenant is out of sync,
+   * postponed while the data that it needs is loading, and otherwise served.
+   */
   subscribe(request: Subscribe): void {
     const { subscriber, memberships } = request
     const { subscribers } = this.log.store
@@ -293,6 +302,9 @@ export class JetStreamTenant {
     this.log.store.subscribers.cancel(subscriber)
   }
 
+  /**
+   * Passes an event from NATS to all parts of the tenant, and then delivers any new messages to waiting subscribers.
+   */
   heard(event: TenantEvent): void {
     const { log } = this
     const before = log.store.orderedLog.position()
@@ -313,6 +325,9 @@ export class JetStreamTenant {
     if (!wasOpen && this.reader.isOpen) this.changed()
   }
 
+  /**
+   * Runs the timers of all parts of the tenant, and makes waiting subscribers poll again when their result may change.
+   */
   tick(): void {
     const { nowMs } = this.context.results
     this.reader.tick()
@@ -323,10 +338,12 @@ export class JetStreamTenant {
     this.publishing.expire(nowMs)
     if (this.waiting > 0) this.usedMs = nowMs
 
+    // When refusals begin, the subscribers that are already waiting must get the error too.
     const refused = this.#whoIsRefused()
     if (refused && refused !== this.#refused) this.log.deferAll()
     this.#refused = refused
 
+    // Resume the polls that were held back until the presence member lists were up to date.
     const areListsCorrected = this.#correctedMs !== 0 && nowMs >= this.#correctedMs
     if (areListsCorrected) {
       this.#correctedMs = 0
@@ -344,9 +361,14 @@ export class JetStreamTenant {
     this.history.endAll(stopping)
   }
 
+  /**
+   * Commits the next message of the JetStream stream, which was stored `ageMs` ago. Schedules the saving of its last
+   * values and the erasure for its purges, and acknowledges the publish if it came from this node.
+   */
   take(message: JetStreamMessage, ageMs: number): void {
     const committed = this.log.take(message, ageMs, this.shared.now)
     const messages = message.batch?.messages ?? []
+    // A member list from the initial load may be out of date, so hold back the polls that could return it.
     const isMemberList = kindOf(this.name) !== 'leases' && isPresenceName(messages[0]?.channel ?? '')
     if (isMemberList && !this.reader.isLoaded) this.#correctedMs = Number.POSITIVE_INFINITY
 
@@ -403,6 +425,7 @@ export class JetStreamTenant {
     if (this.chargedTo instanceof JetStreamTenant) this.chargedTo.changed()
   }
 
+  /** Describes the tenant's JetStream stream, and how far this node has read it, for `/cluster`. */
   status(): JetStreamStatus {
     const { stream, state, next, isSteady: steady } = this.reader
     const { name = '', first = 0, last = 0, messages = 0, bytes = 0, replicas = 0 } = stream ?? {}
@@ -493,6 +516,10 @@ class StoreRequests implements PublishLog {
     return nextMs
   }
 
+  /**
+   * Sends a publish to NATS as one batch. `blocks` are its new messages, and `all` also includes its duplicates. A
+   * publish that consists only of duplicates needs no request.
+   */
   append(publish: PendingPublish, blocks: readonly Block[], _ack: unknown, all: readonly Block[]): void {
     const { name, context, reader, shared, log, saver } = this.tenant
     const { lastValues } = log.store.channels
@@ -507,24 +534,26 @@ class StoreRequests implements PublishLog {
 
     // Store the messages individually rather than as blocks, because a read of old messages must be able to select
     // single messages.
-    const single = splitAll(blocks).map(detachBlock)
+    const messages = splitAll(blocks).map(detachBlock)
     const jetStreamAgeMs = (reader.stream?.maxAgeMs ?? 0) + expiryLagMs
-    const fresh = hasValues
-      ? single.map((message) => lastValues.mark(message, reader.serverMs, jetStreamAgeMs))
-      : single
+    const marked = hasValues
+      ? messages.map((message) => lastValues.mark(message, reader.serverMs, jetStreamAgeMs))
+      : messages
 
-    const number = shared.takeNumber()
-    const token = `${context.self}${number}`
-    const batch = { token, seen: reader.next - 1, messages: fresh }
-    const request = { type: 'store', tenant: name, ticket: number, id: token, batch } as const
+    const ticketNumber = shared.takeNumber()
+    // The token lets this node recognize the batch when it reads it back, and lets NATS recognize a retry.
+    const token = `${context.self}${ticketNumber}`
+    const batch = { token, seen: reader.next - 1, messages: marked }
+    const request = { type: 'store', tenant: name, ticket: ticketNumber, id: token, batch } as const
     const bytes = sizeOfAll(blocks)
-    publish.firstSeq = number
+    publish.firstSeq = ticketNumber
     const stored = { publish, request, bytes, channels, attempts: 0, retryAtMs: 0, reason: '' }
-    this.#requests.set(number, stored)
+    this.#requests.set(ticketNumber, stored)
     shared.unconfirmed.bytes += bytes
     this.#send(stored)
   }
 
+  /** Sends a store request to NATS, for the first time or as a retry, and starts waiting for the response. */
   #send(stored: StoreRequest): void {
     const { results } = this.tenant.context
     if (this.#unanswered.size === 0) this.#overdueMs = results.nowMs + this.#patience.ms
@@ -535,6 +564,10 @@ class StoreRequests implements PublishLog {
     results.emit({ type: 'log', request: stored.request })
   }
 
+  /**
+   * Stops waiting for the response to a request. If it was the oldest request, restarts the timeout for the others.
+   * `isStored` is true if the request has succeeded, so that its latency can adjust that timeout.
+   */
   #stopWaiting(stored: StoreRequest, isStored: boolean): void {
     const { nowMs } = this.tenant.context.results
     const [oldest] = this.#unanswered
@@ -566,6 +599,10 @@ class StoreRequests implements PublishLog {
     this.#acknowledge(stored.publish, stored.channels)
   }
 
+  /**
+   * Responds to the publisher as soon as the last values of `channels` are saved. If NATS refuses to save some of them,
+   * the response has an error for each such message, or fails as a whole.
+   */
   #acknowledge(publish: PendingPublish, channels: readonly string[]): void {
     const { name, saver, replicas } = this.tenant
     // The messages of a revocation or of a purge make up one request, which must fail if any of them is not saved.
@@ -583,17 +620,18 @@ class StoreRequests implements PublishLog {
     })
   }
 
+  /** Handles the response of NATS to a store request, and ignores all other events. */
   heard(event: TenantEvent): void {
     if (event.type !== 'stored' && event.type !== 'store_failed') return
     const stored = this.#requests.get(event.ticket)
     if (!stored || stored.isUnread) return
     this.#stopWaiting(stored, event.type === 'stored')
-    if (event.type === 'store_failed') this.#failed(stored, event)
-    else this.#confirmed(stored, event.seq)
+    if (event.type === 'store_failed') this.#onStoreFailed(stored, event)
+    else this.#onStored(stored, event.seq)
   }
 
   /** Notes that NATS has stored a batch under the sequence number `seq`. This node has not read the batch back yet. */
-  #confirmed(stored: StoreRequest, seq: number): void {
+  #onStored(stored: StoreRequest, seq: number): void {
     const { name, context, reader } = this.tenant
     this.#retries.delete(stored)
     const isOwnLease = kindOf(name) === 'leases' && stored.publish.publisher instanceof OwnPublisher
@@ -607,7 +645,11 @@ class StoreRequests implements PublishLog {
     if (seq < reader.next) reader.open()
   }
 
-  #failed(stored: StoreRequest, { reason, sure, code }: Extract<TenantEvent, { type: 'store_failed' }>): void {
+  /**
+   * Schedules a retry of a failed store request. `sure` means that this attempt has definitely stored nothing. The
+   * publish is refused instead if the error is permanent (it has a `code`) and no attempt can have stored it.
+   */
+  #onStoreFailed(stored: StoreRequest, { reason, sure, code }: Extract<TenantEvent, { type: 'store_failed' }>): void {
     stored.reason = reason
     this.reason = reason
     if (sure) stored.attempts--
@@ -616,6 +658,7 @@ class StoreRequests implements PublishLog {
     else this.#retryAt(stored, this.tenant.context.results.nowMs + retryMs)
   }
 
+  /** Sends again the store requests that have failed or got no response in time, once their retry is due. */
   retry(nowMs: number): void {
     const duplicateMs = this.tenant.reader.stream?.duplicateMs ?? 0
     if (nowMs >= this.#overdueMs) {
@@ -642,6 +685,7 @@ class StoreRequests implements PublishLog {
     this.pending.settle(stored.publish, outcome)
   }
 
+  /** Forgets a store request, so that it is not retried and its bytes no longer count as unconfirmed. */
   #remove(stored: StoreRequest, isStored = false): void {
     if (this.#unanswered.has(stored)) this.#stopWaiting(stored, isStored)
     this.#requests.delete(stored.publish.firstSeq)
@@ -649,6 +693,10 @@ class StoreRequests implements PublishLog {
     this.tenant.shared.unconfirmed.bytes -= stored.bytes
   }
 
+  /**
+   * Gives up on a publish that has timed out, and returns its outcome: a definite failure if no attempt can have stored
+   * it, and otherwise `outcome_unknown`.
+   */
   #timedOut(publish: PendingPublish): Outcome {
     const { saver } = this.tenant
     const stored = this.#requests.get(publish.firstSeq)

@@ -75,6 +75,9 @@ export class ValueSaver {
     return oldest !== undefined && oldest.dueMs + saveLimits.repairMs < this.tenant.context.results.nowMs
   }
 
+  /**
+   * Notes that a channel's last value has changed and must be saved. A repair that is already scheduled keeps its time.
+   */
   committed(channel: string, storedMs: number): void {
     const { dueMs = this.tenant.context.results.nowMs + saveLimits.repairMs } = this.unsaved.get(channel) ?? {}
     this.unsaved.set(channel, { storedMs, dueMs })
@@ -99,6 +102,7 @@ export class ValueSaver {
     else settle()
   }
 
+  /** Handles the response to the current save request. Settles its publishes, or schedules a retry if it has failed. */
   heard(event: TenantEvent): void {
     const request = this.#request
     if (event.type !== 'saved' || event.ticket !== request?.ticket) return
@@ -157,6 +161,7 @@ export class ValueSaver {
     const untilMs = nowMs + Math.min(this.#patience.ms, saveLimits.silentMs)
     this.#request = { ticket, sentMs: nowMs, untilMs, publishes, offsets }
 
+    // A channel without an offset no longer has a value, so NATS must delete its saved value.
     const { serverMs } = reader
     const { purges } = this.tenant.log.store.channels
     const expired = [...offsets.keys()].filter((channel) => offsets.get(channel) === undefined)

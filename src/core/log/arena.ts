@@ -82,6 +82,7 @@ export class Int32Ring {
     return (this.#head + index) & (this.#ring.length - 1)
   }
 
+  /** Moves the numbers to the start of a new array with `size` slots. */
   #resize(size: number): void {
     const ring = new Int32Array(size)
     for (let i = 0; i < this.length; i++) ring[i] = this.at(i) ?? missing()
@@ -165,7 +166,7 @@ const spare: Region[] = []
  */
 export class Arena {
   readonly #regions: (Region | undefined)[] = []
-  readonly #numbers: number[] = []
+  readonly #freeNumbers: number[] = []
   /** The region to which new payloads are appended. */
   #open: Region | undefined
   /**
@@ -182,9 +183,9 @@ export class Arena {
    * A cache of the large payloads that were converted to strings in the current engine step, keyed by the record's cell
    * number. It lets subscribers share one copy.
    */
-  #fresh = new Map<number, string>()
+  #stringCache = new Map<number, string>()
   /** The separate buffers of payloads that are too large for a region, keyed by the record's cell number. */
-  readonly #own = new Map<number, Buffer>()
+  readonly #ownBuffers = new Map<number, Buffer>()
   /**
    * The total size, in bytes, of the payloads in the shared memory regions. Large payloads with a buffer of their own
    * are not counted.
@@ -195,7 +196,7 @@ export class Arena {
 
   /** The total size of the regions in use, including their unused space. */
   get capacity(): number {
-    return (this.#regions.length - this.#numbers.length) * regionBytes
+    return (this.#regions.length - this.#freeNumbers.length) * regionBytes
   }
 
   /**
@@ -204,39 +205,42 @@ export class Arena {
    * the payloads occupy.
    */
   hold(rows: readonly { readonly slab: TextColumns; readonly index: number }[], tail: string | Piece, head = ''): void {
-    let filled: Buffer | undefined
-    let from = 0
+    let previousBuffer: Buffer | undefined
+    let copiedBytes = 0
     for (const { slab, index } of rows) {
       const length = slab.lengths[index] ?? missing()
       const bytes =
         length > longMost ? this.#allocateAlone(slab, index, length) : this.#allocate(slab, index, length).bytes
       const at = slab.ats[index] ?? missing()
       if (length <= longMost) this.bytes += length
-      // The first payload in each buffer copies all following payloads too, as far as they fit into that buffer.
-      if (bytes !== filled) {
+      // Copy only when a new buffer begins. That one copy also writes all following payloads that fit into the buffer,
+      // because they lie at consecutive offsets there.
+      if (bytes !== previousBuffer) {
         const headBytes = copyContent(head, bytes, at)
-        copyContent(tail, bytes, at + headBytes, from)
+        copyContent(tail, bytes, at + headBytes, copiedBytes)
       }
-      filled = bytes
-      from += length
+      previousBuffer = bytes
+      copiedBytes += length
     }
   }
 
+  /** Allocates a separate buffer for a payload that is too large for a region, and assigns it to the record's row. */
   #allocateAlone(slab: TextColumns, index: number, length: number): Buffer {
     const bytes = Buffer.allocUnsafeSlow(length)
     slab.regions[index] = ownRegion
     slab.ats[index] = 0
-    this.#own.set(slab.cellOf(index), bytes)
+    this.#ownBuffers.set(slab.cellOf(index), bytes)
     return bytes
   }
 
+  /** Returns a record's payload as a string. A large payload is converted once per engine step, and then shared. */
   read(slab: TextColumns, index: number): string {
     if ((slab.lengths[index] ?? missing()) < sharedBytes) return this.#copy(slab, index)
     const cell = slab.cellOf(index)
-    const known = this.#fresh.get(cell)
-    if (known !== undefined) return known
+    const cached = this.#stringCache.get(cell)
+    if (cached !== undefined) return cached
     const copy = this.#copy(slab, index)
-    this.#fresh.set(cell, copy)
+    this.#stringCache.set(cell, copy)
     return copy
   }
 
@@ -250,15 +254,18 @@ export class Arena {
    */
   borrow(slab: TextColumns, index: number, skip = 0): Piece {
     const region = slab.regions[index] ?? noRegion
-    const bytes = region === ownRegion ? this.#own.get(slab.cellOf(index)) : this.#regions[region]?.bytes
+    const bytes = region === ownRegion ? this.#ownBuffers.get(slab.cellOf(index)) : this.#regions[region]?.bytes
     if (!bytes) throw new Error("use after free: this record's payload was released")
     const at = slab.ats[index] ?? missing()
     const length = slab.lengths[index] ?? missing()
     return new Piece(bytes, at + skip, length - skip)
   }
 
+  /**
+   * Clears the step's cache of strings, and returns the regions that became empty to the shared pool, if it has room.
+   */
   endStep(): void {
-    if (this.#fresh.size > 0) this.#fresh = new Map()
+    if (this.#stringCache.size > 0) this.#stringCache = new Map()
     let region = this.#freed.pop()
     while (region && spare.length < slackRegions) {
       region.cells = new Int32Ring()
@@ -268,13 +275,14 @@ export class Arena {
     }
   }
 
+  /** Frees a record's payload, if it has one. Compacts the arena a little if too much of its space is then unused. */
   release(slab: TextColumns, index: number): void {
     const number = slab.regions[index] ?? noRegion
     if (number === noRegion) return
     const length = slab.lengths[index] ?? missing()
     if (length >= sharedBytes) {
-      this.#fresh.delete(slab.cellOf(index))
-      this.#own.delete(slab.cellOf(index))
+      this.#stringCache.delete(slab.cellOf(index))
+      this.#ownBuffers.delete(slab.cellOf(index))
     }
     slab.regions[index] = noRegion
     slab.lengths[index] = 0
@@ -282,11 +290,14 @@ export class Arena {
     const region = this.#regions[number]
     if (!region) return
     this.bytes -= length
-    this.#leave(region, slab.ranks[index] ?? missing(), length)
+    this.#removeFromRegion(region, slab.ranks[index] ?? missing(), length)
     const waste = this.capacity - this.bytes
-    if (waste > this.bytes / 2 + slackRegions * regionBytes) this.#evacuate()
+    if (waste > this.bytes / 2 + slackRegions * regionBytes) this.#compact()
   }
 
+  /**
+   * Reserves `length` bytes in a region for a record's payload, notes the location in its row, and returns the region.
+   */
   #allocate(slab: TextColumns, index: number, length: number): Region {
     const region = this.#regionFor(length)
     slab.regions[index] = region.number
@@ -298,32 +309,36 @@ export class Arena {
     return region
   }
 
+  /**
+   * Returns the open region if it has room for `length` more bytes. Otherwise opens an empty region and returns that.
+   */
   #regionFor(length: number): Region {
     if (this.#open && this.#open.used + length <= regionBytes) return this.#open
     const region = spare.pop() ?? new Region()
-    region.number = this.#numbers.pop() ?? this.#regions.length
+    region.number = this.#freeNumbers.pop() ?? this.#regions.length
     this.#regions[region.number] = region
     this.#open = region
     return region
   }
 
-  #leave(region: Region, rank: number, length: number): void {
+  #removeFromRegion(region: Region, rank: number, length: number): void {
     region.cells.put(rank, -1)
     region.live -= length
     if (region.live === 0) this.#free(region)
   }
 
+  /** Takes an empty region out of use. Its memory can be reused after the current engine step. */
   #free(region: Region): void {
     this.#regions[region.number] = undefined
-    this.#numbers.push(region.number)
+    this.#freeNumbers.push(region.number)
     if (region === this.#open) this.#open = undefined
     if (region === this.#leaving) this.#leaving = undefined
     if (this.#freed.length < slackRegions) this.#freed.push(region)
   }
 
   /** Compacts the arena a little, by moving some payloads out of its emptiest region. */
-  #evacuate(): void {
-    if (!this.#leaving) this.#begin()
+  #compact(): void {
+    if (!this.#leaving) this.#chooseRegionToEmpty()
     const from = this.#leaving
     // Moving the last payload frees the region and resets `#leaving`, which ends this loop.
     for (let n = 0; n < movesMost && from && from === this.#leaving; n++) {
@@ -333,7 +348,8 @@ export class Arena {
     }
   }
 
-  #begin(): void {
+  /** Chooses the region that compaction empties next: the one with the fewest live bytes, except the open region. */
+  #chooseRegionToEmpty(): void {
     let emptiest: Region | undefined
     for (const region of this.#regions) {
       if (!region || region === this.#open) continue
@@ -343,6 +359,7 @@ export class Arena {
     this.#left = 0
   }
 
+  /** Moves the payload of the record `cell` out of the region `from`, into the open region. */
   #move(cell: number, from: Region): void {
     const slab = this.slabOf(cell)
     const index = indexOf(cell)
@@ -351,6 +368,6 @@ export class Arena {
     const length = slab.lengths[index] ?? missing()
     const to = this.#allocate(slab, index, length)
     from.bytes.copy(to.bytes, slab.ats[index] ?? missing(), at, at + length)
-    this.#leave(from, rank, length)
+    this.#removeFromRegion(from, rank, length)
   }
 }

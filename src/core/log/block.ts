@@ -64,6 +64,7 @@ const areAlike = (previous: NewMessage, message: NewMessage): boolean =>
   previous.dedupKey === message.dedupKey &&
   (!message.dedupKey || (previous.number ?? Number.NaN) + 1 === message.number)
 
+/** Joins messages that differ only in channel and payload into one block, and copies their payloads into one buffer. */
 const toBlock = (messages: readonly NewMessage[]): Block => {
   const first = messages[0] ?? missing()
   if (messages.length === 1) return first
@@ -96,19 +97,20 @@ export const joinMessages = (messages: readonly NewMessage[], bytesMax: number):
 export const splitAll = <Kind extends Block>(blocks: readonly Kind[]): readonly Kind[] =>
   blocks.some(({ columns }) => columns) ? blocks.flatMap(splitBlock) : blocks
 
+/** Splits a block into one block for each message, each with its own channel, payload, sequence numbers and time. */
 const splitBlock = <Kind extends Block>(block: Kind): Kind[] => {
   const { columns, batchRemaining, tail: content, ...shared }: Block & Partial<StampedBlock> = block
   if (!columns) return [block]
   let at = 0
   return columns.lengths.map((length, i) => {
     const tail = content.slice(at, at + length)
-    const one: Mutable<Partial<StampedBlock>> = { ...shared, channel: columns.channels[i] ?? missing(), tail }
-    if (one.number !== undefined) one.number += i
-    if (one.seq !== undefined) one.seq += i
-    if (one.time !== undefined) one.time += i
-    if (i === 0 && batchRemaining !== undefined) one.batchRemaining = batchRemaining
+    const single: Mutable<Partial<StampedBlock>> = { ...shared, channel: columns.channels[i] ?? missing(), tail }
+    if (single.number !== undefined) single.number += i
+    if (single.seq !== undefined) single.seq += i
+    if (single.time !== undefined) single.time += i
+    if (i === 0 && batchRemaining !== undefined) single.batchRemaining = batchRemaining
     at += length
-    return one as Kind
+    return single as Kind
   })
 }
 

@@ -71,27 +71,24 @@ export class CellIndex {
     // Usually the oldest records are removed first. The remaining records are then contiguous, and can be copied in one
     // operation.
     const isContiguous = this.#end - this.#start === this.#count
-    let end = isContiguous ? this.#count : 0
-    seqs.set(this.#seqs.subarray(this.#start, this.#start + end))
-    cells.set(this.#cells.subarray(this.#start, this.#start + end))
-    for (let slot = this.#start + end; slot < this.#end; slot++) {
+    let copied = isContiguous ? this.#count : 0
+    seqs.set(this.#seqs.subarray(this.#start, this.#start + copied))
+    cells.set(this.#cells.subarray(this.#start, this.#start + copied))
+    for (let slot = this.#start + copied; slot < this.#end; slot++) {
       const cell = this.#cells[slot] ?? -1
       if (cell < 0) continue
-      seqs[end] = this.#seqs[slot] ?? missing()
-      cells[end] = cell
-      end++
+      seqs[copied] = this.#seqs[slot] ?? missing()
+      cells[copied] = cell
+      copied++
     }
 
     this.#seqs = seqs
     this.#cells = cells
     this.#start = 0
-    this.#end = end
+    this.#end = copied
   }
 
-  /**
-   * Returns the first array index whose sequence number is at least `seq`. Sequence numbers are distinct integers,
-   * which narrows the range of the binary search. If they are consecutive, no search is needed.
-   */
+  /** Returns the first array index whose sequence number is at least `seq`, by binary search. */
   #search(seq: number): number {
     const seqs = this.#seqs
     const last = this.#end - 1
@@ -100,6 +97,8 @@ export class CellIndex {
     if (seq > lastSeq) return this.#end
 
     const firstSeq = seqs[this.#start] ?? missing()
+    // Sequence numbers are distinct integers, so the result is no further from either end of the array than `seq` is
+    // from the number at that end. If the numbers are consecutive, that leaves a single candidate.
     let low = Math.max(this.#start, last - (lastSeq - seq))
     let high = Math.min(last, this.#start + (seq - firstSeq))
     if ((seqs[low] ?? missing()) >= seq) return low
@@ -117,9 +116,11 @@ export class CellIndex {
    */
   #skipRemoved(from: number): number {
     const cells = this.#cells
+    // An empty slot holds the negated number of slots to skip, so subtracting its value jumps forwards.
     let found = from
     while (found < this.#end && (cells[found] ?? missing()) < 0) found -= cells[found] ?? missing()
 
+    // Make each empty slot on that path point directly at the result.
     let slot = from
     while (slot < found) {
       const next = slot - (cells[slot] ?? missing())

@@ -48,7 +48,7 @@ export type OriginMark = (typeof originMarks)[keyof typeof originMarks]
 export const originMarks = { none: 0, gapReported: 1, gapPending: 2 } as const
 
 const version = '1.'
-const point = 0x2e
+const dotCode = 0x2e
 const idLength = 14
 const lengthMax = 6144
 const none: readonly NodeId[] = []
@@ -72,8 +72,10 @@ const writeNumber = (number: number, from: number): number => {
   return writeDigits(low, afterHigh, 4)
 }
 
+/** Returns how many base-64 digits a 32-bit number needs, at six bits for each digit. Zero needs one digit. */
 const countDigits = (bits: number): number => Math.ceil((32 - Math.clz32(bits | 1)) / 6)
 
+/** Writes `bits` as `count` base-64 digits into the buffer `scratch` at `from`, and returns the offset after them. */
 const writeDigits = (bits: number, from: number, count: number): number => {
   for (let i = 0; i < count; i++) {
     const shift = 6 * (count - 1 - i)
@@ -95,15 +97,15 @@ const format = (
   slot = -1,
   seq = 0,
 ): string => {
-  const first = seqs.length - origins.length
+  const seqsOffset = seqs.length - origins.length
   scratch[0] = version.charCodeAt(0)
-  scratch[1] = point
+  scratch[1] = dotCode
   let at = writeNumber(time, version.length)
   for (let i = 0; i < origins.length; i++) {
-    const number = i === slot ? seq : (seqs[first + i] as number)
+    const number = i === slot ? seq : (seqs[seqsOffset + i] as number)
     if (number <= 0 && !marks) continue
-    scratch[at++] = point
-    for (let mark = marks?.[i] ?? 0; mark > 0; mark--) scratch[at++] = tilde
+    scratch[at++] = dotCode
+    for (let mark = marks?.[i] ?? 0; mark > 0; mark--) scratch[at++] = tildeCode
     const origin = origins[i] ?? ''
     for (let j = 0; j < origin.length; j++) scratch[at++] = origin.charCodeAt(j)
     at = writeNumber(number, at)
@@ -112,12 +114,15 @@ const format = (
   return scratch.toString('latin1', 0, end)
 }
 
-/** Appends a checksum to the cursor that lies between these two offsets, and returns the offset after the checksum. */
+/**
+ * Hashes the cursor text that lies in the buffer `scratch` between the offsets `from` and `end`, and writes a dot and
+ * the checksum behind it. Returns the offset after the checksum.
+ */
 const writeChecksum = (from: number, end: number): number => {
   let hash = emptyHash
-  for (let i = from; i < end; i++) hash = Math.imul(hash ^ (scratch[i] ?? missing()), prime)
-  scratch[end] = point
-  return writeDigits(fold(hash), end + 1, checksumLength - 1)
+  for (let i = from; i < end; i++) hash = Math.imul(hash ^ (scratch[i] ?? missing()), fnvPrime)
+  scratch[end] = dotCode
+  return writeDigits(foldTo24Bits(hash), end + 1, checksumDigits)
 }
 
 export const formatCursor = (cursor: Cursor): string => format(cursor, cursor.seqs, cursor.time)
@@ -187,8 +192,9 @@ const writeNextId = (from: number, length: number, timeAt: number, seqAt: number
   writeChecksum(from, from + length - checksumLength)
 }
 
+/** Increments the base-64 digit at this offset of the buffer `scratch`. It must not be the highest digit. */
 const raiseDigit = (at: number): void => {
-  const value = values[scratch[at] as number] as number
+  const value = digitValues[scratch[at] as number] as number
   scratch[at] = digits[value + 1] ?? missing()
 }
 
@@ -204,8 +210,8 @@ export const idBefore = (entry: Entry, distance: number): string => {
   return format(position, position.seqs, time, slot, seq - distance)
 }
 
-const tilde = 0x7e
-const nought = alphabet.charCodeAt(0)
+const tildeCode = 0x7e
+const zeroDigitCode = alphabet.charCodeAt(0)
 
 /** Parses the base-64 numbers in a cursor's text. */
 class CursorParser {
@@ -229,15 +235,16 @@ class CursorParser {
     }
     this.at = at
     const length = at - from
-    const hasLeadingZero = length > 1 && text.charCodeAt(from) === nought
+    const hasLeadingZero = length > 1 && text.charCodeAt(from) === zeroDigitCode
     if (length < 1 || hasLeadingZero) return undefined
     return number <= Number.MAX_SAFE_INTEGER ? number : undefined
   }
 }
 
+/** Returns the `OriginMark` at this offset of a cursor's text, which is the number of `~` characters there. */
 const markAt = (text: string, at: number): OriginMark => {
-  if (text.charCodeAt(at) !== tilde) return 0
-  return text.charCodeAt(at + 1) === tilde ? 2 : 1
+  if (text.charCodeAt(at) !== tildeCode) return 0
+  return text.charCodeAt(at + 1) === tildeCode ? 2 : 1
 }
 
 /**
@@ -288,6 +295,11 @@ export const parseCursor = (text: string, originsMax: number, known: readonly No
   return { ...cursor, reported, ...(lastOrigin && { lastOrigin }), ...(floorsHash && { floorsHash }) }
 }
 
+/**
+ * Parses one position of a cursor: `1.<time>`, then `.<id><seq>` for each origin, then the checksum. Returns undefined
+ * if the text is invalid or has more than `originsMax` origins. If its origins are exactly those in `known`, the result
+ * shares that array.
+ */
 const parsePosition = (text: string, originsMax: number, known: readonly NodeId[]): Cursor | undefined => {
   const end = text.length - checksumLength
   if (text.length > lengthMax || !text.startsWith(version)) return undefined
@@ -310,7 +322,7 @@ const parsePosition = (text: string, originsMax: number, known: readonly NodeId[
     const origin = originAt(text, from, known[count])
     parser.at = from + idLength
     const seq = parser.number()
-    if (text.charCodeAt(at) !== point || !origin || seq === undefined) return undefined
+    if (text.charCodeAt(at) !== dotCode || !origin || seq === undefined) return undefined
     const isAscending = previous < origin
     if (!isAscending || count === originsMax) return undefined
 
@@ -329,31 +341,36 @@ const parsePosition = (text: string, originsMax: number, known: readonly NodeId[
   return { time, origins, seqs, marks }
 }
 
-const values = new Int8Array(128).fill(-1)
-for (let i = 0; i < 64; i++) values[alphabet.charCodeAt(i)] = i
+const digitValues = new Int8Array(128).fill(-1)
+for (let i = 0; i < 64; i++) digitValues[alphabet.charCodeAt(i)] = i
 
 /** Returns the value of the base-64 digit at offset `at`, or -1 if the character is not a digit. */
 const valueAt = (text: string, at: number): number => {
   const code = text.charCodeAt(at)
-  return code < 128 ? (values[code] ?? -1) : -1
+  return code < 128 ? (digitValues[code] ?? -1) : -1
 }
 
 /**
  * A cursor ends with a checksum: the low 24 bits of its FNV-1a hash, as four digits. This detects truncated or damaged
  * cursors. It does not prevent forgery, which would gain a client nothing.
  */
-const prime = 0x01000193
+const fnvPrime = 0x01000193
 const emptyHash = 0x811c9dc5 | 0
 
-const checksumLength = 5
+const checksumDigits = 4
+/** The length of the checksum together with the dot before it. */
+const checksumLength = 1 + checksumDigits
 
-const fold = (hash: number): number => (hash ^ (hash >>> 24)) & 0xffffff
+const foldTo24Bits = (hash: number): number => (hash ^ (hash >>> 24)) & 0xffffff
 
+/**
+ * True if `text` continues at the offset `end` with a dot and the correct checksum of everything before that offset.
+ */
 const hasChecksum = (text: string, end: number): boolean => {
   let hash = emptyHash
-  for (let i = 0; i < end; i++) hash = Math.imul(hash ^ text.charCodeAt(i), prime)
-  let sum = 0
-  // An invalid digit has the value -1, which makes `sum` negative, so that the comparison below fails.
-  for (let i = end + 1; i < text.length; i++) sum = (sum << 6) | valueAt(text, i)
-  return text.charCodeAt(end) === point && sum === fold(hash)
+  for (let i = 0; i < end; i++) hash = Math.imul(hash ^ text.charCodeAt(i), fnvPrime)
+  let checksum = 0
+  // An invalid digit has the value -1, which makes `checksum` negative, so that the comparison below fails.
+  for (let i = end + 1; i < text.length; i++) checksum = (checksum << 6) | valueAt(text, i)
+  return text.charCodeAt(end) === dotCode && checksum === foldTo24Bits(hash)
 }

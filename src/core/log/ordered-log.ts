@@ -86,6 +86,7 @@ export class OrderedLog {
     return origin
   }
 
+  /** Removes an origin's log, if it exists, and gives the remaining logs new slots. */
   remove(id: NodeId): void {
     const origin = this.#byId.get(id)
     if (!origin) return
@@ -196,6 +197,7 @@ export class OrderedLog {
     for (const entry of run) entry.positionSource = positionSource
   }
 
+  /** Marks a record as committed. Also moves the end of the total order to the record, unless it is committed late. */
   advance(entry: Entry): void {
     this.advanceTo(entry.origin, entry.seq)
     if (!this.inOrder(entry)) return

@@ -45,10 +45,11 @@ export class PrefixFloors {
     const floors = this.#floors
     this.highest = Math.max(this.highest, seq)
     const index = floors.findLastIndex((floor) => floor.prefix < prefix) + 1
-    this.#replace(index, 0, { prefix, seq })
+    this.#splice(index, 0, { prefix, seq })
 
+    // Drop one floor that `evictedUpTo` has made redundant.
     const outdated = floors.findIndex((floor) => floor.seq <= evictedUpTo)
-    if (outdated >= 0) this.#replace(outdated, 1)
+    if (outdated >= 0) this.#splice(outdated, 1)
     if (floors.length <= prefixFloorsMax) return
 
     // Merge the two neighbours that have the longest common prefix.
@@ -58,10 +59,13 @@ export class PrefixFloors {
       prefix: second.prefix.slice(0, second.common),
       seq: Math.max(second.seq, floors[first]?.seq ?? missing()),
     }
-    this.#replace(first, 2, merged)
+    this.#splice(first, 2, merged)
   }
 
-  #replace(index: number, count: number, ...added: { prefix: string; seq: number }[]): void {
+  /**
+   * Replaces `count` floors at `index` with the `added` floors, like `Array.splice`, and updates the field `common`.
+   */
+  #splice(index: number, count: number, ...added: { prefix: string; seq: number }[]): void {
     const floors = this.#floors
     floors.splice(index, count, ...added.map(({ prefix, seq }) => ({ prefix, seq, common: 0 })))
     // Only the new floor and its successor have a new predecessor.
@@ -87,6 +91,7 @@ export class PrefixFloors {
   }
 }
 
+/** Returns the length of the longest common prefix of two strings. */
 const countCommon = (a: string, b: string): number => {
   let count = 0
   while (count < a.length && a[count] === b[count]) count++

@@ -63,6 +63,7 @@ export class Slab {
   readonly lengths = new Int32Array(slabCells)
   /** For each record, the byte offset in its payload at which the message id is inserted on delivery. */
   readonly headLengths = new Int32Array(slabCells)
+  /** The ordinal number of each record's payload within its region. */
   readonly ranks = new Int32Array(slabCells)
   /** For each record: 0 if no channel retains it, 1 if a channel does, and 2 if it is also pinned against eviction. */
   readonly kept = new Uint8Array(slabCells)
@@ -83,6 +84,7 @@ export class Slab {
    */
   readonly older = new Int32Array(slabCells)
   readonly newer = new Int32Array(slabCells)
+  /** For each record, 1 if its size is not yet charged to its publisher. See `Entry.isRecent`. */
   readonly recent = new Uint8Array(slabCells)
   readonly dedupKeys: (DedupKey | undefined)[] = emptyColumn.slice()
   /**
@@ -147,30 +149,31 @@ export class Slab {
  * between the long-lived records of a dead origin could never be used again.
  */
 export class RecordStore {
-  readonly arena = new Arena((cell) => this.#of(cell))
+  readonly arena = new Arena((cell) => this.#slabOf(cell))
   readonly #slabs: (Slab | undefined)[] = []
   readonly #withSpace: Slab[] = []
   readonly #spare: Slab[] = []
   /** The ids of discarded record tables, kept so that new tables can reuse them. */
-  readonly #numbers: number[] = []
+  readonly #freeNumbers: number[] = []
   /**
    * The storage slots of the records that were released in the current engine step. The slots can be reused once the
    * step ends.
    */
-  #gone: number[] = []
+  #released: number[] = []
   count = 0
   /** Called with the exception when a bug has caused the loss of a record's payload. */
   onFailure: (error: unknown) => void = () => {}
 
+  /** The number of allocated slabs, including the spare ones. */
   get size(): number {
-    return this.#slabs.length - this.#numbers.length
+    return this.#slabs.length - this.#freeNumbers.length
   }
 
   entry(cell: number): Entry {
-    return new Entry(this.#of(cell), indexOf(cell))
+    return new Entry(this.#slabOf(cell), indexOf(cell))
   }
 
-  #of(cell: number): Slab {
+  #slabOf(cell: number): Slab {
     const slab = this.#slabs[cell >> cellBits]
     if (!slab) throw new Error('the record was released')
     return slab
@@ -179,7 +182,7 @@ export class RecordStore {
   /** Reserves a row of a record table for a new record in the log of the given node. */
   take(origin: OriginLog): Entry {
     const withSpace = this.#withSpace
-    const slab = withSpace.length > 0 ? (withSpace[withSpace.length - 1] as Slab) : this.#open()
+    const slab = withSpace.length > 0 ? (withSpace[withSpace.length - 1] as Slab) : this.#addSlab()
     const entry = new Entry(slab, slab.take())
     slab.origins[entry.index] = origin
     this.count++
@@ -187,8 +190,9 @@ export class RecordStore {
     return entry
   }
 
-  #open(): Slab {
-    const slab = this.#spare.pop() ?? new Slab(this.#numbers.pop() ?? this.#slabs.length)
+  /** Adds an empty slab for new records, reusing a spare one if possible. */
+  #addSlab(): Slab {
+    const slab = this.#spare.pop() ?? new Slab(this.#freeNumbers.pop() ?? this.#slabs.length)
     this.#slabs[slab.number] = slab
     this.#withSpace.push(slab)
     return slab
@@ -196,19 +200,21 @@ export class RecordStore {
 
   /** Releases the cell of a record. The cell can be reused from the next engine step on. */
   release(cell: number): void {
-    this.#gone.push(cell)
+    this.#released.push(cell)
     this.count--
   }
 
+  /** Frees the cells that were released during the engine step, which no accessor can refer to any longer. */
   endStep(): void {
     this.arena.endStep()
-    if (this.#gone.length === 0) return
-    for (const cell of this.#gone) this.#free(cell)
-    this.#gone = []
+    if (this.#released.length === 0) return
+    for (const cell of this.#released) this.#free(cell)
+    this.#released = []
   }
 
+  /** Makes a cell available for reuse. If its slab is then empty, keeps the slab as a spare or discards it. */
   #free(cell: number): void {
-    const slab = this.#of(cell)
+    const slab = this.#slabOf(cell)
     if (slab.isFull) this.#withSpace.push(slab)
     slab.give(indexOf(cell))
     if (!slab.isEmpty) return
@@ -217,7 +223,7 @@ export class RecordStore {
       this.#spare.push(slab)
     } else {
       this.#slabs[slab.number] = undefined
-      this.#numbers.push(slab.number)
+      this.#freeNumbers.push(slab.number)
     }
   }
 }
@@ -489,10 +495,11 @@ export class Entry {
   }
 
   /**
-   * Copies the results of another node's commit of this record: the record's log position, and whether it is a
-   * duplicate.
+   * Copies into this record what another node determined when it committed the same record: its position in the log,
+   * and the fields by which later retries are recognized. If that node's `copy` has no payload, as for a duplicate,
+   * this record's payload is dropped too.
    */
-  decide(copy: StampedBlock): void {
+  copyCommitFrom(copy: StampedBlock): void {
     this.positionSource = copy.position
     this.dedupKey = copy.dedupKey
     this.since = copy.since ?? this.number
@@ -526,6 +533,7 @@ export class Entry {
     return (this.slab.regions[this.index] ?? -1) >= 0 ? lengthOf(this) : 0
   }
 
+  /** Frees the record's payload and attributes. The record itself stays in the log. */
   strip(): void {
     this.origin.records.arena.release(this.slab, this.index)
     if (this.slab.attributes) this.slab.attributes[this.index] = undefined
@@ -586,7 +594,8 @@ export class Entry {
   }
 
   /**
-   * Returns this record, or several consecutive records that start with it, as one block. The payloads are not copied.
+   * Returns this record as a block, or the whole `run` that starts with this record. The payloads are not copied, so
+   * the block is valid only during the current engine step.
    */
   borrow(run?: Run): StampedBlock {
     const { tenant, channel, head, seq, time, dedupKey, attributes, ttlMs, batchRemaining, slab, index } = this
@@ -765,6 +774,7 @@ export class OriginLog {
       entries[i] = entry
     }
 
+    // These fields of a block apply only to its first record.
     const first = entries[0] ?? missing()
     first.batchRemaining = block.batchRemaining ?? 0
     first.since = block.since ?? number
@@ -829,6 +839,7 @@ export class OriginLog {
     this.received = seq
   }
 
+  /** Removes the record with this sequence number, if it is stored, and frees its payload and its cell. */
   drop(seq: number): void {
     const entry = this.at(seq)
     if (!entry) return
@@ -881,15 +892,15 @@ export class OriginLog {
    */
   upTo(time: number): number {
     if (this.time <= time) return this.received
-    let found = 0
+    let low = 0
     let high = this.received
-    while (found < high) {
-      const middle = Math.floor((found + high) / 2)
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2)
       const entry = this.next(middle, high)
-      if (entry && entry.time <= time) found = entry.seq
+      if (entry && entry.time <= time) low = entry.seq
       else high = middle
     }
-    return found
+    return low
   }
 
   /**

@@ -164,6 +164,7 @@ export class CatchUp {
     // Every member of a view holds what that view has acknowledged, so one surviving member is enough.
     const survives = (member: NodeId): boolean => member === self || running.some(({ id }) => id === member)
 
+    // A view's records are lost if none of its members is left, and the copy from it was unfinished or has holes.
     const lost = [...this.#apart].filter(({ id, state }) => {
       if (state.members.some(survives)) return false
       return id === this.#unfinished || !state.have.every(isHeld)
@@ -196,8 +197,8 @@ export class CatchUp {
       return leader && this.#awaits(leader) ? leader : undefined
     }
 
-    const greater = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
-    if (!greater) {
+    const betterPeer = ready.find((peer) => isRival(peer) && this.#isGreater(peer))
+    if (!betterPeer) {
       this.#lesserSinceMs = undefined
       return undefined
     }
@@ -205,9 +206,9 @@ export class CatchUp {
     // Normally a node that discovers a better view waits for a grace period before it leaves its own view to catch up.
     // Do not wait if this node is not serving clients, or if it can commit nothing because its fellow members have
     // formed a view without it.
-    const isStuck = !serves || viewChange.view.members.includes(greater.id)
+    const isStuck = !serves || viewChange.view.members.includes(betterPeer.id)
     const isGraceOver = now.ms - this.#lesserSinceMs >= graceMs
-    return isStuck || isGraceOver ? greater : undefined
+    return isStuck || isGraceOver ? betterPeer : undefined
   }
 
   /**
@@ -377,18 +378,18 @@ export class CatchUp {
   #usableUpTo({ id, to, decided, ours }: Decision, members: readonly NodeId[]): number {
     const { orderedLog, staging, tombstones } = this.mesh
     const origin = orderedLog.get(id)
-    let held = tombstones.held(id)
+    let usableUpTo = tombstones.held(id)
     if (origin && !ours) {
       for (const entry of origin.between(origin.committed, decided)) {
-        if (!entry.positionSource) held = Math.min(held, entry.seq - 1)
+        if (!entry.positionSource) usableUpTo = Math.min(usableUpTo, entry.seq - 1)
       }
     }
 
     // Discard copied records whose sender is not in the new view. The log positions that the sender gave them may refer
     // to messages that no member of the new view has.
     const isForeign = (senders: readonly NodeId[]): boolean => senders.some((sender) => !members.includes(sender))
-    if (held < to) this.#dropIf(id, (senders, undecided) => isForeign(senders) || undecided <= decided)
-    return staging.reach(id, held)
+    if (usableUpTo < to) this.#dropIf(id, (senders, undecided) => isForeign(senders) || undecided <= decided)
+    return staging.reach(id, usableUpTo)
   }
 
   /**

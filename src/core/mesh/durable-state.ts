@@ -70,10 +70,9 @@ export class DurableState implements SavedState {
   }
 
   /**
-   * How much further the cluster's clock has advanced since the last save than real time has, or 0 if the difference is
-   * within the tolerance. Such a jump happens if the first node to start has a wall clock that is ahead. Restored
-   * values would then expire too early. Real time is measured by the wall clock. If that has gone back, no jump is
-   * assumed.
+   * How far the cluster's clock has jumped ahead since the last save, or 0 if the jump is within the tolerance. A jump
+   * happens if the first node to start has a wall clock that is ahead, and would make restored values expire too early.
+   * The clock's advance is compared with that of the wall clock. If the wall clock has gone back, the result is 0.
    */
   get #jumpMs(): number {
     const { clocks, options } = this.mesh
@@ -113,7 +112,7 @@ export class DurableState implements SavedState {
    * throws NodeError if the values do not fit into memory, or if the file is so old that it could bring back a deleted
    * value.
    */
-  load(values: Iterable<SavedValue>, saved: SaveTime, isOwn: boolean): void {
+  load(values: Iterable<SavedValue>, saved: SaveTime, hasSameOptions: boolean): void {
     const { store, options, lamport, now } = this.mesh
     const stoppedMs = now.wall - saved.wallMs
     const latest = new Map<string, SavedValue>()
@@ -128,7 +127,7 @@ export class DurableState implements SavedState {
       // too. It has not if it was accepted under a rule with a longer age.
       const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
       const isTooOld = lastsMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs
-      if (isTooOld && !isOwn) throw new NodeError('bad_option', tooOld(channel))
+      if (isTooOld && !hasSameOptions) throw new NodeError('bad_option', tooOld(channel))
 
       // A file can have far more expired values than fit into memory, so skip those that had expired by the last save.
       // The writer held all remaining values in memory at that moment, so they fit, even if the clock has gone back.
@@ -141,7 +140,7 @@ export class DurableState implements SavedState {
       // A file that was written with the same options is accepted even if it exceeds the limit. Its writer may have
       // exceeded the limit too, because all values are kept when a network partition heals.
       const isTooLarge = options.maxMemory !== 0 && bytes > options.maxMemory
-      if (isTooLarge && !isOwn) throw new NodeError('bad_option', tooLarge)
+      if (isTooLarge && !hasSameOptions) throw new NodeError('bad_option', tooLarge)
       if (isLive) latest.set(key, value)
       else latest.delete(key)
     }
@@ -184,6 +183,7 @@ export class DurableState implements SavedState {
     return this.#slice(channelsWithValues([...this.mesh.orderedLog.origins]))
   }
 
+  /** Returns the last values that have changed since the previous call, in slices. */
   changes(): Slices {
     const { lastValues } = this.mesh.store.channels
     const { changed = [] } = lastValues
@@ -191,6 +191,7 @@ export class DurableState implements SavedState {
     return this.#slice(changed)
   }
 
+  /** Yields copies of these channels' last values, except purged ones, in slices of limited count and size. */
   *#slice(channels: Iterable<Channel>): Slices {
     const mesh = this.mesh
     let slice: SavedValue[] = []
@@ -215,6 +216,7 @@ export class DurableState implements SavedState {
   }
 }
 
+/** Yields each channel whose last value is a record in one of these logs. */
 function* channelsWithValues(origins: readonly OriginLog[]): Generator<Channel> {
   for (const origin of origins) {
     // The engine runs steps while this generator is paused, so a value may be gone when its turn comes.

@@ -58,6 +58,10 @@ export class Gossip {
     this.#sentProgress = progress
   }
 
+  /**
+   * Learns the node states in a peer's heartbeat: dials new nodes, forgets restarted ones, and checks the sender's
+   * clock and name. Requests an early heartbeat if this node now has news of its own.
+   */
   receive(from: NodeId, heartbeat: Heartbeat): void {
     const { detector, options, results, clocks, now, self } = this.mesh
     const { fresh, replaced } = detector.learn(heartbeat, now.ms)
@@ -66,11 +70,11 @@ export class Gossip {
 
     // Use only the state that the sender reports about itself. The states that it passes on for other nodes may
     // describe processes that have already exited.
-    const own = heartbeat.states.find(({ id }) => id === from)
-    if (own) {
-      clocks.heard(own)
-      const isDuplicate = own.name === options.name && own.id !== self && !own.leaving
-      if (isDuplicate) this.mesh.resolveDuplicateName(own)
+    const senderState = heartbeat.states.find(({ id }) => id === from)
+    if (senderState) {
+      clocks.heard(senderState)
+      const isDuplicate = senderState.name === options.name && senderState.id !== self && !senderState.leaving
+      if (isDuplicate) this.mesh.resolveDuplicateName(senderState)
     }
 
     const hasNews = fresh.length > 0 || detector.heard(now.ms).join() !== this.#sentHears
@@ -202,9 +206,9 @@ export class Clocks {
   /** Logs a warning, once, if this node's wall clock differs from those of most other nodes. */
   check(): void {
     const { options, now, results } = this.mesh
-    const others = this.#differences
-    const far = others.filter((aheadMs) => Math.abs(aheadMs) > options.clockToleranceMs)
-    if (far.length * 2 <= others.length) {
+    const differences = this.#differences
+    const beyondTolerance = differences.filter((aheadMs) => Math.abs(aheadMs) > options.clockToleranceMs)
+    if (beyondTolerance.length * 2 <= differences.length) {
       this.#differsSince = undefined
       this.#isReported = false
       this.aheadSeconds = undefined
@@ -214,7 +218,7 @@ export class Clocks {
     // Report the clock difference only once it has lasted for `suspectTimeoutMs`. A single heartbeat that was delayed
     // in a socket buffer would also look like a wrong clock.
     if (now.ms - this.#differsSince < options.suspectTimeoutMs) return
-    this.aheadSeconds = Math.round(-medianOf(far) / 1000)
+    this.aheadSeconds = Math.round(-medianOf(beyondTolerance) / 1000)
     if (this.#isReported) return
     this.#isReported = true
     results.report('clock_skew', { ahead_seconds: this.aheadSeconds, remedy })

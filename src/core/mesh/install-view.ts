@@ -41,8 +41,8 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
   // Drop the records that a node accepted while it was partitioned from the majority. `passEnds` skips their sequence
   // numbers later, after all other records are committed. Nodes disagree on the timestamps of the dropped records, so
   // skipping them earlier would give other messages different ids on different nodes.
-  const open = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
-  merge(mesh, open)
+  const trimmedDecisions = decisions.map((decision) => dropClosed(orderedLog, sync, decision))
+  merge(mesh, trimmedDecisions)
   passEnds(orderedLog, decisions)
   catchUp.dropUncommitted(members)
   own.passed(mesh.origin.committed)
@@ -78,14 +78,14 @@ const forget = ({ tombstones, store }: InstallContext, sync: Sync, except: reado
 
 /**
  * Drops the records that a partitioned node accepted after the majority had formed a view without it (rule R10). Their
- * sequence numbers stay unused. Returns the view change's plan for that node's log, adjusted to leave out those
- * records.
+ * sequence numbers stay unused. Returns a copy of `decision` whose end, `to`, lies before the dropped records.
  */
 const dropClosed = (orderedLog: OrderedLog, { closed }: Sync, decision: Decision): Decision => {
-  const { id, decided, to } = decision
+  const { id, decided: committedUpTo, to } = decision
+  // A closed log ends at the sequence number that the majority has fixed. Any other log keeps all its records.
   const closedAt = closed.find(({ origin }) => origin === id)?.seq ?? to
   // A record that some member has committed is never dropped.
-  const end = Math.min(to, Math.max(closedAt, decided))
+  const end = Math.min(to, Math.max(closedAt, committedUpTo))
   const origin = orderedLog.get(id)
   if (origin) {
     for (const { seq } of origin.between(end, to)) origin.drop(seq)
@@ -119,11 +119,11 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
   const { orderedLog, store } = mesh
   const byId = new Map(decisions.map((decision) => [decision.id, decision]))
   const entries = uncommitted(orderedLog.origins, byId)
-  const isOurs = ({ origin, seq, positionSource }: Entry): boolean => {
+  const isCommittedByOwnView = ({ origin, seq, positionSource }: Entry): boolean => {
     const decision = byId.get(origin.id)
     return positionSource === undefined && decision?.ours === true && seq <= decision.decided
   }
-  const confirm = (entry: Entry, first: Repeat | undefined): void => {
+  const confirmIfOwn = (entry: Entry, first: Repeat | undefined): void => {
     if (entry.origin === mesh.origin) mesh.own.committed([entry], first)
   }
   const commit = (entry: Entry, logs = decisions): void => {
@@ -133,21 +133,21 @@ const merge = (mesh: InstallContext, decisions: readonly Decision[]): void => {
     }
     orderedLog.advance(entry)
     entry.positionSource = inOrder ? orderedLog.positionSourceOf(entry) : orderedLog.cut(entry)
-    confirm(entry, store.commit([entry]))
+    confirmIfOwn(entry, store.commit([entry]))
   }
-  const decided = entries.filter(({ positionSource }) => positionSource !== undefined)
+  const committedElsewhere = entries.filter(({ positionSource }) => positionSource !== undefined)
 
   // Pass 1. While committing the records left over from the previous view, skip over missing (evicted) records only in
   // the logs of that view's members. A message id contains the position in every log, so skipping in other logs would
   // give a message a different id here than at the member that committed it first.
   const ofMembers = decisions.filter(({ wasMember }) => wasMember)
-  for (const entry of entries.filter(isOurs)) commit(entry, ofMembers)
+  for (const entry of entries.filter(isCommittedByOwnView)) commit(entry, ofMembers)
 
-  // Pass 2.
-  for (const run of toRuns(decided)) {
+  // Pass 2. These records came with their positions, and have already been checked for duplicates.
+  for (const run of toRuns(committedElsewhere)) {
     orderedLog.advance(lastOf(run))
     store.adopt(run)
-    for (const entry of run) confirm(entry, undefined)
+    for (const entry of run) confirmIfOwn(entry, undefined)
   }
 
   // Pass 3. First skip the sequence numbers of records that other nodes committed and evicted before this node could

@@ -86,6 +86,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   #checkedMs = Number.NEGATIVE_INFINITY
   #heartbeatCounters = 0
 
+  /** Creates this member's own log and all components of the mesh. With `--quorum`, it starts by refusing clients. */
   constructor(context: LogContext) {
     super(context, context.options.suspectTimeoutMs)
     const { self, options, now } = context
@@ -140,6 +141,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     return this.clocks.latestMs
   }
 
+  /** The clock readings that this node sends to its observers, in whole milliseconds. */
   get clockTimes(): SourceClocks {
     return {
       clusterMs: Math.floor(this.lamport.clockMs(this.now.ms)),
@@ -148,6 +150,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     }
   }
 
+  /** The names and addresses of the view's members. A member whose heartbeat has not arrived yet is left out. */
   get viewMembers(): readonly KnownMember[] {
     return this.viewChange.view.members.flatMap((id) => {
       const state = id === this.self ? this.options : this.detector.get(id)?.state
@@ -210,6 +213,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     return this.#checkedMs + (this.viewChange.busy ? busyCheckMs : checkMs)
   }
 
+  /** The earliest time at which any component of the mesh needs a timer tick. */
   override get nextMs(): number {
     const { gossip, publishing, followers } = this
     const { replicator } = this.replication
@@ -248,6 +252,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.publish({ type: 'publish', publisher, messages, ack, minReplicas })
   }
 
+  /** Handles an input from the connections to other nodes: a message, or a change in the state of a link. */
   protected receive(input: PeerInput): void {
     const { ms } = this.now
     switch (input.type) {
@@ -263,7 +268,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
         this.detector.link(input.peer, true, ms)
         this.replication.replicator.relinked(input.peer, ms)
         this.gossip.touch()
-        this.#work()
+        this.#runTimers()
         break
       case 'unlinked':
         this.detector.link(input.peer, false, ms)
@@ -294,16 +299,17 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     detector.heardFrom(from, now.ms)
     if (message.type !== 'relay') {
       if (message.type !== 'heartbeat') detector.noteRoute(from, true, now.ms)
-      this.#take(from, message)
+      this.#takeMessage(from, message)
     } else if (message.to === self) {
       detector.noteRoute(message.from, false, now.ms)
-      this.#take(message.from, message.message)
+      this.#takeMessage(message.from, message.message)
     } else if (message.from === from && detector.get(message.to)?.linked) {
       results.emit({ type: 'send', to: [message.to], message })
     }
   }
 
-  #take(from: NodeId, message: Direct): void {
+  /** Passes a message that the member `from` has written to the component that handles its type. */
+  #takeMessage(from: NodeId, message: Direct): void {
     const { viewChange, catchUp } = this
     switch (message.type) {
       case 'heartbeat':
@@ -347,6 +353,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     }
   }
 
+  /** Passes a member's records on to replication, if they belong to the current view and no view change is running. */
   #takeBatch(from: NodeId, batch: RecordBatch): void {
     const { viewChange, replication } = this
     // If a member sends records that belong to the view which this node is waiting to install, then that view has
@@ -356,6 +363,10 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     replication.receive(from, batch)
   }
 
+  /**
+   * Passes a page of copied records on to catch-up. Closes the link instead if the page has a time far in the future,
+   * or records of this node that this node never wrote.
+   */
   #takePage(from: NodeId, page: Page): void {
     const { lamport, detector, origin, now } = this
     const peerClockMs = detector.get(from)?.state.clocks.clusterMs
@@ -367,6 +378,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.gossip.checkProgress()
   }
 
+  /** Leaves the current view and stops serving clients, in order to catch up with the view of `leader`. */
   stepOut(leader: PeerState): void {
     this.viewChange.stepOut(leader)
     this.readiness.checkService()
@@ -375,6 +387,9 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.publishing.expire(Number.POSITIVE_INFINITY)
   }
 
+  /**
+   * Marks a peer as leaving. Its heartbeat counter is set to the maximum, so that no older gossip can undo the mark.
+   */
   #takeLeave(from: NodeId, view: ViewId): void {
     const { detector, gossip, viewChange, now } = this
     const peer = detector.get(from)
@@ -384,16 +399,17 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   }
 
   protected tick(): void {
-    this.#work()
+    this.#runTimers()
     this.followers.flush(this.now.ms)
   }
 
-  #work(): void {
+  /** Does all work that is due: heartbeats, periodic checks, timeouts of publishes, and the sending of records. */
+  #runTimers(): void {
     const { ms } = this.now
     // With every heartbeat, also tell the members how far this node holds each log, in case the last report was lost.
     const hasSentHeartbeat = this.gossip.tick()
     if (hasSentHeartbeat) this.replication.replicator.touch()
-    if (ms >= this.#nextCheckMs) this.#check(ms)
+    if (ms >= this.#nextCheckMs) this.#checkCluster(ms)
     // Commit if `expire` has appended a publish that was waiting for its producer's previous request. In a single-node
     // cluster, no acknowledgement from a peer would arrive to trigger that commit.
     const hasResumed = this.publishing.expire(ms)
@@ -410,7 +426,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     this.replication.commit()
   }
 
-  #check(nowMs: number): void {
+  /** The periodic check of the cluster: detects failed and slow members, and advances catch-up and view changes. */
+  #checkCluster(nowMs: number): void {
     this.#checkedMs = nowMs
     const { detector, replication, viewChange } = this
     const { replicator } = replication
@@ -511,6 +528,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     results.emit({ type: 'send', to: detector.links, message: { type: 'leave', promised: viewChange.promised } })
   }
 
+  /** Puts a new view into effect: commits the records that `sync` has agreed on, and resumes the queued publishes. */
   install(sync: Sync, decisions: readonly Decision[]): void {
     const { view } = this.viewChange
     // Make the observers resynchronize. Installing a view changes the log in ways that they cannot learn from the
@@ -562,6 +580,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     return this.viewChange.frozen ? 'frozen' : 'ready'
   }
 
+  /** Describes this node, its view and its peers, for `/cluster` and the metrics. */
   status(now: Now): LogState {
     const { viewChange, publishing, allObservers } = this
     const { refusals } = this.readiness.dialled
@@ -592,6 +611,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   #memberStatuses(nowMs: number): MemberStatus[] {
     const { self, detector, viewChange, replication, serves: ready, info } = this
     const alive = [self, ...detector.living(nowMs).map((peer) => peer.id)]
+    // Returns the live nodes from which the live node `id` receives nothing directly. `hears` lists those it does.
     const unheardBy = (id: NodeId, hears: readonly NodeId[]): NodeId[] =>
       alive.includes(id) ? alive.filter((other) => other !== id && !hears.includes(other)) : []
     const others = [...detector.all()].filter((peer) => !peer.superseded && !detector.isForgotten(peer, nowMs))
@@ -622,6 +642,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     return all.sort(byName)
   }
 
+  /** Returns the state that `/cluster` shows for a peer. A live peer in another view is `partitioned`. */
   #stateOf(peer: PeerState, nowMs: number): MemberStatus['state'] {
     if (this.detector.isAlive(peer, nowMs))
       return sameView(peer.state.view, this.viewChange.view.id) ? 'alive' : 'partitioned'

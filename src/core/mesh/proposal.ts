@@ -23,6 +23,9 @@ import {
   viewText,
 } from '../peer-messages.js'
 
+/** True if a node with this current view has been through a view change. A node starts alone, with the ballot 0. */
+const hasBeenInView = (view: ViewId): boolean => view.ballot > 0
+
 /**
  * True if this peer is still an active member of `view`, together with the node `self`. That is no longer the case once
  * the peer leaves the view to catch up, or installs a later view without `self`.
@@ -55,16 +58,16 @@ export class TargetView {
     // Find the groups of outside nodes that are nearly caught up with this view, and this view with them.
     const ours = [{ id: self, currentWith }, ...mates.map(({ state }) => state)]
     const outsiders = reachable.filter((peer) => !mates.includes(peer))
-    const near = groupSides(outsiders).filter((side) => {
+    const caughtUpSides = groupSides(outsiders).filter((side) => {
       const theirs = side.map(({ state }) => state)
       return isCurrentWith(ours, theirs) && isCurrentWith(theirs, ours)
     })
 
     // Admit only one outside group of nodes per view change, because two such groups have not copied each other's
     // records. Nodes that have never been in a view are exempt, because they have no records of their own.
-    const hasRecords = (side: readonly PeerState[]): boolean => side.some(({ state }) => state.view.ballot > 0)
-    const first = near.find(hasRecords)
-    const guests = near.filter((side) => !isServing || side === first || !hasRecords(side)).flat()
+    const hasRecords = (side: readonly PeerState[]): boolean => side.some(({ state }) => hasBeenInView(state.view))
+    const admittedSide = caughtUpSides.find(hasRecords)
+    const guests = caughtUpSides.filter((side) => !isServing || side === admittedSide || !hasRecords(side)).flat()
 
     // Go through the candidates from oldest to newest, and take each one that can reach all those taken before.
     const chosen: PeerState[] = []
@@ -176,7 +179,7 @@ export class Proposal {
     const states = [...this.states.values()]
     const time = Math.max(...states.map((state) => state.time))
     const logs = this.#collectLogs(self)
-    const forgotten = this.#forgotten()
+    const forgotten = this.#collectForgotten()
 
     // Select the logs that all members must hold: each member's own log, and the log of each dead node. A dead node's
     // log is left out if some member has already discarded that whole log.
@@ -185,8 +188,8 @@ export class Proposal {
       .sort((a, b) => (a.origin < b.origin ? -1 : 1))
     const target = wanted.map(({ origin, held }): LogEnd => [origin, held.seq])
     const isInTarget = ([id]: LogEnd): boolean => wanted.some(({ origin }) => origin === id)
-    const done = this.#agreed(target, ({ expired }) => expired.map(([id]) => id))
-    const isDone = ([id]: LogEnd): boolean => done.some(([gone]) => gone === id)
+    const toDiscard = this.#logsVotedForByAll(target, ({ expired }) => expired.map(([id]) => id))
+    const isToDiscard = ([id]: LogEnd): boolean => toDiscard.some(([gone]) => gone === id)
 
     this.sync = {
       type: 'sync',
@@ -199,15 +202,15 @@ export class Proposal {
       views: this.members.map((id) => orderOf(id, this.states.get(id))),
       time,
       ready: states.some(({ ready }) => ready),
-      forget: [...done, ...[...forgotten].filter((end) => !isInTarget(end))],
+      forget: [...toDiscard, ...[...forgotten].filter((end) => !isInTarget(end))],
       // Rule R11: if acknowledged messages may have been lost, set the horizon later than every existing cursor. A
       // cursor that is older than the horizon gets a gap event, so all subscribers learn of the loss.
-      horizon: Math.max(this.#horizon(done), roster.hasLoss ? time + 1 : 0),
+      horizon: Math.max(this.#computeHorizon(toDiscard), roster.hasLoss ? time + 1 : 0),
       lossHorizon: roster.hasLoss ? time + 1 : Math.max(...states.map(({ lossHorizon }) => lossHorizon)),
-      returned: [...forgotten].filter((end) => isInTarget(end) && !isDone(end)),
+      returned: [...forgotten].filter((end) => isInTarget(end) && !isToDiscard(end)),
       ends,
-      retired: this.#retired(target, time),
-      closed: roster.nodes.length > 0 ? this.#closed(wanted) : [],
+      retired: this.#collectRetirements(target, time),
+      closed: roster.nodes.length > 0 ? this.#collectClosedLogs(wanted) : [],
       roster,
     }
     return this.sync
@@ -216,9 +219,9 @@ export class Proposal {
   /** Finds, for each log, the member that holds the most of it, and the member that has committed the most of it. */
   #collectLogs(self: NodeId): Map<NodeId, TargetLog> {
     // On a tie, this node is preferred.
-    const further = (known: Furthest | undefined, seq: number, by: NodeId): Furthest => {
-      if (!known || seq > known.seq) return { seq, by }
-      return seq === known.seq && by === self ? { seq, by } : known
+    const further = (furthest: Furthest | undefined, seq: number, by: NodeId): Furthest => {
+      if (!furthest || seq > furthest.seq) return { seq, by }
+      return seq === furthest.seq && by === self ? { seq, by } : furthest
     }
     const logs = new Map<NodeId, TargetLog>()
     for (const [id, { have, committed }] of this.states) {
@@ -235,10 +238,8 @@ export class Proposal {
   }
 
   /**
-   * True if a proposed member holds orphaned logs: logs that it has copied from a cluster of which no node is in the
-   * proposed view. Such a copy may lack that cluster's last messages, so subscribers from that cluster could miss
-   * messages unnoticed. A log is not orphaned if the node that wrote it is a proposed member, or if a ready member that
-   * has already been in a view knows the log.
+   * True if a proposed member has copied records from a cluster of which no node is in the proposed view. Such a copy
+   * may lack that cluster's last messages, so subscribers must get a gap.
    */
   get hasOrphans(): boolean {
     const states = [...this.states.values()]
@@ -246,11 +247,11 @@ export class Proposal {
     // which they copied those logs. If they do not, one of them founds a new cluster and reports the possible message
     // loss then.
     if (!states.some(({ ready }) => ready)) return false
-    const known = states.flatMap(({ ready, view, have, forgotten }) =>
-      ready && view.ballot > 0 ? [...have, ...forgotten] : [],
-    )
-    const ids = new Set([...this.members, ...known.map(([id]) => id)])
-    return states.some(({ have }) => have.some(([id, seq]) => seq > 0 && !ids.has(id)))
+    // A log belongs to this cluster if a proposed member wrote it, or if an established member holds or once held it.
+    const established = states.filter(({ ready, view }) => ready && hasBeenInView(view))
+    const establishedLogs = established.flatMap(({ have, forgotten }) => [...have, ...forgotten])
+    const clusterOrigins = new Set([...this.members, ...establishedLogs.map(([id]) => id)])
+    return states.some(({ have }) => have.some(([id, seq]) => seq > 0 && !clusterOrigins.has(id)))
   }
 
   /**
@@ -262,7 +263,7 @@ export class Proposal {
    * that view may have been installed somewhere. A cut-off is lifted if a member holds records beyond it and has been
    * in a later view, since that view may have acknowledged those records.
    */
-  #closed(logs: readonly TargetLog[]): ClosedLog[] {
+  #collectClosedLogs(logs: readonly TargetLog[]): ClosedLog[] {
     const states = [...this.states.values()]
     const latest = states.reduce((a, b) => {
       const order = compareViews(b.accepted, a.accepted) || compareViews(b.view, a.view)
@@ -270,13 +271,15 @@ export class Proposal {
     })
     return logs.flatMap(({ origin, held, committed }) => {
       const isMember = this.members.includes(origin)
-      const before = latest.closed.find((each) => each.origin === origin)
-      if (before) {
-        const end = Math.max(before.seq, committed.seq)
+      const earlierClosing = latest.closed.find((each) => each.origin === origin)
+      // A log that was closed earlier stays closed, unless a member of a later view holds records beyond its end.
+      if (earlierClosing) {
+        const end = Math.max(earlierClosing.seq, committed.seq)
         const holders = states.filter(({ have }) => have.some(([id, seq]) => id === origin && seq > end))
-        const staysClosed = holders.every(({ view }) => compareViews(view, before.view) <= 0)
-        if (staysClosed) return isMember ? { ...before, view: this.id } : before
+        const staysClosed = holders.every(({ view }) => compareViews(view, earlierClosing.view) <= 0)
+        if (staysClosed) return isMember ? { ...earlierClosing, view: this.id } : earlierClosing
       }
+      // Close the log of every other absent node at the last record that any member holds.
       return isMember ? [] : { origin, seq: held.seq, view: latest.accepted }
     })
   }
@@ -285,7 +288,7 @@ export class Proposal {
    * Returns, for each node whose log some member has discarded, the highest sequence number that any member has
    * discarded.
    */
-  #forgotten(): Map<NodeId, number> {
+  #collectForgotten(): Map<NodeId, number> {
     const greatest = new Map<NodeId, number>()
     for (const { forgotten } of this.states.values()) {
       for (const [id, seq] of forgotten) greatest.set(id, Math.max(seq, greatest.get(id) ?? 0))
@@ -297,7 +300,7 @@ export class Proposal {
    * Returns the dead nodes' logs that every ready member lists in `votesOf`, if that member has the log. Joining nodes
    * are asked only if no ready member has the log.
    */
-  #agreed(target: readonly LogEnd[], votesOf: (state: State) => readonly NodeId[]): LogEnd[] {
+  #logsVotedForByAll(target: readonly LogEnd[], votesOf: (state: State) => readonly NodeId[]): LogEnd[] {
     const states = [...this.states.values()].map((state) => ({
       ready: state.ready,
       knows: new Set(state.have.map(([id]) => id)),
@@ -313,8 +316,8 @@ export class Proposal {
   }
 
   /** Returns the retirements that any member knows of, and those that all members propose. */
-  #retired(target: readonly LogEnd[], time: number): Retirement[] {
-    const agreed = new Map(this.#agreed(target, ({ retired }) => retired.map(({ id }) => id)))
+  #collectRetirements(target: readonly LogEnd[], time: number): Retirement[] {
+    const agreed = new Map(this.#logsVotedForByAll(target, ({ retired }) => retired.map(({ id }) => id)))
     const all = [...this.states.values()].flatMap(({ retired }) => retired)
     const added = all.filter(({ id, seq }) => agreed.get(id) === seq).map((each) => ({ ...each, time }))
     // An earlier agreement has a time above 0. It comes last, so that it wins over a new entry for the same node.
@@ -324,10 +327,10 @@ export class Proposal {
   }
 
   /** Returns the new `Sync.horizon`, given the logs that this view change discards. */
-  #horizon(done: readonly LogEnd[]): number {
-    const ids = new Set(done.map(([id]) => id))
+  #computeHorizon(discardedLogs: readonly LogEnd[]): number {
+    const discardedIds = new Set(discardedLogs.map(([id]) => id))
     const states = [...this.states.values()]
-    const discarded = states.flatMap(({ expired }) => expired).filter(([id]) => ids.has(id))
+    const discarded = states.flatMap(({ expired }) => expired).filter(([id]) => discardedIds.has(id))
     const times = discarded.map(([, time]) => time)
     return Math.max(...states.map(({ horizon }) => horizon), ...times)
   }

@@ -21,6 +21,7 @@ export const tooFewMembers = (count: number, { quorum }: CoreOptions): Refusal =
 
 const lagging: Refusal = { code: 'not_ready', reason: 'this node has fallen behind its cluster' }
 
+/** Returns the refusal that names the absent nodes which a quorum needs, and says how to continue without them. */
 const awaiting = (nodes: readonly NamedNode[]): Refusal => {
   const names = nodes.map(({ name }) => name)
   const reason =
@@ -97,6 +98,7 @@ export class Readiness {
     return this.dialled.refusals.some(({ incompatible }) => (incompatible ? incompatible < self : !this.#hadPeer))
   }
 
+  /** Returns the refusal for a node that has only `count` members, too few for a quorum. Also updates `awaited`. */
   #explainLack(count: number): Refusal {
     const { viewChange, detector, options, now, self } = this.mesh
     const reachable = [self, ...detector.reachable(now.ms).map(({ id }) => id)]

@@ -53,13 +53,17 @@ export class OwnLog implements PublishLog {
     this.pending = new PendingPublishes({ results, timeoutMs: options.publishTimeoutMs, timedOut: () => timedOut })
   }
 
+  /**
+   * Appends the new messages of a publish to this node's log as one atomic batch. The publisher gets its result when
+   * the batch is committed, or immediately for `ack: 'local'`.
+   */
   append(publish: PendingPublish, blocks: readonly Block[], ack: Publish['ack']): void {
     const { origin, orderedLog, options } = this.mesh
     const count = publish.fresh.length
     publish.firstSeq = origin.received + 1
-    const complete = completeDedupKeys(orderedLog.seen(), Math.ceil(options.retentionMs))
+    const completeDedupKey = completeDedupKeys(orderedLog.seen(), Math.ceil(options.retentionMs))
     for (const block of blocks) {
-      const dedupKey = complete(block.dedupKey)
+      const dedupKey = completeDedupKey(block.dedupKey)
       for (const entry of this.#stamp(block)) entry.dedupKey = dedupKey
     }
 
@@ -73,6 +77,7 @@ export class OwnLog implements PublishLog {
     else this.pending.add(publish)
   }
 
+  /** Gives a block its Lamport times and sequence numbers, appends it to this node's log, and returns its records. */
   #stamp(block: Block): Run {
     const { origin, lamport, store, results } = this.mesh
     const { nowMs } = results
@@ -130,13 +135,13 @@ export class OwnLog implements PublishLog {
 
   /**
    * Called when consecutive records from one of this node's publishes are committed. If they are duplicates of an
-   * earlier publish, `first` describes the original message.
+   * earlier publish, `original` describes the original message.
    */
-  committed(run: Run, first: Repeat | undefined): void {
+  committed(run: Run, original: Repeat | undefined): void {
     this.passed(run[0].seq - 1)
     const publish = this.pending.first
     if (!publish || run[0].seq < publish.firstSeq) return
-    publish.confirm(run[0].seq - publish.firstSeq, run, first)
+    publish.confirm(run[0].seq - publish.firstSeq, run, original)
     if (lastOf(run).seq !== publish.lastSeq) return
     this.pending.settle(publish, publish.outcome(this.mesh.viewChange.view.members.length))
   }
@@ -194,7 +199,7 @@ export class Replication {
     const { orderedLog, lamport, own, store, results, now } = this.mesh
     const origin = orderedLog.get(from)
     if (!origin || !this.#matrixClock.has(from)) return
-    const fault = this.#fault(origin, batch, now.ms)
+    const fault = this.#findViolation(origin, batch, now.ms)
     if (fault) {
       results.hangup(from, fault)
       return
@@ -210,11 +215,15 @@ export class Replication {
     // Schedule an acknowledgement even if this node already had all of these records. The sender probably repeated them
     // because the previous acknowledgement was lost.
     if (batch.records.length > 0) this.replicator.touch()
-    this.#count(from, batch.ackVector, now.ms)
+    this.#takeAckVector(from, batch.ackVector, now.ms)
     this.commit()
   }
 
-  #count(from: NodeId, ackVector: readonly number[], nowMs: number): void {
+  /**
+   * Enters a member's acknowledgements into the matrix clock, and tells the replicator how far the member holds this
+   * node's log.
+   */
+  #takeAckVector(from: NodeId, ackVector: readonly number[], nowMs: number): void {
     const { orderedLog, origin } = this.mesh
     this.#matrixClock.note(from, ackVector)
     const hasAdvanced = this.#matrixClock.applyAckVectors((id) => orderedLog.received(id))
@@ -223,12 +232,13 @@ export class Replication {
   }
 
   /** Returns how a batch violates the protocol, or undefined if it is valid. */
-  #fault(origin: OriginLog, { first, ackVector, records }: RecordBatch, nowMs: number): string | undefined {
+  #findViolation(origin: OriginLog, { first, ackVector, records }: RecordBatch, nowMs: number): string | undefined {
     const own = this.mesh.origin
     if (ackVector.length !== this.#origins.length) return 'an ack vector whose length differs from the size of the view'
     const acknowledged = ackVector[this.#matrixClock.indexOf(own.id)] ?? missing()
     if (acknowledged > own.received) return 'an acknowledgement of more messages than were ever sent'
 
+    // The blocks must follow each other without a hole, and their times must rise beyond the end of the origin's log.
     let seq = first - 1
     let time = 0
     for (const block of records) {
@@ -253,14 +263,14 @@ export class Replication {
    */
   commit(): void {
     const { orderedLog, store } = this.mesh
-    let next = this.#next()
+    let next = this.#nextRun()
     if (!next) return
     // Copy the log position from before these commits only if subscribers are waiting. Nothing else needs it, and the
     // copy takes time.
     const before = store.subscribers.waiting > 0 ? orderedLog.position() : undefined
     while (next) {
       this.#commitRun(next)
-      next = this.#next()
+      next = this.#nextRun()
     }
     if (before) store.subscribers.wake(before, true)
   }
@@ -270,7 +280,7 @@ export class Replication {
    * one publish batch. Checking the first record is enough, because a batch is committed only when all members hold all
    * of it.
    */
-  #next(): Run | undefined {
+  #nextRun(): Run | undefined {
     const heads = this.#origins.map((origin) => origin.at(origin.committed + 1))
     const first = earliestOf(heads)
     if (!first || !this.#mayCommit(first)) return undefined
@@ -291,6 +301,9 @@ export class Replication {
     return origin.received >= seq && this.#matrixClock.allHold(origin.id, seq)
   }
 
+  /**
+   * Commits a run of records, adds them to their channels, and confirms them to the publisher if they are this node's.
+   */
   #commitRun(run: Run): void {
     const entry = run[0]
     const { orderedLog, store, own, origin, results } = this.mesh
@@ -298,8 +311,8 @@ export class Replication {
       results.stopBroken(`I4: ${entry.origin.id} ${entry.seq} comes after a later one was committed`)
     own.uncommittedBytes -= sizeOfRun(run)
     orderedLog.commit(run)
-    const first = store.commit(run)
-    if (entry.origin === origin) own.committed(run, first)
+    const original = store.commit(run)
+    if (entry.origin === origin) own.committed(run, original)
   }
 
   /** Sends this node's new records and acknowledgements to the other members, if a send is due. */
@@ -376,14 +389,14 @@ class MatrixClock {
    * Applies each member's pending ack vector, provided that this node has received all records that the member had
    * written when it sent the vector. Returns true if any entry of the matrix clock has advanced.
    */
-  applyAckVectors(have: (id: NodeId) => number): boolean {
+  applyAckVectors(receivedOf: (id: NodeId) => number): boolean {
     let changed = false
-    for (let j = 0; j < this.members.length; j++) {
-      const id = this.members[j]
-      const pending = this.#pending[j]
-      const ackVector = this.#ackVectors[j]
-      if (j === this.#me || !id || !pending || !ackVector) continue
-      if (have(id) < (pending[j] ?? missing())) continue
+    for (let member = 0; member < this.members.length; member++) {
+      const id = this.members[member]
+      const pending = this.#pending[member]
+      const ackVector = this.#ackVectors[member]
+      if (member === this.#me || !id || !pending || !ackVector) continue
+      if (receivedOf(id) < (pending[member] ?? missing())) continue
       if (raise(ackVector, pending)) changed = true
     }
     return changed
@@ -393,10 +406,10 @@ class MatrixClock {
   allHold(origin: NodeId, seq: number): boolean {
     // In a view with a single member, there are no acknowledgements to wait for.
     if (this.members.length === 1) return true
-    const k = this.indexOf(origin)
-    for (let j = 0; j < this.members.length; j++) {
-      if (j === this.#me) continue
-      const acknowledged = this.#ackVectors[j]?.[k] ?? missing()
+    const originIndex = this.indexOf(origin)
+    for (let member = 0; member < this.members.length; member++) {
+      if (member === this.#me) continue
+      const acknowledged = this.#ackVectors[member]?.[originIndex] ?? missing()
       if (acknowledged < seq) return false
     }
     return true

@@ -67,6 +67,7 @@ export class Replicator {
   /** The number of new records that the last flush sent. */
   #sentTogether = 0
 
+  /** Starts to track every other member of `view`. `origin` is this node's own log. */
   constructor(
     readonly view: View,
     readonly origin: OriginLog,
@@ -111,6 +112,10 @@ export class Replicator {
     return this.#isConfirmed ? 0 : this.#flushedMs + this.options.coalesceMs / 2
   }
 
+  /**
+   * When the unsent records must be sent. They wait for more records while the previous frame is unacknowledged, or
+   * while fewer are waiting than expected. 0 means immediately.
+   */
   get #recordsMs(): number {
     const waiting = this.#waiting
     if (waiting === 0) return Number.POSITIVE_INFINITY
@@ -133,11 +138,11 @@ export class Replicator {
     this.#flushedMs = nowMs
     if (this.#waiting > 0) this.#sentTogether = this.#waiting
     this.#sent = this.origin.received
-    for (const [sent, members] of this.#groups()) {
+    for (const [sent, members] of this.#groupBySent()) {
       let from = sent
       const to = members.map(({ peer }) => peer)
       do {
-        const records = this.#records(from + 1)
+        const records = this.#collectFrame(from + 1)
         send(to, { type: 'batch', view: this.view.id, ackVector, first: from + 1, records })
         from += countAll(records)
         if (records.length === 0) break
@@ -147,7 +152,7 @@ export class Replicator {
   }
 
   /** Groups the members by the last record that was sent to them. */
-  #groups(): Map<number, ReplicationProgress[]> {
+  #groupBySent(): Map<number, ReplicationProgress[]> {
     const groups = new Map<number, ReplicationProgress[]>()
     for (const member of this.#members) {
       const group = groups.get(member.sent)
@@ -158,7 +163,7 @@ export class Replicator {
   }
 
   /** Returns the records for one frame, starting at the sequence number `first`. */
-  #records(first: number): StampedBlock[] {
+  #collectFrame(first: number): StampedBlock[] {
     const records: StampedBlock[] = []
     const end = first + recordsMax
     let room = this.options.frameBytes
@@ -177,6 +182,7 @@ export class Replicator {
     return records
   }
 
+  /** Notes that a member has acknowledged this node's records up to `seq`, and restarts that member's timeouts. */
   confirm(peer: NodeId, seq: number, nowMs: number): void {
     const member = this.#member(peer)
     if (!member || seq <= member.confirmed) return
@@ -230,7 +236,7 @@ export class Replicator {
       } else if (nowMs - member.resentMs >= member.retryMs) {
         member.resentMs = nowMs
         member.retryMs = Math.min(retryMostMs, member.retryMs * 2)
-        const records = this.#records(member.confirmed + 1)
+        const records = this.#collectFrame(member.confirmed + 1)
         send([member.peer], { type: 'batch', view: this.view.id, ackVector, first: member.confirmed + 1, records })
       }
     }
@@ -247,13 +253,13 @@ export class Replicator {
    * cause is more likely this node itself.
    */
   stalled(nowMs: number, longMs: number): NodeId[] {
-    const ahead = this.#members.filter((member) => !this.#isOld(member, nowMs - longMs / 2)).length
-    const isHalfAhead = 2 * (ahead + 1) >= this.view.members.length
+    const keepingUp = this.#members.filter((member) => !this.#isOld(member, nowMs - longMs / 2)).length
+    const isHalfKeepingUp = 2 * (keepingUp + 1) >= this.view.members.length
     const isStalled = (member: ReplicationProgress): boolean => {
       if (member.confirmed >= member.sent) return false
       const hasNoProgress = nowMs - member.stillMs >= longMs
       const isLagging = nowMs - member.excusedMs >= longMs && this.#isOld(member, nowMs - longMs)
-      return hasNoProgress || (isHalfAhead && isLagging)
+      return hasNoProgress || (isHalfKeepingUp && isLagging)
     }
     return this.#members.filter(isStalled).map(({ peer }) => peer)
   }

@@ -153,7 +153,7 @@ export class ViewChange {
   /** Starts a view change after which every subscriber with an existing cursor receives a gap. */
   announceLoss(): void {
     this.#noteLoss()
-    if (!this.isOut) this.#propose(this.#wanted)
+    if (!this.isOut) this.#propose(this.#wantedMembers)
   }
 
   #noteLoss(): void {
@@ -169,8 +169,8 @@ export class ViewChange {
     const { options, catchUp, detector, self } = this.mesh
     if (!this.frozen || this.isCopying) return false
     if (leader && compareViews(leader.state.view, this.promised) > 0) return false
-    // If this node is able to propose a view itself, it does not abandon the stalled view change: `#rescue` will soon
-    // replace the stalled proposal with one from this node.
+    // If this node is able to propose a view itself, it does not abandon the stalled view change, because
+    // `#replaceStalledProposal` will soon make that proposal.
     const mayPropose = !leader && !catchUp.leader && this.tooFew === undefined
     // Once a joining node has told the proposer that it holds all records (`synced`), it waits longer for the new view.
     // If it gave up, the members would install the view anyway, and could commit nothing without its acknowledgements.
@@ -180,7 +180,8 @@ export class ViewChange {
     return mayPropose || this.#proposal !== undefined || this.#nowMs - this.#promisedMs < limitMs
   }
 
-  get #wanted(): NodeId[] {
+  /** The members that the next view should have, in ascending order and including this node. */
+  get #wantedMembers(): NodeId[] {
     const { catchUp, serves, isCaughtUp, readiness, options, self } = this.mesh
     // With `--quorum`, the first view creates a roster of voters, and so founds a cluster. Joining nodes therefore form
     // no view among themselves. Otherwise, when they reached their real cluster, it would treat them as a separate
@@ -198,28 +199,35 @@ export class ViewChange {
     return ids.filter((id) => id < self && !detector.get(id)?.state.isLagging).length
   }
 
+  /**
+   * Runs the timers for this node's current role: proposer, lagging node, member in a view change, or member of a view.
+   */
   tick(): void {
     if (this.isOut) return
-    if (this.#proposal) this.#drive(this.#proposal)
+    if (this.#proposal) this.#continueProposal(this.#proposal)
     else if (this.mesh.catchUp.leader) this.fetched()
-    else if (this.frozen) this.#rescue()
-    else this.#watch()
+    else if (this.frozen) this.#replaceStalledProposal()
+    else this.#proposeIfNeeded()
   }
 
   /** Compares the view with the reachable nodes without waiting for the next tick, because a node has come or gone. */
   check(): void {
-    if (!this.frozen && !this.#proposal && !this.isOut) this.#watch()
+    if (!this.frozen && !this.#proposal && !this.isOut) this.#proposeIfNeeded()
   }
 
-  #watch(): void {
+  /**
+   * Proposes a new view if one has been needed for long enough, usually because the reachable nodes differ from the
+   * members. Younger nodes wait longer, so that normally only the oldest node proposes.
+   */
+  #proposeIfNeeded(): void {
     const mesh = this.mesh
-    const want = this.#wanted
-    const differs = want.length !== this.view.members.length || want.some((id, i) => id !== this.view.members[i])
+    const wanted = this.#wantedMembers
+    const differs = wanted.length !== this.view.members.length || wanted.some((id, i) => id !== this.view.members[i])
     const divided = this.#targetView.divided(this.view, this.#nowMs)
     // A node that was partitioned or paused needs a new view even if the list of members is unchanged. It may have
     // missed messages, and only a view change makes it fetch them.
     const wasAway = this.pausedTooLong || this.tooFew !== undefined
-    const isOldest = want[0] === mesh.self
+    const isOldest = wanted[0] === mesh.self
     const needsNewView = differs || divided || wasAway || (isOldest && this.#mayForget())
     if (!needsNewView) {
       this.#differsSinceMs = undefined
@@ -228,15 +236,16 @@ export class ViewChange {
     }
 
     this.#differsSinceMs ??= this.#nowMs
-    const delayMs = this.#targetView.misses(this.view, want, this.#nowMs) ? searchMs : debounceMs
+    const delayMs = this.#targetView.misses(this.view, wanted, this.#nowMs) ? searchMs : debounceMs
     // A node normally delays its view proposal, so that older members propose first. Skip the delay if this node was
     // paused or disconnected and the list of members is unchanged, because then no other node knows that a new view is
     // needed.
-    const rank = wasAway && !differs ? 0 : this.#rankAmong(want)
+    const rank = wasAway && !differs ? 0 : this.#rankAmong(wanted)
     const settleMs = differs ? delayMs : dividedMs + this.#changeMs
+    // Each older node gets its turn to propose first, and the turns grow longer with each failed attempt.
     const timeoutMs = settleMs + rank * rankMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
-    if (mayPropose && this.#nowMs - this.#differsSinceMs >= timeoutMs) this.#propose(want)
+    if (mayPropose && this.#nowMs - this.#differsSinceMs >= timeoutMs) this.#propose(wanted)
   }
 
   /**
@@ -246,30 +255,34 @@ export class ViewChange {
    */
   #mayForget(): boolean {
     const { options, tombstones, detector } = this.mesh
-    const ids = this.view.members
+    const members = this.view.members
     // Change the view without delay if a voting node has left or was removed. Only a view change takes it off the
     // roster of voters, and until then quorums are computed with the old cluster size.
     if (this.roster.nodes.some(({ id }) => detector.isGone(id, this.#nowMs))) return true
     const restMs = Math.max(forgetMs, options.retentionMs)
     if (this.#nowMs - this.#installedMs <= restMs) return false
-    if (tombstones.expired(detector, ids, ids, this.#nowMs).length > 0) return true
-    return tombstones.retiring(detector, ids, ids, this.#nowMs).length > 0
+    if (tombstones.expired(detector, members, members, this.#nowMs).length > 0) return true
+    return tombstones.retiring(detector, members, members, this.#nowMs).length > 0
   }
 
   /**
    * Called while this node is blocked in a view change and has no proposal of its own running. If the proposer seems to
    * be gone, this node proposes a view itself.
    */
-  #rescue(): void {
+  #replaceStalledProposal(): void {
     const mesh = this.mesh
-    const mine = this.promised.proposer === mesh.self
-    if (mine && this.#nowMs < this.#retryMs) return
-    const want = this.#wanted
-    const timeoutMs = mine ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(want) * rankMs
+    const isOwnProposal = this.promised.proposer === mesh.self
+    if (isOwnProposal && this.#nowMs < this.#retryMs) return
+    const wanted = this.#wantedMembers
+    const timeoutMs = isOwnProposal ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(wanted) * rankMs
     if (this.#nowMs - this.#promisedMs < timeoutMs) this.fetched()
-    else this.#propose(want)
+    else this.#propose(wanted)
   }
 
+  /**
+   * Starts a view change to these members, with a higher ballot than any seen so far. If they are not a quorum, only
+   * records that in `tooFew`.
+   */
   #propose(members: readonly NodeId[]): void {
     const mesh = this.mesh
     if (members.length < mesh.options.quorum || this.quorumWith(members).awaited.length > 0) {
@@ -287,7 +300,7 @@ export class ViewChange {
     this.#promise(id, members)
     this.#proposal = proposal
     this.#broadcast({ type: 'propose', id, members }, proposal)
-    this.onState(mesh.self, this.#describe(id, members))
+    this.onState(mesh.self, this.#describeState(id, members))
   }
 
   /**
@@ -298,14 +311,16 @@ export class ViewChange {
     const { self, options, detector } = this.mesh
     const { view, roster } = this
     const others = ids.flatMap((id) => {
-      const known = detector.get(id)?.state
-      return known ? { ...known, ...states?.get(id), id } : []
+      const gossiped = detector.get(id)?.state
+      return gossiped ? { ...gossiped, ...states?.get(id), id } : []
     })
+    // True if a member is in `ids` or is leaving, and has not moved on to a later view.
     const staysInView = (id: NodeId): boolean => {
-      const known = detector.get(id)?.state
-      const latest = id === self ? this.#accepted.accepted : (states?.get(id)?.accepted ?? known?.view)
-      return (known?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
+      const gossiped = detector.get(id)?.state
+      const latest = id === self ? this.#accepted.accepted : (states?.get(id)?.accepted ?? gossiped?.view)
+      return (gossiped?.leaving || ids.includes(id)) && sameView(latest ?? view.id, view.id)
     }
+    // Collect the digests of every node's `--quorum`. If they differ, the cluster is being resized.
     const peers = [...detector.all()].filter(({ id, superseded }) => !superseded && !detector.isGone(id, this.#nowMs))
     const infos = [this.mesh.info, ...peers.map(({ state }) => state.info)]
     const quorums = infos.flatMap((info) => info.settings[quorumSetting] ?? [])
@@ -319,6 +334,7 @@ export class ViewChange {
     })
   }
 
+  /** Promises to join the proposed view `id`: stops appending records, and abandons any earlier view change. */
   #promise(id: ViewId, members: readonly NodeId[]): void {
     this.mesh.catchUp.begin(members)
     this.promised = id
@@ -336,6 +352,10 @@ export class ViewChange {
     if (others.length > 0) this.mesh.send(others, message)
   }
 
+  /**
+   * Handles a proposal for the view `id`. Responds with `nack` if this node rejects it or has promised to join a later
+   * view. Otherwise promises to join, and responds with this node's state.
+   */
   onPropose(from: NodeId, id: ViewId, members: readonly NodeId[]): void {
     if (from !== id.proposer) return
     if (!members.includes(this.mesh.self) || !members.includes(from)) return
@@ -357,7 +377,7 @@ export class ViewChange {
     // Ignore a repeated proposal for a view change that this node has already finished or abandoned.
     if (order === 0 && isOutsideViewChange) return
     if (order > 0) this.#promise(id, members)
-    if (!this.#sync) this.mesh.send([from], this.#describe(id, members))
+    if (!this.#sync) this.mesh.send([from], this.#describeState(id, members))
   }
 
   /**
@@ -388,14 +408,23 @@ export class ViewChange {
     })
   }
 
+  /**
+   * Abandons this node's proposal, because a member has rejected it. `ballot` is that of the competing proposal that
+   * the member has promised to join, or 0 if it had another reason.
+   */
   onNack(from: NodeId, id: ViewId, ballot: number): void {
     const proposal = this.#proposal
     if (!proposal?.concerns(id, from)) return
     this.#ballot = Math.max(this.#ballot, ballot)
+    // No competing proposal explains the rejection, so the member would probably reject the next proposal too.
     if (ballot < id.ballot) this.mesh.detector.get(from)?.rejected(this.#nowMs, excludeLeastMs, excludeMostMs)
     this.#abandon(retryAfterNackMs)
   }
 
+  /**
+   * Collects a member's response to this node's proposal. Once all members have responded, sends them `sync`, which
+   * says what records they must hold.
+   */
   onState(from: NodeId, state: State): void {
     const proposal = this.#proposal
     if (!proposal?.concerns(state.id, from) || proposal.sync) return
@@ -421,6 +450,7 @@ export class ViewChange {
     this.onSync(self, sync)
   }
 
+  /** Handles the proposer's `sync`, which says what records the promised view requires, and starts to fetch them. */
   onSync(from: NodeId, sync: Sync): void {
     if (!this.frozen || from !== sync.id.proposer || !sameView(sync.id, this.promised)) return
     if (!sync.members.includes(this.mesh.self) || !sync.members.includes(from)) return
@@ -433,7 +463,7 @@ export class ViewChange {
       this.#sync = sync
       this.#decisions = collectDecisions(sync, this.view, this.mesh.self)
     }
-    this.#progress()
+    this.#fetchAndConfirm()
   }
 
   /**
@@ -441,10 +471,11 @@ export class ViewChange {
    * Called when fetched records arrive, and periodically in case a request was lost.
    */
   fetched(): void {
-    if (!this.#synced) this.#progress()
+    if (!this.#synced) this.#fetchAndConfirm()
   }
 
-  #progress(): void {
+  /** Requests the records that the proposed view still requires. Once all are here, tells the proposer (`synced`). */
+  #fetchAndConfirm(): void {
     const sync = this.#sync
     if (!sync) return
     if (!this.#synced) this.#synced = this.mesh.catchUp.target(sync, this.#decisions)
@@ -454,6 +485,9 @@ export class ViewChange {
     else this.mesh.send([sync.id.proposer], { type: 'synced', id: sync.id })
   }
 
+  /**
+   * Notes that a member holds all records that this node's proposal requires. Installs the view once all members do.
+   */
   onSynced(from: NodeId, id: ViewId): void {
     const proposal = this.#proposal
     if (!proposal?.concerns(id, from) || !proposal.sync) return
@@ -494,7 +528,7 @@ export class ViewChange {
   }
 
   /** Abandons this node's proposal if members are overdue. Otherwise repeats its last message to the silent members. */
-  #drive(proposal: Proposal): void {
+  #continueProposal(proposal: Proposal): void {
     const { options, detector, serves } = this.mesh
     const isLivingMember = (id: NodeId): boolean =>
       this.view.members.includes(id) && detector.isAlive(detector.get(id), this.#nowMs)
@@ -522,6 +556,7 @@ export class ViewChange {
     if (silent.length > 0) this.mesh.send(silent, proposal.sync ?? { type: 'propose', id, members: proposal.members })
   }
 
+  /** Drops this node's proposal. The next one waits for a random time between `leastMs` and twice as long. */
   #abandon(leastMs: number): void {
     this.#proposal = undefined
     this.#retryMs = this.#nowMs + leastMs * (1 + this.mesh.random())
@@ -547,7 +582,7 @@ export class ViewChange {
   /**
    * Returns this node's response to a proposal with these members: how far this node holds and has committed each log.
    */
-  #describe(id: ViewId, members: readonly NodeId[]): State {
+  #describeState(id: ViewId, members: readonly NodeId[]): State {
     const { orderedLog, lamport, tombstones, isCaughtUp, now } = this.mesh
     return {
       type: 'state',

@@ -71,8 +71,8 @@ export class FollowedLog {
    */
   #forget(id: NodeId, seq: number, isNamed: boolean): void {
     const { orderedLog, tombstones, store } = this.log
-    const known = orderedLog.get(id)
-    if (known && known.forgotten >= seq) return
+    const existing = orderedLog.get(id)
+    if (existing && existing.forgotten >= seq) return
     const isKept = isNamed || orderedLog.received(id) > seq
     const origin = isKept ? tombstones.returned(id, seq) : tombstones.forget(id, seq)
     if (origin) store.channels.forget(origin, isKept ? seq : undefined)
@@ -91,14 +91,14 @@ export class FollowedLog {
 
     const ids = before.map(([id]) => id)
     const seqs = before.map(([, seq]) => seq)
-    const isSame = this.#isAt(before, runs[0]?.records[0]?.time ?? 0)
+    const isAtSamePosition = this.#isAt(before, runs[0]?.records[0]?.time ?? 0)
     if (store.subscribers.waiting > 0) this.#unwoken ??= { before: orderedLog.position(), isInOrder: true }
-    if (this.#unwoken && !isSame) this.#unwoken.isInOrder = false
+    if (this.#unwoken && !isAtSamePosition) this.#unwoken.isInOrder = false
 
     for (const { origin: id, records } of runs) {
       const origin = orderedLog.add(id)
       const slot = ids.indexOf(id)
-      const position = isSame ? undefined : sharePosition(ids, seqs)
+      const position = isAtSamePosition ? undefined : sharePosition(ids, seqs)
       for (const block of records) seqs[slot] = lastSeqOf(block)
       for (const block of blocksAfter(records, origin.received)) this.#commit(origin, block, position, nowMs)
     }

@@ -115,6 +115,7 @@ export class Forwards {
     this.#add(forward, publisher, this.observer.results.nowMs - ageMs)
   }
 
+  /** Tracks and sends a forwarded publish, or refuses it if too many bytes are awaiting confirmation. */
   #add(forward: Forward, publisher: Publisher, sinceMs: number, principal?: string): void {
     const { store, results } = this.observer
     const bytes = sizeOfAll(forward.messages)
@@ -132,6 +133,7 @@ export class Forwards {
     this.#send(pending)
   }
 
+  /** Sends a publish to the current source, if there is one. Refuses it instead if it has waited through a pause. */
   #send(pending: Pending): void {
     const { options, results, source } = this.observer
     if (results.isStale(pending.publisher, pending.sinceMs)) {
@@ -201,6 +203,10 @@ export class Forwards {
     if (!mayWait || this.#hasCommitted(outcome.ids)) this.#end(name, pending, outcome)
   }
 
+  /**
+   * True if this observer has committed every record that these message ids cover. An id that cannot be parsed is
+   * ignored.
+   */
   #hasCommitted(ids: readonly string[]): boolean {
     const { orderedLog, tombstones, options } = this.observer
     const reached = (origin: NodeId): number => orderedLog.get(origin)?.committed ?? tombstones.forgottenOf(origin)

@@ -87,7 +87,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   /** All observers of the cluster, as last reported by the node that this observer follows. */
   #directory: readonly ObserverState[] = []
   /** When this node last reported its state, and those of its followers, to its source. */
-  #presentMs = Number.NEGATIVE_INFINITY
+  #reportedMs = Number.NEGATIVE_INFINITY
   #pingedMs = Number.NEGATIVE_INFINITY
   /** When this observer last asked its source for the records that it lacks. */
   #askedMs = 0
@@ -168,6 +168,10 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     return this.now.ms - this.#completeMs
   }
 
+  /**
+   * How suitable this observer is to follow: the lowest rank, 1, while it lags, and otherwise twice the number of
+   * members.
+   */
   get rank(): number {
     return this.behindMs > this.options.suspectTimeoutMs ? 1 : 2 * this.viewMembers.length
   }
@@ -207,16 +211,20 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
    * node's own lag, `behindMs`, is added. So if observers follow each other in a cycle without a member, their lag
    * keeps growing.
    */
-  #reached(sentMs: number, behindMs: number): void {
+  #updateLag(sentMs: number, behindMs: number): void {
     this.#completeMs = Math.max(this.#completeMs, sentMs - behindMs)
     this.#checkLag()
   }
 
-  #ponged(from: NodeId, { sentMs, behindMs, isFollowed, rank, have }: Pong): void {
+  /**
+   * Handles the response to a ping. A response from the source updates this observer's lag and the waiting reads. A
+   * response from another node may show that it would be a better source.
+   */
+  #takePong(from: NodeId, { sentMs, behindMs, isFollowed, rank, have }: Pong): void {
     const { source } = this
     if (from === source.id) {
       this.barrier.learn(sentMs, have)
-      if (source.isComplete && isFollowed) this.#reached(sentMs, behindMs)
+      if (source.isComplete && isFollowed) this.#updateLag(sentMs, behindMs)
     }
     const isBetterThanSource = source.rank(from, rank, this.now.ms)
     if (isBetterThanSource) this.#leaveSource()
@@ -232,6 +240,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     this.forwards.relay(from, forward)
   }
 
+  /** Handles an input from the connections to other nodes: a message, or a change in the state of a link. */
   protected receive(input: PeerInput): void {
     // Apply the buffered commits before handling any other kind of input, because that input may depend on them.
     const type = input.type === 'received' ? input.message.type : undefined
@@ -247,7 +256,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
         this.forwards.lost(input.peer)
         this.source.linked(input.peer)
         this.#ping([input.peer])
-        this.#choose()
+        this.#chooseSource()
         break
       case 'unlinked':
         this.followers.unlinked(input.peer)
@@ -263,11 +272,12 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     }
   }
 
+  /** Passes a message from another node to its handler. */
   #dispatch(from: NodeId, message: PeerMessage): void {
     // These messages come from the nodes that this observer follows or could follow.
-    if (message.type === 'pong') this.#ponged(from, message)
+    if (message.type === 'pong') this.#takePong(from, message)
     else if (message.type === 'forwarded') this.forwards.decided(from, message)
-    else if (from === this.source.id) this.#hear(from, message)
+    else if (from === this.source.id) this.#takeFromSource(from, message)
 
     // These messages come from observers that follow this observer.
     if (message.type === 'fetch' && message.purpose === 'follow') this.fetched(from, message)
@@ -275,13 +285,13 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
   }
 
   /** Handles a message from the node that this observer follows. */
-  #hear(from: NodeId, message: PeerMessage): void {
+  #takeFromSource(from: NodeId, message: PeerMessage): void {
     switch (message.type) {
       case 'page':
         this.#takePage(from, message)
         break
       case 'following':
-        if (message.transfer === this.receiver.transfers.get(from)?.request.transfer) this.#begin(message)
+        if (message.transfer === this.receiver.transfers.get(from)?.request.transfer) this.#finishCatchUp(message)
         break
       case 'committed':
         this.#collect(message)
@@ -290,7 +300,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
         this.#directory = message.observers
         break
       case 'unfollowed':
-        if (message.ready) this.#follow()
+        if (message.ready) this.#requestMissing()
         else this.#leaveSource()
         break
       default:
@@ -312,10 +322,11 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     const result = this.receiver.take(from, { ...page, parts }, isCommitting)
     if (result === 'ignored') return
     this.source.sends(this.now.ms)
-    if (result === 'broken') this.#follow()
+    if (result === 'broken') this.#requestMissing()
     else if (isCommitting) this.staging.commit()
   }
 
+  /** Does all work that is due: applies buffered commits, replaces a silent source, and runs the timeouts and pings. */
   protected tick(): void {
     const { ms } = this.now
     this.#commitCollected()
@@ -323,18 +334,18 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
       this.forwards.lost(this.source.id)
       this.#leaveSource()
     }
-    this.#choose()
+    this.#chooseSource()
     this.forwards.expire(ms)
     this.receiver.tick()
     this.sender.flush()
     this.barrier.release()
-    if (ms >= this.#presentMs + pingOthersMs) this.#present()
+    if (ms >= this.#reportedMs + pingOthersMs) this.#reportAndPing()
     else if (ms >= this.#nextPingMs) this.#ping(this.source.id ? [this.source.id] : [])
   }
 
   /** Reports this observer and its followers to the source, and pings all nodes that this observer could follow. */
-  #present(): void {
-    this.#presentMs = this.now.ms
+  #reportAndPing(): void {
+    this.#reportedMs = this.now.ms
     const observers = this.options.isWorker ? [] : [this.#ownState, ...this.followers.known]
     this.sendToSource({ type: 'observers', observers })
     this.#ping([...this.source.candidates.keys()])
@@ -350,18 +361,22 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
    * Asks the followed node for the records that this observer lacks. New commits from that node are ignored until its
    * response is complete.
    */
-  #follow(): void {
+  #requestMissing(): void {
     this.source.isComplete = false
     this.#askedMs = this.now.ms
     if (this.source.id) this.receiver.open(this.source.id, 'follow', this.staging.logEnds())
   }
 
-  #begin(following: Following): void {
+  /**
+   * Handles the source's message that it has sent everything. Commits the copied records and starts to follow new
+   * commits. Requests another transfer instead if records are still missing, or the source is in a different cluster.
+   */
+  #finishCatchUp(following: Following): void {
     const { ms } = this.now
     const isForeign = this.log.isForeignTo(following)
     if (isForeign) this.#startOver()
     if (isForeign || !this.log.begin(following)) {
-      this.#follow()
+      this.#requestMissing()
       return
     }
 
@@ -373,7 +388,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     this.#clocksMs = ms
     this.viewMembers = following.members
     this.isCaughtUp = true
-    this.#reached(this.#askedMs, following.behindMs)
+    this.#updateLag(this.#askedMs, following.behindMs)
     // Make this node's own followers resynchronize, but only if the response carried a new member heartbeat. Otherwise
     // observers that follow each other in a cycle would make each other resynchronize endlessly.
     if (isNews) this.followers.restart()
@@ -395,6 +410,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     this.clear()
   }
 
+  /** Buffers a frame of commits from the source, and applies the buffer once it holds `collectedMax` records. */
   #collect(message: Committed): void {
     const collected = this.#collected
     for (const { records } of message.runs) {
@@ -404,6 +420,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     if (collected.records >= collectedMax) this.#commitCollected()
   }
 
+  /** Applies the buffered commits, and then wakes the waiting subscribers and publishers once for all of them. */
   #commitCollected(): void {
     const { commits } = this.#collected
     if (commits.length === 0) return
@@ -416,30 +433,38 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     this.forwards.committed()
   }
 
+  /**
+   * Applies one frame of commits, or requests a transfer if earlier records are missing. The frame is passed on to this
+   * observer's followers only if its member heartbeat is new, so that it cannot travel in a cycle.
+   */
   #commit(message: Committed): void {
     const { ms } = this.now
     const isNews = this.source.hear(message.memberHeartbeat, ms)
     const isApplied = this.log.take(message, ms)
-    if (!isApplied) this.#follow()
+    if (!isApplied) this.#requestMissing()
     else if (isNews) this.followers.pass(message)
   }
 
-  #choose(): void {
+  /**
+   * If this observer follows no node, chooses one, requests the missing records, and sends it the waiting publishes.
+   */
+  #chooseSource(): void {
     const { ms } = this.now
     if (this.source.id) return
     const chosen = this.source.choose(ms)
     if (!chosen) return
     this.staging.drop()
-    this.#follow()
-    this.#present()
+    this.#requestMissing()
+    this.#reportAndPing()
     this.forwards.sendWaiting()
   }
 
+  /** Stops following the current source, and chooses another one if possible. */
   #leaveSource(): void {
     this.sendToSource({ type: 'unfollow' })
     this.receiver.transfers.clear()
     this.source.leave(this.now.ms)
-    this.#choose()
+    this.#chooseSource()
   }
 
   sendToSource(message: ObserverMessage): void {
@@ -456,6 +481,7 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
     return this.serves ? 'ready' : 'joining'
   }
 
+  /** Describes this observer, its source and the members, for `/cluster` and the metrics. */
   status(now: Now): LogState {
     const { self, options, store, forwards, viewMembers, source, staging, serves: ready, refusals } = this
     const own = { ...knownMember(self, options), ...ownStatus, ready, in_view: false, ...this.info }
@@ -540,6 +566,7 @@ class FollowedSource {
     return wasBetter && isBetter
   }
 
+  /** Gives up the current source, and avoids choosing that node again for `avoidMs`. */
   leave(nowMs: number): void {
     const candidate = this.id && this.candidates.get(this.id)
     if (candidate) {
@@ -555,9 +582,9 @@ class FollowedSource {
     const { options, random } = this.context
     const rankOf = ({ rank, rankedMs }: Candidate): number =>
       nowMs - rankedMs <= pingOthersMs + options.suspectTimeoutMs ? rank : 0
-    const able = [...this.candidates].filter(([, { avoidUntilMs }]) => avoidUntilMs <= nowMs)
-    const top = Math.max(...able.map(([, candidate]) => rankOf(candidate)))
-    const best = able.filter(([, candidate]) => rankOf(candidate) === top)
+    const available = [...this.candidates].filter(([, { avoidUntilMs }]) => avoidUntilMs <= nowMs)
+    const topRank = Math.max(...available.map(([, candidate]) => rankOf(candidate)))
+    const best = available.filter(([, candidate]) => rankOf(candidate) === topRank)
     const chosen = best[Math.floor(random() * best.length)]
     this.id = chosen?.[0]
     this.#heardMs = nowMs

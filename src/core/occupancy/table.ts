@@ -97,29 +97,29 @@ export class OccupancyTable {
     const record = ring.at(0)
     if (!record || record.expiresMs <= nowMs) return
     const [id = ''] = channel.split('\0')
-    const reporter = this.#openReporter(id)
+    const reporter = this.#findOrAddReporter(id)
     this.version = Math.max(this.version, computeVersion(record.origin.id, record.time))
 
     const { tail, expiresMs } = record
-    const known = reporter.leases.get(channel)
+    const previous = reporter.leases.get(channel)
     // A heartbeat is a JSON string, and any other lease is a JSON array.
     const isHeartbeat = !tail.startsWith('[')
     if (isHeartbeat) {
-      this.#applyHeartbeat(reporter, JSON.parse(tail), record.acceptedAtMs, known !== undefined)
-      this.#assess(reporter, nowMs)
+      this.#applyHeartbeat(reporter, JSON.parse(tail), record.acceptedAtMs, previous !== undefined)
+      this.#updateCountMax(reporter, nowMs)
     }
 
     // A renewal with the same content only extends the lease.
-    if (known?.tail === tail) {
-      known.expiresMs = expiresMs
+    if (previous?.tail === tail) {
+      previous.expiresMs = expiresMs
       return
     }
 
     const shard: Shard = isHeartbeat ? [] : JSON.parse(Buffer.from(tail, 'latin1').toString())
     // Reuse the unchanged listings. Replacing them would invalidate the digests of their buckets.
-    const outdated = new Set(known?.listings)
+    const outdated = new Set(previous?.listings)
     const listings = shard.map(([scope, name, count]) => {
-      const same = known?.listings.find((old) => old.name === name && old.scope === scope && old.count === count)
+      const same = previous?.listings.find((old) => old.name === name && old.scope === scope && old.count === count)
       const listing = same ?? { reporter, scope, name, count }
       const isUnchanged = outdated.delete(listing)
       if (!isUnchanged) this.#update(listing, (all) => all.concat(listing))
@@ -129,9 +129,10 @@ export class OccupancyTable {
     reporter.leases.set(channel, { tail, expiresMs, listings })
   }
 
-  #openReporter(id: string): Reporter {
-    const known = this.#reporters.get(id)
-    if (known) return known
+  /** Returns the reporter with this id. A new reporter's clients are not counted until its first heartbeat arrives. */
+  #findOrAddReporter(id: string): Reporter {
+    const existing = this.#reporters.get(id)
+    if (existing) return existing
     const reporter: Reporter = {
       id,
       heartbeat: 'running',
@@ -143,6 +144,7 @@ export class OccupancyTable {
     return reporter
   }
 
+  /** Records a process's heartbeat, and whether it shows that the cluster has had no recent outage (`vouches`). */
   #applyHeartbeat(reporter: Reporter, heartbeat: Heartbeat, writtenMs: number, hasPrevious: boolean): void {
     // After a process has missed heartbeats, its next heartbeat may be a retry from before an outage. Such a heartbeat
     // does not prove that the cluster has kept running.
@@ -182,7 +184,7 @@ export class OccupancyTable {
         this.#remove(listings)
       }
       if (reporter.leases.size === 0) this.#reporters.delete(id)
-      else this.#assess(reporter, nowMs)
+      else this.#updateCountMax(reporter, nowMs)
     }
   }
 
@@ -190,7 +192,7 @@ export class OccupancyTable {
    * Stops counting the clients of a stopped or silent process, which would count twice once they have reconnected.
    * Silence is measured up to this process's own last heartbeat, because stalled replication delays all heartbeats.
    */
-  #assess(reporter: Reporter, nowMs: number): void {
+  #updateCountMax(reporter: Reporter, nowMs: number): void {
     const countMax = this.#findCountMax(reporter, nowMs)
     if (countMax === reporter.countMax) return
     reporter.countMax = countMax
@@ -198,6 +200,10 @@ export class OccupancyTable {
     this.#generation = this.revision
   }
 
+  /**
+   * Returns the cap on a process's counts: Infinity while it runs, and a value of `absent` once it has stopped or is
+   * silent.
+   */
   #findCountMax(reporter: Reporter, nowMs: number): number {
     if (reporter.heartbeat === 'stopped') {
       const mayStillReconnect = nowMs - reporter.heartbeatMs < this.times.expected.returningMs
@@ -280,6 +286,7 @@ export class OccupancyTable {
 
     const { active, pending } = this.list(scope, index, pattern)
     const sumOf = (names: string[], seed: number): number => names.reduce((sum, name) => sum + hash(name, seed), 0)
+    // The two seeds make a name hash differently when it moves between the lists. The shift keeps the lowest bit clear.
     const digest = (sumOf(active, 1) + sumOf(pending, 2)) << 1
     if (!bucket.digests || bucket.digests.size >= digestsMax) bucket.digests = new Map()
     bucket.digests.set(key, digest)

@@ -126,6 +126,10 @@ export class OccupancyTracker {
     this.#touch(tracked, undefined)
   }
 
+  /**
+   * Throws NodeError if the user may not be charged for `charged` more names, or the node has no room for `added` new
+   * names.
+   */
   #checkCapacity(tenant: string, added: number, principal: string | undefined, charged: number): void {
     const { perPrincipal } = trackingLimits
     if (principal !== undefined && this.#quota.heldBy(principal) + charged > perPrincipal) {
@@ -136,6 +140,7 @@ export class OccupancyTracker {
       throw new NodeError('overloaded', 'the memory for tracked channels and users is full', { limit: 'memory' })
   }
 
+  /** Starts to track a channel or user, with no subscribers yet. `key` is the scope, a null character and the name. */
   #addName(tenant: string, key: string): TrackedName {
     const [scope, name] = key.split('\0') as [Scope, string]
     const tracked = { tenant, scope, name, subscribers: 0, count: undefined, lease: undefined, departure: undefined }
@@ -165,15 +170,15 @@ export class OccupancyTracker {
     this.table.apply(channel, nowMs)
     // If the log holds other content for a lease of this process than was last written, write the lease again. That
     // happens when an earlier write, whose outcome was unknown, is stored after the latest write.
-    const own = this.#leases.get(channel.name)
+    const ownLease = this.#leases.get(channel.name)
     const record = channel.ring.at(0)
-    if (own && record && record.tail !== own.tail) this.#queue.add(own)
-    if (own === this.#heartbeat) this.mayLeave = record?.tail === '"stopped"'
+    if (ownLease && record && record.tail !== ownLease.tail) this.#queue.add(ownLease)
+    if (ownLease === this.#heartbeat) this.mayLeave = record?.tail === '"stopped"'
   }
 
   /** Writes the leases that have changed or are due. */
   report(nowMs: number, out: OwnPublishes): void {
-    const heartbeat = this.isStopping ? 'stopped' : this.#assess(nowMs)
+    const heartbeat = this.isStopping ? 'stopped' : this.#chooseHeartbeat(nowMs)
 
     // Queue the leases that have changed, are due for renewal, or could not be written.
     for (const [tracked, principals] of this.#changing) this.#update(tracked, principals, nowMs, out)
@@ -190,6 +195,10 @@ export class OccupancyTracker {
     for (const lease of writable.slice(0, trackingLimits.leasesPerReport)) this.#write(lease, heartbeat, nowMs, out)
   }
 
+  /**
+   * Publishes a lease with the current counts of its names, or with `heartbeat` if it is the heartbeat, and schedules
+   * its renewal.
+   */
   #write(lease: Lease, heartbeat: Heartbeat, nowMs: number, out: OwnPublishes): void {
     const { heartbeatMs, renewMs, ttlMs } = this.times
     for (const tracked of lease.names) tracked.written = tracked.count
@@ -211,7 +220,7 @@ export class OccupancyTracker {
    * Returns this process's state. After a start or an outage, a member waits for clients to reconnect, unless another
    * member says that the cluster has kept running. An observer cannot say that, because it may outlive all members.
    */
-  #assess(nowMs: number): Heartbeat {
+  #chooseHeartbeat(nowMs: number): Heartbeat {
     const { silenceMs, recoveryMs } = this.times
     if (!this.table.isCurrent(nowMs)) return 'running'
     const outageMs = this.table.echoMs - this.#echoMs
@@ -276,6 +285,7 @@ export class OccupancyTracker {
     return ageMs < listedMs ? absent.inGrace : undefined
   }
 
+  /** Creates an empty lease, on an internal channel that is named after this process and the lease's number. */
   #addLease(): Lease {
     const channel = `${this.self}\0${this.#leases.size}`
     const lease = { channel, names: new Set<TrackedName>(), tail: '', dueMs: 0, isWriting: false }

@@ -86,7 +86,7 @@ export class WebhookFeed {
     if (this.#isPosting || nowMs < this.#dueMs) return undefined
 
     this.#term ??= { position: table.version, changes: watchAll(table), events: [], bytes: 0 }
-    this.#term.batch ??= this.#fill(this.#term, nowMs)
+    this.#term.batch ??= this.#fillBatch(this.#term, nowMs)
     this.#isPosting = this.#term.batch !== undefined
     return this.#term.batch
   }
@@ -138,7 +138,7 @@ export class WebhookFeed {
    * Adds events to the next batch. Returns the batch once it is full or holds all pending changes. Returns undefined if
    * there are no changes, or if `workPerTurn` is used up first.
    */
-  #fill(term: Term, nowMs: number): WebhookBatch | undefined {
+  #fillBatch(term: Term, nowMs: number): WebhookBatch | undefined {
     const { table } = this.tracker
     table.work = 0
     while (term.bytes < webhookLimits.batchBytes) {
@@ -185,29 +185,29 @@ interface KnownBucket {
  * after each bucket, so that the caller can pause, and `done` after each pass over all buckets.
  */
 function* watchAll(table: OccupancyTable): Term['changes'] {
-  const known = new Map<string, KnownBucket>()
+  const told = new Map<string, KnownBucket>()
   let { revision } = table
   yield { type: 'reset' }
-  yield* compareBuckets(table, known, true)
+  yield* compareBuckets(table, told, true)
   yield { type: 'synced' }
   for (;;) {
     yield 'done'
     if (revision === table.revision) continue
     revision = table.revision
-    yield* compareBuckets(table, known, false)
+    yield* compareBuckets(table, told, false)
   }
 }
 
-/** Yields an event for each name whose occupancy differs from what the endpoint was told, and records it in `known`. */
-function* compareBuckets(table: OccupancyTable, known: Map<string, KnownBucket>, isFirst: boolean) {
-  // Add the table's new buckets to `known`. It also holds the buckets that have disappeared since the last pass.
+/** Yields an event for each name whose occupancy differs from what the endpoint was told, and records it in `told`. */
+function* compareBuckets(table: OccupancyTable, told: Map<string, KnownBucket>, isFirstPass: boolean) {
+  // Add the table's new buckets to `told`. It also holds the buckets that have disappeared since the last pass.
   for (const [scope, index] of table.listBuckets()) {
     const key = `${index} ${scope}`
-    if (!known.has(key)) known.set(key, { scope, index, names: new Set(), revision: -1 })
+    if (!told.has(key)) told.set(key, { scope, index, names: new Set(), revision: -1 })
     yield 'working' as const
   }
 
-  for (const [key, bucket] of known) {
+  for (const [key, bucket] of told) {
     const { scope, index, names } = bucket
     yield 'working' as const
     if (table.isUnchanged(scope, index, bucket.revision)) continue
@@ -223,14 +223,14 @@ function* compareBuckets(table: OccupancyTable, known: Map<string, KnownBucket>,
 
     // The first pass also reports the names that are in their grace period. At `synced`, the endpoint removes every
     // name that it has not received, which would end that grace period early.
-    const present = isFirst ? listed : active
+    const present = isFirstPass ? listed : active
     for (const name of present) {
       if (names.has(name)) continue
       names.add(name)
       yield describe(scope, name, true)
     }
 
-    if (listed.size === 0) known.delete(key)
+    if (listed.size === 0) told.delete(key)
   }
 }
 

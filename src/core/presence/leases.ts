@@ -4,7 +4,7 @@
 // `Engine` calls this file when a subscriber comes or goes, and several times a second. A user's lease is renewed for
 // as long as any node serves the user, and expires within a bounded time after that, even if that node dies.
 import type { Channel } from '../channels/channel.js'
-import { leaseName, leaseTenantOf, siblingName, splitPresenceName } from '../channels/names.js'
+import { leaseName, leaseTenantOf, presenceKindOf, siblingName } from '../channels/names.js'
 import { detachString } from '../log/block.js'
 import type { NewMessage } from '../log/record.js'
 import type { CoreOptions } from '../options.js'
@@ -130,14 +130,13 @@ export class Leases {
    */
   keepLaterCopy(message: NewMessage): NewMessage {
     const { tenant, channel, tail } = message
-    const [, , , kind] = splitPresenceName(channel)
-    if (kind !== 'copy') return message
+    if (presenceKindOf(channel) !== 'copy') return message
     const record = this.find(tenant, channel)?.ring.at(0)
-    const kept = record && readState(record, true)
+    const stored = record && readState(record, true)
     // Accept the presence state that the client has resent if it is at least as new as the stored state. Also accept it
     // if the stored state was erased when the user left, because a returning user may restore any earlier state.
-    if (!kept?.text || kept.version <= Number.parseInt(tail as string, 10)) return message
-    return { ...message, tail: `${kept.version} ${kept.text}` }
+    if (!stored?.text || stored.version <= Number.parseInt(tail as string, 10)) return message
+    return { ...message, tail: `${stored.version} ${stored.text}` }
   }
 
   /**
@@ -182,6 +181,7 @@ export class Leases {
     }
   }
 
+  /** Finds or creates the local session for a room membership, and updates its member entry. */
   #openLocalSession(tenant: string, membership: Membership, reconnectingUntilMs: number): LocalSession {
     const { entry } = membership
     const key = detachString(`${tenant}\0${leaseName(membership)}`)
@@ -234,7 +234,7 @@ export class Leases {
       if (copy?.isLoaded === false && nowMs < localSession.reconnectingUntilMs) continue
       const isBlind = copy?.isStale === true
       const isDue = isBlind || localSession.dueMs <= nowMs
-      if (isDue && !localSession.isWriting) this.#check(localSession, nowMs, out, isBlind)
+      if (isDue && !localSession.isWriting) this.#checkSession(localSession, nowMs, out, isBlind)
     }
   }
 
@@ -242,7 +242,7 @@ export class Leases {
    * Renews, shortens or ends the lease of one session, and forgets the session when nothing is left to do. `isBlind` is
    * true while this node receives no lease updates, so that its copy of the lease may be out of date.
    */
-  #check(localSession: LocalSession, nowMs: number, out: OwnPublishes, isBlind: boolean): void {
+  #checkSession(localSession: LocalSession, nowMs: number, out: OwnPublishes, isBlind: boolean): void {
     const { presenceTimeoutMs, presenceGraceMs } = this.options
     const { tenant, name, subscribers, principal } = localSession
     const mustShortenAgain = localSession.news === 'shortened' && localSession.hasFailed
@@ -255,21 +255,21 @@ export class Leases {
     }
 
     const lease = this.find(tenant, name)?.ring.at(0)
-    const leftMs = (lease?.expiresMs ?? nowMs) - nowMs
+    const remainingMs = (lease?.expiresMs ?? nowMs) - nowMs
     // A room member gets extra time to reconnect only after it has moved here from another node. Such a member still
     // has a lease that outlasts the grace period. A new member has no lease, and a member that reloads its web app has
     // a shortened lease.
-    if (leftMs <= presenceGraceMs) localSession.reconnectingUntilMs = 0
+    if (remainingMs <= presenceGraceMs) localSession.reconnectingUntilMs = 0
     const write = (ttlMs: number): void =>
       out.add(localSession, { tenant, channel: name, head: '', tail: localSession.entry, ttlMs: Math.ceil(ttlMs) })
 
     // Joins, disconnects and changed member entries count against the user's write budget. If the user is over budget,
     // the change waits until the lease is about to expire, so a user who keeps reconnecting causes no writes at all.
-    const isJoin = leftMs <= 0
+    const isJoin = remainingMs <= 0
     const hasNewEntry = lease?.tail !== localSession.entry
     const isCharged = news === 'closed' || (!isBlind && (isJoin || hasNewEntry))
     if (isCharged) {
-      const canWait = leftMs > presenceTimeoutMs * changedBelow
+      const canWait = remainingMs > presenceTimeoutMs * changedBelow
       if (canWait && out.isOverBudget(principal)) return
       out.charge(principal)
       this.chargeRoom(principal, tenant, name)
@@ -283,11 +283,12 @@ export class Leases {
       // The user has left the presence session, although a proxy may still hold its connection open. Overwrite the
       // session's lease with a lease that expires immediately. After a network partition, the old lease could otherwise
       // outlast the record that says the session has ended.
-      if (leftMs > 0) write(1)
+      const shortestTtlMs = 1
+      if (remainingMs > 0) write(shortestTtlMs)
       this.#localSessions.delete(localSession.key)
     } else if (subscribers.size > 0 || news === 'asked') {
       const ttlMs = presenceTimeoutMs - this.#requestAgeMs(nowMs)
-      localSession.dueMs = nowMs + leftMs - ttlMs * renewedBelow
+      localSession.dueMs = nowMs + remainingMs - ttlMs * renewedBelow
       // Rewrite the lease immediately if the user's entry has changed, for instance because a new token carries
       // different `info`. Other members should not have to wait for the next renewal to see it.
       if (news === 'asked' && hasNewEntry) localSession.dueMs = nowMs
@@ -304,7 +305,7 @@ export class Leases {
       // The session is kept, too, because a subscribe request that the log has postponed will be repeated.
       localSession.dueMs = localSession.reconnectingUntilMs
       if (localSession.dueMs <= nowMs) this.#localSessions.delete(localSession.key)
-    } else if (news === 'closed' && Math.max(leftMs, localSession.renewedUntilMs - nowMs) > presenceGraceMs) {
+    } else if (news === 'closed' && Math.max(remainingMs, localSession.renewedUntilMs - nowMs) > presenceGraceMs) {
       // When a client disconnects, its presence lease is not ended, but shortened to expire after the grace period. If
       // the client's session is still connected to another node, that node renews the lease.
       write(presenceGraceMs)

@@ -71,6 +71,10 @@ export class OwnPublishes {
     }
   }
 
+  /**
+   * Adds a message to its tenant's current batch, or to a new one if that is full. Marks `writer` as having a write in
+   * flight.
+   */
   add(writer: Writer, message: NewMessage): void {
     const bytes = sizeOf(message)
     let batch = this.#open.get(message.tenant)

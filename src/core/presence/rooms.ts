@@ -118,6 +118,10 @@ export class Rooms {
     this.#announcedMs = nowMs
   }
 
+  /**
+   * Called when a room's member list or one of its presence records has changed. Updates the room's index of channels,
+   * and schedules a check of the room. `isKept` is false if the channel no longer has a message.
+   */
   changed(channel: Channel, isKept: boolean): void {
     const isLease = kindOf(channel.tenant) === 'leases'
     const tenant = publicTenantOf(channel.tenant)
@@ -136,12 +140,12 @@ export class Rooms {
 
     // Detect a plain renewal, where a lease is rewritten with the same content. It does not change the member list, so
     // the room need not be checked before the lease expires.
-    const checked = room.records.get(channel)
-    const isRenewal = isKept && checked !== undefined && checked === channel.ring.at(0)?.tail
+    const checkedContent = room.records.get(channel)
+    const isRenewal = isKept && checkedContent !== undefined && checkedContent === channel.ring.at(0)?.tail
     room.dueMs = isRenewal ? Math.min(room.dueMs, channel.ring.at(0)?.expiresMs ?? never) : never
 
     if (!isLease) room.list = isKept ? channel : undefined
-    else if (isKept) room.records.set(channel, isRenewal ? checked : undefined)
+    else if (isKept) room.records.set(channel, isRenewal ? checkedContent : undefined)
     else room.records.delete(channel)
 
     if (room.list || room.records.size > 0) this.#rooms.set(key, room)
@@ -190,8 +194,8 @@ export class Rooms {
   /** Continues the pass over all rooms, and checks the rooms that are due, up to `checkedMax` records. */
   #checkDueRooms(nowMs: number, out: OwnPublishes): void {
     this.#round ??= this.#rooms.values()
-    let left = checkedMax
-    while (left > 0) {
+    let workLeft = checkedMax
+    while (workLeft > 0) {
       const { done, value: room } = this.#round.next()
       if (done) {
         this.#round = undefined
@@ -201,12 +205,12 @@ export class Rooms {
       if (room.isWriting || !isDue || !this.announces(room.tenant)) continue
 
       try {
-        this.#check(room, nowMs, out)
+        this.#checkRoom(room, nowMs, out)
       } catch (error) {
         room.listedMs = nowMs + this.options.presenceGraceMs
         this.results.contain(error)
       }
-      left -= room.records.size + roomOverhead
+      workLeft -= room.records.size + roomOverhead
       // Rate-limit the checks of a very large room, even if this check published no new member list. Every update of a
       // member's presence state triggers a check, so the whole room would otherwise be read on every pass over the
       // rooms.
@@ -237,31 +241,32 @@ export class Rooms {
   }
 
   /** Brings the states and the member list of a room up to date, and schedules the room's next check. */
-  #check(room: RoomState, nowMs: number, out: OwnPublishes): void {
-    const last = room.list?.ring.at(0)
-    const before = parseList(last)
+  #checkRoom(room: RoomState, nowMs: number, out: OwnPublishes): void {
+    const lastRecord = room.list?.ring.at(0)
+    const lastList = parseList(lastRecord)
     const census = this.#takeCensus(room, nowMs)
-    const isPresent = (id: string): boolean => census.leases.has(id) || this.#spares(room, census.ends.get(id), nowMs)
+    const isPresent = (id: string): boolean =>
+      census.leases.has(id) || this.#staysListed(room, census.ends.get(id), nowMs)
 
     // The state of a user who is listed only because of an outage is left alone. Another announcer may have erased it.
     for (const [id, state] of census.states) {
       if (census.leases.has(id)) this.#keepState(room, state, 'present', out)
-      else if (!isPresent(id)) this.#keepState(room, state, before.members?.has(id) ? 'left' : 'absent', out)
+      else if (!isPresent(id)) this.#keepState(room, state, lastList.members?.has(id) ? 'left' : 'absent', out)
     }
 
     // Build the list. A room that is too large gets only a count.
-    const { count, ids } = chooseMembers(census, before, isPresent)
+    const { count, ids } = chooseMembers(census, lastList, isPresent)
     const hasNames = count === ids.length && count <= this.options.maxPresenceMembers
-    const members = hasNames ? formatMembers(ids.sort(), census, before) : undefined
+    const members = hasNames ? formatMembers(ids.sort(), census, lastList) : undefined
     const content = members ? `"count":${count},"members":${members},` : `"count":${count}}`
 
     // Publish the list if it has changed, or if the previous list must be repeated.
-    const isSame = last ? last.tail.startsWith(content) : count === 0
-    const refreshAtMs = last && count > 0 ? last.acceptedAtMs + this.#refreshMs : Number.POSITIVE_INFINITY
-    const isStale = last !== undefined && (last.acceptedAtMs <= room.staleMs || nowMs >= refreshAtMs)
+    const isSame = lastRecord ? lastRecord.tail.startsWith(content) : count === 0
+    const refreshAtMs = lastRecord && count > 0 ? lastRecord.acceptedAtMs + this.#refreshMs : Number.POSITIVE_INFINITY
+    const isStale = lastRecord !== undefined && (lastRecord.acceptedAtMs <= room.staleMs || nowMs >= refreshAtMs)
     room.dueMs = Math.min(room.dueMs, refreshAtMs)
     if (isSame && !isStale) return
-    const tail = members ? content + formatChanges(ids, before) : content
+    const tail = members ? content + formatChanges(ids, lastList) : content
     out.add(room, { tenant: room.tenant, channel: room.name, head: '', tail })
     room.listedMs = nowMs
     room.dueMs = nowMs
@@ -271,7 +276,7 @@ export class Rooms {
    * True if a user whose lease ends at `knownEndMs` must still be listed. That includes an expired lease whose renewal
    * this node may have missed during an outage. In that case the room is checked again when the extension ends.
    */
-  #spares(room: RoomState, knownEndMs: number | undefined, nowMs: number): boolean {
+  #staysListed(room: RoomState, knownEndMs: number | undefined, nowMs: number): boolean {
     // If the user's presence lease is no longer stored, estimate when it expired. Expired leases are retained for one
     // presence timeout, so it expired at least that long ago.
     const endMs = knownEndMs ?? nowMs - this.options.presenceTimeoutMs - recoveryMs
@@ -372,7 +377,7 @@ const formatChanges = (ids: readonly string[], { members: earlier = new Map() }:
   return `"joined":${stringify(joined)},"left":${stringify(left)}}`
 }
 
-// Payloads are stored as UTF-8 with one character for each byte, so JSON is converted through latin1.
+/** Parses a published member list. A payload is a string with one character for each UTF-8 byte, hence `latin1`. */
 const parseList = (record: Entry | undefined): RoomList => {
   if (!record) return { count: 0, members: undefined }
   const json = Buffer.from(`{${record.tail}`, 'latin1').toString()

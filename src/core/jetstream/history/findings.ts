@@ -57,6 +57,7 @@ export class Findings {
     return true
   }
 
+  /** True if a message fits within the delivery's limits on count and size, or would replace an older message. */
   #hasSpaceFor({ message, channels }: Found): boolean {
     // A `last:N` read must see all candidates before it can cut its delivery. The first message always fits.
     if (this.lastCount > 0 || this.size === 0) return true
@@ -84,7 +85,10 @@ export class Findings {
     if (newest.length + inLaterWindows > count) this.#remove(newest.shift() as Found, name)
   }
 
-  /** Adds last values, oldest first. One more than fits is enough for `firstPage` to cut the delivery short. */
+  /**
+   * Adds last values to the findings, oldest first. Stops soon after the delivery's limits are exceeded: one surplus
+   * value is enough to show that the delivery is incomplete.
+   */
   addValues(values: readonly Entry[]): void {
     const { reader, context } = this.tenant
     let bytes = 0

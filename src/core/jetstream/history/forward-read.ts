@@ -7,12 +7,16 @@ import type { Owned } from '../../log/record.js'
 import type { Subscribe } from '../../step.js'
 import type { TenantContext } from '../tenant-context.js'
 import { endOf } from '../tenant-log.js'
-import { HistoryRead } from './history-read.js'
+import { HistoryRead, progressOf } from './history-read.js'
 import type { Selection } from './message-filter.js'
 
+/** The `lastCount` of a read that returns all messages, and not only the last N. */
+const noLastCount = 0
+
 /**
- * A subscriber gets one gap for all messages that were lost before the read began, however many responses it needs to
- * pass them. So its cursor carries the position up to which it has been told, in the field `reported` with a count of 0.
+ * Reads a JetStream stream from older to newer messages. A subscriber gets one gap for all messages that were lost
+ * before the read began, however many responses it needs to pass them. So its cursor carries the position up to which
+ * gaps have been reported (see `progressOf`).
  */
 export class ForwardRead extends HistoryRead {
   /** Messages that are missing up to this log position cause no further gap. */
@@ -23,11 +27,15 @@ export class ForwardRead extends HistoryRead {
    */
   #ignoresDeleted: boolean
 
+  /** Starts the scan after the subscriber's position, or at a point in time if only recent messages are wanted. */
   constructor(key: string, request: Subscribe, start: ReadPosition, tenant: TenantContext) {
-    super(key, request, start, tenant, 0)
-    const { reported, missed, recentMs } = start
-    const wasTold = reported?.time === 0 && !missed
-    this.#reportedUpTo = wasTold ? (reported.seqs[0] ?? 0) : 0
+    super(key, request, start, tenant, noLastCount)
+    const { missed, recentMs } = start
+
+    // If this read continues an earlier forward read, do not repeat the gap that the earlier read has reported.
+    const progress = progressOf(start)
+    const continuesForwardRead = progress?.lastCount === noLastCount && !missed
+    this.#reportedUpTo = continuesForwardRead ? (progress.upTo ?? 0) : 0
     this.#ignoresDeleted = start.isFresh || missed !== undefined
 
     this.scanner.startAfter(this.firstOffset)
@@ -38,6 +46,10 @@ export class ForwardRead extends HistoryRead {
     return this.tip
   }
 
+  /**
+   * Collects the subscriber's messages from a page, and notes any gap. Returns true if another page is needed, and
+   * false if the delivery is complete or the ring buffers can serve the rest.
+   */
   protected readPage(page: JetStreamPage): boolean {
     if (this.found.size === 0) this.leaveAllToRings(page)
     if (this.inRings) return false
@@ -101,6 +113,7 @@ export class ForwardRead extends HistoryRead {
     return this.purges.concerns(this.request, isUnread)
   }
 
+  /** Gives the subscriber a gap if the filter has skipped a purged or lost message that no earlier gap covers. */
   protected override noteSelection({ isPurged, isLost }: Selection, message: Owned, offset: number): void {
     if (isPurged && offset > this.#reportedUpTo) this.#reportPurged()
     if (!isLost || offset <= this.#reportedUpTo) return
@@ -135,6 +148,6 @@ export class ForwardRead extends HistoryRead {
   }
 
   protected cursorAfter(offset: number): string {
-    return this.formatCursor(offset, 0, this.#reportedUpTo)
+    return this.formatCursor(offset, noLastCount, this.#reportedUpTo)
   }
 }

@@ -17,6 +17,18 @@ import { historyLimits } from './limits.js'
 import { MessageFilter, type Selection } from './message-filter.js'
 import { PageScanner } from './page-scanner.js'
 
+/** What the cursor of an unfinished history read says about that read. `HistoryRead.formatCursor` writes it. */
+interface ReadProgress {
+  /** How many of the last messages a `last:N` read still wants, or 0 if the cursor comes from a forward read. */
+  readonly lastCount: number
+  /** The log position from which a `last:N` read counts backwards, or up to which a forward read has reported gaps. */
+  readonly upTo: number | undefined
+}
+
+/** Decodes the progress of an earlier history read from a subscriber's cursor. Undefined for a plain cursor. */
+export const progressOf = ({ reported }: ReadPosition): ReadProgress | undefined =>
+  reported && { lastCount: reported.time, upTo: reported.seqs[0] }
+
 /** Collects the messages of one delivery from a JetStream stream, for all subscribers that have sent the same request. */
 export abstract class HistoryRead {
   readonly requests = new Map<Subscriber, Subscribe>()
@@ -40,7 +52,10 @@ export abstract class HistoryRead {
   protected evictedOffset = 0
   readonly #beganMs: number
 
-  /** `lastCount` is the N of a `last:N` read, and 0 for a read that returns all messages. */
+  /**
+   * Prepares a read that begins at the subscriber's position `start`. `key` is equal for all requests that can share
+   * this read. `lastCount` is the N of a `last:N` read, and 0 for a read that returns all messages.
+   */
   constructor(
     readonly key: string,
     readonly request: Subscribe,
@@ -100,6 +115,7 @@ export abstract class HistoryRead {
       from: scanner.next,
       until: seqAfter(this.scanEnd) - 1,
       channels: scanner.needsAllChannels ? undefined : [...found.wanted.keys()],
+      // Keep the first page small, because it often suffices to fill the delivery.
       bytes: isFirstPage ? 2 * found.bytesMax : undefined,
       purgedBefore: seqAfter(this.purges.latest - 1),
     }
@@ -173,6 +189,7 @@ export abstract class HistoryRead {
     if (this.inRings && !hasNews) return undefined
 
     this.found.addValues(values)
+    // If not all found messages fit into one delivery, the cursor points just after the last one that does.
     const page = this.found.firstPage()
     const isCut = page.length < this.found.size
     const offset = isCut ? (page.at(-1)?.offset ?? 0) : this.resumeOffset
@@ -189,6 +206,7 @@ export abstract class HistoryRead {
     return this.evictedOffset > 0 ? { evictedId: this.tenant.log.idAt(this.evictedOffset) } : {}
   }
 
+  /** Converts a message that the read has found into the form in which subscribers receive it. */
   #toMessage({ message, offset, storedMs, channels }: Found): Delivery['messages'][number] {
     const { channel, head, tail, attributes, publisher } = message
     const provenance = { publisher, ageMs: this.tenant.reader.serverMs - storedMs }
@@ -214,13 +232,13 @@ export abstract class HistoryRead {
   }
 
   /**
-   * Returns the cursor at the log position `offset`. If `upTo` lies beyond it, the cursor also carries `count` and `upTo`
-   * in its field `reported`. Each kind of read says what they mean.
+   * Returns the cursor at the log position `offset`. If `upTo` lies beyond that position, the cursor also carries
+   * `lastCount` and `upTo`, so that the next read can continue this one. `progressOf` decodes them.
    */
-  protected formatCursor(offset: number, count: number, upTo: number): string {
+  protected formatCursor(offset: number, lastCount: number, upTo: number): string {
     const { log } = this.tenant
     if (offset >= upTo) return log.idAt(offset)
-    return withReported(log.idAt(offset), { time: count, origins: [log.origin.id], seqs: [upTo] })
+    return withReported(log.idAt(offset), { time: lastCount, origins: [log.origin.id], seqs: [upTo] })
   }
 
   /**

@@ -6,7 +6,7 @@ import type { JetStreamPage } from '../../jetstream-messages.js'
 import type { Delivery, Subscribe } from '../../step.js'
 import type { TenantContext } from '../tenant-context.js'
 import { endOf, seqAfter } from '../tenant-log.js'
-import { HistoryRead } from './history-read.js'
+import { HistoryRead, progressOf } from './history-read.js'
 import { historyLimits } from './limits.js'
 
 /**
@@ -19,7 +19,7 @@ export class LastRead extends HistoryRead {
   /** The window that is being scanned: the log positions above `low`, up to `high`. */
   #window = { low: 0, high: 0 }
 
-  /** `count` is the N of `last:N`. */
+  /** Opens the first window of the search. `count` is the N of `last:N`. */
   constructor(
     key: string,
     request: Subscribe,
@@ -28,7 +28,8 @@ export class LastRead extends HistoryRead {
     private readonly count: number,
   ) {
     super(key, request, start, tenant, count)
-    const newest = start.reported?.seqs[0] ?? this.tip
+    // Count backwards from where an earlier read stopped, or else from the newest message, rounded to a whole batch.
+    const newest = progressOf(start)?.upTo ?? this.tip
     this.#upTo = endOf(seqAfter(newest) - 1)
     this.#openWindow(this.#upTo, this.#isSearching ? historyLimits.window.first : Number.POSITIVE_INFINITY)
   }
@@ -51,6 +52,7 @@ export class LastRead extends HistoryRead {
     return this.#window.high
   }
 
+  /** Scans one page of the current window. Returns true if this window or an earlier one needs another page. */
   protected readPage(page: JetStreamPage): boolean {
     this.leaveAllToRings(page)
     if (this.inRings) return false
@@ -96,6 +98,9 @@ export class LastRead extends HistoryRead {
     return { ...this.evictedField, messages: [], cursor, more: true }
   }
 
+  /**
+   * Returns the cursor with which the subscriber gets the rest of its last N messages, after the log position `offset`.
+   */
   protected cursorAfter(offset: number): string {
     // With a single channel, a plain cursor is enough. Every message after the first one returned is also among the
     // last N, so the subscriber's later requests can read forwards.

@@ -50,9 +50,11 @@ export class PageScanner {
   /** Collects the subscriber's messages of a page, up to the log position `upTo`. Returns false if the delivery is full. */
   scan(page: JetStreamPage, upTo: number): boolean {
     const { results, options } = this.context
-    if (typeof this.next !== 'number') this.#dedupKeys.startAt(page.start)
-    const lacksSome = page.messages.length <= page.end - page.start
-    if (lacksSome && !this.needsAllChannels) this.#dedupKeys.skipOthers(page.end)
+    const startsAtTime = typeof this.next !== 'number'
+    if (startsAtTime) this.#dedupKeys.startAt(page.start)
+    // A page that was fetched only for the subscriber's channels does not show the dedup keys of other channels.
+    const skipsSeqs = page.messages.length <= page.end - page.start
+    if (skipsSeqs && !this.needsAllChannels) this.#dedupKeys.skipOthers(page.end)
 
     let lastSeq = page.end
     for (const stored of page.messages) {

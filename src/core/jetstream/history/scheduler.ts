@@ -6,7 +6,7 @@ import type { JetStreamPage, TenantEvent } from '../../jetstream-messages.js'
 import type { Subscribe, Subscriber } from '../../step.js'
 import type { TenantContext } from '../tenant-context.js'
 import { ForwardRead } from './forward-read.js'
-import type { HistoryRead } from './history-read.js'
+import { type HistoryRead, progressOf } from './history-read.js'
 import { LastRead } from './last-read.js'
 import { historyLimits } from './limits.js'
 
@@ -35,6 +35,7 @@ export class HistoryScheduler {
 
   constructor(readonly tenant: TenantContext) {}
 
+  /** Starts a history read for a subscriber, or adds the subscriber to a running read with the same parameters. */
   read(request: Subscribe, start: ReadPosition): void {
     const { from, limit, bytes, isPush, lenientMs, channels, showsEvicted } = request
     const key = JSON.stringify([from, limit, bytes, isPush, lenientMs, channels, showsEvicted])
@@ -46,13 +47,17 @@ export class HistoryScheduler {
     this.#fetchPages([read])
   }
 
+  /**
+   * Creates a `LastRead` if the request asks for `last:N` or its cursor continues such a read, and else a
+   * `ForwardRead`.
+   */
   #createRead(key: string, request: Subscribe, start: ReadPosition): HistoryRead {
-    // The cursor of an unfinished `last:N` read carries N in `reported.time`.
-    const count = start.last ?? start.reported?.time
+    const count = start.last ?? progressOf(start)?.lastCount
     if (count && !start.missed) return new LastRead(key, request, start, this.tenant, count)
     return new ForwardRead(key, request, start, this.tenant)
   }
 
+  /** Removes a subscriber from its history read, and drops the read if no other subscriber shares it. */
   cancel(subscriber: Subscriber): void {
     const read = this.#bySubscriber.get(subscriber)
     if (!read?.requests.has(subscriber)) return
@@ -67,6 +72,7 @@ export class HistoryScheduler {
       const inFlight = [...this.#fetches.values()]
       if (inFlight.some((fetch) => fetch.read === read)) continue
 
+      // Charge the fetch to the first of the read's users that has no fetch in flight.
       for (const { principal } of read.requests.keys()) {
         const hasFetch = principal !== undefined && inFlight.some((fetch) => fetch.principal === principal)
         if (hasFetch) continue
@@ -76,6 +82,7 @@ export class HistoryScheduler {
     }
   }
 
+  /** Asks NATS for the next page of a read. The fetch uses up the turn of the user `principal`. */
   #fetchPage(read: HistoryRead, principal: string | undefined): void {
     const { name, context, shared } = this.tenant
     const id = shared.takeNumber()
@@ -85,6 +92,10 @@ export class HistoryScheduler {
     context.results.emit({ type: 'log', request: { type: 'fetch', tenant: name, fetch: id, ...range } })
   }
 
+  /**
+   * Passes a fetched page, or the failure of a fetch, to its read. Then starts the fetches that were waiting for a
+   * turn.
+   */
   heard(event: TenantEvent): void {
     if (event.type !== 'fetched' && event.type !== 'fetch_failed') return
     const fetch = this.#fetches.get(event.fetch)
@@ -97,6 +108,10 @@ export class HistoryScheduler {
     this.#fetchPages(this.#reads.values())
   }
 
+  /**
+   * Gives a page to its read, and ends the read if it is complete. The read fails if the page comes from a JetStream
+   * stream that was replaced, or that ends before the requested sequence number `until`.
+   */
   #takePage({ read, until }: Fetch, page: JetStreamPage): void {
     const isOtherStream = page.stream.id !== this.tenant.log.origin.id
     if (isOtherStream || page.stream.last < until) {
@@ -114,6 +129,7 @@ export class HistoryScheduler {
     }
   }
 
+  /** Ends the reads that have waited too long for a page, and starts the fetches that were waiting for a turn. */
   tick(): void {
     const { nowMs } = this.tenant.context.results
     for (const read of this.#reads.values()) {

@@ -61,9 +61,9 @@ export class SeenDedupKeys {
   repeats({ dedupKey, number }: Owned, offset: number, message: JetStreamMessage): boolean {
     if (!dedupKey) return false
     const key = `${dedupKey.user}\0${dedupKey.key}\0${number}`
-    const first = this.#offsets.get(key) ?? 0
+    const originalOffset = this.#offsets.get(key) ?? 0
     const seenByPublisherUpTo = endOf(unseenFrom(message) - 1)
-    if (first < offset && first > seenByPublisherUpTo) return true
+    if (originalOffset < offset && originalOffset > seenByPublisherUpTo) return true
     this.#offsets.set(key, offset)
     return false
   }
