@@ -208,7 +208,7 @@ test('status and the doctor give the reason of /readyz', async (t) => {
   for (const command of ['status', 'doctor']) t.match((await run([command, '--server', node.url])).stdout, message)
 })
 
-test('the empty stream with which a proxy hides a refusal does not count as events', async (t) => {
+test('the empty SSE response with which a proxy hides a refusal does not count as events', async (t) => {
   const node = await startNode(t)
   const report = (await ask(node.url, 'GET', '/cluster')).text
   const proxy = createServer((request, response) => response.end(request.url === '/cluster' ? report : ''))

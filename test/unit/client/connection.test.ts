@@ -178,7 +178,7 @@ test('a poll waits only if its node knows all subscriptions, and all have caught
   t.end()
 })
 
-test('a stream has caught up when its node says so, or if it starts now', (t) => {
+test('a push connection has caught up when its node says so, or if it starts now', (t) => {
   const script = new Script()
   const [old, live] = [script.subscribe('news', { backlog: new Backlog('earliest', 10) }), script.subscribe()]
   script.last.accept().send(heartbeat)

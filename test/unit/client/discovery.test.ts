@@ -9,7 +9,7 @@ const startPolling = (servers: readonly string[] = [a, b]): Script => {
   return script
 }
 
-test('a publisher asks for the list when it has a token, unless a stream brings the list', (t) => {
+test('a publisher asks for the list when it has a token, unless a push connection brings the list', (t) => {
   const script = new Script({ discover: true, token: () => '' })
   script.publish()
   t.strictSame(script.calls, [])
@@ -118,7 +118,7 @@ for (const transport of ['ws', 'poll'] as const)
     t.end()
   })
 
-test('a client whose streams never open asks for the list', (t) => {
+test('a client whose push connections never open asks for the list', (t) => {
   const script = new Script({ servers: [a], discover: true, transport: 'ws' })
   script.subscribe()
   script.last.fail()

@@ -113,7 +113,7 @@ test('subscriptions that did not fit into one poll come first in the next, and c
   t.end()
 })
 
-test('each new stream reads the list of a room afresh, and a room without a list is empty', (t) => {
+test('each new push connection reads the list of a room afresh, and a room without a list is empty', (t) => {
   const script = new Script({ transport: 'sse' })
   const room = script.subscribe('room', { isState: true, backlog: new Backlog('last', 10) })
   const caughtUp = { type: 'caught_up', subscription: 0, cursor: 'c1' }

@@ -90,7 +90,7 @@ for (const [isStream, status, type, inputs] of [
   [true, 502, 'text/event-stream', ['response']],
   [false, 200, 'text/event-stream', ['progress', 'response']],
 ] as const)
-  test(`${status} ${type} in two parts, for ${isStream ? 'a stream' : 'a poll'}, gives ${inputs}`, async (t) => {
+  test(`${status} ${type} in two parts, for ${isStream ? 'SSE' : 'a poll'}, gives ${inputs}`, async (t) => {
     const body = new ReadableStream({
       start: (controller) => {
         for (const part of ['data: {', '}\n\n']) controller.enqueue(Buffer.from(part))

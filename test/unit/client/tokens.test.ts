@@ -99,7 +99,7 @@ test('an SSE connection is reopened with each new token', (t) => {
   t.end()
 })
 
-test('when a stream ends because of its token, the client silently returns to its node with a valid one', (t) => {
+test('when a push connection ends because of its token, the client silently returns to its node with a valid one', (t) => {
   const cases = [
     [errorFrame('unauthorized'), 'new'],
     [errorFrame('auth_unavailable', { id: 0 }), 'old'],
@@ -115,7 +115,7 @@ test('when a stream ends because of its token, the client silently returns to it
   t.end()
 })
 
-test('a fixed token that ends a stream is tried again there, and then at another node', (t) => {
+test('a fixed token that ends a push connection is tried again there, and then at another node', (t) => {
   const { script } = subscribe({ token: 'fixed' })
   script.last.accept().send(errorFrame('unauthorized'))
   script.last.open().send(errorFrame('unauthorized'))

@@ -29,7 +29,7 @@ test('one batch to a thousand users defers none of them', (t) => {
   t.end()
 })
 
-test('one user with a thousand streams is deferred, and the user after her is not', (t) => {
+test('one user with a thousand subscriptions is deferred, and the user after her is not', (t) => {
   const node = new SingleNode()
   for (const i of upTo(1000)) follow(node, [`eve:${i}`], 'eve')
   const bob = follow(node, ['bob'], 'bob')
@@ -56,7 +56,7 @@ test('beyond each limit of the direct push, the work of the step is counted', (t
   t.end()
 })
 
-test('a stream that is still reading old messages is not pushed a new one', (t) => {
+test('a subscription that is still reading old messages is not pushed a new one', (t) => {
   const node = new SingleNode()
   node.publish([message('a', 1), message('a', 2)])
   const { subscriber } = node.poll('earliest', ['a'], { isPush: true, limit: 1 })

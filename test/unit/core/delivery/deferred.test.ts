@@ -52,7 +52,7 @@ test('a deferred poll that was ahead of its node gets nothing twice', (t) => {
   t.end()
 })
 
-test('a stream that adds or replaces a channel gets the messages of its new channels', (t) => {
+test('a subscription that adds or replaces a channel gets the messages of its new channels', (t) => {
   for (const channels of [['a', 'b'], ['b']]) {
     const node = new SingleNode()
     const { subscriber } = node.poll('now', ['a'], { isPush: true })
@@ -66,7 +66,7 @@ test('a stream that adds or replaces a channel gets the messages of its new chan
   t.end()
 })
 
-test('a stream that asks for the last messages of too many channels is refused, and does not stay', (t) => {
+test('a subscription that asks for the last messages of too many channels is refused, and does not stay', (t) => {
   const node = new SingleNode({ lastChannelsMax: 1 })
   node.publish([message('a', 1), message('b', 2)])
   node.effects = []

@@ -117,7 +117,7 @@ test('adopted records stay within the limit on idempotency keys', (t) => {
   t.end()
 })
 
-test('a horizon gives a gap to the polls and streams that wait before it, and to no others', (t) => {
+test('a horizon gives a gap to the polls and subscriptions that wait before it, and to no others', (t) => {
   const bare = new BareStore()
   bare.commit([message('other', 0)], 1, 100)
   const waiting = [bare.wait('now', ['a']), bare.wait('now', ['a'], { isPush: true })]

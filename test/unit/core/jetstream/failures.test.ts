@@ -84,7 +84,7 @@ for (const [how, checks] of [
     t.end()
   })
 
-test("another program's message in the stream is passed without a gap", (t) => {
+test("another program's message in the JetStream stream is passed without a gap", (t) => {
   const { site, node, stream, store } = begin()
   const cursor = node.ask('now', ['a'])?.cursor ?? ''
   stream.store('foreign', site.now.wall, 0, { batch: undefined })
@@ -119,7 +119,7 @@ test('a cursor that is only ahead of its node causes no gap on a single NATS ser
   t.end()
 })
 
-test('a stream counts as deleted only when NATS has said so for a while', (t) => {
+test('a JetStream stream counts as deleted only when NATS has said so for a while', (t) => {
   const { site, node, stream, store, received } = begin()
   const hide = (): void => {
     site.log.drop('main', [node.line])
@@ -295,7 +295,7 @@ test('a poll that is cancelled while its tenant opens gets no answer', (t) => {
   t.end()
 })
 
-test('the status says how far a node has read its stream', (t) => {
+test('the status says how far a node has read its JetStream stream', (t) => {
   const { node, store } = begin()
   const progress = () => {
     const { log } = statusOf(node)
@@ -330,7 +330,7 @@ test('a node asks for a tick when its first retry is due, whichever tenant it ha
   t.end()
 })
 
-test('a publish shows that the stream was replaced, and the requests for the old stream end', (t) => {
+test('a publish shows that the JetStream stream was replaced, and the requests for the old stream end', (t) => {
   const { site, node, store } = begin({ retentionBytes: 1 })
   store(1)
   node.listen()
@@ -347,7 +347,7 @@ test('a publish shows that the stream was replaced, and the requests for the old
   t.end()
 })
 
-test('while a stream is lost, publishes are refused, and so are cursors that cannot be checked', (t) => {
+test('while a JetStream stream is lost, publishes are refused, and so are cursors that cannot be checked', (t) => {
   const { site, node } = begin()
   const cursor = formatPosition({ time: 1, origins: [site.log.stream('newer').id], seqs: [1] })
   node.cut()
@@ -404,7 +404,7 @@ test('a silent consumer is replaced, and its late failure is ignored', (t) => {
   t.end()
 })
 
-test('a stream that keeps failing is opened again after pauses that double up to a second', (t) => {
+test('a JetStream stream that keeps failing is opened again after pauses that double up to a second', (t) => {
   const { site, node } = begin()
   const pauses = [1, 2, 3, 4].map(() => {
     const sinceMs = site.ms
@@ -444,7 +444,7 @@ test('a node serves nobody before its first connection, and ignores the inputs o
   t.end()
 })
 
-test('a node that starts while NATS briefly lacks the stream gives a cursor no gap', (t) => {
+test('a node that starts while NATS briefly lacks the JetStream stream gives a cursor no gap', (t) => {
   const { site, node, stream, store } = begin()
   store(1)
   node.listen()
@@ -505,7 +505,7 @@ test('a NATS that is merely slow soon gets each write only once', (t) => {
   t.end()
 })
 
-test('a load from a lagging replica waits for the newest messages of a stream with holes', (t) => {
+test('a load from a lagging replica waits for the newest messages of a JetStream stream with holes', (t) => {
   const { site, node, stream } = begin()
   const keyed = message('a', 4, { key: 'key', digest: 'digest' })
   for (const each of [message('a', 1), message('a', 2), message('a', 3), keyed]) node.publish(each)
@@ -522,7 +522,7 @@ test('a load from a lagging replica waits for the newest messages of a stream wi
   t.end()
 })
 
-test('a replicated stream that is quickly replaced by its backup is loaded again', (t) => {
+test('a replicated JetStream stream that is quickly replaced by its backup is loaded again', (t) => {
   const { site, node, stream, store } = begin()
   for (const n of [1, 2, 3]) store(n)
   node.listen()
@@ -541,7 +541,7 @@ test('a replicated stream that is quickly replaced by its backup is loaded again
   t.end()
 })
 
-test('nodes agree on a stream that was deleted and created again', (t) => {
+test('nodes agree on a JetStream stream that was deleted and created again', (t) => {
   const { site, node } = begin()
   site.log.drop('main', [node.line])
   site.log.stream('main')
@@ -556,7 +556,7 @@ test('nodes agree on a stream that was deleted and created again', (t) => {
   t.end()
 })
 
-test('a node says only once that another node uses a different stream', (t) => {
+test('a node says only once that another node uses a different JetStream stream', (t) => {
   const { site, node } = begin()
   site.start('two').poll('now', ['a'], { waitMs: 60_000 })
   site.pass(1000)

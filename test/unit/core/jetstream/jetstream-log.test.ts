@@ -35,7 +35,7 @@ test('a message published on one node is read on every other, in one order', (t)
   t.end()
 })
 
-test('unacknowledgedBytes limits publishes that wait for a stream, and they time out', (t) => {
+test('unacknowledgedBytes limits publishes that wait for a JetStream stream, and they time out', (t) => {
   const first = message('a', 1)
   const options = { ...coreDefaults, unacknowledgedBytes: 2 * sizeOf(first) }
   const now = { ms: 1, wall: wallMs }
@@ -52,7 +52,7 @@ test('unacknowledgedBytes limits publishes that wait for a stream, and they time
   t.end()
 })
 
-test('the heartbeat of a stream has a cursor of its own tenant', (t) => {
+test('the heartbeat of a subscription has a cursor of its own tenant', (t) => {
   const site = new SimulatedCluster()
   const node = site.start('one')
   node.publish([message('a', 1, { tenant: 'other' })])
@@ -73,7 +73,7 @@ test('the heartbeat of a stream has a cursor of its own tenant', (t) => {
   t.end()
 })
 
-test('a client that leaves before the stream is open does not cancel its publish', (t) => {
+test('a client that leaves before the JetStream stream is open does not cancel its publish', (t) => {
   const site = new SimulatedCluster()
   const node = site.simulatedNode('one')
   const client = node.poll('now', ['a'], { waitMs: 1000 })
@@ -99,7 +99,7 @@ const waitForStream = () => {
   return { site, node, publisher, subscriber, failToOpen }
 }
 
-test('requests for a new stream outlast its first failure', (t) => {
+test('requests for a new JetStream stream outlast its first failure', (t) => {
   const { site, node, publisher, subscriber, failToOpen } = waitForStream()
   failToOpen()
   site.pass(500)
@@ -108,7 +108,7 @@ test('requests for a new stream outlast its first failure', (t) => {
   t.end()
 })
 
-test('requests for a new stream are refused with the reason of its second failure', (t) => {
+test('requests for a new JetStream stream are refused with the reason of its second failure', (t) => {
   const { node, publisher, subscriber, failToOpen } = waitForStream()
   failToOpen()
   failToOpen()
@@ -119,7 +119,7 @@ test('requests for a new stream are refused with the reason of its second failur
   t.end()
 })
 
-test('requests for a new stream go on waiting if its id changes before it is read', (t) => {
+test('requests for a new JetStream stream go on waiting if its id changes before it is read', (t) => {
   const { site, node, publisher } = waitForStream()
   node.listen(1)
   site.ms++

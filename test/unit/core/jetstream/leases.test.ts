@@ -116,7 +116,7 @@ test('a member list that NATS stores after the list of the next announcer is dro
   t.end()
 })
 
-test('a new node waits for the renewal of leases that a full stream has dropped', (t) => {
+test('a new node waits for the renewal of leases that a full JetStream stream has dropped', (t) => {
   const cluster = new SimulatedCluster()
   const a = cluster.start('a', options)
   connectAnn(a)

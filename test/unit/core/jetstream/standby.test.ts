@@ -106,7 +106,7 @@ test('nodes stop standing by when a proxy routes clients by tenant', (t) => {
   t.end()
 })
 
-test('a stream that no node can read does not keep a node from starting', (t) => {
+test('a JetStream stream that no node can read does not keep a node from starting', (t) => {
   const { site } = busySite(['main', 'broken'])
   site.log.leaderless.add('broken')
   const two = site.simulatedNode('two')

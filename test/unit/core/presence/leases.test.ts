@@ -112,7 +112,7 @@ test("two nodes with different info for one member do not overwrite each other's
   t.end()
 })
 
-test('a stream that changes its rooms leaves the former ones', (t) => {
+test('a subscription that changes its rooms leaves the former ones', (t) => {
   const [node, subscriber] = withAnn()
   node.poll('now', ['a'], { subscriber, isPush: true, memberships: [] })
   node.pass(12_000)
@@ -243,7 +243,7 @@ test('a disconnect shortens a lease whose publish has an unknown outcome, and gi
   t.end()
 })
 
-test('a stream waits for the stored leases before it writes its own, but no longer than the grace period', (t) => {
+test('a subscription waits for the stored leases before it writes its own, but no longer than the grace period', (t) => {
   const leases = new Leases(
     coreDefaults,
     () => undefined,
@@ -276,7 +276,7 @@ test('a state is refused after a pause beyond the grace period, or beyond half o
   t.end()
 })
 
-test('a stream that outlasts a long pause of its node stays a member', (t) => {
+test('a subscription that outlasts a long pause of its node stays a member', (t) => {
   const [node] = withAnn()
   node.ms += 70_000
   t.equal(leastDuring(node, 30_000), 1)
@@ -369,7 +369,7 @@ test('a resent state replaces the copy of an older one', (t) => {
   t.end()
 })
 
-test('a state in a new stream has a higher version than those in the deleted stream', (t) => {
+test('a state in a new JetStream stream has a higher version than those in the deleted one', (t) => {
   const versionAt = (ms: number, updates: number): number => {
     const site = new SimulatedCluster()
     site.ms = ms
@@ -408,7 +408,7 @@ test('leases are published in batches that fit into one NATS message', (t) => {
   t.end()
 })
 
-test('a stream that starts without a cursor gets the current list, but no other old message', (t) => {
+test('a subscription that starts without a cursor gets the current list, but no other old message', (t) => {
   const [node] = withAnn()
   node.publish(message('a', 1))
   node.effects = []
