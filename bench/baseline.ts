@@ -76,19 +76,19 @@ const estimateError = (values: readonly number[]): number =>
  */
 const judgeCosts = (earlier: number[], later: number[], threshold: number): Pick<Comparison, 'noise' | 'verdict'> => {
   const rise = average(later) - average(earlier)
-  const error = Math.sqrt(estimateError(earlier) + estimateError(later))
+  const standardError = Math.sqrt(estimateError(earlier) + estimateError(later))
   const runs = Math.min(earlier.length, later.length)
-  const floor = Math.max(ratios.noiseMin, 1 + drift / runs)
+  const noiseFloor = Math.max(ratios.noiseMin, 1 + drift / runs)
   const quantile = 2.4 + 4 / (earlier.length + later.length - 3)
-  const noise = Math.max(floor, Math.exp(quantile * error))
+  const noise = Math.max(noiseFloor, Math.exp(quantile * standardError))
 
   const distance = Math.min(...later) - Math.max(...earlier)
   const exceedsNoise = Math.exp(Math.abs(rise)) > noise
   const isEveryRunWorse = runs > runsMin && Math.exp(distance) >= ratios.apart
   if (exceedsNoise || isEveryRunWorse) return { noise, verdict: rise > 0 ? 'slower' : 'faster' }
 
-  const mayHide = Math.exp(rise + 2 * error) >= Math.max(ratios.hiddenMax, 1 + threshold / 100)
-  return { noise, verdict: mayHide ? 'too noisy to compare' : 'within the noise' }
+  const mayHideRegression = Math.exp(rise + 2 * standardError) >= Math.max(ratios.hiddenMax, 1 + threshold / 100)
+  return { noise, verdict: mayHideRegression ? 'too noisy to compare' : 'within the noise' }
 }
 
 /**
@@ -142,14 +142,15 @@ export const findBaseline = ({ results }: BenchReport, settings: Settings): Benc
   return closest
 }
 
+/** Reads a report that `--save` has written. Ends the command if the file is unreadable or has another format. */
 export const readBaseline = async (file: string): Promise<BenchReport> => {
   const text = await readFile(file, 'utf8').catch((error) => {
     throw new CommandError(2, `cannot read the baseline: ${messageOf(error)}. Create one with --save.`)
   })
   const report = parseJson(text) as BenchReport | null | undefined
-  const isWhole = (result: BenchResult): boolean =>
+  const isCompleteResult = (result: BenchResult): boolean =>
     result?.settings && result.runs?.every?.((run) => run?.steps?.length > 0)
   const hasCurrentFormat = report?.format === reportFormat && report.machine
-  if (hasCurrentFormat && report.results?.[0] && report.results.every(isWhole)) return report
+  if (hasCurrentFormat && report.results?.[0] && report.results.every(isCompleteResult)) return report
   throw new CommandError(2, `${file} is not a report from this version of carillon bench. Create one with --save.`)
 }

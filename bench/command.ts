@@ -75,6 +75,10 @@ const sharedVariables = (['jetstream', 'observe', 'trytonListen'] as const).map(
 /** The maximum number of bytes that `catch-up` publishes to external nodes (`--server`) without `--allow-overload`. */
 const historyBytesMax = 2 ** 25
 
+/**
+ * Lists the environment variables that configure the started nodes, as NAME=value, for the report. A variable whose
+ * value may contain a password is listed by name only.
+ */
 const listVariables = (): readonly string[] =>
   ['NODE_OPTIONS', ...nodeVariables.map(toVariableName)]
     .filter((name) => process.env[name])
@@ -86,6 +90,7 @@ const refuse = (message: string): never => {
   throw new CommandError(2, message)
 }
 
+/** Converts the command's arguments to workloads. `all` selects every workload, and no argument selects `app`. */
 const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
   if (given.includes('all')) return workloadNames
   return (given.length > 0 ? given : ['app']).map(
@@ -101,24 +106,25 @@ const parseWorkloads = (given: readonly string[]): readonly Workload[] => {
  */
 const chooseServers = ({ server = [] }: BenchFlags, command: Command): readonly string[] => {
   const isGiven = (name: string): boolean => command.getOptionValueSource(name) === 'cli'
-  const own = ['nodes', 'observers', 'workers', 'kill'].find(isGiven)
-  if (own && isGiven('server')) refuse(`--${own} cannot be used with --server`)
+  const newNodeFlag = ['nodes', 'observers', 'workers', 'kill'].find(isGiven)
+  if (newNodeFlag && isGiven('server')) refuse(`--${newNodeFlag} cannot be used with --server`)
   if (server.some((url) => /[@?]/.test(url)))
     refuse('--server URLs appear in reports, so they must not contain a password or a query: use CARILLON_TOKEN')
-  return own ? [] : [...new Set(server)]
+  return newNodeFlag ? [] : [...new Set(server)]
 }
 
 /** Fills in the defaults of a workload, and refuses combinations that cannot be measured. */
 const resolveSettings = (workload: Workload, nodes: number, server: readonly string[], flags: BenchFlags): Settings => {
   const { observers, workers, tenant, size, maxP99, warmup, keys = false, kill = false, rate = 'search' } = flags
   const { overload, overloadDuration = overloadDefaults.seconds } = flags
-  const usual = workloads[workload]
-  const isVisiting = usual.operation === 'visit'
-  const defaultSubscribers = overload && workload === 'connect' ? overloadDefaults.connecting : usual.subscribers
+  const workloadDefaults = workloads[workload]
+  const isVisiting = workloadDefaults.operation === 'visit'
+  const defaultSubscribers =
+    overload && workload === 'connect' ? overloadDefaults.connecting : workloadDefaults.subscribers
   const subscribers = flags.subscribers ?? defaultSubscribers
   const hasSecret = server.length === 0 || Boolean(process.env['CARILLON_JWT_SECRET']?.trim())
   if (flags.tokens && !hasSecret) refuse('--tokens with --server requires the signing secret in CARILLON_JWT_SECRET')
-  const channels = flags.channels ?? usual.channels ?? Math.max(1, subscribers)
+  const channels = flags.channels ?? workloadDefaults.channels ?? Math.max(1, subscribers)
 
   // Refuse a load that could harm the real users of running nodes or of an external system.
   const shared = server.length > 0 ? server : sharedVariables.filter((name) => process.env[name])
@@ -155,7 +161,7 @@ const resolveSettings = (workload: Workload, nodes: number, server: readonly str
     ...(flags.linger && !isVisiting && { linger: flags.linger }),
     subscribers,
     channels,
-    publishers: isVisiting ? usual.publishers : (flags.publishers ?? usual.publishers),
+    publishers: isVisiting ? workloadDefaults.publishers : (flags.publishers ?? workloadDefaults.publishers),
     through: Math.min(nodes, flags.through ?? nodes),
     size,
     rate,
@@ -188,17 +194,17 @@ const isSameFile = async (...names: readonly (string | undefined)[]): Promise<bo
  * that did not take part in the benchmark.
  */
 const checkServers = async (urls: readonly string[]): Promise<void> => {
-  const clusters = new Map<string, string>()
+  const urlByOldestMember = new Map<string, string>()
   for (const url of urls) {
     await awaitOutcome(askAnyNode([url], { path: '/readyz', timeoutMs: answerMs }))
     // Check that the given nodes form one cluster: they must all report the same oldest member. Skip the check if a
     // proxy blocks `/cluster`; the benchmark report then still shows how many replicas each message had.
     const { text } = await askCluster([url], answerMs).catch(() => ({ text: '{}' }))
-    const { view_ids: ids } = JSON.parse(text)
-    if (ids?.[0]) clusters.set(ids[0], url)
+    const { view_ids: memberIds } = JSON.parse(text)
+    if (memberIds?.[0]) urlByOldestMember.set(memberIds[0], url)
   }
-  if (clusters.size > 1)
-    refuse(`${[...clusters.values()].join(', ')} are separate clusters. Run carillon doctor to find out why.`)
+  if (urlByOldestMember.size > 1)
+    refuse(`${[...urlByOldestMember.values()].join(', ')} are separate clusters. Run carillon doctor to find out why.`)
 }
 
 /** Starts a local cluster. The nodes and load generators inherit a new secret and API key through the environment. */
@@ -281,6 +287,10 @@ const findRegression = (comparisons: readonly Comparison[], threshold: number): 
   return noisy && `${noisy.figure} is too noisy to compare: the runs could hide a regression. ${advice}`
 }
 
+/**
+ * Runs `carillon bench`: measures each workload on each cluster size, prints the report, and writes the requested
+ * files. Fails if a result is invalid, or if its comparison with the baseline fails.
+ */
 const bench = async (given: readonly string[], flags: BenchFlags, command: Command): Promise<void> => {
   const server = chooseServers(flags, command)
   const clusterSizes = server.length > 0 ? [server.length] : flags.nodes

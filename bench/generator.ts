@@ -59,6 +59,8 @@ const limits = {
 }
 
 const checkMs = 10
+/** The position of the planned send time in a message's `Mark`. */
+const plannedAtIndex = 2
 /**
  * How long to wait, after publishing the messages that the `catch-up` workload will read, until they have reached all
  * read-only replicas and worker processes. A publish is acknowledged before those have the message.
@@ -70,6 +72,7 @@ const send = (reply: GeneratorReply): void => {
 }
 const fail = (error: unknown): void => send({ error: messageOf(error) })
 
+/** Creates the empty counters and histograms for one load step. */
 const createTally = (offer: Offer) => ({
   offer,
   counts: { published: 0, delivered: 0, wasCapped: false, endedAt: 0, course: upTo(slices).fill(0) },
@@ -94,13 +97,14 @@ class LoadGenerator implements Calls {
   #job!: Job
   #tally = createTally({ rate: 0, seconds: 1, startAt: 0 })
   readonly #faults = noFaults()
-  readonly #network = createNetwork((trouble) => this.#noteTrouble(trouble))
+  readonly #network = createNetwork((trouble) => this.#handleTrouble(trouble))
   /**
    * Opens connections for the clients. During an overload step, also counts the messages that the client library really
    * sends rather than queues.
    */
   readonly #open: Open = (effect, tell) => {
-    if (this.#tally.offer.laterRate && effect.type === 'fetch') scanMarks(effect.body ?? '', () => this.#note('sent'))
+    if (this.#tally.offer.laterRate && effect.type === 'fetch')
+      scanMarks(effect.body ?? '', () => this.#countEvent('sent'))
     return this.#network(effect, tell)
   }
   readonly #subscribers: BenchSubscriber[] = []
@@ -116,6 +120,10 @@ class LoadGenerator implements Calls {
   #pending = 0
   #lastTrouble = 'no error was reported'
 
+  /**
+   * Creates this generator's share of the publishers and subscribers, and waits until the subscribers are ready. For
+   * `catch-up`, it fills the channels with messages. `connect` and `catch-up` create their subscribers later.
+   */
   async prepare(job: Job): Promise<void> {
     this.#job = job
     this.#watchStalls()
@@ -131,14 +139,18 @@ class LoadGenerator implements Calls {
 
     if (this.#isVisiting) return
     for (const id of upTo(job.subscribers).filter(isMine)) {
-      const subscriber = this.#subscribe(id, (mark, arrivedAt) => this.#countDelivery(mark[2], arrivedAt))
+      const subscriber = this.#subscribe(id, (mark, arrivedAt) => this.#countDelivery(mark[plannedAtIndex], arrivedAt))
       this.#subscribers.push(subscriber)
-      this.#track(subscriber.ready)
+      this.#trackPending(subscriber.ready)
       if (this.#pending >= limits.openingMax) await this.#finishPending()
     }
     await this.#finishPending()
   }
 
+  /**
+   * Starts this generator's share of a load step's operations, each at its planned time, and waits until they have
+   * finished. Returns the numbers of published messages, and which publishes have failed.
+   */
   async offer(offer: Offer): Promise<Ledger> {
     const { generators, subscribers, size, index } = this.#job
     const { startAt, seconds } = offer
@@ -172,8 +184,8 @@ class LoadGenerator implements Calls {
         if (!isDue) break
         if (this.#pending < pendingMax) {
           const operation = this.#isVisiting ? this.#visit(plannedAt) : this.#publish(plannedAt)
-          this.#track(operation)
-        } else if (offer.laterRate) this.#note('skipped', plannedAt)
+          this.#trackPending(operation)
+        } else if (offer.laterRate) this.#countEvent('skipped', plannedAt)
         else break
         started++
       }
@@ -183,12 +195,16 @@ class LoadGenerator implements Calls {
       if (isHeldBack) this.#tally.counts.wasCapped = true
     }
 
-    if (started < total) this.#note('skipped', clock(), total - started)
+    if (started < total) this.#countEvent('skipped', clock(), total - started)
     await sleep(Math.max(0, endAt - clock()))
     await this.#finishPending()
     return { published: this.#published, failed: this.#failed }
   }
 
+  /**
+   * Waits until this generator's subscribers have received all published messages and, after a kill, have reconnected.
+   * Then counts the messages that are still missing, and returns the measurements of the load step.
+   */
   async drain({ published: all, failed, kill }: Parameters<Calls['drain']>[0]): Promise<Counts> {
     // Tell the subscribers to wait only up to the last acknowledged message of each lane (one publisher's messages on
     // one channel). A later message, whose publish failed, may never arrive.
@@ -223,6 +239,7 @@ class LoadGenerator implements Calls {
     return { ...counts, ...times, stalls, timeline, replicas, cpuMs: (user + system) / 1000, faults: this.#faults }
   }
 
+  /** True if the workload's operations are short-lived subscribers (`connect`, `catch-up`) instead of publishes. */
   get #isVisiting(): boolean {
     return workloads[this.#job.workload].operation === 'visit'
   }
@@ -233,8 +250,9 @@ class LoadGenerator implements Calls {
    */
   async #confirmLoss(waiting: BenchSubscriber, published: readonly number[]): Promise<void> {
     const id = this.#subscribers.indexOf(waiting) * this.#job.generators + this.#job.index
-    const reader = this.#subscribe(id, () => {}, true)
-    this.#track(reader.ready)
+    const isProbe = true
+    const reader = this.#subscribe(id, () => {}, isProbe)
+    this.#trackPending(reader.ready)
     await this.#finishPending()
     reader.close()
     if (reader.check.isComplete(published))
@@ -281,7 +299,7 @@ class LoadGenerator implements Calls {
     this.#operations++
     const n = (this.#published[lane] ?? 0) + 1
     this.#published[lane] = n
-    this.#note('offered')
+    this.#countEvent('offered')
 
     try {
       const result = await this.#send(lane, n, plannedAt)
@@ -294,15 +312,15 @@ class LoadGenerator implements Calls {
       const failedInLane = this.#failed.get(lane) ?? new Set<number>()
       failedInLane.add(n)
       this.#failed.set(lane, failedInLane)
-      this.#note(code === 'outcome_unknown' ? 'unknown' : 'rejected', plannedAt)
+      this.#countEvent(code === 'outcome_unknown' ? 'unknown' : 'rejected', plannedAt)
       return
     }
 
-    this.#note('confirmed')
+    this.#countEvent('confirmed')
     this.#tally.counts.published++
     record(this.#tally.acknowledgement, clock() - plannedAt)
     if (this.#job.subscribers === 0) this.#countLatency(plannedAt)
-    else this.#note(clock() - plannedAt > this.#job.maxP99 ? 'slow' : 'timely', plannedAt)
+    else this.#countEvent(clock() - plannedAt > this.#job.maxP99 ? 'slow' : 'timely', plannedAt)
   }
 
   /**
@@ -316,8 +334,13 @@ class LoadGenerator implements Calls {
     return this.#publishers[lane % publishers]?.publish(prefix + (lane % channels), message, options)
   }
 
+  /**
+   * Publishes the messages that the subscribers of the `catch-up` workload will read, and waits until they have spread.
+   */
   async #publishHistory(): Promise<void> {
-    for (const _ of upTo(historyLength)) await Promise.all(this.#lanes.map(() => this.#publish(0)))
+    // These publishes precede the measurement, so their planned time does not matter.
+    const plannedAt = 0
+    for (const _ of upTo(historyLength)) await Promise.all(this.#lanes.map(() => this.#publish(plannedAt)))
     this.#published.fill(historyLength)
     await sleep(spreadMs)
   }
@@ -334,10 +357,10 @@ class LoadGenerator implements Calls {
     const subscriber = this.#subscribe(id, () => {
       read++
     })
-    this.#note('offered')
-    this.#note('sent')
+    this.#countEvent('offered')
+    this.#countEvent('sent')
     await subscriber.ready
-    this.#note('confirmed')
+    this.#countEvent('confirmed')
     subscriber.close()
 
     counts.delivered += read
@@ -355,16 +378,24 @@ class LoadGenerator implements Calls {
     this.#countLatency(plannedAt, arrivedAt)
   }
 
+  /**
+   * Records the latency of one operation or delivery: in the histogram, as a `timely` or `slow` event, and in the
+   * maximum latency of the interval in which it was planned (`counts.course`).
+   */
   #countLatency(plannedAt: number, endedAt = clock()): void {
     const { counts, latency } = this.#tally
     counts.endedAt = endedAt
     const ms = counts.endedAt - plannedAt
     const slice = this.#findSlice(plannedAt)
     record(latency, ms)
-    this.#note(ms > this.#job.maxP99 ? 'slow' : 'timely', plannedAt)
+    this.#countEvent(ms > this.#job.maxP99 ? 'slow' : 'timely', plannedAt)
     if (ms > (counts.course[slice] ?? ms)) counts.course[slice] = ms
   }
 
+  /**
+   * Returns the index of the interval that contains the time `at`, when the load step is divided into `slices`
+   * intervals.
+   */
   #findSlice(at: number): number {
     const { startAt, seconds } = this.#tally.offer
     return Math.min(slices - 1, Math.floor(((at - startAt) / 1000 / seconds) * slices))
@@ -388,18 +419,20 @@ class LoadGenerator implements Calls {
    * Counts an event, such as an acknowledged or rejected publish, in the time interval of the load step in which it
    * occurred. Events from before the step's start count in the first interval.
    */
-  #note(event: LoadEvent, at = clock(), count = 1): void {
+  #countEvent(event: LoadEvent, at = clock(), count = 1): void {
     const { offer, timeline } = this.#tally
     const elapsedShare = (at - offer.startAt) / 1000 / offer.seconds
     const i = Math.max(0, Math.min(intervals, Math.floor(elapsedShare * intervals)))
     timeline[event][i] = (timeline[event][i] ?? 0) + count
   }
 
-  #track(operation: Promise<void>): void {
+  /** Counts an operation as pending until it succeeds. If it fails, the benchmark is aborted. */
+  #trackPending(operation: Promise<void>): void {
     this.#pending++
     operation.then(() => this.#pending--, fail)
   }
 
+  /** Waits until no operation is pending. Throws if there is no progress for `waitLimitMs`. */
   async #finishPending(): Promise<void> {
     if (await this.#waitUntil(() => this.#pending === 0, limits.waitLimitMs)) return
     throw new Error(`the nodes have not responded for ${limits.waitLimitMs / 1000} s: ${this.#lastTrouble}`)
@@ -415,9 +448,9 @@ class LoadGenerator implements Calls {
     let progress = 0
     let checks = 0
     while (!isDone()) {
-      const now = this.#tally.counts.delivered - this.#pending
-      if (now !== progress) {
-        progress = now
+      const currentProgress = this.#tally.counts.delivered - this.#pending
+      if (currentProgress !== progress) {
+        progress = currentProgress
         checks = 0
       }
       if (checks > quietMs / checkMs) return false
@@ -431,7 +464,7 @@ class LoadGenerator implements Calls {
    * Aborts the benchmark if a node refuses a request. Otherwise clients would retry or switch transports, which would
    * distort the result.
    */
-  #noteTrouble({ url, reason, limit, isRefusal, status, code }: Trouble): void {
+  #handleTrouble({ url, reason, limit, isRefusal, status, code }: Trouble): void {
     const { host, pathname } = new URL(url)
     this.#lastTrouble = `${host}: ${reason}`
     if (/\b(EMFILE|ENFILE)\b/.test(reason)) fail(exhausted.files)
@@ -439,7 +472,7 @@ class LoadGenerator implements Calls {
     // Consider only failures of publish and subscribe requests (paths under `/bus`). The client library also requests
     // `/cluster`, which may fail harmlessly because a proxy blocks it.
     if (!/\/bus(\/\w+)?$/.test(pathname)) return
-    if (limit === 'queue_delay') this.#note('shed')
+    if (limit === 'queue_delay') this.#countEvent('shed')
     if (limit && !backPressure.test(limit))
       fail(`${host} refused the load at its limit "${limit}": ${reason}. ${adviseOnLimit(limit)}`)
     else if (code === 'unauthorized' || code === 'forbidden')
@@ -466,6 +499,7 @@ const exhausted = {
 
 const accessAdvice = 'Check CARILLON_TOKEN (an API key), CARILLON_JWT_SECRET and --tenant.'
 
+/** Returns advice for a load that a node has refused at the named limit, with the option that raises it, if any. */
 const adviseOnLimit = (limit: string): string => {
   const option = optionNames.find((name) => kebab(name).replace(/^max-/, '') === limit.replaceAll('_', '-'))
   const raise = option && `, or raise --${kebab(option)}. For nodes that bench starts, set ${toVariableName(option)}`

@@ -124,6 +124,9 @@ export class Generators {
   /** Rejects at the first error of any generator, and never resolves. */
   readonly #failure = deferred()
 
+  /**
+   * Prepares `count` generator processes, which `start` launches. An error or a crash in any of them fails all calls.
+   */
   constructor(count: number) {
     // Give the load generator a large V8 young generation. Garbage collections are then rarer, so most messages have
     // been acknowledged and can be freed before a collection would have to copy them.

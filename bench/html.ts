@@ -60,6 +60,7 @@ const el = (name: string, attributes: Attributes, ...children: readonly (Html | 
 const readPageFile = (name: string): string =>
   readFileSync(join(createRequire(import.meta.url).resolve('carillon/package.json'), '../dist/page', name), 'utf8')
 
+/** Renders the section for one benchmark result: its summary, notes, charts, tables and setup. */
 const renderResult = (result: Judged, report: BenchReport): Html => {
   const isWorse = judge(result) === 'slower' || judge(result) === 'too noisy to compare'
   const isInvalid = hasCrash(result) || result.runs.some(({ faults }) => isFaulty(faults))
@@ -81,6 +82,7 @@ const renderResult = (result: Judged, report: BenchReport): Html => {
   )
 }
 
+/** Renders a table as a card with a title. Returns an empty list if the table has only its header row. */
 const renderTable = (title: string, [titles = [], ...rows]: Table): readonly Html[] => {
   if (rows.length === 0) return []
   const head = el('tr', {}, ...titles.map((text) => el('th', {}, text)))
@@ -110,57 +112,81 @@ interface ChartLine {
   readonly dots: readonly Dot[]
 }
 
+/** Converts values to dots that are evenly spaced across a chart. A value of 0 counts as missing. */
 const spaceEvenly = (values: readonly (number | undefined)[]): readonly Dot[] =>
   values.map((value, i) => ({ x: i / (values.length - 1), value: value || undefined }))
 
-const listCharts = (result: Judged): readonly ReportChart[] => {
-  const { baseline, settings } = result
-  const listSteps = (of: BenchResult | undefined): readonly Step[] => {
-    const steps = of ? findTypical(of).steps.filter(({ killMs }) => !killMs) : []
-    const worstFirst = steps.toSorted((a, b) => (b.latency?.p99 ?? 0) - (a.latency?.p99 ?? 0))
-    // If the benchmark measured the same rate several times, the chart shows only the best of those measurements.
-    return [...new Map(worstFirst.map((step) => [step.rate, step])).values()]
-  }
+/**
+ * Returns the load steps of a result's median run, without the step in which a node was killed. If a rate was measured
+ * several times, only the step with the lowest p99 latency is returned.
+ */
+const listBestSteps = (result: BenchResult | undefined): readonly Step[] => {
+  const steps = result ? findTypical(result).steps.filter(({ killMs }) => !killMs) : []
+  const worstFirst = steps.toSorted((a, b) => (b.latency?.p99 ?? 0) - (a.latency?.p99 ?? 0))
+  // In the map, a later (better) step replaces an earlier step with the same rate.
+  return [...new Map(worstFirst.map((step) => [step.rate, step])).values()]
+}
 
-  const rates = [result, baseline].flatMap(listSteps).map(({ rate }) => rate)
+/** Returns the chart of p50 and p99 latency by rate. `rates` holds all rates of the result and its baseline. */
+const createRateChart = (result: Judged, rates: readonly number[]): ReportChart => {
+  const { baseline, settings } = result
   const rateMax = topOf(Math.max(...rates))
-  const overRate = (of: BenchResult | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
-    listSteps(of)
+  const latencyDots = (source: BenchResult | undefined, name: 'p50' | 'p99'): readonly Dot[] =>
+    listBestSteps(source)
       .map(({ rate, latency }) => ({ x: rate / rateMax, value: latency?.[name] }))
       .toSorted((a, b) => a.x - b.x)
-  const rateChart = {
+  return {
     title: 'Latency by rate',
     labels: [0, 0.5, 1].map((share) => `${whole(rateMax * share)}/s`),
     lines: [
-      { name: 'p50', style: 'median', dots: overRate(result, 'p50') },
-      { name: 'p99', style: '', dots: overRate(result, 'p99') },
-      { name: 'baseline p99', style: 'baseline', dots: overRate(baseline, 'p99') },
+      { name: 'p50', style: 'median', dots: latencyDots(result, 'p50') },
+      { name: 'p99', style: '', dots: latencyDots(result, 'p99') },
+      { name: 'baseline p99', style: 'baseline', dots: latencyDots(baseline, 'p99') },
       { name: 'p99 limit', style: 'limit', dots: spaceEvenly([settings.maxP99, settings.maxP99]) },
     ],
   }
+}
 
-  const now = findHeadline(result)
-  const before = baseline && findHeadline(baseline)
-  const spreadOut = (step: Step | undefined): readonly Dot[] => spaceEvenly(Object.values(step?.latency ?? {}))
-  const distribution = {
-    title: `Latency distribution at ${whole(now?.rate ?? 0)}/s`,
-    labels: Object.keys(now?.latency ?? {}).filter((_, i) => i % 2 === 0),
+/** Returns the chart of the latency percentiles in the load step that summarizes the result, and in the baseline's. */
+const createDistributionChart = (result: Judged): ReportChart => {
+  const headline = findHeadline(result)
+  const baselineHeadline = result.baseline && findHeadline(result.baseline)
+  const percentileDots = (step: Step | undefined): readonly Dot[] => spaceEvenly(Object.values(step?.latency ?? {}))
+  return {
+    title: `Latency distribution at ${whole(headline?.rate ?? 0)}/s`,
+    labels: Object.keys(headline?.latency ?? {}).filter((_, i) => i % 2 === 0),
     lines: [
-      { name: 'now', style: '', dots: spreadOut(now) },
-      { name: `baseline at ${whole(before?.rate ?? 0)}/s`, style: 'baseline', dots: spreadOut(before) },
+      { name: 'now', style: '', dots: percentileDots(headline) },
+      {
+        name: `baseline at ${whole(baselineHeadline?.rate ?? 0)}/s`,
+        style: 'baseline',
+        dots: percentileDots(baselineHeadline),
+      },
     ],
   }
+}
 
-  const shown = findTypical(result).steps.find(({ killMs }) => killMs) ?? now
-  const course = {
-    title: `Maximum latency over time at ${whole(shown?.rate ?? 0)}/s`,
-    labels: [0, 500, 1000].map((ms) => duration(settings.duration * ms)),
-    lines: [{ name: '', style: '', dots: spaceEvenly(shown?.course ?? []) }],
-    killX: shown?.killMs && Math.min(1, shown.killMs / 1000 / settings.duration),
+/**
+ * Returns the chart of the maximum latency over time. It shows the load step in which a node was killed, or else the
+ * step that summarizes the result.
+ */
+const createTimeChart = (result: Judged): ReportChart => {
+  const stepSeconds = result.settings.duration
+  const step = findTypical(result).steps.find(({ killMs }) => killMs) ?? findHeadline(result)
+  return {
+    title: `Maximum latency over time at ${whole(step?.rate ?? 0)}/s`,
+    labels: [0, 0.5, 1].map((share) => duration(stepSeconds * (share * 1000))),
+    lines: [{ name: '', style: '', dots: spaceEvenly(step?.course ?? []) }],
+    killX: step?.killMs && Math.min(1, step.killMs / 1000 / stepSeconds),
   }
+}
 
+/** Returns the charts of a result. The chart of latency by rate is included only if several rates were measured. */
+const listCharts = (result: Judged): readonly ReportChart[] => {
+  const rates = [result, result.baseline].flatMap(listBestSteps).map(({ rate }) => rate)
+  const charts = [createDistributionChart(result), createTimeChart(result)]
   const hasSeveralRates = new Set(rates).size > 1
-  return hasSeveralRates ? [rateChart, distribution, course] : [distribution, course]
+  return hasSeveralRates ? [createRateChart(result, rates), ...charts] : charts
 }
 
 /** Renders a chart. Returns an empty list if there is no data. */

@@ -61,6 +61,7 @@ export interface DeliveryFaults {
 
 export const noFaults = (): DeliveryFaults => ({ lost: 0, repeated: 0, reordered: 0, evicted: 0 })
 
+/** Adds up the counters of several subscribers or load generators, for each kind of delivery error. */
 export const sumFaults = (all: readonly DeliveryFaults[]): DeliveryFaults => {
   const total = noFaults()
   for (const faults of all) {
@@ -97,11 +98,15 @@ export class SequenceCheck {
     this.#seen = new Map(lanes.map((lane) => [lane, 0]))
   }
 
+  /**
+   * Checks a received message's sequence number `n` against the highest one so far in its lane (one publisher's
+   * messages on one channel). Counts a repeated or reordered message, or counts the skipped numbers as missing.
+   */
   take([lane, n]: Mark): void {
-    const last = this.#seen.get(lane) ?? 0
-    if (n === last) this.faults.repeated++
-    else if (n < last) this.faults.reordered++
-    else this.#advance(lane, n, last + 1, n - 1)
+    const highestSeen = this.#seen.get(lane) ?? 0
+    if (n === highestSeen) this.faults.repeated++
+    else if (n < highestSeen) this.faults.reordered++
+    else this.#advance(lane, n, highestSeen + 1, n - 1)
   }
 
   /**

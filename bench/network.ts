@@ -48,6 +48,12 @@ interface OpenRequest {
 const readBuffer = Buffer.allocUnsafe(2 ** 16)
 
 const opcodes = { text: 1, close: 8, ping: 9, pong: 10 }
+/** The bits of a WebSocket frame's first byte that hold the opcode, and the bit that marks a message's last frame. */
+const opcodeBits = 0x0f
+const finalBit = 0x80
+/** The bit of a WebSocket frame's second byte that says that a masking key follows. Clients must set it. */
+const maskBit = 0x80
+const zeroMaskingKey = [0, 0, 0, 0]
 
 /**
  * Returns the size of an unmasked WebSocket frame's header, given the length field in its second byte. The values 126
@@ -65,6 +71,7 @@ class LeanConnection {
   #input = ''
   #exchange: OpenRequest | undefined
 
+  /** Connects to `server`. Between requests, the connection waits in the pool `idle` to be reused. */
   constructor(
     private readonly server: URL,
     private readonly idle: LeanConnection[],
@@ -86,6 +93,7 @@ class LeanConnection {
     this.#socket.on('error', (error) => this.#fail(error)).on('close', () => this.#fail('the connection was closed'))
   }
 
+  /** Sends an HTTP request or a WebSocket upgrade on this connection. The response is reported to `tell`. */
   request(effect: FetchEffect | Connect, path: string, tell: Tell): Io {
     const exchange = { effect, tell, head: '', status: 0, length: undefined, body: '' }
     this.#exchange = exchange
@@ -100,6 +108,9 @@ class LeanConnection {
     return { send: (text) => this.#sendFrame(opcodes.text, Buffer.from(text)), abort }
   }
 
+  /**
+   * Processes received bytes: first the response's headers, and then its body or, after an upgrade, WebSocket frames.
+   */
   #read(bytes: string): void {
     const exchange = this.#exchange
     this.#input += bytes
@@ -117,14 +128,18 @@ class LeanConnection {
   #readHead(exchange: OpenRequest): boolean {
     const end = this.#input.indexOf('\r\n\r\n')
     if (end < 0) return false
-    exchange.head = this.#consume(0, end, 4)
-    exchange.status = Number(exchange.head.slice(9, 12))
+    exchange.head = this.#consume(0, end, '\r\n\r\n'.length)
+    exchange.status = Number(exchange.head.slice('HTTP/1.1 '.length, 'HTTP/1.1 200'.length))
     const length = /\ncontent-length: *(\d+)/i.exec(exchange.head)?.[1]
     exchange.length = length === undefined ? undefined : Number(length)
     if (exchange.status === 101) exchange.tell({ type: 'opened', io: exchange.effect.io })
     return true
   }
 
+  /**
+   * Reads the part of the response body that has arrived. SSE events are passed on immediately. Any other response is
+   * reported once it is complete, and the connection then returns to the idle pool unless the server closes it.
+   */
   #readBody(exchange: OpenRequest): void {
     const { effect, status, length, head, tell } = exchange
     let isComplete = length !== undefined && this.#input.length >= length
@@ -162,10 +177,10 @@ class LeanConnection {
     const texts: string[] = []
     let isClosed = false
     while (this.#input.length >= 2) {
-      const opcode = this.#input.charCodeAt(0) & 15
-      const short = this.#input.charCodeAt(1)
-      const start = frameHeaderBytes(short)
-      let size = short < 126 ? short : 0
+      const opcode = this.#input.charCodeAt(0) & opcodeBits
+      const shortLength = this.#input.charCodeAt(1)
+      const start = frameHeaderBytes(shortLength)
+      let size = shortLength < 126 ? shortLength : 0
       for (let i = 2; i < start; i++) size = size * 256 + this.#input.charCodeAt(i)
       // `size` is NaN while the header is incomplete.
       const isFrameComplete = this.#input.length >= start + size
@@ -180,6 +195,9 @@ class LeanConnection {
     if (isClosed) this.#fail('the node closed the WebSocket')
   }
 
+  /**
+   * Passes received WebSocket frames or SSE events to the client. An error among them is also reported to `onTrouble`.
+   */
   #passFrames(exchange: OpenRequest, texts: readonly string[]): void {
     // Only the last frame can be an error, because an error ends the connection's only subscription.
     const last = texts.at(-1)
@@ -190,8 +208,9 @@ class LeanConnection {
   /** Sends a WebSocket frame of less than 64 KiB. The masking key is zero, which leaves the payload unchanged. */
   #sendFrame(opcode: number, payload: Buffer): void {
     const { length } = payload
-    const size = length < 126 ? [128 | length] : [128 | 126, length >> 8, length & 255]
-    this.#socket.write(Buffer.concat([Buffer.from([128 | opcode, ...size, 0, 0, 0, 0]), payload]))
+    // A length field of 126 means that the real length follows in two more bytes.
+    const size = length < 126 ? [maskBit | length] : [maskBit | 126, length >> 8, length & 255]
+    this.#socket.write(Buffer.concat([Buffer.from([finalBit | opcode, ...size, ...zeroMaskingKey]), payload]))
   }
 
   /**
@@ -208,6 +227,7 @@ class LeanConnection {
     this.onTrouble({ ...failure, url: effect.url, limit: /"limit":"(\w+)"/.exec(text)?.[1] })
   }
 
+  /** Closes the connection. If a request is in progress, reports its failure to `onTrouble` and to the client. */
   #fail(error: unknown): void {
     const exchange = this.#exchange
     this.#close()

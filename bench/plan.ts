@@ -104,6 +104,7 @@ export const listChannels = ({ workload, channels }: Settings, subscriber: numbe
 export const countLanes = ({ publishers, channels }: Settings): number =>
   publishers === 0 ? 0 : Math.max(publishers, channels)
 
+/** Returns the numbers of the lanes (see `countLanes`) that publish to this channel. */
 export const listLanes = (settings: Settings, channel: number): readonly number[] =>
   upTo(Math.ceil((countLanes(settings) - channel) / settings.channels)).map((i) => channel + i * settings.channels)
 

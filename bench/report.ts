@@ -22,7 +22,7 @@ import {
   type MachineInfo,
   selectRows,
 } from './result.js'
-import { isFaulty, type Step } from './run.js'
+import { isFaulty, type Run, type Step } from './run.js'
 import { searchLimits } from './search.js'
 
 /** A result with its counterpart in the baseline, if one was given. */
@@ -63,13 +63,13 @@ export const describeSetup = (settings: Settings, { machine, variables }: BenchR
   const { server, nodes, observers, workers, subscribers, publishers, channels, through, generators } = settings
   const { transport, size, tenant, tokens, keys, linger, duration, warmup, maxP99 } = settings
   const environment = variables.length > 0 ? `, with ${variables.join(', ')} from the environment` : ''
-  const own = `${nodes} started for this benchmark, ${formatCount(workers, 'worker')} each, ${formatCount(observers, 'observer')}`
+  const startedNodes = `${nodes} started for this benchmark, ${formatCount(workers, 'worker')} each, ${formatCount(observers, 'observer')}`
   const reading = `in tenant ${tenant}, transport ${transport}, ${tokens ? 'with' : 'without'} tokens`
   const messages = `${size}-byte messages${keys ? ' with idempotency keys' : ''}${linger ? `, linger ${linger} ms` : ''}`
   const timing = `${duration} s each, ${warmup} s warm-up, p99 limit ${maxP99} ms`
   return [
     ['Machine', describeMachine(machine)],
-    ['Nodes', server.length > 0 ? `already running at ${server.join(', ')}` : own + environment],
+    ['Nodes', server.length > 0 ? `already running at ${server.join(', ')}` : startedNodes + environment],
     ['Subscribers', `${whole(subscribers)} on ${formatCount(channels, 'channel')} ${reading}`],
     ['Publishers', `${whole(publishers)} connected to ${formatCount(through, 'node')}, ${messages}`],
     ['Steps', `${timing}, ${formatCount(generators, 'load generator')}`],
@@ -128,6 +128,7 @@ export const tabulateNodes = (result: BenchResult): Table => {
   return nodes.some(({ memoryMiB }) => memoryMiB > 0) ? [titles, ...rows] : []
 }
 
+/** Returns a table with one row for each metric that was compared with the baseline. */
 export const tabulateComparisons = ({ comparisons, settings }: Judged): Table => {
   const rows = comparisons.map(({ rate, figure, before, now, change, noise, verdict }) => [
     nameFigure(figure, settings) + (rate === undefined ? '' : ` at ${formatFigure(rate)}/s`),
@@ -188,7 +189,7 @@ const describeReplicas = (steps: readonly Step[]): string => {
 
 /** Describes the maximum latency. With `--kill`, gives separate values for before and after the node was killed. */
 const describePause = (steps: readonly Step[], { duration }: Settings): string => {
-  const parts = steps.flatMap(({ course, killMs }) => {
+  const intervals = steps.flatMap(({ course, killMs }) => {
     if (!killMs) return []
     return course.map((ms, i) => {
       const intervalEndMs = ((i + 1) * duration * 1000) / course.length
@@ -196,14 +197,14 @@ const describePause = (steps: readonly Step[], { duration }: Settings): string =
     })
   })
   const intro = 'The maximum latency was'
-  if (parts.length === 0) return `${intro} ${formatFigure(Math.max(...collect(steps, 'max ms')))} ms.`
+  if (intervals.length === 0) return `${intro} ${formatFigure(Math.max(...collect(steps, 'max ms')))} ms.`
 
-  const formatLongest = (some: typeof parts): string => {
-    const longestMs = Math.max(0, ...some.map(({ ms }) => ms))
+  const formatLongest = (selected: typeof intervals): string => {
+    const longestMs = Math.max(0, ...selected.map(({ ms }) => ms))
     return longestMs > 0 ? `${formatFigure(longestMs)} ms` : 'unknown'
   }
-  const before = formatLongest(parts.filter(({ isBefore }) => isBefore))
-  const after = formatLongest(parts.filter(({ isBefore }) => !isBefore))
+  const before = formatLongest(intervals.filter(({ isBefore }) => isBefore))
+  const after = formatLongest(intervals.filter(({ isBefore }) => !isBefore))
   return `A node was killed during the last step. ${intro} ${before} before the kill, and ${after} after it.`
 }
 
@@ -282,19 +283,18 @@ export const listNotes = (result: Judged): readonly string[] => {
 
 /** Summarizes a result in one sentence: the throughput, the latency and the bottleneck. */
 export const summarize = (result: BenchResult): string => {
-  const { workload, nodes, subscribers, maxP99, rate } = result.settings
+  const { workload, nodes, subscribers } = result.settings
   if (result.runs.some(({ faults }) => isFaulty(faults)))
     return 'No result: messages were lost, duplicated or reordered.'
   if (hasCrash(result)) return 'No result: a node crashed.'
 
   // Describe the throughput and the latency.
   const run = findTypical(result)
-  const best = findBest(run)
   const headline = findHeadline(result) as Step
   const steps = selectRows(result).find((row) => row.includes(headline)) ?? [headline]
   const [amount, p50, p99] = (['messages/s', 'p50 ms', 'p99 ms'] as const).map((each) => formatMedian(steps, each))
   const verb = subscribers > 0 ? 'delivered' : 'acknowledged'
-  const did = workload === 'connect' ? `accepted ${amount} subscribers` : `${verb} ${amount} messages`
+  const achievement = workload === 'connect' ? `accepted ${amount} subscribers` : `${verb} ${amount} messages`
   const replicas = steps.some((step) => step.replicas.some((n) => n !== nodes))
     ? `, with ${describeReplicas(steps)}`
     : ''
@@ -302,15 +302,22 @@ export const summarize = (result: BenchResult): string => {
   const warning = hasFailed(run) ? `${scope} failed (${headline.overload}). In the last step, ` : ''
   const theCluster = warning ? 'the cluster' : 'The cluster'
   const subject = hasUnlistedNodes(result.settings, steps) ? theCluster : formatCount(nodes, 'node')
-  const sentence = `${warning}${subject} ${did} per second at p50 ${p50} ms and p99 ${p99} ms${replicas}`
+  const sentence = `${warning}${subject} ${achievement} per second at p50 ${p50} ms and p99 ${p99} ms${replicas}`
 
-  // Name the bottleneck, judging by the failed steps just above the best rate.
-  const bestRate = best?.rate ?? 0
+  return warning ? `${sentence}.` : `${sentence}${describeLimit(run, result.settings)}.`
+}
+
+/**
+ * Returns a clause that names what limited a run, such as `; the limit was a growing backlog`. It is derived from the
+ * failed steps just above the highest sustained rate. Returns '' if no such step has failed.
+ */
+const describeLimit = (run: Run, { maxP99, rate }: Settings): string => {
+  const bestRate = findBest(run)?.rate ?? 0
   const failed = run.steps
     .filter((step) => step.overload && step.overload !== 'brief stall')
     .filter((step) => step.rate > bestRate)
     .toSorted((a, b) => a.rate - b.rate)
-  if (!failed[0] || warning) return `${sentence}.`
+  if (!failed[0]) return ''
   const nearest = failed.slice(0, searchLimits.failuresMax)
   const { bottleneck, overload, otherCores } = nearest.find((step) => step.bottleneck) ?? failed[0]
   const symptoms: Record<string, string> = { backlog: 'a growing backlog', unconfirmed: 'failed publishes' }
@@ -318,7 +325,7 @@ export const summarize = (result: BenchResult): string => {
   const limit = overload === 'evicted' ? 'retention' : (bottleneck ?? symptom)
   const where = rate === 'search' ? '' : `at a target of ${formatFigure(failed[0].rate)}/s, `
   const others = otherCores > 0 ? `, and other programs were using ${otherCores.toFixed(1)} cores` : ''
-  return `${sentence}; ${where}the limit was ${limit}${others}.`
+  return `; ${where}the limit was ${limit}${others}`
 }
 
 /**

@@ -131,7 +131,7 @@ export class Runner {
   readonly #result = { steps: [] as Step[], checked: 0, unchecked: 0, faults: noFaults(), died: [] as string[] }
   readonly #urls: readonly string[]
   #firstUsages: readonly NodeUsage[] = []
-  #disturbed = 0
+  #disturbedRepeats = 0
   #overload: OverloadResult | undefined
 
   constructor(
@@ -142,6 +142,9 @@ export class Runner {
     this.#urls = options.cluster?.urls ?? settings.server
   }
 
+  /**
+   * Runs all load steps, and ends the load generators. A delivery error ends the run early, and appears in `faults`.
+   */
   async run(): Promise<Run> {
     try {
       await this.#runSteps()
@@ -153,6 +156,10 @@ export class Runner {
     return { ...this.#result, ...(this.#overload && { overload: this.#overload }) }
   }
 
+  /**
+   * Connects the clients and warms up. Then measures the given rates, or searches for the highest sustainable rate (the
+   * capacity). With `--overload`, a last step offers a multiple of the capacity.
+   */
   async #runSteps(): Promise<void> {
     const { settings, options } = this
     const { rate, warmup, kill, overload, overloadDuration = 0 } = settings
@@ -172,12 +179,12 @@ export class Runner {
       capacity = await searchRate((each) => this.#keepsUp(each), first)
       // The load step in which a node is killed runs at half the highest sustained rate, so that the remaining nodes
       // have capacity for the killed node's clients.
-      if (kill && capacity > 0) await this.#step(capacity / 2, true)
+      if (kill && capacity > 0) await this.#runStep(capacity / 2, true)
     } else {
       capacity = rate.at(-1) ?? 0
       for (const [i, each] of rate.entries()) {
         const isLast = i === rate.length - 1
-        await this.#step(each, kill && isLast)
+        await this.#runStep(each, kill && isLast)
       }
     }
 
@@ -192,17 +199,21 @@ export class Runner {
    * failure, since the load itself may be its cause.
    */
   async #keepsUp(rate: number, excusesPause = true): Promise<boolean> {
-    const { overload, otherCores } = await this.#step(rate, false, excusesPause)
+    const { overload, otherCores } = await this.#runStep(rate, false, excusesPause)
     if (overload === 'brief stall') return this.#keepsUp(rate, false)
     if (!overload) return true
 
-    const mayRepeat = otherCores > 0 && this.#disturbed < searchLimits.disturbedMax
+    const mayRepeat = otherCores > 0 && this.#disturbedRepeats < searchLimits.disturbedMax
     if (!mayRepeat) return false
-    this.#disturbed++
+    this.#disturbedRepeats++
     return this.#keepsUp(rate)
   }
 
-  async #step(rate: number, hasKill: boolean, excusesPause = false): Promise<Step> {
+  /**
+   * Measures one load step, adds it to the result and reports it to `onStep`. With `excusesPause`, a step whose p99 was
+   * too high only because of one short pause is marked as a `brief stall`.
+   */
+  async #runStep(rate: number, hasKill: boolean, excusesPause = false): Promise<Step> {
     this.options.onPhase(`measuring at ${rate.toLocaleString('en-US')} per second`)
     let step = await this.#measure(rate, this.settings.duration, hasKill)
     const isBriefStall = step.overload === 'p99 too high' && isOnePause(step.course, this.settings.maxP99)
@@ -224,7 +235,7 @@ export class Runner {
 
     // Generate the load, and wait for the outstanding messages.
     const startAt = clock() + leadMs
-    const killing = hasKill ? this.#killAfter(leadMs + seconds * 500) : undefined
+    const killing = hasKill ? this.#killAfter(leadMs + (seconds * 1000) / 2) : undefined
     const laterRate = capacity && capacity / 2
     const offered = await this.#generators.call('offer', () => ({ rate, seconds, startAt, laterRate }))
     const ledger = mergeLedgers(offered)
@@ -266,7 +277,7 @@ export class Runner {
     const isFallingBehind = !hasKill && hasGrowingBacklog(course, seconds)
     if (hasSkipped || isFallingBehind) overload = 'backlog'
     if (countEvents(timelines, ['rejected', 'unknown']) > 0) overload = 'unconfirmed'
-    const hasEvicted = this.#check(counts, ledger)
+    const hasEvicted = this.#addDeliveryChecks(counts, ledger)
     if (hasEvicted) overload = 'evicted'
     if (capacity) this.#overload = judgeOverload(timelines, capacity, rate, seconds / 2)
 
@@ -309,19 +320,20 @@ export class Runner {
   }
 
   /**
-   * Adds the counts of checked, lost, duplicated and reordered messages from one load step to the totals of the
-   * benchmark run. Returns true if the nodes evicted messages before subscribers could read them.
+   * Adds the delivery checks of one load step to the totals of the run. Throws `Faulty` if a message was lost,
+   * duplicated or reordered. Returns true if the nodes evicted messages before subscribers could read them.
    */
-  #check(counts: readonly Counts[], { published, failed }: Ledger): boolean {
+  #addDeliveryChecks(counts: readonly Counts[], { published, failed }: Ledger): boolean {
     const result = this.#result
     const settings = this.settings
     const { workload, subscribers, channels } = settings
-    const read = new Set(upTo(subscribers).flatMap((id) => listChannels(settings, id)))
+    const subscribedChannels = new Set(upTo(subscribers).flatMap((id) => listChannels(settings, id)))
     const evictedBefore = result.faults.evicted
     result.faults = sumFaults(counts.map(({ faults }) => faults))
     if (workload !== 'connect') result.checked += sum(counts.map(({ delivered }) => delivered))
     const confirmed = published.map((count, lane) => count - (failed.get(lane)?.size ?? 0))
-    if (workload !== 'catch-up') result.unchecked = sum(confirmed.filter((_, lane) => !read.has(lane % channels)))
+    if (workload !== 'catch-up')
+      result.unchecked = sum(confirmed.filter((_, lane) => !subscribedChannels.has(lane % channels)))
     if (isFaulty(result.faults)) throw new Faulty()
     return result.faults.evicted > evictedBefore
   }
@@ -343,6 +355,10 @@ const mergeLedgers = (all: readonly Ledger[]): Ledger => ({
   failed: new Map(all.flatMap(({ failed }) => [...failed])),
 })
 
+/**
+ * Computes a node's rates and CPU usage from two readings that are `elapsedMs` apart. These are NaN if the node has
+ * restarted in between.
+ */
 const compareUsages = (url: string, before: NodeUsage, after: NodeUsage, elapsedMs: number): NodeLoad => {
   const perMs = (name: 'published' | 'delivered' | 'cpuMs'): number =>
     before.incarnation === after.incarnation ? (after[name] - before[name]) / elapsedMs : Number.NaN

@@ -37,9 +37,9 @@ const growth = { share: 0.01, floorMs: 20 }
  * first and the last fifth of `course` are compared, so that one short pause does not count as a backlog.
  */
 export const hasGrowingBacklog = (course: readonly number[], seconds: number): boolean => {
-  const known = course.filter((ms) => ms > 0)
-  const fifth = Math.ceil(known.length / 5)
-  const rise = Math.min(...known.slice(-fifth)) - Math.min(...known.slice(0, fifth))
+  const latencies = course.filter((ms) => ms > 0)
+  const fifth = Math.ceil(latencies.length / 5)
+  const rise = Math.min(...latencies.slice(-fifth)) - Math.min(...latencies.slice(0, fifth))
   return rise > Math.max(growth.floorMs, growth.share * seconds * 1000)
 }
 

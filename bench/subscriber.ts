@@ -44,7 +44,7 @@ export interface BenchSubscription {
   onMessage(mark: Mark, arrivedAt: number): void
 }
 
-/** Subscribes through the client library. */
+/** Subscribes through the client library. Each message is checked for its order, and then passed to `onMessage`. */
 export const subscribeWith = (client: Client, { channels, check, onMessage }: BenchSubscription): BenchSubscriber => {
   const subscribed: NodeEvent[] = []
   const onStatus = (status: SubscriptionStatus): void => {
@@ -124,6 +124,9 @@ export class MinimalSubscriber implements BenchSubscriber {
     return this.route.servers[this.#failures % this.route.servers.length] ?? ''
   }
 
+  /**
+   * Opens a WebSocket or an SSE connection, or sends the next poll, to the current node and from the current cursor.
+   */
   #connect(): void {
     const { open, tenant, transport, token = '' } = this.route
     const { channels } = this.subscription
@@ -142,6 +145,7 @@ export class MinimalSubscriber implements BenchSubscriber {
     else this.#io = fetch('/poll', { cursor: this.#cursor, timeout: this.#isReady ? pollSeconds : 0, limit: 1000 })
   }
 
+  /** Handles a network event: reads the received messages, and polls again after a response. Fails over on an error. */
   #receive(input: NetworkInput): void {
     if (input.type === 'frames') this.#read(input.texts)
     else if (input.type === 'response' && input.reply.status === 200) {

@@ -39,7 +39,9 @@ export const readProcess = (pid: number | undefined): ProcessUsage | undefined =
       .replace(/^.*\)\s/s, '')
       .split(' ')
     const resident = /^VmRSS:\s+(\d+) kB$/m.exec(read('status'))?.[1]
-    const ticks = Number(fields[11]) + Number(fields[12])
+    const userTicks = Number(fields[11])
+    const systemTicks = Number(fields[12])
+    const ticks = userTicks + systemTicks
 
     // Some Linux kernels have no `children` file in /proc. The process is then treated as having no child processes.
     const list = `task/${pid}/children`
@@ -78,6 +80,7 @@ export const readUsage = async (url: string, pid: number | undefined, seconds: n
     return values.length > 0 ? sum(values) : Number.NaN
   }
 
+  // A `process` label shows that the node has workers. Its CPU metric is then refreshed too rarely for a short step.
   const isStale = seconds <= workerMetricsSeconds && text.includes('process="')
   return {
     incarnation: `${pid ?? start}`,

@@ -101,6 +101,7 @@ const secret = randomBytes(32).toString('hex')
 const apiKey = randomBytes(32).toString('hex')
 const bearer = (token: string, auth: string): string => (auth === 'jwt' ? `Authorization: Bearer ${token}\r\n` : '')
 
+/** Describes Carillon as a server to compare: a local cluster with these numbers of nodes and of workers per node. */
 const carillon = (name: string, nodes: number, workers = 0, auth = 'none'): ComparedServer => ({
   name,
   async start() {
@@ -213,7 +214,8 @@ const redis: ComparedServer = {
  */
 const generate = (server: ComparedServer, port: number, load: ComparedLoad) => {
   const { publishers, channels, subscribers, transport, size } = load
-  const message = `{"text":"${'x'.repeat(size - 23)}",${ending}}`
+  const envelopeBytes = `{"text":"",${ending}}`.length
+  const message = `{"text":"${'x'.repeat(size - envelopeBytes)}",${ending}}`
   const sockets = new Set<Socket>()
   const counts = { published: 0, delivered: 0 }
 
@@ -354,6 +356,7 @@ const comparisons = {
   },
 }
 
+/** Measures every load of the named comparison on each of its servers, and prints the CPU times as a table. */
 const compare = async (name: keyof typeof comparisons, seconds: Seconds): Promise<void> => {
   const { servers, loads } = comparisons[name]
   const rows: string[][] = []
