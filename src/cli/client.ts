@@ -44,17 +44,21 @@ const tokenHint = '\nSet CARILLON_TOKEN to a token or an API key. To sign a toke
 
 const startHint = '\nStart a local cluster with `carillon cluster`, or connect to a running one with --server URL.'
 
+/**
+ * Converts an error of the client library to a `CommandError` with advice for the user. The exit code is 3 if no node
+ * was reachable, and otherwise 1. `where` may supply a note to append. Other errors are returned unchanged.
+ */
 export const failureFor = (error: unknown, where?: Where): unknown => {
   if (!(error instanceof CarillonError)) return error
   const location = where?.(error)
   const needsToken = error instanceof RefusedError && error.code === 'unauthorized' && tokenOfUser() === undefined
   const message = needsToken ? `${error.server} refused: authentication is required` : error.message
   const hint = needsToken ? tokenHint : ''
-  const words = location === undefined ? hint : ` (${location})`
+  const suffix = location === undefined ? hint : ` (${location})`
   const isDown =
     error instanceof UnreachableError && error.reason.split('; ').every((why) => why.includes('connection refused'))
   const exitCode = error.code === 'unreachable' ? 3 : 1
-  return new CommandError(exitCode, message + words + (isDown ? startHint : ''), { cause: error })
+  return new CommandError(exitCode, message + suffix + (isDown ? startHint : ''), { cause: error })
 }
 
 /**
@@ -62,20 +66,20 @@ export const failureFor = (error: unknown, where?: Where): unknown => {
  * attempt to reconnect has failed, too.
  */
 export const statusReporter = (channels: readonly string[]): ((status: SubscriptionStatus) => void) => {
-  let at = ''
-  let waits = 0
+  let connectedServer = ''
+  let waitCount = 0
   return (status) => {
     if (status.type === 'ended') return
     if (status.type === 'waiting') {
-      waits++
-      if (waits === 2) say(`carillon: reconnecting: ${status.server}: ${status.reason}`)
+      waitCount++
+      if (waitCount === 2) say(`carillon: reconnecting: ${status.server}: ${status.reason}`)
       return
     }
     const { server } = status
-    if (at === '') say(`carillon: subscribed to ${channels.join(', ')} at ${server}`)
-    else if (at !== server || waits > 1) say(`carillon: reconnected to ${server}`)
-    at = server
-    waits = 0
+    if (connectedServer === '') say(`carillon: subscribed to ${channels.join(', ')} at ${server}`)
+    else if (connectedServer !== server || waitCount > 1) say(`carillon: reconnected to ${server}`)
+    connectedServer = server
+    waitCount = 0
   }
 }
 

@@ -6,10 +6,11 @@ import { numberFrom } from './flags.js'
 import { checkCoverage, createSurveyCommand, formatTables, type InspectFlags, inspect } from './inspect.js'
 import { joinBlocks, print } from './terminal.js'
 
+/** Runs `carillon clients`: prints the connected clients and their recent events, as tables or as JSON. */
 const clients = async (flags: InspectFlags & { readonly user?: string }): Promise<void> => {
   const list = await inspect<ClientList>('/clients', flags, { user: flags.user })
-  const isClean = flags.user !== undefined && list.events.every(({ user }) => user === undefined)
-  const note = isClean ? ['No recent refusals, gaps or disconnects for this user.'] : []
+  const hasNoUserEvents = flags.user !== undefined && list.events.every(({ user }) => user === undefined)
+  const note = hasNoUserEvents ? ['No recent refusals, gaps or disconnects for this user.'] : []
   const lines = joinBlocks([describeTotal(list)], formatTables(clientTable(list), eventTable(list)), note)
   await print(flags.json ? JSON.stringify(list) : lines.join('\n'))
   checkCoverage(list)

@@ -34,19 +34,26 @@ const stoppedMs = 8000
  */
 const program = process.env['npm_command'] ? 'npx --no-install carillon' : 'carillon'
 
-/** Returns example commands with the options for this cluster. */
-const hints = (urls: readonly string[], { auth, apiKey: key, example }: Partial<Options>, joining: string): string => {
+/**
+ * Returns the text that tells the user what to try next: a page to open, commands to subscribe and publish, and
+ * `joining`, the command that adds a node.
+ */
+const hints = (
+  urls: readonly string[],
+  { auth, apiKey: key, example }: Partial<Options>,
+  joinCommand: string,
+): string => {
   const isDefault = urls.every((url, i) => url === localServers[i])
-  const server = isDefault ? '' : ` --server ${urls.join(',')}`
+  const serverFlag = isDefault ? '' : ` --server ${urls.join(',')}`
   const advice = key ? `export CARILLON_TOKEN=${key}` : 'set CARILLON_TOKEN to a key from --api-key-file'
-  const token = auth === undefined || auth === 'none' ? '' : `\nThese commands need an API key: ${advice}`
+  const tokenHint = auth === undefined || auth === 'none' ? '' : `\nThese commands need an API key: ${advice}`
   return [
-    token === '' || example ? `Open the live demo: ${urls[0]}/example` : `Open the status page: ${urls[0]}`,
+    tokenHint === '' || example ? `Open the live demo: ${urls[0]}/example` : `Open the status page: ${urls[0]}`,
     'Or run these commands in two other terminals, from this directory:',
-    `  ${program} subscribe hello${server}`,
-    `  ${program} publish hello hi${server}${token}`,
+    `  ${program} subscribe hello${serverFlag}`,
+    `  ${program} publish hello hi${serverFlag}${tokenHint}`,
     'Add a node:',
-    `  ${joining}`,
+    `  ${joinCommand}`,
   ].join('\n')
 }
 
@@ -141,6 +148,10 @@ const useKey = async ({ apiKey = '', apiKeyFile = '' }: Partial<Options>): Promi
   if (key) process.env['CARILLON_TOKEN'] = key
 }
 
+/**
+ * Runs `carillon cluster`: starts the nodes and prints their URLs and hints. The nodes are stopped when a signal
+ * arrives, or when one of them fails to start.
+ */
 const cluster = async (flags: ClusterFlags): Promise<void> => {
   ignoreClosedOutput()
   const given = givenOptions(flags, process.env)
@@ -160,18 +171,27 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
     join: placements.map(({ peerPort }) => `${host}:${peerPort}`),
   }
   const secret = plans[0]?.env?.[toVariableName('secret')] ?? ''
-  const own = { ...shared, ...addresses, secret, ...(shared.jetstream && { join: [] }), logLevel: 'info' as const }
-  const joining = prepareJoining({ ...own, stateFile: '' }, `node-${placements.length + 1}`)
+  const joinerOptions = {
+    ...shared,
+    ...addresses,
+    secret,
+    ...(shared.jetstream && { join: [] }),
+    logLevel: 'info' as const,
+  }
+  const joinCommand = prepareJoining({ ...joinerOptions, stateFile: '' }, `node-${placements.length + 1}`)
   await useKey(shared)
 
   // Start the nodes with `--trial`, which adds buttons for stopping nodes to their example page.
-  const trial = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
-  const { cluster: nodes, failed } = runNodes(trial, (message) => void stopForExample(nodes, message as StopRequest))
+  const trialPlans = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
+  const { cluster: nodes, failed } = runNodes(
+    trialPlans,
+    (message) => void stopForExample(nodes, message as StopRequest),
+  )
   const ended = askedToEnd(nodes)
   for (const { name, url } of plans) await print(`${name}  ${url}`)
 
   const watching = new AbortController()
-  void watchViews(nodes.urls, hints(nodes.urls, shared, joining), watching.signal)
+  void watchViews(nodes.urls, hints(nodes.urls, shared, joinCommand), watching.signal)
   try {
     const exitCode = await Promise.race([ended, failed])
     say('carillon: stopping the nodes')

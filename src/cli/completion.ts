@@ -3,6 +3,7 @@ import { Argument, type Command } from 'commander'
 import { createCommand } from './flags.js'
 import { print } from './terminal.js'
 
+/** Returns the words that a shell can complete for one command, and a short description without special characters. */
 const listWords = (command: Command) => {
   const [summary = ''] = command.description().split('. ')
   return {
@@ -18,6 +19,7 @@ const listWords = (command: Command) => {
 
 type Words = ReturnType<typeof listWords>
 
+/** Returns the completion script for Bash. It falls back to file names if no command or flag matches. */
 const bash = (commands: readonly Words[]): string => `_carillon() {
   local word=\${COMP_WORDS[COMP_CWORD]} words
   case "$COMP_CWORD:\${COMP_WORDS[1]}" in
@@ -29,6 +31,7 @@ ${commands.map(({ names, options, choices }) => `    *:${names.join('|*:')}) wor
 }
 complete -F _carillon carillon`
 
+/** Returns the completion script for fish: one `complete` line for each command, argument choice and flag. */
 const fish = (commands: readonly Words[]): string =>
   [
     'complete -c carillon -f',

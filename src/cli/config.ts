@@ -33,6 +33,7 @@ import { CommandError, print, say } from './terminal.js'
 
 const formatLine = (name: OptionName, value: unknown): string => `${kebab(name)} = ${JSON.stringify(value)}`
 
+/** Describes the allowed values of an option, such as `1 to 100`. Returns '' if it has no choices or numeric range. */
 const describeLimits = (name: OptionName): string => {
   const { kind, min, max, choices } = specOf(name)
   if (choices) return choices.join(', ')
@@ -72,15 +73,16 @@ export const effectiveConfig = (options: Options, sources: Sources): string =>
     })
     .join('\n')
 
-const cell = (text: string): string => text.replaceAll('|', '\\|').replaceAll('*', '\\*')
+const escapeCell = (text: string): string => text.replaceAll('|', '\\|').replaceAll('*', '\\*')
 
+/** Returns an option's row in the Markdown table: its flag (or variable, for a secret), default, range and help. */
 const formatRow = (name: OptionName): string => {
   const { secret, default: value } = specOf(name)
   const flag = secret ? `\`${toVariableName(name)}\`` : `\`--${kebab(name)}\``
   const shown = typeof value === 'boolean' || Array.isArray(value) ? '' : shownValue(name, value as string | number)
   const unit = choosePlaceholder(name) === 'seconds' ? ' s' : ''
-  const defaultCell = shown === '' ? '' : `${cell(shown)}${unit}`
-  return `| ${flag} | ${defaultCell} | ${cell(describeLimits(name))} | ${cell(formatHelp(name))} |`
+  const defaultCell = shown === '' ? '' : `${escapeCell(shown)}${unit}`
+  return `| ${flag} | ${defaultCell} | ${escapeCell(describeLimits(name))} | ${escapeCell(formatHelp(name))} |`
 }
 
 /** The options that most deployments set. */
@@ -115,7 +117,8 @@ export const optionTable = (): string => {
   return ['## Common options\n', formatOptionTable('Option', common), '## More options\n', ...others].join('\n')
 }
 
-const isOpen = (address: string): boolean => {
+/** True if other machines can connect to this `host:port`, because its host is not a loopback address. */
+const isPublicAddress = (address: string): boolean => {
   const parsed = parseAddress(address)
   return parsed !== undefined && !isLoopback(parsed.host)
 }
@@ -133,16 +136,17 @@ const secretFiles = [
   'webhookSecretFile',
 ] as const
 
-const isReadableByAll = (file: string): boolean => file !== '' && (statSync(file).mode & 0o004) !== 0
+const readableByOthers = 0o004
+const isReadableByAll = (file: string): boolean => file !== '' && (statSync(file).mode & readableByOthers) !== 0
 
 /** Checks the options for production use, and yields one text per problem, each with its remedy. */
 function* findProblems(options: Options): Generator<string> {
   const { auth, listen, peerListen, adminListen, tlsCert, jetstream, join, observe, jwksUrl, jwtKeyFile } = options
   if (auth === 'none')
     yield 'authentication is off, so anyone can publish and subscribe: use --auth jwt, or --auth trytond=URL for Tryton sessions'
-  if (isOpen(listen) && tlsCert === '')
+  if (isPublicAddress(listen) && tlsCert === '')
     yield 'client traffic is not encrypted: set --tls-cert and --tls-key, or listen on 127.0.0.1 behind a TLS proxy'
-  if (jetstream === '' && isOpen(peerListen) && tlsCert === '')
+  if (jetstream === '' && isPublicAddress(peerListen) && tlsCert === '')
     yield 'peer traffic is not encrypted: set --tls-cert, --tls-key and --peer-ca, or use a private network'
 
   if (jetstream === '' && join.length + observe.length === 0)
@@ -163,7 +167,7 @@ function* findProblems(options: Options): Generator<string> {
   if (usesPublicKeys && options.jwtAudience === '')
     yield 'tokens issued for other applications are accepted: set --jwt-audience'
   if (options.publishRate === 0) yield 'publishing has no rate limit: set --publish-rate'
-  if (isOpen(adminListen))
+  if (isPublicAddress(adminListen))
     yield 'the admin port has no authentication: bind --admin-listen to 127.0.0.1, or protect the port with a firewall'
   if (options.corsOrigin.includes('*') || options.allowHost.includes('*'))
     yield 'any website can use the node: list your sites in --cors-origin and --allow-host instead of *'
@@ -185,13 +189,14 @@ const otherVariables = ['CARILLON_SERVER', 'CARILLON_TENANT', 'CARILLON_CONFIG',
  * may define their own.
  */
 const warnOfVariables = (environment: Environment): void => {
-  const known = [...optionNames.map(toVariableName), ...otherVariables]
+  const knownNames = [...optionNames.map(toVariableName), ...otherVariables]
   for (const name of Object.keys(environment)) {
-    if (!name.startsWith('CARILLON_') || known.includes(name)) continue
-    say(`carillon: unknown environment variable ${name}${didYouMean(name, known)}`)
+    if (!name.startsWith('CARILLON_') || knownNames.includes(name)) continue
+    say(`carillon: unknown environment variable ${name}${didYouMean(name, knownNames)}`)
   }
 }
 
+/** Returns a node's effective options. Ends the command if an option or a secret file is invalid. */
 const checkedOptions = async (flags: GivenFlags): Promise<Options> => {
   try {
     const options = resolveOptions(givenOptions(flags, process.env))
@@ -207,6 +212,7 @@ interface ConfigFlags extends GivenFlags {
   readonly production?: boolean
 }
 
+/** Prints each setting that is unsafe in production, and ends the command with status 1 if there is any. */
 const checkForProduction = async (options: Options): Promise<void> => {
   const missing = missingForProduction(options)
   if (missing.length === 0) return
@@ -214,15 +220,19 @@ const checkForProduction = async (options: Options): Promise<void> => {
   throw new CommandError(1, 'the configuration is not ready for production')
 }
 
-const config = async (what: string, flags: ConfigFlags): Promise<void> => {
-  if (what === 'default') {
+/**
+ * Runs `carillon config`. The action `default` prints the defaults. The actions `show` and `check` both validate the
+ * options, and `show` also prints them with their sources.
+ */
+const config = async (action: string, flags: ConfigFlags): Promise<void> => {
+  if (action === 'default') {
     const text = flags.markdown ? optionTable() : defaultConfig()
     return print(text.trimEnd())
   }
 
   const options = await checkedOptions(flags)
   warnOfVariables(process.env)
-  if (what === 'show') return print(effectiveConfig(options, listSources(flags, process.env)).trimEnd())
+  if (action === 'show') return print(effectiveConfig(options, listSources(flags, process.env)).trimEnd())
   if (flags.production) await checkForProduction(options)
   say('carillon: the configuration is valid')
 }

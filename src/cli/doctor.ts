@@ -74,7 +74,8 @@ type ReportedNode = Pick<NodeStatus['members'][number], 'id' | 'name' | 'url' | 
 
 type ClusterAnswer = DoctorReport | CarillonError
 
-const withheld = new CarillonError(
+/** Stands in for the response of a node that was not asked, because the token would have been sent without TLS. */
+const skippedWithoutTls = new CarillonError(
   'forbidden',
   'Nodes without TLS were skipped to protect the token. To check them, add one to --server.',
 )
@@ -86,7 +87,7 @@ const withheld = new CarillonError(
  */
 const fetchReport = async (url: string, namedBy: string, timeoutMs: number): Promise<ClusterAnswer> => {
   const losesTls = namedBy.startsWith('https:') && !url.startsWith('https:')
-  if (tokenOfUser() && losesTls) return withheld
+  if (tokenOfUser() && losesTls) return skippedWithoutTls
   try {
     return JSON.parse((await askCluster([url], timeoutMs)).text)
   } catch (error) {
@@ -100,7 +101,10 @@ const fetchRelayed = (url: string, timeoutMs: number): Promise<readonly DoctorRe
     .then(({ text }) => JSON.parse(text).nodes ?? [])
     .catch(() => [])
 
-/** True if the node responds, but shows its state only to admins. */
+/**
+ * True if the node responds, but shows its state only to admins. It then either refuses the request, or sends a reduced
+ * report, which has no `counters`.
+ */
 const isHidden = (answer: ClusterAnswer): boolean =>
   answer instanceof CarillonError
     ? answer.code === 'unauthorized' || answer.code === 'forbidden'
@@ -128,7 +132,9 @@ const describeUnreached = ({ name }: ReportedNode, error: CarillonError): Doctor
 }
 
 /**
- * Returns the findings about one node. `answer` is undefined if the node has no client URL, as with an embedded node.
+ * Returns the findings about one node. `member` is what the cluster reports about the node, and `answer` is the node's
+ * own response, or undefined if it has no client URL. Without a full report from the node itself, the findings rest on
+ * `member.state` alone.
  */
 const checkMember = (member: ReportedNode, answer: ClusterAnswer | undefined): readonly DoctorFinding[] => {
   const { name, state } = member
@@ -196,6 +202,7 @@ const checkLinks = ({ members }: NodeStatus): readonly DoctorFinding[] => {
   )
 }
 
+/** Reports the version that the nodes run, or a failure if they run different versions. */
 const checkVersions = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
   const versions = new Set(reports.flatMap(({ version }) => version ?? []))
   const names = reports.map(({ name }) => name).sort()
@@ -210,9 +217,9 @@ const checkVersions = (reports: readonly DoctorReport[]): readonly DoctorFinding
  * the old one.
  */
 const checkSecrets = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
-  const known = reports.filter(({ secret_fingerprint }) => secret_fingerprint !== undefined)
-  if (new Set(known.map(({ secret_fingerprint }) => secret_fingerprint)).size < 2) return []
-  const list = known.map(({ name, secret_fingerprint }) => `${name} ${secret_fingerprint}`).join(', ')
+  const withFingerprint = reports.filter(({ secret_fingerprint }) => secret_fingerprint !== undefined)
+  if (new Set(withFingerprint.map(({ secret_fingerprint }) => secret_fingerprint)).size < 2) return []
+  const list = withFingerprint.map(({ name, secret_fingerprint }) => `${name} ${secret_fingerprint}`).join(', ')
   const advice = [
     'Use the same --secret-file on all nodes. During a rotation, reload all nodes before you remove the old secret.',
     'To disconnect a node that you do not recognize, replace the secret on your nodes and reload them.',
@@ -229,6 +236,7 @@ const checkReplicas = ({ alone, refusals = [], warnings = [] }: DoctorReport): r
     ? [warning('There is only one node. Its messages are lost if it stops. See docs/operations/cluster.md.')]
     : []
 
+/** Warns if the other nodes lack the capacity to take over this node's subscribers should it fail. */
 const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: DoctorReport): readonly DoctorFinding[] => {
   const advice = 'Add a node, or raise the limits: see docs/operations/sizing.md.'
   const risk = `If ${name} fails, the other nodes lack capacity for about ${count} of its subscribers.`
@@ -244,6 +252,7 @@ const quotaAdvice = {
   revocations: 'Prefer short-lived tokens to revoking, or raise the heap size.',
 }
 
+/** Warns about each quota (for last values, purges or revocations) that this node has nearly used up. */
 const checkQuotas = ({ name, gauges }: DoctorReport): readonly DoctorFinding[] =>
   Object.entries(quotaAdvice).flatMap(([quota, advice]) => {
     const usage = gauges[`${quota}_usage`] ?? 0
@@ -256,20 +265,22 @@ type ClusterAnswers = Map<string, readonly ClusterAnswer[]>
 
 /** The number of concurrent requests sent to each given URL, so that they reach several nodes if the URL is a proxy. */
 const probes = 8
+/** A URL that a report lists belongs to one node, so one request is enough. */
+const requestsPerListedNode = 1
 
 /** Requests `/cluster` from every given URL, and from every node that a response lists. */
-const survey = async (given: readonly string[], timeoutMs: number): Promise<ClusterAnswers> => {
+const collectAnswers = async (given: readonly string[], timeoutMs: number): Promise<ClusterAnswers> => {
   const answers: ClusterAnswers = new Map(given.map((url) => [url, []]))
   const visit = async (url: string, namedBy: string, count: number): Promise<void> => {
     answers.set(url, [])
-    const own = await Promise.all(Array.from({ length: count }, () => fetchReport(url, namedBy, timeoutMs)))
-    if (given.includes(url) && own.some(isReport)) own.push(...(await fetchRelayed(url, timeoutMs)))
-    answers.set(url, own)
+    const urlAnswers = await Promise.all(Array.from({ length: count }, () => fetchReport(url, namedBy, timeoutMs)))
+    if (given.includes(url) && urlAnswers.some(isReport)) urlAnswers.push(...(await fetchRelayed(url, timeoutMs)))
+    answers.set(url, urlAnswers)
 
     const visits: Promise<void>[] = []
-    for (const node of own.filter(isReport).flatMap(nodesNamedBy)) {
+    for (const node of urlAnswers.filter(isReport).flatMap(nodesNamedBy)) {
       const isNew = node.url !== '' && !answers.has(node.url)
-      if (isNew) visits.push(visit(node.url, url, 1))
+      if (isNew) visits.push(visit(node.url, url, requestsPerListedNode))
     }
     await Promise.all(visits)
   }
@@ -283,12 +294,13 @@ const survey = async (given: readonly string[], timeoutMs: number): Promise<Clus
  */
 const checkClusters = (answers: ClusterAnswers): readonly DoctorFinding[] => {
   const clusters = new Set<{ url: string; ids: readonly string[]; names: readonly string[] }>()
-  for (const [url, own] of answers)
-    for (const answer of own) {
+  for (const [url, urlAnswers] of answers)
+    for (const answer of urlAnswers) {
       if (answer instanceof CarillonError || !answer.ready || !answer.view_ids?.length) continue
       // Compare ids, because separate clusters may use the same node names.
       const ids = [...answer.view_ids]
       const names = [...(answer.view?.members ?? [])]
+      // Merge this view with every cluster found so far that has a member in common with it.
       for (const other of clusters) {
         if (!other.ids.some((id) => ids.includes(id))) continue
         ids.push(...other.ids)
@@ -317,19 +329,22 @@ const checkNodes = (reports: readonly DoctorReport[], answers: ClusterAnswers): 
 
   return nodes.flatMap((node) => {
     const answer = answers.get(node.url)?.[0]
-    const own = reports.find(({ id }) => id === node.id)
+    const ownReport = reports.find(({ id }) => id === node.id)
     const isUnreached = node.state === 'alive' && answer instanceof CarillonError && !isHidden(answer)
-    return [...checkMember(node, own ?? answer), ...(isUnreached ? [describeUnreached(node, answer)] : [])]
+    return [...checkMember(node, ownReport ?? answer), ...(isUnreached ? [describeUnreached(node, answer)] : [])]
   })
 }
 
-/** Reports the failed requests to one URL. If other requests to it got a response, the URL itself is correct. */
-const checkRequests = (own: readonly ClusterAnswer[]): readonly DoctorFinding[] =>
-  own.flatMap((error) => {
+/**
+ * Reports each failed request among the answers from one URL. If all requests were unreachable, the advice is to start
+ * the node or fix the URL. Otherwise the URL is correct, and a node behind it is suspected.
+ */
+const checkRequests = (urlAnswers: readonly ClusterAnswer[]): readonly DoctorFinding[] =>
+  urlAnswers.flatMap((error) => {
     if (!(error instanceof CarillonError) || isHidden(error)) return []
     if (!(error instanceof UnreachableError)) return failure(error.message)
     const { reason } = error
-    if (own.every((each) => each instanceof UnreachableError))
+    if (urlAnswers.every((each) => each instanceof UnreachableError))
       return failure(`Cannot reach ${reason}. Start the node, or fix --server.${hintAtOverload(reason)}`)
     const advice = 'Others got a response, so a node behind this address may be hung, down or overloaded.'
     return failure(`A request ${isTimeout(reason) ? 'timed out' : 'failed'} through ${reason}. ${advice}`)
@@ -341,24 +356,29 @@ const checkReach = (
   reports: readonly DoctorReport[],
   answers: ClusterAnswers,
 ): readonly DoctorFinding[] => {
-  const known = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
+  const memberUrls = new Set(reports.flatMap(({ members }) => members.map(({ url }) => url)))
   const all = [...answers.values()].flat()
   const isReported = (node: ReportedNode): boolean => reports.some(({ id }) => id === node.id)
   const reportedUrls = reports.flatMap(nodesNamedBy).flatMap((node) => (isReported(node) ? node.url : []))
-  const unreported = [...answers].flatMap(([url, own]) => (reportedUrls.includes(url) ? [] : own))
+  const unreported = [...answers].flatMap(([url, urlAnswers]) => (reportedUrls.includes(url) ? [] : urlAnswers))
   const hidden = 'Some nodes were not checked, because they show their status only to admins.'
   const advice = 'Set CARILLON_TOKEN to an admin token, or connect from the same machine without a proxy.'
   return [
-    ...given.flatMap((url) => (known.has(url) ? [] : checkRequests(answers.get(url) ?? []))),
-    ...(all.includes(withheld) ? [warning(withheld.message)] : []),
-    ...(unreported.some((answer) => answer !== withheld && isHidden(answer)) ? [warning(`${hidden} ${advice}`)] : []),
+    ...given.flatMap((url) => (memberUrls.has(url) ? [] : checkRequests(answers.get(url) ?? []))),
+    ...(all.includes(skippedWithoutTls) ? [warning(skippedWithoutTls.message)] : []),
+    ...(unreported.some((answer) => answer !== skippedWithoutTls && isHidden(answer))
+      ? [warning(`${hidden} ${advice}`)]
+      : []),
   ]
 }
 
-/** Checks a running cluster from outside. Changes nothing. */
+/**
+ * Checks a running cluster from outside, and changes nothing. Collects the `/cluster` reports of all nodes, runs every
+ * check on them, and tests SSE at each given URL that responds. Returns the findings without duplicates.
+ */
 export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): Promise<readonly DoctorFinding[]> => {
   const timeoutMs = timeout * 1000
-  const answers = await survey(server, timeoutMs)
+  const answers = await collectAnswers(server, timeoutMs)
   const answering = server.filter((url) => answers.get(url)?.some((each) => !(each instanceof CarillonError)))
   // If no URL has responded, repeat the request so that it throws the same "unreachable" error as in the other
   // commands.
@@ -387,12 +407,12 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
   ]
 
   const count = new Set(reports.flatMap(nodesNamedBy).map(({ id }) => id)).size
-  const isWell = count > 0 && found.every(({ state }) => state !== 'error')
+  const isHealthy = count > 0 && found.every(({ state }) => state !== 'error')
   const subject = count === 2 ? 'Both nodes' : `All ${count} nodes`
   const summary = count === 1 ? 'The node is ready.' : `${subject} are ready and connected.`
   const events = await Promise.all(answering.map((url) => checkEvents(url, tenant, timeoutMs)))
   const findings = [
-    ...(isWell ? [ok(summary)] : []),
+    ...(isHealthy ? [ok(summary)] : []),
     ...found.toSorted((a, b) => Number(b.state === 'error') - Number(a.state === 'error')),
     ...events.filter((finding) => finding !== undefined),
   ]

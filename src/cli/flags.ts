@@ -8,6 +8,7 @@ import { brokenRule, kinds, parseBytes, parseNumber, parseOption, parseSeconds, 
 import { readText } from '../runtime/text-file.js'
 import { CommandError } from './terminal.js'
 
+/** Formats a number of bytes in the largest unit that divides it exactly, such as `64MiB`. */
 const formatSize = (bytes: number): string => {
   if (bytes === 0) return '0'
   if (bytes % 2 ** 30 === 0) return `${bytes / 2 ** 30}GiB`
@@ -26,6 +27,7 @@ export const shownValue = (name: OptionName, value: string | number): string => 
   return specOf(name).kind === 'bytes' ? formatSize(value) : String(value)
 }
 
+/** Returns the suffix ` (default: …)` for an option's help, or '' unless the default is a number or non-empty text. */
 const shownDefault = (name: OptionName): string => {
   const { default: value } = specOf(name)
   const isShown = typeof value === 'number' || (typeof value === 'string' && value !== '')
@@ -110,6 +112,7 @@ export interface ServerFlags {
   readonly timeout: number
 }
 
+/** Parses a comma-separated list of node URLs. Adds a missing `http://`, and removes trailing slashes. */
 export const parseServers = (text: string): readonly string[] =>
   splitList(text).map((item) => {
     const url = /^https?:\/\//.test(item) ? item : `http://${item}`
@@ -168,6 +171,7 @@ export const localServers = [7400, 7401, 7402].map((port) => `http://127.0.0.1:$
 export const createServerOption = (help: string): Option =>
   new Option('--server <url,…>', help).env('CARILLON_SERVER').argParser(parseServers)
 
+/** Adds the flags `--server` and `--timeout` to a command. `timeoutSeconds` is the default of `--timeout`. */
 export const addServerFlags = (command: Command, timeoutSeconds = 10): Command =>
   command
     .addOption(createServerOption('URLs of the nodes').default(localServers, 'local ports 7400 to 7402'))

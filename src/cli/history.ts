@@ -6,13 +6,17 @@ import { createClientCommand } from './flags.js'
 import { type InspectFlags, inspect } from './inspect.js'
 import { print, say } from './terminal.js'
 
-/** Prints the payload as it was published, because parsing it would change large numbers. */
+/**
+ * Formats a message as one line of text or JSON, with its time and sender. The payload is inserted as it was published,
+ * because parsing it would change large numbers.
+ */
 const formatLine = ({ time, sender, text }: HistoryPage['messages'][number], json: boolean): string => {
   const message = text.replace(/[\r\n]+/g, ' ')
   if (json) return `${JSON.stringify({ time, sender }).slice(0, -1)},"message":${message}}`
   return visible(`${time}  ${sender ?? '-'}  ${message}`)
 }
 
+/** Runs `carillon history`: requests a channel's retained messages page by page, and prints each message and gap. */
 const history = async (channel: string, flags: InspectFlags & { readonly from: string }): Promise<void> => {
   let count = 0
   let end: string | undefined

@@ -33,6 +33,7 @@ interface LocalPlacement {
   readonly observes: boolean
 }
 
+/** Returns `port` if it is free, or any free port if `port` is 0. Otherwise ends the command with advice. */
 const checkedPort = (port: number): Promise<number> =>
   freePort(port).catch(({ code }: NodeJS.ErrnoException) => {
     const problem = code === 'EADDRINUSE' ? 'is in use' : `cannot be used (${code})`

@@ -11,6 +11,7 @@ interface OccupancyFlags extends ServerFlags {
   readonly json: boolean
 }
 
+/** Runs `carillon occupancy`: prints the subscriber counts of the given channels and the status of the given users. */
 const occupancy = async (flags: OccupancyFlags): Promise<void> => {
   const { server: servers, tenant, channel: channels, user: users, timeout, json } = flags
   if (!channels && !users) throw new CommandError(2, 'specify --channel or --user')

@@ -27,22 +27,26 @@ const printers = (): PresenceOptions<object> => {
   }
 }
 
+/**
+ * Runs `carillon presence`. By default it prints the room's members once. With `--watch` or `--member` it keeps
+ * running, and prints the members after each change.
+ */
 const presence = async (room: string, flags: PresenceFlags): Promise<void> => {
   const { server: servers, tenant, timeout, member, info, state } = flags
   if ((info ?? state) && member === undefined) throw new CommandError(2, `--${info ? 'info' : 'state'} needs --member`)
-  const stays = flags.watch || member !== undefined
+  const keepsRunning = flags.watch || member !== undefined
   // Silence the client's `onError`, because the command itself prints the error that ends it.
-  const client = clientFor({ servers, tenant, discover: stays, onError: () => {} })
-  const listeners = stays ? { ...printers(), onStatus: statusReporter([`presence:${room}`]) } : {}
+  const client = clientFor({ servers, tenant, discover: keepsRunning, onError: () => {} })
+  const listeners = keepsRunning ? { ...printers(), onStatus: statusReporter([`presence:${room}`]) } : {}
   // On Ctrl-C, close the client before exiting, so that this member leaves the room immediately.
-  const release = onInterrupt(() => client.close())
+  const removeSignalHandlers = onInterrupt(() => client.close())
   try {
     const watched = client.presence<object>(room, { member, info, connectTimeoutMs: timeout * 1000, ...listeners })
     if (state) await awaitOutcome(watched.ready.then(() => watched.update(state)))
-    await awaitOutcome(stays ? watched.done : watched.ready)
-    if (!stays) await print(JSON.stringify({ count: watched.count, members: watched.members }))
+    await awaitOutcome(keepsRunning ? watched.done : watched.ready)
+    if (!keepsRunning) await print(JSON.stringify({ count: watched.count, members: watched.members }))
   } finally {
-    release()
+    removeSignalHandlers()
     await client.close()
   }
 }

@@ -78,6 +78,10 @@ class LinePublisher {
     setMaxListeners(0, this.#stop.signal)
   }
 
+  /**
+   * Publishes standard input until it ends. After a failure or Ctrl-C, throws a `CommandError` that lists the published
+   * lines and the lines with an unknown outcome, so that the user can resume.
+   */
   async run(): Promise<void> {
     const interrupt = (): void => {
       this.#stop.abort(new CommandError(130, 'interrupted'))
@@ -99,6 +103,10 @@ class LinePublisher {
     }
   }
 
+  /**
+   * Publishes each non-empty input line. Waits for the results after `batchMax` lines, and after each chunk of input.
+   * Throws at the first line that is not a JSON object.
+   */
   async #publishAll(): Promise<void> {
     for await (const lines of readLines(process.stdin)) {
       // Trimming also removes byte order marks, which appear in the middle of the input when files have been
@@ -120,7 +128,10 @@ class LinePublisher {
     }
   }
 
-  /** Waits for the results of all lines sent so far, and throws the first failure among them. */
+  /**
+   * Waits for the results of all lines sent so far, and prints the ids of the published lines. Then throws the first
+   * failure, if there was one.
+   */
   async #flush(): Promise<void> {
     const ids: string[] = []
     let failure: unknown
@@ -139,7 +150,7 @@ class LinePublisher {
 }
 
 /** Returns advice that names the idempotency key with which a publish of unknown outcome can be repeated safely. */
-const keyWords = (error: Error, given: string | undefined): string | undefined => {
+const describeKey = (error: Error, given: string | undefined): string | undefined => {
   const key = error instanceof UnknownOutcomeError ? (error.key ?? given) : given
   return key === undefined ? undefined : `idempotency key: ${key}`
 }
@@ -181,7 +192,7 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
   const onPublishRetry = (reason: string): void => say(`carillon: retrying for up to ${timeout} s: ${reason}`)
   // Skip node discovery for a single message, because the message is sent before discovery could finish.
   const client = clientFor({ servers, tenant, discover: json === undefined, onPublishRetry })
-  const terms = {
+  const publishOptions = {
     ack,
     minReplicas,
     timeoutMs: timeout * 1000,
@@ -190,14 +201,14 @@ const publish = async (channel: string, words: readonly string[], flags: Publish
   }
 
   const send = (text: string, signal?: AbortSignal): Promise<Published> =>
-    client.publishText(channels, text, { ...terms, signal })
+    client.publishText(channels, text, { ...publishOptions, signal })
   try {
     if (json === undefined) {
       if (process.stdin.isTTY) say('carillon: enter one JSON object per line; press Ctrl-D to finish')
       await new LinePublisher(send).run()
       return
     }
-    const { id, replicas } = await awaitOutcome(send(json), (error) => keyWords(error, key))
+    const { id, replicas } = await awaitOutcome(send(json), (error) => describeKey(error, key))
     if (process.stderr.isTTY) say(`carillon: published to ${channels} (replicas: ${replicas})`)
     await print(id)
   } finally {

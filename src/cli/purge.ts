@@ -11,6 +11,7 @@ interface PurgeFlags extends Pick<InspectFlags, 'server' | 'json' | 'timeout'> {
   readonly tenant: string
 }
 
+/** Runs `carillon purge`: removes the messages of the given channels, and fails unless all nodes confirm that. */
 const purge = async (flags: PurgeFlags): Promise<void> => {
   const { server: servers, channel: channels = [], pattern: patterns = [], tenant, json, timeout } = flags
   const names = [...channels, ...patterns].join(', ')

@@ -14,11 +14,12 @@ const askStatus = async (servers: readonly string[], timeoutMs: number): Promise
  * from a crashed one.
  */
 const refuseIfRunning = async ({ id, name, url, state }: Status['members'][number]): Promise<void> => {
-  const own = state === 'alive' || url === '' ? undefined : await askStatus([url], 1000).catch(() => undefined)
-  if (own?.id === id)
+  const ownStatus = state === 'alive' || url === '' ? undefined : await askStatus([url], 1000).catch(() => undefined)
+  if (ownStatus?.id === id)
     throw new CommandError(1, `${name} is running, but partitioned from the cluster: fix the network, or stop the node`)
 }
 
+/** Runs `carillon remove`: checks that no named node is merely partitioned, and then removes each from the cluster. */
 const remove = async (names: readonly string[], { server, timeout }: ServerFlags): Promise<void> => {
   const { members } = await askStatus(server, timeout * 1000)
   await Promise.all(members.filter(({ name }) => names.includes(name)).map(refuseIfRunning))

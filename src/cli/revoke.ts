@@ -15,6 +15,9 @@ interface RevokeFlags extends InspectFlags {
   readonly list?: true
 }
 
+/**
+ * Parses the value of `--ban` (`forever`, a duration or a date) into the end of the ban, which must be in the future.
+ */
 const parseBan = (text: string): Date | 'forever' => {
   if (text === 'forever') return text
   const isDate = /^\d{4}-\d\d-\d\d/.test(text)
@@ -23,6 +26,7 @@ const parseBan = (text: string): Date | 'forever' => {
   throw new InvalidArgumentError('It must be forever, a duration (24h), or a future time (2030-01-31T12:00Z).')
 }
 
+/** Runs `carillon revoke --list`: prints the revocations and bans of one user, or of all users. */
 const list = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
   const answer = await inspect<RevocationList>('/revocations', flags, { user })
   const { node, total, revocations } = answer
@@ -35,12 +39,17 @@ const list = async (user: string | undefined, flags: RevokeFlags): Promise<void>
   await print(flags.json ? JSON.stringify(answer) : joinBlocks(table, [summary]).join('\n'))
 }
 
+/** Returns the sentence that tells what the command has done: lifted a ban, revoked tokens, or banned the user. */
 const describe = (user: string, { ban, lift }: RevokeFlags): string => {
   if (lift) return `${user} is no longer banned`
   if (!ban) return `All tokens issued to ${user} so far are revoked`
   return `${user} is banned until ${ban === 'forever' ? 'you lift the ban' : ban.toISOString()}`
 }
 
+/**
+ * Runs `carillon revoke`: revokes a user's tokens, bans the user or lifts a ban, and fails unless all nodes confirm the
+ * change. With `--list`, it only prints the current revocations.
+ */
 const revoke = async (user: string | undefined, flags: RevokeFlags): Promise<void> => {
   if (flags.list) return list(user, flags)
   if (user === undefined) throw new CommandError(2, 'specify a user, or use --list')

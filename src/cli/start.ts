@@ -26,7 +26,7 @@ type StartFlags = GivenFlags & {
   readonly asWorker?: boolean
 }
 
-const portWords: { readonly [code: string]: string } = {
+const listenErrorAdvice: { readonly [code: string]: string } = {
   EADDRINUSE: 'is in use: stop the other process, or choose another address',
   EADDRNOTAVAIL: 'is not an address of this machine',
   EACCES: 'requires root privileges: choose a port above 1023',
@@ -40,7 +40,7 @@ export const asFailure = (error: unknown): unknown => {
   if (error instanceof NodeError) return new CommandError(2, error.message, { cause: error })
   const { code, address, port, path, syscall }: Partial<NodeJS.ErrnoException & { address: string; port: number }> =
     error instanceof Error ? error : {}
-  const words = portWords[code ?? '']
+  const words = listenErrorAdvice[code ?? '']
   if (syscall === 'listen' && words) return new CommandError(1, `${address}:${port} ${words} (--listen, --peer-listen)`)
   if (syscall === 'open' && path && code) return asFailure(unreadableFile(path, code))
   return error
@@ -69,12 +69,12 @@ interface RunningNode {
 const markingFlag = '--incremental-marking-soft-trigger=80'
 
 /** Starts either a node with all its processes or, if this process is a worker, only that worker. */
-const create = async (flags: StartFlags, make: StartFunction): Promise<RunningNode> => {
+const create = async (flags: StartFlags, startSingleNode: StartFunction): Promise<RunningNode> => {
   setFlagsFromString(markingFlag)
   try {
     if (flags.asWorker) return await startWorker()
     const given = givenOptions(flags, process.env)
-    if (!given.workers) return { node: await make(given) }
+    if (!given.workers) return { node: await startSingleNode(given) }
     const { Workers, workerCount } = await import('../node/workers.js')
     const count = workerCount(given.workers)
     if (count === 0) return { node: await startNode(given) }
@@ -112,8 +112,11 @@ const reload = async ({ node }: RunningNode, flags: StartFlags): Promise<void> =
   }
 }
 
-/** Runs a node until a signal stops it. Tests pass their own `make` to start a modified node. */
-export const start = async (flags: StartFlags, make: StartFunction = startNode): Promise<void> => {
+/**
+ * Runs a node until a signal or an internal failure stops it, and then exits the process. Tests pass their own
+ * `startSingleNode` to start a modified node.
+ */
+export const start = async (flags: StartFlags, startSingleNode: StartFunction = startNode): Promise<void> => {
   ignoreClosedOutput()
   const tethered = flags.tethered === true
   // Exit if the parent process has already ended while this process was starting.
@@ -122,15 +125,15 @@ export const start = async (flags: StartFlags, make: StartFunction = startNode):
     throw new CommandError(2, '--tethered requires an IPC channel to the parent process')
 
   const ended = askedToEnd(tethered)
-  const starting = create(flags, make)
+  const starting = create(flags, startSingleNode)
   // Install the SIGHUP handler before start-up has finished, because an unhandled SIGHUP would kill the process. The
   // reload itself waits until the node is running. The handler ignores a start-up failure, which the `await` below
   // reports.
   process.on('SIGHUP', () => void starting.then((running) => reload(running, flags)).catch(() => {}))
-  const first = await Promise.race([starting, ended])
+  const runningOrExitCode = await Promise.race([starting, ended])
   // A signal arrived before the node had started. No client has been served yet, so exit without draining.
-  if (typeof first === 'number') process.exit(first)
-  const { node, workers, started } = first
+  if (typeof runningOrExitCode === 'number') process.exit(runningOrExitCode)
+  const { node, workers, started } = runningOrExitCode
 
   // Forward an HTTP request to stop a node to the parent process, which manages the nodes. Wait briefly first: the node
   // to be stopped may be this one, and it must still send its HTTP response.

@@ -20,6 +20,10 @@ import {
   showScreen,
 } from './terminal.js'
 
+/**
+ * Returns the text of a member's STATE column. `isObserver` is true if the responding node is an observer, which lists
+ * itself (`self`) among the members.
+ */
 const describeState = (
   { state, ready, in_view, self, heard_ms }: NodeStatus['members'][number],
   isObserver: boolean,
@@ -45,6 +49,7 @@ const formatFigures = (node: Figures): Cells => {
   return [version, duration(Math.max(1, uptime_seconds) * 1000), whole(subscribers), ...rates, url]
 }
 
+/** Returns the table of the cluster's members. An asterisk marks the responding node. */
 const membersTable = ({ members, observer }: NodeStatus): readonly string[] => {
   const rows = members.map((member) => [
     `${member.name}${member.self ? ' *' : ''}`,
@@ -54,6 +59,7 @@ const membersTable = ({ members, observer }: NodeStatus): readonly string[] => {
   return formatTable(['NAME', 'STATE', ...figureTitles], rows)
 }
 
+/** Returns the table of the cluster's observers, without the responding node. */
 const observersTable = ({ observers = [], name: self }: NodeStatus): readonly string[] =>
   formatTable(
     ['OBSERVER', 'STATE', ...figureTitles],
@@ -115,6 +121,7 @@ export const countMembers = ({ members }: NodeStatus): { readonly known: number;
   return { known: known.length, active: known.filter((member) => member.in_view && !hasFailed(member)).length }
 }
 
+/** Describes the responding node: for a member the cluster's size (`2 of 3 nodes`), for an observer whom it follows. */
 const describeRole = (status: NodeStatus): string => {
   const { observer } = status
   const { known, active } = countMembers(status)
@@ -160,7 +167,7 @@ export const hintAtLostQuorum = ({ code }: CarillonError, servers: readonly stri
     : undefined
 
 /** Returns the first response to `/cluster`, both as text and parsed, and the server that sent it. */
-const ask = async (flags: ServerFlags) => {
+const fetchStatus = async (flags: ServerFlags) => {
   const asked = askCluster(flags.server, flags.timeout * 1000)
   const { server, text } = await awaitOutcome(asked, (error) =>
     error.code === 'unauthorized' ? adminAdvice : hintAtLostQuorum(error, flags.server),
@@ -175,13 +182,14 @@ const ask = async (flags: ServerFlags) => {
   throw new CommandError(1, `${server} shows its status only to admins: ${advice}`)
 }
 
+/** Shows the cluster's status every `everyMs` milliseconds, until the process is interrupted. */
 const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
   let lines: readonly string[] = []
   for (;;) {
     try {
-      const now = await ask(flags)
-      lines = statusLines(now.status, now.server)
-      if (flags.json) await print(now.text.trim())
+      const response = await fetchStatus(flags)
+      lines = statusLines(response.status, response.server)
+      if (flags.json) await print(response.text.trim())
       else await showScreen(lines)
     } catch (error) {
       // With `--watch`, show the failure and keep trying, so that the user sees the cluster come back.
@@ -193,17 +201,21 @@ const watch = async (flags: StatusFlags, everyMs: number): Promise<never> => {
   }
 }
 
+/**
+ * Runs `carillon status`. Without `--watch`, it prints the status once, and exits with 3 if the responding node is not
+ * ready, or with 1 if a member has failed.
+ */
 const status = async (flags: StatusFlags): Promise<void> => {
-  const release = onInterrupt(() => {})
+  const removeSignalHandlers = onInterrupt(() => {})
   try {
     const watchSeconds = flags.watch === true ? 1 : flags.watch
     if (watchSeconds !== undefined) await watch(flags, watchSeconds * 1000)
-    const now = await ask(flags)
-    await print(flags.json ? now.text.trim() : statusLines(now.status, now.server).join('\n'))
-    if (!now.status.ready) throw new CommandError(3, `${now.status.name} is not ready`)
-    if (now.status.members.some(hasFailed)) throw new CommandError(1, 'a node has failed: run `carillon doctor`')
+    const response = await fetchStatus(flags)
+    await print(flags.json ? response.text.trim() : statusLines(response.status, response.server).join('\n'))
+    if (!response.status.ready) throw new CommandError(3, `${response.status.name} is not ready`)
+    if (response.status.members.some(hasFailed)) throw new CommandError(1, 'a node has failed: run `carillon doctor`')
   } finally {
-    release()
+    removeSignalHandlers()
   }
 }
 

@@ -45,7 +45,8 @@ const formatLine = ({ channel, channels, text = '', late, traceparent, sender }:
   return `${head},"message":${oneLine}${separator}${rest}`
 }
 
-const follow = async (subscription: Subscription, count: number): Promise<void> => {
+/** Prints a subscription's messages and reports its gaps. Returns after `count` messages; 0 means no limit. */
+const printMessages = async (subscription: Subscription, count: number): Promise<void> => {
   let printed = 0
   for await (const event of subscription) {
     if (event.type === 'gap') reportGap(event)
@@ -58,6 +59,10 @@ const follow = async (subscription: Subscription, count: number): Promise<void> 
   }
 }
 
+/**
+ * Runs `carillon subscribe`: prints the messages of the given channels and patterns. When interrupted, it prints the
+ * cursor with which the user can resume.
+ */
 const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promise<void> => {
   const { server: servers, tenant, transport, from, count, quiet, timeout, pattern: patterns = [] } = flags
   const channels = [...new Set(given)]
@@ -69,13 +74,13 @@ const subscribe = async (given: readonly string[], flags: SubscribeFlags): Promi
   const reporting = quiet ? {} : { onStatus: statusReporter([...channels, ...patterns]) }
   const options = { from, text: true, connectTimeoutMs: timeout * 1000, ...reporting }
   const subscription = client.subscribe({ channels, patterns: flags.pattern }, options)
-  const release = onInterrupt(() => {
+  const removeSignalHandlers = onInterrupt(() => {
     if (!quiet) say(`carillon: resume with --from ${subscription.cursor}`)
   })
   try {
-    await awaitOutcome(follow(subscription, count))
+    await awaitOutcome(printMessages(subscription, count))
   } finally {
-    release()
+    removeSignalHandlers()
     await client.close()
   }
 }

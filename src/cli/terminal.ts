@@ -52,19 +52,22 @@ export const ignoreClosedOutput = (): void => {
 }
 
 /**
- * On Ctrl-C or SIGTERM, runs the callback `lastWords`, waits for it, and then exits with status 130 or 143. Returns a
+ * On Ctrl-C or SIGTERM, runs the callback `beforeExit`, waits for it, and then exits with status 130 or 143. Returns a
  * function that removes these signal handlers.
  */
-export const onInterrupt = (lastWords: () => unknown): (() => void) => {
+export const onInterrupt = (beforeExit: () => unknown): (() => void) => {
   const end = async (signal: NodeJS.Signals): Promise<void> => {
-    await lastWords()
+    await beforeExit()
     process.exit(signal === 'SIGINT' ? 130 : 143)
   }
   process.once('SIGINT', end).once('SIGTERM', end)
   return () => process.removeListener('SIGINT', end).removeListener('SIGTERM', end)
 }
 
-/** Styles text with ANSI codes, if standard output is a terminal and colours are not disabled. */
+/**
+ * Wraps text in the ANSI style codes `on` and `off` (such as 1 and 22 for bold), if standard output is a terminal and
+ * colours are not disabled.
+ */
 const styled = (text: string, on: number, off: number): string => {
   const { NO_COLOR, TERM } = process.env
   const usesColor = process.stdout.isTTY && !NO_COLOR && TERM !== 'dumb'
@@ -132,7 +135,7 @@ export const joinBlocks = (...blocks: readonly (readonly string[])[]): readonly 
   blocks.flatMap((lines) => (lines.length > 0 ? ['', ...lines] : [])).slice(1)
 
 const width = 16
-const everyPlainMs = 5000
+const plainProgressIntervalMs = 5000
 
 /** Draws a progress bar for a fraction from 0 to 1. */
 export const bar = (share: number): string => {
@@ -142,26 +145,26 @@ export const bar = (share: number): string => {
 
 /** Shows progress on standard error. On a terminal, one line is updated. */
 export class ProgressLine {
-  readonly #live = process.stderr.isTTY === true
-  #saidMs = performance.now()
+  readonly #isTerminal = process.stderr.isTTY === true
+  #printedAtMs = performance.now()
 
   /** Replaces the progress line with this text. Prints nothing if standard error is not a terminal. */
   show(text: string): void {
-    if (this.#live) process.stderr.write(`\r\u001b[K${fitted(text, (process.stderr.columns || 80) - 1)}`)
+    if (this.#isTerminal) process.stderr.write(`\r\u001b[K${fitted(text, (process.stderr.columns || 80) - 1)}`)
   }
 
   /** Updates the progress line. If standard error is not a terminal, prints a new line at most every five seconds. */
   update(text: string): void {
-    if (this.#live) this.show(text)
-    else if (performance.now() >= this.#saidMs + everyPlainMs) {
-      this.#saidMs = performance.now()
+    if (this.#isTerminal) this.show(text)
+    else if (performance.now() >= this.#printedAtMs + plainProgressIntervalMs) {
+      this.#printedAtMs = performance.now()
       say(text)
     }
   }
 
   /** Removes the progress line, and prints `text` instead unless `text` is empty. */
   end(text = ''): void {
-    if (this.#live) process.stderr.write('\r\u001b[K')
+    if (this.#isTerminal) process.stderr.write('\r\u001b[K')
     if (text !== '') say(text)
   }
 }

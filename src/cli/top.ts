@@ -17,6 +17,10 @@ const linesOf = (top: Top): readonly string[] => {
   return lines.length > 0 ? lines : ['No matching channels with messages or subscribers.']
 }
 
+/**
+ * Runs `carillon top`. On a terminal it refreshes the ranking until interrupted, and keeps the last ranking on screen
+ * if a query fails. With `--json` or `--once`, or in a pipe, it prints the ranking once.
+ */
 const top = async (flags: TopFlags): Promise<void> => {
   const ask = (): Promise<Top> => inspect('/top', flags, { sort: flags.sort })
   const first = await ask()

@@ -68,7 +68,7 @@ export const ownNodes = async (
   return { plans: plansFor(placements, options, { env, program, proxyPortOf }), network }
 }
 
-const listed = (counts: { readonly [name: string]: number }): string =>
+const formatCounts = (counts: { readonly [name: string]: number }): string =>
   Object.entries(counts)
     .map(([name, count]) => `${whole(count)} ${name}`)
     .join(', ')
@@ -77,7 +77,8 @@ const listed = (counts: { readonly [name: string]: number }): string =>
 const progressText = ({ phase, share, published, delivered, faults }: RunProgress): string =>
   `${phase} [${bar(share)}] ${whole(published)} published, ${whole(delivered)} delivered, ${faults} faults`
 
-const aboutLoad = ({ counts }: Verdict): readonly string[] => {
+/** Returns the summary lines that say how many publishes, deliveries and presence updates the run has checked. */
+const describeLoad = ({ counts }: Verdict): readonly string[] => {
   const count = (name: string): string => whole(counts[name] ?? 0)
   return [
     `Published: ${count('messages')} messages (${count('acknowledged')} acknowledged, ${count('refused')} refused, ${count('shared')} to two channels, ${count('numbered')} with a sequence number)`,
@@ -95,6 +96,7 @@ const aboutLoad = ({ counts }: Verdict): readonly string[] => {
   ]
 }
 
+/** Formats the examples of one kind of violation, each with its evidence. Returns no lines if none was found. */
 const formatEvidence = ({ kind, found, examples }: Verdict['rows'][number]): readonly string[] => {
   const head = `${kind}: ${whole(found)}${found > examples.length ? ` (showing the first ${examples.length})` : ''}`
   const lines = examples.flatMap(({ what, evidence }) => [`- ${what}`, ...evidence.map((line) => `    ${line}`)])
@@ -106,12 +108,12 @@ export const verdictLines = (verdict: Verdict): readonly string[] => {
   const { seed, seconds, faults, excused, excusedShares, complete } = verdict
   const split = Math.ceil(excusedShares.split * 100)
   const disturbed = Math.ceil(excusedShares.disturbed * 100)
-  const done = Object.keys(faults).length > 0 ? listed(faults) : 'none'
+  const done = Object.keys(faults).length > 0 ? formatCounts(faults) : 'none'
   const head = [
     `Run: seed ${seed}, ${seconds.toFixed(1)} s, faults: ${done}${complete ? '' : '; interrupted, so the check is partial'}`,
-    ...aboutLoad(verdict),
+    ...describeLoad(verdict),
     `Relaxed checks: ${split}% of the run for a possible network partition, ${disturbed}% for presence after a fault or a membership change`,
-    ...(Object.keys(excused).length > 0 ? [`Allowed by the guarantees: ${listed(excused)}`] : []),
+    ...(Object.keys(excused).length > 0 ? [`Allowed by the guarantees: ${formatCounts(excused)}`] : []),
   ]
   const checks = verdict.rows.map(({ kind, found }) => [kind, whole(found), meanings[kind]])
   const waits = verdict.waits.map(({ during, count, median, most }) => [during, ...[count, median, most].map(whole)])
@@ -147,6 +149,7 @@ export interface VerifyFlags
   readonly json: boolean
 }
 
+/** Checks a history file that an earlier run has saved. Ends the command with status 2 if the file is malformed. */
 const judgeFile = async (path: string): Promise<Verdict> => {
   try {
     return judge(readHistory(await readGivenFile(path)))
@@ -157,6 +160,10 @@ const judgeFile = async (path: string): Promise<Verdict> => {
   }
 }
 
+/**
+ * Returns the nodes to test: the running nodes of `--server`, or else plans for new local nodes. Ends the command if
+ * the flags contradict each other.
+ */
 const nodesFor = async (
   flags: VerifyFlags,
   token: string | undefined,
@@ -183,6 +190,7 @@ const asFailure = (error: unknown): unknown => {
   return error
 }
 
+/** Runs load and faults against the nodes while showing a progress line, and returns the checker's verdict. */
 const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): Promise<Verdict> => {
   const { seed = String(Math.floor(Math.random() * 1e9)) } = flags
   const token = tokenOfUser()
@@ -199,7 +207,8 @@ const run = async (flags: VerifyFlags, signal: AbortSignal, program?: Program): 
   }
 }
 
-const aborting = (): AbortController => {
+/** Returns a controller that aborts at the first SIGINT or SIGTERM. */
+const abortOnSignal = (): AbortController => {
   const abort = new AbortController()
   // The first signal ends the test early, but still checks the events so far and prints the result. A second signal
   // exits without a result.
@@ -217,7 +226,7 @@ const aborting = (): AbortController => {
  */
 export const verify = async (flags: VerifyFlags, program?: Program): Promise<void> => {
   const { check, history, json } = flags
-  const { signal } = aborting()
+  const { signal } = abortOnSignal()
   const verdict = check === undefined ? await run(flags, signal, program) : await judgeFile(check)
   await print(json ? JSON.stringify(verdict) : verdictLines(verdict).join('\n'))
   if (history !== undefined) say(`carillon: history saved to ${history}; use --check to check it again`)

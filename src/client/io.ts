@@ -42,7 +42,10 @@ export type Open = (effect: FetchEffect | Connect, tell: Tell) => Io
 
 export const subprotocol = 'carillon.v1'
 
-/** Browsers cannot set headers of a WebSocket, so the token is offered as a subprotocol, in base64url. */
+/**
+ * Returns the subprotocols to offer for a WebSocket. Browsers cannot set the headers of a WebSocket, so the token is
+ * offered as a second subprotocol, in base64url.
+ */
 const protocolsFor = (token: string): string[] => {
   const encoded = btoa(token).replace(/\+/g, '-').replace(/\//g, '_').replace(/=/g, '')
   return token === '' ? [subprotocol] : [subprotocol, `carillon.token.${encoded}`]
@@ -67,7 +70,7 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
   const flush = (): void => {
     if (texts.length > 0) tell({ type: 'frames', io, texts: texts.splice(0) })
   }
-  const failed = (error: unknown): void => {
+  const reportFailure = (error: unknown): void => {
     flush()
     tell({ type: 'failed', io, failure: platform.failureOf(url, error) })
   }
@@ -87,15 +90,15 @@ const connectSocket = ({ io, url, token }: Connect, platform: Platform, tell: Te
       if (texts.length === 1) queueMicrotask(flush)
     }
     // Only the `ws` package provides an `error` object; browsers do not say why a WebSocket failed.
-    socket.onerror = ({ error }: { error?: unknown }) => failed(error ?? 'the WebSocket failed')
+    socket.onerror = ({ error }: { error?: unknown }) => reportFailure(error ?? 'the WebSocket failed')
     socket.onclose = ({ code, reason }: { code: number; reason: string }) => {
       if (code === messageTooBig) tell({ type: 'failed', io, failure: tooLarge })
-      else failed(reason || `closed with ${code}`)
+      else reportFailure(reason || `closed with ${code}`)
     }
     if (isAborted) abort()
   }
 
-  begin().catch(failed)
+  begin().catch(reportFailure)
   return { send: (text) => socket?.send(text), abort }
 }
 
@@ -139,6 +142,7 @@ const readParts = async (response: Response, take: (part: string) => boolean): P
   }
 }
 
+/** Converts a `fetch` response and its body to the plain object that the client's state machine reads. */
 export const createReply = (response: Response, text: string): HttpReply => ({
   status: response.status,
   text,
@@ -175,8 +179,8 @@ const readEventData = (event: string): string => {
 }
 
 /**
- * Sends an HTTP request. SSE connections also use `fetch`, because an EventSource can send neither an Authorization
- * header nor a body.
+ * Sends an HTTP request, and reports its response, its SSE events or its failure to `tell`. SSE connections also use
+ * `fetch`, because an EventSource can send neither an Authorization header nor a body.
  */
 const request = (effect: FetchEffect, platform: Platform, tell: Tell): Io => {
   const { io, url, isStream } = effect

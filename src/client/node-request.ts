@@ -63,8 +63,8 @@ export const withDispatcher = (open: Open): Open => {
 }
 
 /**
- * Some firewalls refuse a request without Accept and User-Agent. Without Accept-Encoding, a proxy may compress the
- * response (RFC 9110, section 12.5.3).
+ * The headers that every publish has. Some firewalls refuse a request without Accept and User-Agent. Without
+ * Accept-Encoding, a proxy may compress the response (RFC 9110, section 12.5.3).
  */
 const defaultHeaders = { accept: '*/*', 'user-agent': 'node', 'accept-encoding': 'identity' }
 
@@ -149,7 +149,10 @@ const dispatch = (dispatcher: Dispatcher, { io, url, method, headers, body }: Fe
   }
 }
 
-/** Returns the value of a header, given its lower-case name. It compares lengths first, because decoding is costly. */
+/**
+ * Returns the value of a header, given its lower-case name. `fields` holds names and values in turn. The lengths of the
+ * names are compared first, because decoding a name is costly.
+ */
 const findHeader = (fields: readonly Buffer[], name: string): string | null => {
   for (let i = 0; i < fields.length; i += 2) {
     const isMatch = fields[i]?.length === name.length && String(fields[i]).toLowerCase() === name
@@ -161,6 +164,7 @@ const findHeader = (fields: readonly Buffer[], name: string): string | null => {
 /** How long undici keeps an idle connection: 2 s less than the timeout in the Keep-Alive header, or else 4 s. */
 const keepAlive = { defaultMs: 4000, marginMs: 2000, maxMs: 600_000 }
 
+/** Returns how many milliseconds undici keeps a connection idle after a response with this Keep-Alive header. */
 const parseKeepAliveMs = (header: string | null): number => {
   const seconds = /timeout=(\d+)/.exec(header ?? '')?.[1]
   if (seconds === undefined) return keepAlive.defaultMs
@@ -207,7 +211,10 @@ const prepareConnections = (origin: string): void => {
   else if (Date.now() >= untilMs) closeIdleConnections(origin)
 }
 
-/** Closes the idle connections to an origin. If they lead to a failed node, each of them would waste an attempt. */
+/**
+ * Closes the idle connections to an origin, or only those for which `matches` returns true. If they lead to a failed
+ * node, each of them would make one more publish attempt fail.
+ */
 const closeIdleConnections = (origin: string, matches = (_: Socket) => true): void => {
   for (const [socket, request] of connections) {
     const isIdleAtOrigin = request.completed && String(request.origin) === origin

@@ -65,6 +65,7 @@ export const startWatcher = (
   /** The names that the handler knows as present. Nodes divide the names into buckets, and send changed buckets. */
   const namesByBucket = new Map<number, Set<string>>()
 
+  /** Stops the watcher, and settles `ready` and `done`. With `error`, both reject and the error is reported. */
   const end = (error?: CarillonError): Promise<void> => {
     if (error && !stop.signal.aborted) owner.report(error, onError)
     stop.abort()
@@ -78,6 +79,7 @@ export const startWatcher = (
   const emit = (name: string, isPresent: boolean): Promise<void> =>
     owner.call('the handler', () => (stop.signal.aborted ? undefined : handler(name, isPresent)), onError)
 
+  /** Updates the known names from one response, and calls the handler for each name that has gone or appeared. */
   const apply = async ({ buckets, complete }: WatchPage): Promise<void> => {
     for (const { id, active, pending } of buckets) {
       const names = namesByBucket.get(id) ?? new Set<string>()

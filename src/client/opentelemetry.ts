@@ -8,7 +8,10 @@ import type { BusEvent } from './core/event.js'
 import { messageOf } from './core/failure.js'
 import type { PublishOptions } from './core/outbox.js'
 
-/** Starts a span. A message for several channels has no single destination. */
+/**
+ * Starts a producer span (`send`) or a consumer span (`process`) as a child of `parent`. The span is named after its
+ * channel, unless the message is published to several channels.
+ */
 const startSpan = (operation: 'send' | 'process', channel: unknown, parent: Span): Span => {
   const destination = typeof channel === 'string' ? channel : undefined
   const attributes = {

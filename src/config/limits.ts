@@ -87,6 +87,7 @@ const selectSameNames = <Part extends object>(options: Options, limits: Part) =>
   return Object.fromEntries(entries) as Pick<Options, keyof Options & keyof Part>
 }
 
+/** Returns the options of the core: its defaults, overridden by the node's options, with times in milliseconds. */
 const coreLimitsFor = (options: Options): CoreOptions => ({
   ...coreDefaults,
   ...selectSameNames(options, coreDefaults),
@@ -135,6 +136,7 @@ const httpLimitsFor = (options: Options): HttpOptions => ({
   keepAliveTimeoutMs: toMs(options.keepAliveTimeout),
 })
 
+/** Returns the limits of all parts of a node with these options. Only tests pass `overrides`. */
 export const limitsFor = (options: Options, overrides: LimitOverrides = {}): Limits => ({
   core: { ...coreLimitsFor(options), ...overrides.core },
   http: { ...httpLimitsFor(options), ...overrides.http },

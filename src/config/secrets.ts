@@ -32,12 +32,12 @@ const readTls = async ({ tlsCert, tlsKey, peerCa }: Options, read: ReadFile): Pr
   if (tlsCert === '') return undefined
   const cert = await read(tlsCert)
   const key = await read(tlsKey)
-  const [own] = certificatesIn(cert)
-  if (!own) return refuse(tlsCert, 'holds no certificate (--tls-cert)')
+  const [certificate] = certificatesIn(cert)
+  if (!certificate) return refuse(tlsCert, 'holds no certificate (--tls-cert)')
 
   const privateKey = privateKeyIn(key)
   if (!privateKey) return refuse(tlsKey, 'holds no private key, or one with a passphrase (--tls-key)')
-  if (!own.checkPrivateKey(privateKey)) refuse(tlsKey, `does not belong to ${tlsCert} (--tls-key, --tls-cert)`)
+  if (!certificate.checkPrivateKey(privateKey)) refuse(tlsKey, `does not belong to ${tlsCert} (--tls-key, --tls-cert)`)
 
   const ca = peerCa === '' ? undefined : await read(peerCa)
   if (ca !== undefined && !certificatesIn(ca).some(isAuthority)) refuse(peerCa, 'holds no CA certificate (--peer-ca)')
@@ -56,6 +56,7 @@ const refuseSecret = (name: Secret, file: string, rule: string): never =>
 
 const keyOf = (line: string): string => line.split(/\s/, 1)[0] ?? ''
 
+/** Throws if a line with an API key is invalid. `location` names the line in the error message. */
 const checkApiKey = (line: string, location: string): void => {
   const rule = brokenRule('apiKey', keyOf(line))
   if (rule) refuse(`${location}: the key`, rule)
@@ -71,11 +72,11 @@ const checkApiKey = (line: string, location: string): void => {
  * ignored.
  */
 const refuseRepeatedKeys = (lines: readonly string[], file: string): void => {
-  const numbers = new Map<string, number>()
+  const lineNumberByKey = new Map<string, number>()
   for (const [i, key] of lines.map(keyOf).entries()) {
-    const first = numbers.get(key)
+    const first = lineNumberByKey.get(key)
     if (first !== undefined) refuse(`line ${i + 1} of ${file}`, `repeats the key of line ${first}: keep one of them`)
-    if (key !== '') numbers.set(key, i + 1)
+    if (key !== '') lineNumberByKey.set(key, i + 1)
   }
 }
 
@@ -115,6 +116,10 @@ const readLines = async (name: Secret, text: string, file: string, read: ReadFil
 /** The timeout of a request for the token issuer's JSON Web Key Set, and the minimum time between two such requests. */
 const keySetLimits = { timeoutMs: 5000, pauseMs: 30_000 }
 
+/**
+ * Returns the source of the keys that verify tokens: a key file, a JWKS URL, or shared secrets. Returns undefined
+ * without `--auth jwt`.
+ */
 const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | undefined> => {
   const { auth, jwtSecret, jwtSecretFile, jwtKeyFile, jwksUrl, jwksCacheTtl } = options
   if (auth !== 'jwt') return undefined
@@ -123,25 +128,30 @@ const readJwt = async (options: Options, read: ReadFile): Promise<KeySource | un
   return new RemoteKeys({ ...keySetLimits, url: jwksUrl, cacheMs: jwksCacheTtl * 1000 })
 }
 
+/**
+ * Reads the token, credentials and CA files for connecting to NATS, and throws if a file has the wrong content. A value
+ * is '' if its file is not configured, or if the node does not use JetStream.
+ */
 const readNatsLogin = async (options: Options, read: ReadFile): Promise<NatsLogin> => {
-  const checked = async (file: string, content: string, holds: (text: string) => boolean): Promise<string> => {
+  const readChecked = async (file: string, content: string, isValid: (text: string) => boolean): Promise<string> => {
     if (file === '' || options.jetstream === '') return ''
     const text = await read(file)
-    return holds(text) ? text : refuse(file, `holds no ${content}`)
+    return isValid(text) ? text : refuse(file, `holds no ${content}`)
   }
   const isCredentials = (text: string): boolean => /^-{3,}.*\n.+\n\s*-{3,}[\s\S]*\nSU\w{56}\n\s*-{3,}.*\n/m.test(text)
   const { jetstream: servers, jetstreamTokenFile, jetstreamCredentials, jetstreamTlsCa } = options
   return {
     servers,
-    token: (await checked(jetstreamTokenFile, 'token', (text) => text.trim() !== '')).trim(),
-    credentials: await checked(jetstreamCredentials, 'NATS credentials', isCredentials),
-    ca: await checked(jetstreamTlsCa, 'certificate', (text) => certificatesIn(text).length > 0),
+    token: (await readChecked(jetstreamTokenFile, 'token', (text) => text.trim() !== '')).trim(),
+    credentials: await readChecked(jetstreamCredentials, 'NATS credentials', isCredentials),
+    ca: await readChecked(jetstreamTlsCa, 'certificate', (text) => certificatesIn(text).length > 0),
   }
 }
 
 /** A secret of the Standard Webhooks specification: 24 to 64 bytes in base64. The prefix `whsec_` is optional. */
 const webhookSecret = /^(?:whsec_)?((?:[A-Za-z0-9+/]{4}){8,21}(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?)$/
 
+/** Reads the keys that sign webhooks, one per line of the file. Throws if a line is not a valid webhook secret. */
 const readWebhookKeys = async (file: string, read: ReadFile): Promise<readonly Uint8Array[]> => {
   if (file === '') return []
   const rule = `must be 24 to 64 bytes in base64: make one with "echo whsec_$(openssl rand -base64 32) > ${file}"`
@@ -196,7 +206,7 @@ export const rereadSecrets = async (options: Options, before: Secrets): Promise<
   const old = before.jwt instanceof RemoteKeys ? before.jwt : undefined
   jwt.adopt(old?.known)
   // If the JWKS URL is new, fetch its keys now. A failure then aborts the reload, instead of replacing working keys
-  // with none.
+  // with none. `known` holds the keys that were fetched so far, if any.
   const hadWorkingKeys = !old || old.known
   if (!jwt.known && hadWorkingKeys) await jwt.fetch()
   return secrets

@@ -138,13 +138,14 @@ export const compareSettings = (
   own: ReadonlyMap<string, number>,
   others: readonly { readonly name: string; readonly settings?: readonly number[] }[],
 ): readonly string[] => {
-  const groups = new Map<string, readonly string[]>()
+  const nodesByDifference = new Map<string, readonly string[]>()
   for (const { name, settings = [] } of others) {
-    const differing = [...own].filter(([, mine], i) => mine && settings[i] && mine !== settings[i])
-    const list = differing.map(([setting]) => setting).join(', ')
-    if (list !== '') groups.set(list, [...(groups.get(list) ?? []), name])
+    const differing = [...own].filter(([, ownDigest], i) => ownDigest && settings[i] && ownDigest !== settings[i])
+    const difference = differing.map(([setting]) => setting).join(', ')
+    if (difference !== '') nodesByDifference.set(difference, [...(nodesByDifference.get(difference) ?? []), name])
   }
-  return [...groups].map(
-    ([list, names]) => `its settings differ from those of ${names.join(' and ')} in ${list}: make them equal`,
+  return [...nodesByDifference].map(
+    ([difference, names]) =>
+      `its settings differ from those of ${names.join(' and ')} in ${difference}: make them equal`,
   )
 }

@@ -61,6 +61,7 @@ export const unreadableFile = (path: string, code: string | undefined): NodeErro
   return badOption(`user ${user} may not read ${path}: chgrp ${user} ${path}; chmod 640 ${path}`)
 }
 
+/** Reads a configuration file. Throws NodeError `bad_option` if the file cannot be read. */
 const read = (file: string): string => {
   try {
     return readTextSync(file)
@@ -219,23 +220,23 @@ const withoutLogins = (servers: string): string => servers.replace(/[^/,]*@/g, '
  */
 export const planReload = (before: Options, after: Options): Reload => {
   const changed = optionNames.filter((name) => JSON.stringify(before[name]) !== JSON.stringify(after[name]))
-  const isSwitched = (name: OptionName): boolean => {
+  const isTurnedOnOrOff = (name: OptionName): boolean => {
     const wasSet = before[name] !== ''
     const isSet = after[name] !== ''
     return wasSet !== isSet
   }
-  const fixed = certificateGroups.filter((group) => group.some(isSwitched)).flat()
-  const canTake = (name: OptionName): boolean =>
+  const needRestart = certificateGroups.filter((group) => group.some(isTurnedOnOrOff)).flat()
+  const canApply = (name: OptionName): boolean =>
     name === 'jetstream'
       ? withoutLogins(before.jetstream) === withoutLogins(after.jetstream)
-      : specOf(name).reload === true && !fixed.includes(name)
-  const taken = changed.filter(canTake)
-  const left = changed.filter((name) => !canTake(name))
+      : specOf(name).reload === true && !needRestart.includes(name)
+  const taken = changed.filter(canApply)
+  const left = changed.filter((name) => !canApply(name))
 
   for (const names of protections) {
-    const lost = names.find((name) => before[name] !== '')
-    if (lost && names.every((name) => after[name] === ''))
-      throw badOption(`${lost} was removed, but disabling it requires a restart`)
+    const optionInUse = names.find((name) => before[name] !== '')
+    if (optionInUse && names.every((name) => after[name] === ''))
+      throw badOption(`${optionInUse} was removed, but disabling it requires a restart`)
   }
   try {
     const options = resolveOptions({ ...before, ...Object.fromEntries(taken.map((name) => [name, after[name]])) })

@@ -238,7 +238,10 @@ export const checkAddress = (text: string): Address =>
 const peerOf = ({ jetstream, peerListen }: Options): Address | undefined =>
   jetstream === '' ? parseAddress(peerListen) : undefined
 
-/** Refuses options that would give everyone access by accident. */
+/**
+ * Refuses options that would give everyone access by accident, such as a public port without authentication. Also
+ * refuses conflicting access options, and a wildcard peer address without `--advertise`.
+ */
 const refuseOpenAccess = (options: Options): void => {
   const client = parseAddress(options.listen)
   const peer = peerOf(options)
@@ -272,6 +275,7 @@ const refuseOpenAccess = (options: Options): void => {
   }
 }
 
+/** Throws unless the TLS certificate and key are given together. `--peer-ca` requires both. */
 const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
   const hasCertificate = tlsCert !== ''
   const hasKey = tlsKey !== ''
@@ -281,6 +285,7 @@ const refuseIncompleteTls = ({ tlsCert, tlsKey, peerCa }: Options): void => {
     refuse('peerCa', 'needs tlsCert and tlsKey: nodes authenticate each other with their certificates')
 }
 
+/** Throws unless the webhook URL and secret are given together, and users or channels are tracked for the webhooks. */
 const refuseIncompleteWebhooks = ({ webhookUrl, webhookSecretFile, trackUsers, trackChannels }: Options): void => {
   const hasUrl = webhookUrl !== ''
   const hasSecret = webhookSecretFile !== ''
@@ -312,6 +317,10 @@ const refuseMissingKeys = (options: Options): void => {
   }
 }
 
+/**
+ * Throws if options contradict each other, such as `--join` with `--jetstream`, or a batch limit below the message
+ * limit.
+ */
 const refuseContradictions = (options: Options): void => {
   const { jetstream, join, observe, workers, jetstreamRetentionSeconds: keptSeconds, retentionSeconds } = options
   if (jetstream !== '' && join.length > 0)

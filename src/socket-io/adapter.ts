@@ -107,7 +107,7 @@ export class CarillonAdapter extends Adapter {
         this.#applyToSockets(entry)
         break
       case 'fetch':
-        this.#reply(entry.request, [...this.#findReceivers(entry.opts)].map(describe))
+        this.#reply(entry.request, [...this.#findReceivers(entry.opts)].map(describeSocket))
         break
       case 'serverEvent': {
         const { args, request } = entry
@@ -119,12 +119,12 @@ export class CarillonAdapter extends Adapter {
       }
       case 'claim': {
         const local = this.#byPid.get(entry.pid)
-        if (local) this.#release(local)
+        if (local) this.#closeConnection(local)
         break
       }
       case 'session': {
         const local = this.#byPid.get(entry.pid)
-        if (local && entry.state === 'ended') this.#release(local, noOffset)
+        if (local && entry.state === 'ended') this.#closeConnection(local, noOffset)
         break
       }
       default:
@@ -133,23 +133,28 @@ export class CarillonAdapter extends Adapter {
 
   /** Closes the connections of all clients, and tells them that they have missed events. */
   releaseAll(): void {
-    for (const local of this.#locals.values()) this.#release(local, noOffset)
+    for (const local of this.#locals.values()) this.#closeConnection(local, noOffset)
     for (const replay of this.#restored.values()) replay.hasEnded = true
   }
 
   /** Sends each client a current offset, from which it can recover. */
   refreshOffsets(): void {
-    for (const local of this.#locals.values()) this.#change(local)
+    for (const local of this.#locals.values()) this.#markChanged(local)
   }
 
+  /** Writes an event to the shared log. Each server sends the event to its matching sockets when it reads the entry. */
   override broadcast(packet: Packet, opts: BroadcastOptions): void {
     // If the event expects an acknowledgement, send it only to this server's clients, because its acknowledgement id
     // has no meaning on other servers.
     const expectsAck = packet.id !== undefined
     const target = toTarget(expectsAck ? { ...opts, flags: { ...opts.flags, local: true } } : opts)
-    this.#emit(packet, target, undefined, (receivers, event, offset) => this.#write(receivers, event, offset))
+    this.#emit(packet, target, undefined, (receivers, event, offset) => this.#sendEvent(receivers, event, offset))
   }
 
+  /**
+   * Broadcasts an event that every receiving client acknowledges. `onAck` is called with each client's response.
+   * `onCount` is called once for each server, and the counts add up to the number of receiving clients.
+   */
   override broadcastWithAck(
     packet: Packet,
     opts: BroadcastOptions,
@@ -158,7 +163,7 @@ export class CarillonAdapter extends Adapter {
   ): void {
     const { peers, writer } = this.#shared
     const target = toTarget(opts)
-    const others = peers.count
+    const otherServerCount = peers.count
     const request = peers.open(target.flags.timeout ?? 0, (packed) => {
       // `#receiveEvent` packs an acknowledgement like an event, whose first element is a name.
       const [, response] = writer.unpack(packed)
@@ -168,13 +173,13 @@ export class CarillonAdapter extends Adapter {
     this.#emit(packet, target, request.id, (receivers, event, offset) => {
       // Put the acknowledgement id on the packet, because Socket.IO uses that id to remove the sockets' acknowledgement
       // callbacks after a timeout.
-      packet.id = this.#write(receivers, event, offset, onAck)
+      packet.id = this.#sendEvent(receivers, event, offset, onAck)
       request.expect(target.flags.local ? [] : undefined)
       void request.outcome.then(({ values, error }) => {
         // Socket.IO expects one `onCount` call (a server's number of recipients) for each server that existed when the
         // broadcast began. Servers may have come or gone since, so make exactly that many calls: report the total in
         // the last call, and zero in the others.
-        for (let i = 0; i < others; i++) onCount(0)
+        for (let i = 0; i < otherServerCount; i++) onCount(0)
         if (error) return
         const remoteCount = values.reduce((sum: number, count) => sum + Number(count), 0)
         onCount(receivers.size + remoteCount)
@@ -186,16 +191,24 @@ export class CarillonAdapter extends Adapter {
     return Promise.resolve(1 + this.#shared.peers.count)
   }
 
+  /**
+   * Returns the matching sockets of this server and, unless the `local` flag is set, those of all other servers.
+   * Rejects if a server does not reply in time.
+   */
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
-    const own = super.fetchSockets(opts)
-    if (opts.flags?.local) return await own
+    const localSockets = super.fetchSockets(opts)
+    if (opts.flags?.local) return await localSockets
     const { id, expect, outcome } = this.#shared.peers.open(opts.flags?.timeout ?? timeouts.requestMs)
     this.#append({ type: 'fetch', opts: toTarget(opts), request: id }, () => expect())
     const { values, error } = await outcome
     if (error) throw error
-    return [...(await own), ...values]
+    return [...(await localSockets), ...values]
   }
 
+  /**
+   * Emits an event on the other servers. If the last argument is a function, it is called with their responses, and
+   * with an error if a server does not reply in time.
+   */
   override serverSideEmit(args: unknown[]): void {
     const ack = args.at(-1)
     if (typeof ack !== 'function') {
@@ -228,12 +241,12 @@ export class CarillonAdapter extends Adapter {
     const socket = this.nsp.sockets.get(id)
     const isConnecting = !this.#locals.has(id) && rooms.has(id)
     if (socket && isConnecting) this.#connect(socket)
-    this.#change(this.#locals.get(id))
+    this.#markChanged(this.#locals.get(id))
     super.addAll(id, rooms)
   }
 
   override del(id: string, room: Room): void {
-    this.#change(this.#locals.get(id))
+    this.#markChanged(this.#locals.get(id))
     super.del(id, room)
   }
 
@@ -243,6 +256,7 @@ export class CarillonAdapter extends Adapter {
     if (local) local.mayReturn = true
   }
 
+  /** Removes a socket from all rooms. Socket.IO calls this method when the socket disconnects. */
   override delAll(id: string): void {
     const local = this.#locals.get(id)
     if (local) this.#disconnect(local)
@@ -302,6 +316,7 @@ export class CarillonAdapter extends Adapter {
     this.#applyToSockets(call)
   }
 
+  /** Applies a join, leave or disconnect to those sockets of this server that `call.opts` selects. */
   #applyToSockets(call: EntryContent & { type: 'join' | 'leave' | 'disconnect' }): void {
     // If this join, leave or disconnect targets sockets that have already disconnected, discard the events still queued
     // for them, because the rooms recorded for those sockets are now out of date. Their clients receive the discarded
@@ -328,7 +343,7 @@ export class CarillonAdapter extends Adapter {
   ): void {
     const receivers = this.#findReceivers(opts)
     // This function sends the event early and without an offset, if a socket disconnects before the event is read back.
-    const owed: Owed = (socket) => this.#write([{ socket }], decode(JSON.parse(text)), noOffset)
+    const owed: Owed = (socket) => this.#sendEvent([{ socket }], decode(JSON.parse(text)), noOffset)
     const packed = { ...packet, data: this.#shared.writer.pack(packet.data) }
     const text = this.#append({ type: 'event', packet: packed, opts, request }, (entry, offset = noOffset) => {
       this.#emits.delete(owed)
@@ -352,7 +367,7 @@ export class CarillonAdapter extends Adapter {
       for (const [local, rooms] of this.#leaving) {
         if (local.owed.size > 0 && isTarget(opts, rooms)) receivers.add(local)
       }
-      this.#write(receivers, event, offset)
+      this.#sendEvent(receivers, event, offset)
       return
     }
 
@@ -360,7 +375,7 @@ export class CarillonAdapter extends Adapter {
       const ack = this.#shared.writer.pack(['ack', response])
       this.#append({ type: 'reply', to: request, ack })
     }
-    this.#write(receivers, event, offset, onAck)
+    this.#sendEvent(receivers, event, offset, onAck)
     this.#reply(request, [receivers.size])
   }
 
@@ -383,7 +398,7 @@ export class CarillonAdapter extends Adapter {
    * Sends an event to sockets. If `onAck` is given, it is registered on each socket to receive the client's
    * acknowledgement, and the acknowledgement id is returned.
    */
-  #write(
+  #sendEvent(
     receivers: Iterable<Pick<Local, 'socket'>>,
     event: AdapterEntry<'event'>,
     offset: string,
@@ -467,7 +482,10 @@ export class CarillonAdapter extends Adapter {
     }
   }
 
-  /** Registers a connecting socket, and routes its packets through the adapter, so that they keep their order. */
+  /**
+   * Registers a connecting socket, and replaces its `packet` method, so that direct packets keep their order with
+   * broadcasts. A recovering socket is also sent its missed events, or is rejected if its session is out of date.
+   */
   #connect(socket: Socket): void {
     const { id: sid, pid } = socket
     const replay = this.#restored.get(sid)
@@ -539,7 +557,7 @@ export class CarillonAdapter extends Adapter {
   }
 
   /** Marks a socket's session as changed. All changes made in the same tick are written to the log as one entry. */
-  #change(local: Local | undefined): void {
+  #markChanged(local: Local | undefined): void {
     if (!local || !this.#shared.sessions) return
     if (this.#changed.size === 0) queueMicrotask(() => this.#storeChanged())
     this.#changed.add(local)
@@ -554,19 +572,22 @@ export class CarillonAdapter extends Adapter {
       const { socket, held, owed } = local
       this.#changed.delete(local)
       // This placeholder sends nothing, but makes later packets for the socket wait until the session is stored.
-      const mark: Owed = () => {}
-      owed.add(mark)
+      const placeholder: Owed = () => {}
+      owed.add(placeholder)
       clearTimeout(local.timer)
-      local.timer = setTimeout(() => this.#change(local), historyLimits.refreshMs).unref()
+      local.timer = setTimeout(() => this.#markChanged(local), historyLimits.refreshMs).unref()
       this.#shared.sessions?.write(held, 'open', [...socket.rooms], (_, offset = noOffset) => {
-        const wasStillOwed = owed.delete(mark)
+        const wasStillOwed = owed.delete(placeholder)
         if (wasStillOwed) this.#sendOffset(socket, offset)
       })
     }
   }
 
-  /** Closes a socket's connection and discards its unsent packets. If the client is still alive, it reconnects. */
-  #release(local: Local, offset?: string): void {
+  /**
+   * Closes a socket's connection and discards its unsent packets. If the client is still alive, it reconnects. If
+   * `offset` is given, it is sent first as the client's recovery offset; `noOffset` makes the recovery fail.
+   */
+  #closeConnection(local: Local, offset?: string): void {
     if (offset !== undefined && this.#shared.history) this.#sendOffset(local.socket, offset)
     local.owed.clear()
     // Close the Socket.IO socket directly. If only the underlying connection were closed and that connection is dead,
@@ -575,6 +596,10 @@ export class CarillonAdapter extends Adapter {
     local.socket.conn.close()
   }
 
+  /**
+   * Forgets a disconnected socket, and writes its session to the log: as `closed` if the client may recover the
+   * session, and otherwise as `ended`.
+   */
   #disconnect(local: Local): void {
     const { socket, held, mayReturn } = local
     this.#storeChanged()
@@ -590,6 +615,7 @@ export class CarillonAdapter extends Adapter {
   }
 }
 
+/** Converts Socket.IO's broadcast options to a form that can be written to the log as JSON. */
 const toTarget = ({ rooms, except = new Set(), flags = {} }: BroadcastOptions): BroadcastTarget => ({
   rooms: [...rooms],
   except: [...except],
@@ -600,13 +626,14 @@ const toTarget = ({ rooms, except = new Set(), flags = {} }: BroadcastOptions): 
  * Returns the details of a socket that `fetchSockets` sends to other servers. express-session's `sessionStore` is left
  * out, because it has circular references.
  */
-const describe = ({ socket: { id, handshake, rooms, data } }: Local): object => ({
+const describeSocket = ({ socket: { id, handshake, rooms, data } }: Local): object => ({
   id,
   handshake: { ...handshake, sessionStore: undefined },
   rooms: [...rooms],
   data,
 })
 
+/** Immediately sends all packets that are queued for a socket, in order. */
 const sendOwed = ({ socket, owed }: Local): void => {
   for (const send of owed) send(socket)
   owed.clear()

@@ -80,14 +80,15 @@ export const sessionKey = ({ nsp, pid }: { readonly nsp: string; readonly pid: s
 /** The name of an event without content, which the adapter sends only to advance a client's recovery offset. */
 export const offsetEvent = 'carillon:offset'
 
-/** True if a broadcast selects a socket that is in the rooms `own`. */
-export const isTarget = ({ rooms, except }: BroadcastTarget, own: ReadonlySet<Room>): boolean => {
-  const isIncluded = rooms.length === 0 || rooms.some((room) => own.has(room))
-  return isIncluded && !except.some((room) => own.has(room))
+/** True if a broadcast selects a socket that is in the rooms `socketRooms`. */
+export const isTarget = ({ rooms, except }: BroadcastTarget, socketRooms: ReadonlySet<Room>): boolean => {
+  const isIncluded = rooms.length === 0 || rooms.some((room) => socketRooms.has(room))
+  return isIncluded && !except.some((room) => socketRooms.has(room))
 }
 
 export const randomId = (): string => randomBytes(9).toString('base64url')
 
+/** Returns a Buffer over the bytes of an ArrayBuffer or a typed array, or undefined for any other value. */
 const toBuffer = (value: unknown): Buffer | undefined => {
   if (value instanceof ArrayBuffer) return Buffer.from(value)
   return ArrayBuffer.isView(value) ? Buffer.from(value.buffer, value.byteOffset, value.byteLength) : undefined

@@ -82,7 +82,7 @@ export class Replay {
       const next = this.#kept.next
       for (; this.#index < entries.length; this.#index++) {
         const entry = entries[this.#index]
-        if (entry?.nsp === this.session.nsp) this.#take(entry)
+        if (entry?.nsp === this.session.nsp) this.#applyEntry(entry)
       }
       if (!next) return
       this.#kept = next
@@ -90,13 +90,17 @@ export class Replay {
     }
   }
 
-  #take(entry: AdapterEntry): void {
+  /**
+   * Applies one log entry to the replay. An event after the client's offset may be added to `missed`. Other entries
+   * update the session's rooms, its server, or whether it has ended.
+   */
+  #applyEntry(entry: AdapterEntry): void {
     switch (entry.type) {
       case 'event':
-        if (isAfter(this.#kept, this.#index, this.offset)) this.#takeEvent(entry)
+        if (isAfter(this.#kept, this.#index, this.offset)) this.#applyEvent(entry)
         break
       case 'session':
-        if (entry.pid === this.session.pid) this.#takeSession(entry)
+        if (entry.pid === this.session.pid) this.#applySession(entry)
         break
       case 'claim':
         if (entry.pid !== this.session.pid) break
@@ -120,16 +124,17 @@ export class Replay {
   }
 
   /** Adds an event to `missed`, if such an event can be replayed and was meant for this session's socket. */
-  #takeEvent(event: AdapterEntry<'event'>): void {
+  #applyEvent(event: AdapterEntry<'event'>): void {
     const { uid, opts, packet, request } = event
     const expectsAck = packet.id !== undefined || request !== undefined
     if (expectsAck || opts.flags.volatile) return
     const wasLocalToOtherServer = opts.flags.local && uid !== this.#owner
     if (wasLocalToOtherServer) return
-    if (isTarget(opts, this.rooms)) this.#miss(event)
+    if (isTarget(opts, this.rooms)) this.#addMissed(event)
   }
 
-  #miss(event?: AdapterEntry<'event'>): void {
+  /** Adds the current log position to `missed`. Without `event`, the item only advances the client's offset. */
+  #addMissed(event?: AdapterEntry<'event'>): void {
     this.missed.push({ offset: formatOffset(this.#kept.batch, this.#index), event })
   }
 
@@ -137,7 +142,7 @@ export class Replay {
    * Applies a log entry about the replayed session. The session's epoch increases with each recovery. An entry with an
    * older epoch comes from a former server that was wrongly declared dead, and is ignored unless it ends the session.
    */
-  #takeSession(entry: AdapterEntry<'session'>): void {
+  #applySession(entry: AdapterEntry<'session'>): void {
     this.hasEnded ||= entry.state === 'ended'
     if (entry.epoch < this.session.epoch) return
     this.session = entry
@@ -145,7 +150,7 @@ export class Replay {
     if (entry.state !== 'open') return
     this.closedAt = Number.POSITIVE_INFINITY
     this.rooms = new Set(entry.rooms)
-    if (isAfter(this.#kept, this.#index, this.offset)) this.#miss()
+    if (isAfter(this.#kept, this.#index, this.offset)) this.#addMissed()
   }
 }
 
@@ -180,6 +185,7 @@ export class RecoveryHistory {
   /** `awayMs` is how long a client may be disconnected and still recover. */
   constructor(private readonly awayMs: number) {}
 
+  /** Appends a batch to the history and indexes its session entries. Then drops the batches that exceed the limits. */
   add(batch: EntryBatch, entries: readonly AdapterEntry[]): void {
     const kept = { batch, number: (this.#newest?.number ?? 0) + 1, sessions: [] }
     if (this.#newest) this.#newest.next = kept
@@ -187,19 +193,19 @@ export class RecoveryHistory {
     this.#oldest ??= kept
     this.#size += batch.text.length
     this.#byKey.set(batch.key, kept)
-    for (const [index, entry] of entries.entries()) this.#note(entry, { kept, index })
+    for (const [index, entry] of entries.entries()) this.#indexEntry(entry, { kept, index })
 
     // Drop the oldest batches while they are too old for any recovery, or the history is too large.
     const retainedFrom = Date.now() - this.awayMs - historyLimits.refreshMs
     while (this.#oldest) {
       const isExpired = this.#oldest.batch.at < retainedFrom
       if (!isExpired && this.#size <= historyLimits.size) break
-      this.#drop(this.#oldest)
+      this.#dropOldest(this.#oldest)
     }
   }
 
   clear(): void {
-    while (this.#oldest) this.#drop(this.#oldest)
+    while (this.#oldest) this.#dropOldest(this.#oldest)
   }
 
   /**
@@ -228,8 +234,11 @@ export class RecoveryHistory {
     return this.#trails.get(key)
   }
 
-  /** Updates a session's index if the entry claims the session, or lists its rooms. */
-  #note(entry: AdapterEntry, position: RecoveryPosition): void {
+  /**
+   * Updates a session's index (`Trail`) with a log entry. A `claim` entry adds its server to the session's holders. A
+   * session entry with the state `open` becomes a position at which a replay can start. Other entries are ignored.
+   */
+  #indexEntry(entry: AdapterEntry, position: RecoveryPosition): void {
     if (entry.type !== 'claim' && entry.type !== 'session') return
     if (entry.type === 'session' && entry.state !== 'open') return
 
@@ -249,7 +258,10 @@ export class RecoveryHistory {
     }
   }
 
-  #drop(kept: Kept): void {
+  /**
+   * Removes the oldest batch, `kept`, from the history, along with the sessions' index positions that point into it.
+   */
+  #dropOldest(kept: Kept): void {
     this.#oldest = kept.next
     this.#size -= kept.batch.text.length
     this.#byKey.delete(kept.batch.key)
@@ -261,10 +273,12 @@ export class RecoveryHistory {
   }
 }
 
+/** Returns the entries of a retained batch, which are decoded on first use. */
 const entriesIn = (kept: Kept): readonly AdapterEntry[] => {
   kept.entries ??= decodeEntries(kept.batch)
   return kept.entries
 }
 
+/** True if the entry at `index` of the batch `kept` comes later in the log than the position `other`. */
 const isAfter = (kept: Kept, index: number, other: RecoveryPosition): boolean =>
   kept === other.kept ? index > other.index : kept.number > other.kept.number

@@ -51,6 +51,10 @@ class SocketIoServer implements Shared {
   readonly #draining = new Set<CarillonAdapter>()
   #closing: Promise<void> | undefined
 
+  /**
+   * Subscribes to the shared log, and connects it to the list of other servers and to the adapters. The history and the
+   * sessions exist only if the Socket.IO server has `connectionStateRecovery`.
+   */
   constructor(
     private readonly bus: AnyBus,
     { channel = 'socket.io', batchMs = 10, onError = (error) => console.error('carillon:', error) }: AdapterOptions,
@@ -88,6 +92,9 @@ class SocketIoServer implements Shared {
     bus.on?.('peerJoined', this.peers.beat)
   }
 
+  /**
+   * Unregisters the adapter of a closed namespace. If it was the last one, also shuts down the server's shared state.
+   */
   async closed(adapter: CarillonAdapter): Promise<void> {
     if (this.adapters.get(adapter.nsp.name) === adapter) this.adapters.delete(adapter.nsp.name)
     this.#draining.add(adapter)
@@ -103,7 +110,10 @@ class SocketIoServer implements Shared {
    */
   readonly #peerLeft = (name: string): void => this.peers.remove(({ node }) => node === name)
 
-  /** Passes an entry of another server to the adapter of its namespace. */
+  /**
+   * Handles an entry of another server. A reply goes to the request that waits for it, and any other entry goes to the
+   * adapter of its namespace. If the entry is a request, `to` is the id to which a reply is addressed.
+   */
   #receive(entry: AdapterEntry, offset: string): void {
     if (entry.type === 'reply') {
       this.peers.takeReply(entry)
@@ -140,6 +150,10 @@ class SocketIoServer implements Shared {
     return holders.includes(this.log.uid)
   }
 
+  /**
+   * Saves the sessions, announces the shutdown to the other servers, and closes the log. Waits at most `closeMs` for
+   * these last entries to be stored.
+   */
   async #close(): Promise<void> {
     const store = async (): Promise<void> => {
       // Flush this server's pending log entries before announcing its shutdown, because the application's `disconnect`
@@ -180,10 +194,10 @@ export const createAdapter = <Channels extends object>(
       throw new TypeError('the adapter requires Socket.IO 4.8: run "npm install socket.io@4.8"')
 
     // Share one state among the namespaces of a server. If a closed server gets a main namespace again, start afresh.
-    const known = servers.get(nsp.server)
-    const isClosed = known?.adapters.size === 0
-    const isNew = !known || (isClosed && nsp.name === '/')
-    const server = isNew ? new SocketIoServer(bus as unknown as AnyBus, options, nsp.server) : known
+    const existing = servers.get(nsp.server)
+    const isClosed = existing?.adapters.size === 0
+    const isNew = !existing || (isClosed && nsp.name === '/')
+    const server = isNew ? new SocketIoServer(bus as unknown as AnyBus, options, nsp.server) : existing
     const adapter = new CarillonAdapter(nsp, server)
     servers.set(nsp.server, server)
     server.adapters.set(nsp.name, adapter)

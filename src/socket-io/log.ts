@@ -139,7 +139,7 @@ export class Log {
    * The identifiers (tags) of the batches that the temporary live subscription (`#shortcut`) has already delivered. The
    * main subscription is still reading history, and must not deliver these batches again.
    */
-  readonly #ahead = new Set<number>()
+  readonly #passedByShortcut = new Set<number>()
   #resolveCaughtUp = (): void => {}
   readonly #caughtUp = new Promise<boolean>((resolve) => {
     this.#resolveCaughtUp = () => resolve(true)
@@ -152,7 +152,7 @@ export class Log {
   /** For each server, the parts received so far of a batch that was split over several messages. */
   readonly #parts = new Map<string, BatchPart[]>()
   /** The random identifier (tag) and the time of each Socket.IO server's latest batch, by server id. */
-  readonly #last = new Map<string, Pick<BatchPart, 'tag' | 'at'>>()
+  readonly #latestBatches = new Map<string, Pick<BatchPart, 'tag' | 'at'>>()
   #unsent: string[] = []
   #written = 0
   #isSending = false
@@ -168,7 +168,7 @@ export class Log {
       .catch(listener.error)
       .finally(() => {
         this.#hasEnded = true
-        this.#lose()
+        this.#reportLoss()
       })
   }
 
@@ -239,7 +239,7 @@ export class Log {
         from = subscription.cursor
       }
       refusedAt = Math.min(refusedAt, performance.now())
-      if (performance.now() - refusedAt > logLimits.refusedMs) this.#lose()
+      if (performance.now() - refusedAt > logLimits.refusedMs) this.#reportLoss()
       await sleep(logLimits.retryMs)
     }
   }
@@ -256,8 +256,8 @@ export class Log {
 
       const { batchMs } = this.options
       const pause = batchMs > 0 ? sleep(batchMs) : undefined
-      const isStored = await this.#publishPatiently(first, text)
-      if (!isStored) this.#lose()
+      const isStored = await this.#publishWithRetries(first, text)
+      if (!isStored) this.#reportLoss()
       await pause
     }
     this.#isSending = false
@@ -267,7 +267,7 @@ export class Log {
    * Publishes a batch, and retries if the publish is refused. Returns false if the batch may be lost. A retry cannot
    * duplicate entries, because readers discard a batch unless all of its parts have arrived.
    */
-  async #publishPatiently(first: number, text: string): Promise<boolean> {
+  async #publishWithRetries(first: number, text: string): Promise<boolean> {
     const endMs = performance.now() + logLimits.refusedMs
     while (!this.#hasEnded) {
       try {
@@ -275,7 +275,7 @@ export class Log {
         return true
       } catch (error) {
         this.listener.error(error)
-        if (!mayPass(error) || performance.now() > endMs) break
+        if (!isTemporaryRefusal(error) || performance.now() > endMs) break
       }
       await sleep(logLimits.retryMs)
     }
@@ -317,8 +317,8 @@ export class Log {
         return
       }
       const batch = { ...part, key: '', text }
-      this.#ahead.add(part.tag)
-      this.#passAll(batch, decodeEntries(batch), part.first)
+      this.#passedByShortcut.add(part.tag)
+      this.#passBatch(batch, decodeEntries(batch), part.first)
     }
 
     this.#shortcut = this.bus.subscribe<BatchPart>(this.options.channel, receive, {
@@ -329,7 +329,7 @@ export class Log {
   }
 
   /** Tells the listener that events were lost, and gives up on all entries that have not come back from the log. */
-  #lose(): void {
+  #reportLoss(): void {
     const pending = [...this.#pending.values()]
     this.#pending.clear()
     void this.#shortcut?.close()
@@ -337,14 +337,18 @@ export class Log {
     for (const returned of pending) returned()
   }
 
-  /** Handles an event of the main subscription: a part of a batch, or a gap. */
+  /**
+   * Handles an event of the main subscription: a gap, or a part of a batch. Each complete batch is retained for
+   * recoveries. Its entries are also passed on, unless the batch precedes this server's first batch or the temporary
+   * live subscription (`#shortcut`) has already passed them.
+   */
   #receive({ message: part }: BusEvent<BatchPart>): void {
     if (!part) {
       this.#parts.clear()
       this.listener.gap()
       // Treat the gap as a loss of events, except at start-up. A gap at start-up only means that old history is gone,
       // and no client of this server has missed anything.
-      if (this.#isLive) this.#lose()
+      if (this.#isLive) this.#reportLoss()
       return
     }
 
@@ -358,7 +362,7 @@ export class Log {
     // the server published, the earlier batches were lost, so report the loss.
     const isFirstOwnBatch = uid === this.uid && !this.#isLive
     if (isFirstOwnBatch) {
-      if (first > 0) this.#lose()
+      if (first > 0) this.#reportLoss()
       this.#isLive = true
     }
 
@@ -369,9 +373,9 @@ export class Log {
     }
 
     // The main subscription has caught up once no batch is left that only the shortcut has delivered.
-    const wasPassedByShortcut = this.#ahead.delete(part.tag)
-    if (!wasPassedByShortcut || this.#ahead.size === 0) this.#catchUp()
-    if (!wasPassedByShortcut) this.#passAll(batch, entries, first)
+    const wasPassedByShortcut = this.#passedByShortcut.delete(part.tag)
+    if (!wasPassedByShortcut || this.#passedByShortcut.size === 0) this.#catchUp()
+    if (!wasPassedByShortcut) this.#passBatch(batch, entries, first)
   }
 
   /**
@@ -386,12 +390,15 @@ export class Log {
     this.listener.caughtUp()
   }
 
-  /** Passes a live batch and each of its entries on. A batch from the shortcut has no key, and so no offsets. */
-  #passAll(batch: EntryBatch, entries: readonly AdapterEntry[], first: number): void {
+  /**
+   * Passes a live batch to the listener, and then each of its entries. `first` is the sequence number of the first
+   * entry. A batch from the temporary live subscription (`#shortcut`) has no key, so its entries get no offsets.
+   */
+  #passBatch(batch: EntryBatch, entries: readonly AdapterEntry[], first: number): void {
     this.listener.batch(batch, entries, true)
     for (const [index, entry] of entries.entries()) {
       const offset = batch.key ? formatOffset(batch, index) : noOffset
-      this.#pass(entry, offset, first + index)
+      this.#passEntry(entry, offset, first + index)
     }
   }
 
@@ -399,7 +406,7 @@ export class Log {
    * Passes one entry to its callback (if this server wrote it) or to the listener. Application code runs inside this
    * call, so exceptions are caught to keep later entries flowing.
    */
-  #pass(entry: AdapterEntry, offset: string, number: number): void {
+  #passEntry(entry: AdapterEntry, offset: string, number: number): void {
     const returned = entry.uid === this.uid ? this.#pending.get(number) : undefined
     if (returned) this.#pending.delete(number)
     try {
@@ -418,8 +425,8 @@ export class Log {
    */
   #computeKey({ uid, tag, at }: BatchPart): string {
     let sum = tag
-    this.#last.set(uid, { tag, at })
-    for (const [other, last] of this.#last) {
+    this.#latestBatches.set(uid, { tag, at })
+    for (const [other, last] of this.#latestBatches) {
       if (last.at >= at - logLimits.activeMs) sum = (sum + last.tag) % tagsMax
       else if (last.at < at - 2 * logLimits.activeMs) this.#forget(other)
     }
@@ -427,7 +434,7 @@ export class Log {
   }
 
   #forget(uid: string): void {
-    this.#last.delete(uid)
+    this.#latestBatches.delete(uid)
     this.#parts.delete(uid)
   }
 }
@@ -454,7 +461,7 @@ const assemble = (received: Map<string, BatchPart[]>, part: BatchPart): string |
  * True if Carillon has refused a request for a reason that may be temporary, so that a retry makes sense. For example,
  * the nodes may briefly have run without the application's API key. False for an invalid or oversized request.
  */
-const mayPass = (error: unknown): boolean => {
+const isTemporaryRefusal = (error: unknown): boolean => {
   const { name, code } = Object(error)
   return name === 'RefusedError' && !/^(bad_|too_large)/.test(code)
 }

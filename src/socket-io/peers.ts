@@ -63,6 +63,7 @@ export class Peers {
   #returnedAt = 0
   #isClosed = false
 
+  /** Sends the first heartbeat, and starts the timers that send further heartbeats and remove silent servers. */
   constructor(private readonly log: Log) {
     const removeSilent = (): void => this.remove(({ deadAt }) => deadAt < Date.now() && !this.#isStalled)
     this.#timers = [setInterval(this.beat, peerLimits.heartbeatMs), setInterval(removeSilent, peerLimits.checkMs)]
@@ -144,19 +145,24 @@ export class Peers {
     if (saysGoodbye) queueMicrotask(() => this.remove((_, other) => other === uid))
   }
 
+  /**
+   * Adds another server's reply to the request that it answers, if that server was asked. A reply with `ack` carries
+   * one client's acknowledgement. Any other reply is the server's own, so the request stops waiting for that server.
+   */
   takeReply({ uid, to, values, ack }: AdapterEntry<'reply'>): void {
     const request = this.#requests.get(to)
     if (!request?.asked?.includes(uid)) return
     for (const value of values ?? []) request.values.push(value)
     if (ack) request.onAck?.(ack)
-    else this.#excuse(request, uid)
+    else this.#stopWaitingFor(request, uid)
   }
 
+  /** Forgets the servers for which `isGone` returns true. Open requests stop waiting for their replies. */
   remove(isGone: (peer: Peer, uid: string) => boolean): void {
     for (const [uid, peer] of this.#peers) {
       if (!isGone(peer, uid)) continue
       this.#peers.delete(uid)
-      for (const request of this.#requests.values()) this.#excuse(request, uid)
+      for (const request of this.#requests.values()) this.#stopWaitingFor(request, uid)
     }
   }
 
@@ -190,7 +196,7 @@ export class Peers {
   }
 
   /** Stops waiting for the reply of one server, and finishes the request if no other reply is outstanding. */
-  #excuse(request: Request, uid: string): void {
+  #stopWaitingFor(request: Request, uid: string): void {
     request.missing?.delete(uid)
     if (request.missing?.size === 0) request.finish()
   }

@@ -64,7 +64,10 @@ export class PacketWriter {
 
   constructor(private readonly server: Namespace['server']) {}
 
-  /** Starts to observe a connection's flushes, which `prepare` needs to decide about volatile packets. */
+  /**
+   * Observes when a connection flushes its packets. That lets `prepare` tell whether the connection is busy from this
+   * turn of the event loop or an earlier one, and lets several packets share one system call.
+   */
   watch(connection: EngineConnection): void {
     if (this.#watched.has(connection)) return
     this.#watched.add(connection)
@@ -103,6 +106,7 @@ export class PacketWriter {
     return this.server._opts.parser ? this.server.encoder.encode({ type: packetTypes.event, nsp: '/', data }) : data
   }
 
+  /** Decodes the arguments of an event that `pack` has encoded, with the application's custom parser if it has one. */
   unpack(packed: readonly unknown[] = []): readonly unknown[] {
     const { parser } = this.server._opts
     if (!parser) return packed

@@ -30,6 +30,7 @@ export class Recorder {
     this.#file?.write(`${JSON.stringify(timed)}\n`)
   }
 
+  /** Flushes and closes the history file, if there is one. Rejects if a write to the file has failed. */
   async close(): Promise<void> {
     const file = this.#file
     if (!file || file.closed) return

@@ -79,7 +79,7 @@ export class ProxyNetwork implements FaultyNetwork {
   readonly #proxies: ReadonlyMap<string, FaultProxy>
   readonly #held = new Set<string>()
   readonly #delays = new Map<string, number>()
-  #closed: FaultProxy | undefined
+  #closedProxy: FaultProxy | undefined
 
   constructor(nodes: readonly ProxiedNode[]) {
     const names = nodes.map(({ name }) => name)
@@ -111,33 +111,35 @@ export class ProxyNetwork implements FaultyNetwork {
     await this.#proxies.get(node)?.open()
   }
 
+  /** Starts a fault of the given `kind` (see `cutKinds`) on the links between `node` and each of the `others`. */
   cut({ kind, node, others, ms }: Cut): void {
     for (const other of others) {
-      if (kind === 'hold') this.#held.add(wayOf(other, node))
-      if (kind === 'hold' || kind === 'one way') this.#held.add(wayOf(node, other))
+      if (kind === 'hold') this.#held.add(directionKey(other, node))
+      if (kind === 'hold' || kind === 'one way') this.#held.add(directionKey(node, other))
       if (kind === 'delay') {
-        this.#delays.set(wayOf(node, other), ms)
-        this.#delays.set(wayOf(other, node), ms)
+        this.#delays.set(directionKey(node, other), ms)
+        this.#delays.set(directionKey(other, node), ms)
       }
       if (kind === 'refuse') this.#proxies.get(other)?.refuse(new Set([node]))
     }
     if (kind !== 'refuse') return
 
     // Also refuse connections to the node. If the node is cut off from all other nodes, close its port altogether.
-    const own = this.#proxies.get(node)
+    const nodeProxy = this.#proxies.get(node)
     const keepsSomeLinks = others.length < this.#proxies.size - 1
-    if (keepsSomeLinks) own?.refuse(new Set(others))
+    if (keepsSomeLinks) nodeProxy?.refuse(new Set(others))
     else {
-      this.#closed = own
-      own?.close()
+      this.#closedProxy = nodeProxy
+      nodeProxy?.close()
     }
   }
 
+  /** Ends the current link fault: accepts all connections again, and forwards the data that was held back. */
   async heal(): Promise<void> {
     this.#held.clear()
     this.#delays.clear()
-    await this.#closed?.open()
-    this.#closed = undefined
+    await this.#closedProxy?.open()
+    this.#closedProxy = undefined
     for (const proxy of this.#proxies.values()) {
       proxy.refuse(new Set())
       proxy.flush()
@@ -146,7 +148,7 @@ export class ProxyNetwork implements FaultyNetwork {
 }
 
 /** Returns the key that identifies one direction of a link. */
-const wayOf = (from: string, to: string): string => `${from} > ${to}`
+const directionKey = (from: string, to: string): string => `${from} > ${to}`
 
 /** One direction of a connection. */
 class Pipe {
@@ -155,14 +157,15 @@ class Pipe {
   #isEnded = false
   #timer: NodeJS.Timeout | undefined
 
+  /** Starts to forward data from the socket `from` to the socket `to`, through a queue that faults can delay. */
   constructor(
     private readonly from: Socket,
     private readonly to: Socket,
-    private readonly way: string,
+    private readonly direction: string,
     private readonly faults: LinkFaults,
   ) {
     from.on('data', (bytes: Buffer) => {
-      this.#queue.push({ bytes, dueMs: performance.now() + (faults.delays.get(way) ?? 0) })
+      this.#queue.push({ bytes, dueMs: performance.now() + (faults.delays.get(direction) ?? 0) })
       this.#size += bytes.length
       if (this.#size > queueMax) from.pause()
       this.flush()
@@ -179,7 +182,7 @@ class Pipe {
    */
   flush(): void {
     clearTimeout(this.#timer)
-    if (this.faults.held.has(this.way)) return
+    if (this.faults.held.has(this.direction)) return
     const now = performance.now()
     for (let next = this.#queue[0]; next && next.dueMs <= now; next = this.#queue[0]) {
       this.#queue.shift()
@@ -215,14 +218,14 @@ class FaultProxy {
    * Starts listening. The first call picks a free port. Later calls reopen the same port, and retry while it is in use.
    */
   async open(): Promise<void> {
-    for (let left = openTries; ; left--) {
+    for (let triesLeft = openTries; ; triesLeft--) {
       try {
         this.#server = createServer((incoming) => this.#identify(incoming)).on('error', () => {})
         await once(this.#server.listen(this.port, host), 'listening')
         this.port = (this.#server.address() as AddressInfo).port
         return
       } catch (error) {
-        if (left === 0) throw error
+        if (triesLeft === 0) throw error
         await sleep(openAgainMs)
       }
     }
@@ -231,13 +234,13 @@ class FaultProxy {
   /** Closes the port and all connections. Further connections are refused, as if the node had crashed. */
   close(): void {
     this.#server?.close()
-    for (const connection of this.#connections) this.#cut(connection)
+    for (const connection of this.#connections) this.#resetConnection(connection)
   }
 
   /** Resets the connections from these nodes, and refuses their new connections. */
   refuse(from: ReadonlySet<string>): void {
     this.#refused = from
-    for (const connection of this.#connections) if (from.has(connection.from)) this.#cut(connection)
+    for (const connection of this.#connections) if (from.has(connection.from)) this.#resetConnection(connection)
   }
 
   /** Forwards the data that was held back. Called after the link faults have changed. */
@@ -247,13 +250,18 @@ class FaultProxy {
     }
   }
 
-  #cut({ sockets }: ProxiedConnection): void {
+  /** Destroys both sockets of a proxied connection, with a TCP reset if the socket is still open. */
+  #resetConnection({ sockets }: ProxiedConnection): void {
     for (const socket of sockets) {
       if (socket.writable) socket.resetAndDestroy()
       else socket.destroy()
     }
   }
 
+  /**
+   * Reads the HTTP headers of a new connection to learn from the User-Agent which node is connecting. The connection is
+   * then reset if that node is refused, and otherwise forwarded.
+   */
   #identify(incoming: Socket): void {
     let head = ''
     incoming.on('error', () => {})
@@ -269,14 +277,18 @@ class FaultProxy {
     incoming.on('data', onData)
   }
 
+  /**
+   * Forwards a connection of the node named `from` to the proxied node, with one `Pipe` for each direction. `head`
+   * holds the bytes that were already read from `incoming`, which are forwarded first.
+   */
   #connect(incoming: Socket, from: string, head: Buffer): void {
     const outgoing = connect({ port: this.to.peerPort, host, noDelay: true })
     incoming.setNoDelay(true)
     const to = this.to.name
     const faults = this.faults
     const pipes = [
-      new Pipe(incoming, outgoing, wayOf(from, to), faults),
-      new Pipe(outgoing, incoming, wayOf(to, from), faults),
+      new Pipe(incoming, outgoing, directionKey(from, to), faults),
+      new Pipe(outgoing, incoming, directionKey(to, from), faults),
     ]
     const connection = { sockets: [incoming, outgoing], from, pipes }
     this.#connections.add(connection)

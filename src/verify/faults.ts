@@ -25,13 +25,14 @@ const suspectTimeoutMs = 3000
  * The possible durations of a process pause or a network cut, as multiples of the failure detector's timeout. The
  * shortest faults go unnoticed, and the longest partition the cluster.
  */
-const shares = [0.05, 0.25, 0.5, 1.1, 1.6, 2.5]
+const timeoutMultiples = [0.05, 0.25, 0.5, 1.1, 1.6, 2.5]
 const overlapChance = 0.4
-const awayMs = { least: 100, most: 3000 }
+const restartDelayMs = { least: 100, most: 3000 }
 
+/** Picks how long a fault lasts, in milliseconds. Two of three killed nodes are restarted without a delay. */
 const drawDuration = (kind: FaultKind, random: Prng): number => {
-  if (kind !== 'kill') return random.pick(shares) * suspectTimeoutMs
-  return random.pick([0, 0, random.between(awayMs.least, awayMs.most)])
+  if (kind !== 'kill') return random.pick(timeoutMultiples) * suspectTimeoutMs
+  return random.pick([0, 0, random.between(restartDelayMs.least, restartDelayMs.most)])
 }
 
 /**
@@ -47,13 +48,13 @@ export const planFaults = <Node>(
   const count = overlaps ? random.whole(2, nodes.length - 1) : 1
 
   const faults: PlannedFault<Node>[] = []
-  let left = kinds
+  let allowedKinds = kinds
   for (const node of random.shuffled(nodes).slice(0, count)) {
-    if (left.length === 0) break
-    const kind = random.pick(left)
-    if (kind === 'cut') left = left.filter((each) => each !== 'cut')
-    const before = faults.at(-1)
-    const afterMs = before ? before.afterMs + random.next() * before.lastsMs : 0
+    if (allowedKinds.length === 0) break
+    const kind = random.pick(allowedKinds)
+    if (kind === 'cut') allowedKinds = allowedKinds.filter((each) => each !== 'cut')
+    const previous = faults.at(-1)
+    const afterMs = previous ? previous.afterMs + random.next() * previous.lastsMs : 0
     faults.push({ kind, node, afterMs: Math.round(afterMs), lastsMs: Math.round(drawDuration(kind, random)) })
   }
   return faults
@@ -96,6 +97,7 @@ export class FaultInjector {
 
   constructor(private readonly options: FaultsOptions) {}
 
+  /** Injects rounds of faults until `stop` is called, or until the cluster fails to recover from a round. */
   async run(): Promise<void> {
     const { random, nodes, viewMonitor } = this.options
     while (!this.#stop.signal.aborted && this.stuck === undefined) {
@@ -124,6 +126,10 @@ export class FaultInjector {
     this.#stop.abort()
   }
 
+  /**
+   * Injects one planned fault after its delay, and undoes it after `lastsMs`. Its begin and its end are recorded in the
+   * history, so that the checker knows when anomalies are allowed.
+   */
   async #inject({ kind, node, afterMs, lastsMs }: PlannedFault<SupervisedProcess>): Promise<void> {
     const { recorder, network } = this.options
     await sleep(afterMs)
@@ -155,13 +161,14 @@ export class FaultInjector {
     recorder.add({ ...fault, phase: 'end' })
   }
 
+  /** Creates a random link fault between the named node and either all other members or one of them. */
   #createCut(name: string, kinds: readonly CutKind[]): Cut {
     const { random, nodes } = this.options
-    const all = nodes.map((each) => each.name).filter((each) => each !== name)
+    const otherNodes = nodes.map((each) => each.name).filter((each) => each !== name)
     return {
       kind: random.pick(kinds),
       node: name,
-      others: random.chance(0.6) ? all : [random.pick(all)],
+      others: random.chance(0.6) ? otherNodes : [random.pick(otherNodes)],
       ms: Math.round(random.between(5, 200)),
     }
   }

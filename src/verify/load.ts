@@ -22,8 +22,9 @@ export interface LoadOptions {
 const silenceMs = 30_000
 
 /**
- * Rewrites a subscriber's channel list to use a pattern. A list of all channels becomes a single pattern. Otherwise one
- * name is replaced by a random pattern, which may overlap with the remaining names.
+ * Changes a subscriber's channels to include a pattern, which matches all channels whose name ends with `ending`. A
+ * list of all channels is replaced by the empty ending, which matches every channel. In any other list, the first
+ * channel is replaced by a random last digit, which may also match the remaining channels.
  */
 const withPattern = (channels: readonly string[], context: RunContext, random: Prng) =>
   channels.length === context.channels.length
@@ -42,7 +43,9 @@ export class RunClients {
   #publishing: Promise<unknown> = Promise.resolve()
 
   constructor(private readonly options: LoadOptions) {
-    this.#publishers = Array.from({ length: options.publishers }, (_, i) => this.#publisher(`p${i + 1}`, i % 2 === 0))
+    this.#publishers = Array.from({ length: options.publishers }, (_, i) =>
+      this.#createPublisher(`p${i + 1}`, i % 2 === 0),
+    )
   }
 
   /** A signal that aborts once the requested number of messages has been published. */
@@ -59,16 +62,16 @@ export class RunClients {
     const { channels: names } = context
     this.#hasPatterns = hasPatterns
     for (let i = 0; i < subscribers; i++) {
-      const own = random.fork(`subscriber ${i}`)
+      const ownRandom = random.fork(`subscriber ${i}`)
       // The first subscriber reads all channels, the third reads only one, and each other reads a random subset.
       const mostChannels = i === 2 ? 1 : names.length
-      const channels = i === 0 ? names : own.some(names, 1, mostChannels)
-      this.#read(`s${i + 1}`, channels, own)
+      const channels = i === 0 ? names : ownRandom.some(names, 1, mostChannels)
+      this.#startSubscriber(`s${i + 1}`, channels, ownRandom)
     }
 
-    const based = Promise.all(this.#subscribers.map((subscriber) => subscriber.based))
+    const allHaveCursors = Promise.all(this.#subscribers.map((subscriber) => subscriber.based))
     const aborted = new Promise((resolve) => signal.addEventListener('abort', resolve, { once: true }))
-    await Promise.race([based, aborted])
+    await Promise.race([allHaveCursors, aborted])
     this.#publishing = Promise.all(this.#publishers.map((publisher) => publisher.run()))
   }
 
@@ -86,20 +89,21 @@ export class RunClients {
   async end(signal: AbortSignal): Promise<string | undefined> {
     const { context, random } = this.options
     const { targets, channels } = context
-    for (const node of targets) this.#read(`all at ${node.name}`, channels, random.fork(`all at ${node.name}`), node)
+    for (const node of targets)
+      this.#startSubscriber(`all at ${node.name}`, channels, random.fork(`all at ${node.name}`), node)
 
-    const last = this.#publisher('last')
+    const lastPublisher = this.#createPublisher('last')
     const mode = { retry: true, minReplicas: 1, repeat: false }
     for (const name of channels) {
       if (signal.aborted) return undefined
-      const isAcknowledged = await last.publish(lastOf(name), name, mode)
+      const isAcknowledged = await lastPublisher.publish(lastOf(name), name, mode)
       if (!isAcknowledged) return `no node accepted the last message of ${name}`
     }
 
     // Wait until all subscribers have finished, or until no message has been delivered for `silenceMs`.
-    const over = new AbortController()
-    const allRead = Promise.all(this.#reading).then(() => over.abort())
-    const ended = AbortSignal.any([signal, over.signal])
+    const readingEnded = new AbortController()
+    const allRead = Promise.all(this.#reading).then(() => readingEnded.abort())
+    const ended = AbortSignal.any([signal, readingEnded.signal])
     let deliveredBefore = -1
     while (!ended.aborted && deliveredBefore < this.delivered) {
       deliveredBefore = this.delivered
@@ -117,18 +121,26 @@ export class RunClients {
     for (const subscriber of this.#subscribers) subscriber.stop()
   }
 
-  #publisher(name: string, isProducer = false): CheckedPublisher {
+  /**
+   * Creates a publisher that sends an equal share of the total rate. With `isProducer`, its retries are deduplicated by
+   * producer id and sequence number instead of by idempotency key.
+   */
+  #createPublisher(name: string, isProducer = false): CheckedPublisher {
     const { context, random, rate, publishers, messages } = this.options
     const onMessage = (): void => {
       this.published++
       if (this.published === messages) this.#allPublished.abort()
     }
     const everyMs = (1000 * publishers) / rate
-    const own = random.fork(`publisher ${name}`)
-    return new CheckedPublisher({ name, context, random: own, everyMs, isProducer, onMessage })
+    const ownRandom = random.fork(`publisher ${name}`)
+    return new CheckedPublisher({ name, context, random: ownRandom, everyMs, isProducer, onMessage })
   }
 
-  #read(name: string, channels: readonly string[], random: Prng, onlyNode?: VerifiedNode): void {
+  /**
+   * Starts a subscriber. Every second subscriber uses a pattern, if the nodes allow patterns. With `onlyNode`, the
+   * subscriber reads all retained messages from that node.
+   */
+  #startSubscriber(name: string, channels: readonly string[], random: Prng, onlyNode?: VerifiedNode): void {
     const { context } = this.options
     const usesPattern = this.#hasPatterns && this.#subscribers.length % 2 === 1
     const wanted = usesPattern ? withPattern(channels, context, random) : { channels, ending: undefined }

@@ -26,6 +26,7 @@ export class Prng {
     this.#a = hash(seed, 1)
     this.#b = hash(seed, 2)
     this.#c = hash(seed, 3)
+    // Discard the first numbers, so that the generator's state is well mixed.
     for (let i = 0; i < 8; i++) this.next()
   }
 
@@ -82,6 +83,7 @@ export class Prng {
     return this.shuffled(list).slice(0, count)
   }
 
+  /** Returns a copy of the list in random order, by sorting the items by random keys. */
   shuffled<T>(list: readonly T[]): T[] {
     return list
       .map((item) => ({ item, at: this.next() }))

@@ -74,6 +74,7 @@ export class CheckedPublisher {
 
   constructor(private readonly options: PublisherOptions) {}
 
+  /** Publishes messages to random channels at random intervals, one at a time, until `stop` is called. */
   async run(): Promise<void> {
     const { name, context, random, everyMs, onMessage } = this.options
     let dueMs = performance.now() + random.between(0, everyMs)
@@ -112,20 +113,25 @@ export class CheckedPublisher {
   async publish(message: string, channel: string, mode: PublishMode): Promise<boolean> {
     const text = createPayload(message, this.options.random)
     this.options.context.texts.set(message, text)
-    const end = performance.now() + giveUpMs
+    const giveUpAtMs = performance.now() + giveUpMs
     this.#tries = 0
     for (;;) {
-      const { outcome, isFinal } = await this.#try(message, channel, text, mode)
+      const { outcome, isFinal } = await this.#attempt(message, channel, text, mode)
       if (outcome === 'acknowledged') break
       const mayRetry = mode.retry && !isFinal
-      const mustStop = this.#halted || performance.now() > end
+      const mustStop = this.#halted || performance.now() > giveUpAtMs
       if (!mayRetry || mustStop) return false
       await sleep(this.options.random.between(retryMs.least, retryMs.most))
     }
-    if (mode.repeat) await this.#try(message, channel, text, mode)
+    if (mode.repeat) await this.#attempt(message, channel, text, mode)
     return true
   }
 
+  /**
+   * Picks how the next message is published. A quarter of the messages get a single attempt: 2 % require an impossible
+   * number of replicas, 10 % require all members, and 13 % require one replica. The rest are retried until
+   * acknowledged, and 7 % of all messages are then sent once more to test deduplication.
+   */
   #randomMode(): PublishMode {
     const { random, context } = this.options
     const chance = random.next()
@@ -135,7 +141,11 @@ export class CheckedPublisher {
     return { retry: true, minReplicas: 1, repeat: chance < 0.32 }
   }
 
-  async #try(message: string, channel: string, text: string, mode: PublishMode): Promise<AttemptOutcome> {
+  /**
+   * Makes one attempt to publish the message named `message`, whose JSON is `text`, at a random node by HTTP or
+   * WebSocket. The attempt is recorded in the history before it is sent, and its outcome afterwards.
+   */
+  async #attempt(message: string, channel: string, text: string, mode: PublishMode): Promise<AttemptOutcome> {
     const { minReplicas, retry, also } = mode
     const { name, context, random, isProducer } = this.options
     const node: VerifiedNode = random.pick(context.targets)
@@ -153,15 +163,15 @@ export class CheckedPublisher {
     const sent = { message, try: attemptNumber, publisher: name, node: node.name, by, channel, sum } as const
     context.recorder.add({ type: 'publish', ...sent, ...(also && { also }), ...dedupKey, ...least })
 
-    const terms = minReplicas > 1 ? `,"min_replicas":${minReplicas}` : ''
+    const minReplicasJson = minReplicas > 1 ? `,"min_replicas":${minReplicas}` : ''
     // Shuffle the message's list of channels, to test that a node recognizes a retry as a duplicate even if the
     // channels are in a different order.
     const target = also ? { channels: random.shuffled([channel, also]) } : { channel }
     // Build the body as text, because serializing the payload again would change its bytes.
     const unclosedJson = JSON.stringify({ ...target, ...dedupKey }).slice(0, -1)
-    const body = `${unclosedJson},"message":${text}${terms}}`
+    const body = `${unclosedJson},"message":${text}${minReplicasJson}}`
 
-    const send = by === 'ws' ? bySocket : byHttp
+    const send = by === 'ws' ? publishBySocket : publishByHttp
     const outcome = await send(context, node, body)
     const { isFinal: _, ...result } = outcome
     context.recorder.add({ type: 'result', message, try: attemptNumber, ...result })
@@ -169,6 +179,7 @@ export class CheckedPublisher {
   }
 }
 
+/** Converts a node's acknowledgement of a publish to the outcome that the history records. */
 const acknowledged = ({ message_id: id, replicas, duplicate }: PublishedMessage): AttemptOutcome => ({
   outcome: 'acknowledged',
   id,
@@ -176,8 +187,11 @@ const acknowledged = ({ message_id: id, replicas, duplicate }: PublishedMessage)
   ...(duplicate ? { duplicate } : {}),
 })
 
-/** Publishes with one HTTP request to one node. */
-const byHttp = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
+/**
+ * Publishes with one HTTP request to one node. A failure counts as `refused` only if the message was certainly not
+ * stored, and otherwise as `unknown`.
+ */
+const publishByHttp = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
   const { path, token } = context
   try {
     const { text } = await askNode(url, { path: `${path}/publish`, body, token, timeoutMs: attemptTimeoutMs })
@@ -190,19 +204,23 @@ const byHttp = async (context: RunContext, { url }: VerifiedNode, body: string):
   }
 }
 
+/** Converts a WebSocket reply to a publish into an outcome. An error is a refusal, unless its outcome is `unknown`. */
 const parseOutcome = (reply: SocketReply): AttemptOutcome => {
   const { message_id: id, replicas = 0, error, outcome } = reply
   if (reply.type === 'published' && id !== undefined) return acknowledged({ ...reply, message_id: id, replicas })
   return { outcome: outcome === 'unknown' ? 'unknown' : 'refused', why: error?.message ?? reply.type }
 }
 
-/** Publishes with one frame on a new WebSocket. */
-const bySocket = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
+/**
+ * Publishes with one frame on a new WebSocket. If the connection fails or times out, the outcome is `refused` before
+ * the frame was sent, and `unknown` afterwards.
+ */
+const publishBySocket = async (context: RunContext, { url }: VerifiedNode, body: string): Promise<AttemptOutcome> => {
   const socket = openSocket(url, context)
   let isSent = false
   const outcome = await new Promise<AttemptOutcome>((resolve) => {
-    const lost = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
-    const timer = setTimeout(() => lost('timed out'), attemptTimeoutMs)
+    const giveUp = (why: string): void => resolve({ outcome: isSent ? 'unknown' : 'refused', why })
+    const timer = setTimeout(() => giveUp('timed out'), attemptTimeoutMs)
     socket.onopen = () => {
       isSent = true
       socket.send(`{"type":"publish","id":1,${body.slice(1)}`)
@@ -211,10 +229,10 @@ const bySocket = async (context: RunContext, { url }: VerifiedNode, body: string
       const reply: SocketReply = JSON.parse(String(data))
       if (reply.type === 'published' || reply.type === 'error') resolve(parseOutcome(reply))
     }
-    socket.onerror = ({ message }: { message?: string }) => lost(message ?? 'no socket')
+    socket.onerror = ({ message }: { message?: string }) => giveUp(message ?? 'no socket')
     socket.onclose = ({ code }: { code: number }) => {
       clearTimeout(timer)
-      lost(`closed with ${code}`)
+      giveUp(`closed with ${code}`)
     }
   })
   socket.close(1000)

@@ -37,7 +37,7 @@ export class CheckedRoom {
   readonly #present = new Set<string>()
   readonly #stop = new AbortController()
   readonly #stopped = once(this.#stop.signal, 'abort')
-  #joined: Promise<unknown> = Promise.resolve()
+  #simulations: Promise<unknown> = Promise.resolve()
 
   constructor(
     private readonly context: RunContext,
@@ -57,21 +57,27 @@ export class CheckedRoom {
         context.recorder.add({ type: 'members', watcher: `the watcher at ${name}`, members })
       const onChange = ({ members }: Pick<Presence, 'members'>): void => record(members.map(({ id }) => id))
       record([])
-      this.#watchers.push(this.#connect([url], random.pick(transports)).presence(context.room, { onChange }))
+      this.#watchers.push(this.#createClient([url], random.pick(transports)).presence(context.room, { onChange }))
       this.#watchOccupancy(name, url)
     }
     const leaveByMs = performance.now() + durationMs - presenceTimes.leave
-    const all = Array.from({ length: slots }, (_, i) => this.#slot(`m${i + 1}`, random.fork(`seat ${i}`), leaveByMs))
-    this.#joined = Promise.all(all)
+    const all = Array.from({ length: slots }, (_, i) =>
+      this.#simulateMembers(`m${i + 1}`, random.fork(`seat ${i}`), leaveByMs),
+    )
+    this.#simulations = Promise.all(all)
   }
 
+  /**
+   * Watches at one node which members' own channels (`room:member`) have a subscriber. The full list of those members
+   * is recorded in the history at the start and after each change.
+   */
   #watchOccupancy(node: string, url: string): void {
     const { room, recorder } = this.context
     const occupied = new Set<string>()
     const record = (): void =>
       recorder.add({ type: 'members', isOccupancy: true, watcher: `the watcher at ${node}`, members: [...occupied] })
     record()
-    this.#connect([url], 'poll').watchChannels(`${room}:*`, ({ type, channel }) => {
+    this.#createClient([url], 'poll').watchChannels(`${room}:*`, ({ type, channel }) => {
       const member = channel.slice(room.length + 1)
       if (type === 'occupied') occupied.add(member)
       else occupied.delete(member)
@@ -85,7 +91,7 @@ export class CheckedRoom {
    */
   async converge(signal: AbortSignal): Promise<void> {
     this.#stop.abort()
-    await this.#joined
+    await this.#simulations
     const present = this.#present
     const isRight = ({ members }: Presence): boolean =>
       members.length === present.size && members.every(({ id }) => present.has(id))
@@ -98,7 +104,7 @@ export class CheckedRoom {
 
   async close(): Promise<void> {
     this.#stop.abort()
-    await this.#joined
+    await this.#simulations
     await Promise.all([...this.#clients].map((client) => client.close()))
   }
 
@@ -106,29 +112,29 @@ export class CheckedRoom {
    * Simulates one member at a time until the run ends. Each member reloads its page and switches tabs at random, and
    * finally leaves. A new member then replaces it.
    */
-  async #slot(slot: string, random: Prng, leaveByMs: number): Promise<void> {
+  async #simulateMembers(slot: string, random: Prng, leaveByMs: number): Promise<void> {
     const { recorder, targets } = this.context
     const { signal } = this.#stop
-    let count = 1
-    let tab = await this.#open(`${slot}-${count}`, random)
+    let memberNumber = 1
+    let tab = await this.#openTab(`${slot}-${memberNumber}`, random)
     for (;;) {
       await sleep(random.between(stayMs.least, stayMs.most), signal)
       if (signal.aborted) return
 
       // Choose what the member does next. To change tabs, it opens the new tab before it closes the old tab.
-      const member = `${slot}-${count}`
+      const member = `${slot}-${memberNumber}`
       const action = random.pick(['reload', 'change tabs', 'leave'] as const)
-      const next = action === 'change tabs' ? await this.#open(member, random) : undefined
+      const nextTab = action === 'change tabs' ? await this.#openTab(member, random) : undefined
       const leaves = action === 'leave' && performance.now() < leaveByMs
-      const sendsLeave = (leaves || next !== undefined) && random.chance(0.5)
-      if (next && sendsLeave) await sleep(overlapMs, signal)
+      const sendsLeave = (leaves || nextTab !== undefined) && random.chance(0.5)
+      if (nextTab && sendsLeave) await sleep(overlapMs, signal)
       if (signal.aborted) return
 
       // Close the current tab.
       const { transport, servers } = tab
       const node = targets.find(({ url }) => servers.size === 1 && servers.has(url))?.name
       recorder.add({ type: 'member', member, phase: leaves ? 'left' : 'closed', transport, sendsLeave, node })
-      if (next) recorder.add({ type: 'member', member, phase: 'connected', transport: next.transport })
+      if (nextTab) recorder.add({ type: 'member', member, phase: 'connected', transport: nextTab.transport })
       void tab.room.close({ grace: !sendsLeave })
       this.#clients.delete(tab.client)
       await tab.client.close()
@@ -136,18 +142,21 @@ export class CheckedRoom {
       // Continue in the new tab, or else open a tab for the reloaded page or for the next member.
       if (leaves) {
         this.#present.delete(member)
-        count++
-      } else if (!next) await sleep(random.between(0, reloadMaxMs), signal)
-      tab = next ?? (await this.#open(`${slot}-${count}`, random))
+        memberNumber++
+      } else if (!nextTab) await sleep(random.between(0, reloadMaxMs), signal)
+      tab = nextTab ?? (await this.#openTab(`${slot}-${memberNumber}`, random))
     }
   }
 
-  /** Resolves when the simulated member has connected to the presence room, or when the test ends. */
-  async #open(member: string, random: Prng): Promise<Tab> {
+  /**
+   * Opens a connection that joins the presence room as `member`, and subscribes to that member's own channel. Resolves
+   * when the member has joined, the join has failed, or the test ends.
+   */
+  async #openTab(member: string, random: Prng): Promise<Tab> {
     const { targets, recorder } = this.context
     const transport = random.pick(transports)
     const urls = targets.map(({ url }) => url)
-    const client = this.#connect(urls, transport)
+    const client = this.#createClient(urls, transport)
     const servers = new Set<string>()
     const onStatus = (status: SubscriptionStatus): void => {
       if (status.type !== 'ended') servers.add(status.server)
@@ -164,7 +173,8 @@ export class CheckedRoom {
     return { client, room, transport, servers }
   }
 
-  #connect(servers: readonly string[], transport: TransportName): Client {
+  /** Creates a client that uses only the given servers and retries quickly. `close` closes all such clients. */
+  #createClient(servers: readonly string[], transport: TransportName): Client {
     const backoff = { firstMs: 50, maxMs: 500 }
     const { tenant, context } = this
     const client = connect({

@@ -53,7 +53,7 @@ export interface RunProgress {
   readonly faults: number
 }
 
-const formMs = 60_000
+const clusterFormationMs = 60_000
 const progressMs = 250
 /** How many characters of a node's most recent output are kept, to explain a crash. */
 const outputMax = 2000
@@ -81,11 +81,12 @@ class Verification {
   readonly #room: CheckedRoom | undefined
   readonly #random: Prng
   #phase: RunProgress['phase'] = 'starting'
-  #runningMs = 0
+  #runningSinceMs = 0
   #faults: FaultInjector | undefined
   /** The last output of the first node that crashed. */
   #crash: string | undefined
 
+  /** Creates the parts of the run without starting them, and writes the history's `start` record. */
   constructor(private readonly options: VerifyOptions) {
     const { nodes, tenant, token, seed } = options
     this.#random = new Prng(seed)
@@ -118,10 +119,12 @@ class Verification {
     this.#load = new RunClients({ ...options, context: this.#context, random: this.#random })
   }
 
+  /** True if `--quorum` is more than half of the members, so that only one side of a partition can keep working. */
   get #hasMajority(): boolean {
     return 2 * (this.options.quorum ?? 0) > this.#context.members.length
   }
 
+  /** Starts the nodes, runs the load and the faults, stops everything again, and checks the recorded history. */
   async run(): Promise<Verdict> {
     const { onProgress, signal } = this.options
     const timer = setInterval(() => onProgress?.(this.#progress), progressMs)
@@ -141,6 +144,10 @@ class Verification {
     return judge(this.#recorder.lines)
   }
 
+  /**
+   * Returns listeners for a node's process that record each unplanned exit as a `crash` fault, together with the node's
+   * last output. The fault ends when the node is ready again.
+   */
   #recordCrashes(node: string): ProcessEvents {
     const fault = { type: 'fault', fault: 'crash', node } as const
     let output = ''
@@ -164,17 +171,22 @@ class Verification {
     }
   }
 
+  /** The current phase and counters of the run, for the progress line. */
   get #progress(): RunProgress {
     const { published, delivered } = this.#load
     const share =
-      this.#runningMs === 0 ? 0 : Math.min(1, (performance.now() - this.#runningMs) / this.options.durationMs)
+      this.#runningSinceMs === 0 ? 0 : Math.min(1, (performance.now() - this.#runningSinceMs) / this.options.durationMs)
     return { phase: this.#phase, share, published, delivered, faults: this.#faults?.injected ?? 0 }
   }
 
+  /**
+   * Starts the run's own nodes, if it has any, and throws `UnavailableError` unless they form a cluster in time. Nodes
+   * that were already running are not waited for.
+   */
   async #start(): Promise<void> {
     this.#cluster?.start()
     this.#viewMonitor.start()
-    const withinMs = this.#cluster ? formMs : 0
+    const withinMs = this.#cluster ? clusterFormationMs : 0
     const stuck = await this.#viewMonitor.waitForOneView(withinMs, this.options.signal, () => this.#crash)
     if (stuck !== undefined && this.#cluster) throw new UnavailableError(stuck)
   }
@@ -190,23 +202,26 @@ class Verification {
     this.#room?.start(durationMs)
 
     this.#phase = 'running'
-    this.#runningMs = performance.now()
+    this.#runningSinceMs = performance.now()
     this.#faults = this.#createFaults()
-    const striking = this.#faults?.run()
+    const injecting = this.#faults?.run()
     await sleep(durationMs, AbortSignal.any([signal, this.#load.enough]))
 
     this.#faults?.stop()
     if (signal.aborted) this.#load.halt()
     await this.#load.stop()
-    if (!signal.aborted) await striking
+    if (!signal.aborted) await injecting
 
     this.#phase = 'draining'
     if (signal.aborted) return undefined
-    const apart = await this.#viewMonitor.waitForOneView(this.#cluster ? formMs : durationMs, signal)
-    const unread = await this.#load.end(signal)
+    const membershipProblem = await this.#viewMonitor.waitForOneView(
+      this.#cluster ? clusterFormationMs : durationMs,
+      signal,
+    )
+    const readProblem = await this.#load.end(signal)
     await this.options.guests?.end()
     await this.#room?.converge(signal)
-    return this.#faults?.stuck ?? apart ?? unread
+    return this.#faults?.stuck ?? membershipProblem ?? readProblem
   }
 
   /**
@@ -224,13 +239,14 @@ class Verification {
     )
   }
 
+  /** Creates the fault injector. Returns undefined if no faults were requested, or the run did not start the nodes. */
   #createFaults(): FaultInjector | undefined {
     const { faults: kinds } = this.options
-    const own = this.#cluster
-    if (!own || kinds.length === 0) return undefined
+    const cluster = this.#cluster
+    if (!cluster || kinds.length === 0) return undefined
     return new FaultInjector({
-      nodes: own.members,
-      observers: own.observers,
+      nodes: cluster.members,
+      observers: cluster.observers,
       network: this.#network,
       kinds,
       mayOverlap: !this.#hasMajority,

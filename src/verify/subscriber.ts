@@ -39,9 +39,9 @@ export class CheckedSubscriber {
   /** True if the cursor is the id of the last message. */
   #isAtMessage = false
   #node: VerifiedNode
-  readonly #missing: Set<string>
+  readonly #awaitedLastMessages: Set<string>
   #stopped = false
-  #current = new AbortController()
+  #currentRead = new AbortController()
   readonly #based = deferred()
   /**
    * Resolves when the subscriber has its first cursor. The subscriber must receive all messages that are published
@@ -49,6 +49,7 @@ export class CheckedSubscriber {
    */
   readonly based = this.#based.promise
 
+  /** Works out which channels the subscriber must receive, by name or by pattern, and records them in the history. */
   constructor(private readonly options: SubscriberOptions) {
     const { name: subscriber, context, ending, onlyNode } = options
     const pattern = ending === undefined ? undefined : `${context.room}-*${ending}`
@@ -59,23 +60,26 @@ export class CheckedSubscriber {
     const from = onlyNode ? 'earliest' : 'now'
     this.#cursor = from
     this.#node = onlyNode ?? options.random.pick(options.context.targets)
-    this.#missing = new Set(channels.map(lastOf))
+    this.#awaitedLastMessages = new Set(channels.map(lastOf))
     context.recorder.add({ type: 'subscribe', subscriber, channels, ...(pattern && { pattern }), from })
   }
 
   async run(): Promise<void> {
     const { context, name: subscriber } = this.options
-    while (!this.#stopped && this.#missing.size > 0) await this.#visit()
-    context.recorder.add({ type: 'done', subscriber, complete: this.#missing.size === 0 })
+    while (!this.#stopped && this.#awaitedLastMessages.size > 0) await this.#readFromOneNode()
+    context.recorder.add({ type: 'done', subscriber, complete: this.#awaitedLastMessages.size === 0 })
   }
 
   stop(): void {
     this.#stopped = true
-    this.#current.abort()
+    this.#currentRead.abort()
   }
 
-  /** Reads from one node by one transport, until a random number of responses or a random time has passed. */
-  async #visit(): Promise<void> {
+  /**
+   * Resumes from the subscriber's cursor at one node with a random transport, and records what arrives. Returns after a
+   * random number of responses, after a random time, or after a failure.
+   */
+  async #readFromOneNode(): Promise<void> {
     const { context, random, onlyNode, channels, name: subscriber } = this.options
     if (!onlyNode && random.chance(0.8)) this.#node = random.pick(context.targets)
     // A subscription in Centrifugo's protocol has exactly one channel.
@@ -85,24 +89,24 @@ export class CheckedSubscriber {
 
     let responsesLeft = random.pick([1, 1, 1, 2, 5, 20, 100])
     const current = new AbortController()
-    this.#current = current
+    this.#currentRead = current
     const timer = setTimeout(() => current.abort(), random.between(100, 2000))
 
-    const at = { subscriber, node: this.#node.name, transport }
-    context.recorder.add({ type: 'read', ...at, cursor: this.#cursor })
+    const location = { subscriber, node: this.#node.name, transport }
+    context.recorder.add({ type: 'read', ...location, cursor: this.#cursor })
     const route = { server: this.#node.url, path: context.path, token: context.token, signal: current.signal }
     const wanted = { channels, patterns: this.#patterns, from: this.#cursor, limit: random.pick([1, 3, 10, 500]) }
 
     try {
       for await (const entries of transports[transport]({ ...route, ...wanted, isMessageId: this.#isAtMessage })) {
-        const isFullyHandled = this.#handle(entries, at)
+        const isFullyHandled = this.#handleResponse(entries, location)
         if (!isFullyHandled) return
         responsesLeft--
-        if (responsesLeft === 0 || this.#missing.size === 0) return
+        if (responsesLeft === 0 || this.#awaitedLastMessages.size === 0) return
       }
     } catch (error) {
       if (current.signal.aborted) return
-      context.recorder.add({ type: 'failed', ...at, why: messageOf(error) })
+      context.recorder.add({ type: 'failed', ...location, why: messageOf(error) })
       await sleep(random.between(pauseMs.least, pauseMs.most))
     } finally {
       clearTimeout(timer)
@@ -114,31 +118,36 @@ export class CheckedSubscriber {
    * Records the messages and other events of one response. To simulate an interrupted client, it sometimes discards the
    * rest of the response and returns false. The nodes must then deliver the discarded events again.
    */
-  #handle(entries: readonly ReceivedEntry[], at: SubscriberLocation): boolean {
+  #handleResponse(entries: readonly ReceivedEntry[], location: SubscriberLocation): boolean {
     const { random } = this.options
     const count = random.chance(0.05) ? random.whole(1, entries.length) : entries.length
 
     // An empty response to a poll from a cursor means that the node has no further messages for this subscriber.
     const cursor = entries[0]?.cursor
-    const isEmptyPoll = at.transport === 'poll' && !entries[0]?.event
+    const isEmptyPoll = location.transport === 'poll' && !entries[0]?.event
     if (isEmptyPoll && cursor !== undefined && this.#cursor !== 'now')
-      this.options.context.recorder.add({ type: 'position', ...at, cursor, isEnd: true })
-    for (const entry of entries.slice(0, count)) this.#handleEntry(entry, at)
+      this.options.context.recorder.add({ type: 'position', ...location, cursor, isEnd: true })
+    for (const entry of entries.slice(0, count)) this.#handleEntry(entry, location)
     return count === entries.length
   }
 
-  #handleEntry({ event, cursor }: ReceivedEntry, at: SubscriberLocation): void {
+  /** Records one received message, gap or cursor change in the history, and advances the subscriber's cursor. */
+  #handleEntry({ event, cursor }: ReceivedEntry, location: SubscriberLocation): void {
     const { recorder } = this.options.context
-    if (event?.type === 'message') this.#handleMessage(event, at)
-    else if (event) recorder.add({ ...event, type: 'gap', ...at })
-    else if (cursor !== undefined && cursor !== this.#cursor) recorder.add({ type: 'position', ...at, cursor })
+    if (event?.type === 'message') this.#handleMessage(event, location)
+    else if (event) recorder.add({ ...event, type: 'gap', ...location })
+    else if (cursor !== undefined && cursor !== this.#cursor) recorder.add({ type: 'position', ...location, cursor })
     if (cursor === undefined) return
     this.#cursor = cursor
     this.#isAtMessage = event?.type === 'message'
     this.#based.settle()
   }
 
-  #handleMessage(event: Message, at: SubscriberLocation): void {
+  /**
+   * Records a delivered message in the history, with a checksum of its content. The full text is recorded only if it
+   * differs from what was published. The payload's field `n` holds the message's name.
+   */
+  #handleMessage(event: Message, location: SubscriberLocation): void {
     const { context, onMessage } = this.options
     const { id, channel, channels, late } = event
     const message = String(event.message['n'])
@@ -146,7 +155,7 @@ export class CheckedSubscriber {
     const isAltered = context.texts.get(message) !== text
     context.recorder.add({
       type: 'deliver',
-      ...at,
+      ...location,
       message,
       id,
       channel,
@@ -155,7 +164,7 @@ export class CheckedSubscriber {
       ...(late ? { late } : {}),
       ...(isAltered ? { text: event.text ?? '' } : {}),
     })
-    this.#missing.delete(message)
+    this.#awaitedLastMessages.delete(message)
     onMessage()
   }
 }

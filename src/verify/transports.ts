@@ -37,12 +37,17 @@ export interface Reading extends Pick<RunContext, 'path' | 'token'> {
 /** A client for one transport. It yields the events that one node sends, until the connection or request fails. */
 type CheckedTransport = (reading: Reading) => AsyncGenerator<readonly ReceivedEntry[]>
 
+/**
+ * Parses the JSON of one event from a node, and throws if the event is an error. `type` and `cursor` are for transports
+ * that send these values outside the JSON, as SSE does.
+ */
 const parseEntry = (type: string | undefined, text: string, cursor?: string): ReceivedEntry => {
   const frame: Frame = { type, ...JSON.parse(text) }
   if (frame.error) throw new Error(frame.error.message)
   return { event: createEvent(frame, text), cursor: frame.message?.message_id ?? cursor ?? frame.cursor }
 }
 
+/** Reads by long polling. Yields each response as its gap (if any), its messages and its final cursor. */
 const poll: CheckedTransport = async function* ({ server, path, token, channels, patterns, from, limit, signal }) {
   let cursor = from
   // The first poll does not wait, so that the subscriber gets a cursor immediately.
@@ -58,6 +63,7 @@ const poll: CheckedTransport = async function* ({ server, path, token, channels,
   }
 }
 
+/** Reads by server-sent events, and yields each event on its own. Throws when the response ends. */
 const sse: CheckedTransport = async function* ({ server, path, token, channels, patterns, from, signal }) {
   const query = new URLSearchParams(channels.map((channel): [string, string] => ['channel', channel]))
   for (const pattern of patterns) query.append('pattern', pattern)
@@ -83,6 +89,7 @@ async function* converse(socket: WebSocket, text: string, signal: AbortSignal): 
   }
 }
 
+/** Reads from one subscription on a WebSocket, and yields each frame on its own. */
 const ws: CheckedTransport = async function* (reading) {
   const { server, channels, patterns, from, signal } = reading
   const request = JSON.stringify({ type: 'subscribe', subscription: 1, channels, patterns, from })

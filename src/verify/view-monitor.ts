@@ -17,9 +17,9 @@ const interrupted = 'interrupted at '
 /** The view that a node reports. */
 type ReportedView = Pick<ViewEvent, 'view' | 'members' | 'ready'>
 
-const silent: ReportedView = { view: '', members: [], ready: false }
+const noResponse: ReportedView = { view: '', members: [], ready: false }
 
-const same = (a: ReportedView, b: ReportedView): boolean =>
+const isSameView = (a: ReportedView, b: ReportedView): boolean =>
   a.view === b.view && a.ready === b.ready && a.members.join() === b.members.join()
 
 /** Polls each node for its view, and records every change. */
@@ -44,18 +44,18 @@ export class ViewMonitor {
 
   /**
    * Waits until all nodes report, after this call, that they are ready and agree on the cluster's membership. Returns
-   * undefined on success. Returns a description of the problem if `withinMs` passes first, or if the callback `broken`
-   * reports a problem.
+   * undefined on success. Returns a description of the problem if `withinMs` passes first, or if the callback
+   * `findProblem` returns one.
    */
   async waitForOneView(
     withinMs: number,
     signal: AbortSignal,
-    broken = (): string | undefined => undefined,
+    findProblem = (): string | undefined => undefined,
   ): Promise<string | undefined> {
     const fromMs = performance.now()
     while (!signal.aborted && !this.isRefused) {
-      if (this.#isWhole(fromMs)) return undefined
-      const why = broken()
+      if (this.#allAgreeSince(fromMs)) return undefined
+      const why = findProblem()
       if (why !== undefined) return why
       if (performance.now() > fromMs + withinMs)
         return `the nodes still disagree on membership after ${withinMs / 1000} s: ${this.#description}`
@@ -64,10 +64,11 @@ export class ViewMonitor {
     return undefined
   }
 
+  /** Describes the last report of each node, for the error message when the nodes do not agree. */
   get #description(): string {
     return this.context.targets
       .map(({ name }) => {
-        const { view, members, ready } = this.#reported.get(name) ?? silent
+        const { view, members, ready } = this.#reported.get(name) ?? noResponse
         if (view.startsWith(interrupted)) return `${name} is not up to date with a stream of NATS`
         if (view === '') return `${name} is unreachable`
         return `${name} ${ready ? 'is' : 'is not'} ready, with ${members.join(', ')}`
@@ -75,7 +76,11 @@ export class ViewMonitor {
       .join('; ')
   }
 
-  #isWhole(fromMs: number): boolean {
+  /**
+   * True if every node, when asked at or after `fromMs`, was ready and listed all members. The members must also have
+   * reported the same view id; observers need not.
+   */
+  #allAgreeSince(fromMs: number): boolean {
     const { targets, members } = this.context
     const first = this.#reported.get(members[0] ?? '')
     return targets.every(({ name, observes }) => {
@@ -86,23 +91,31 @@ export class ViewMonitor {
     })
   }
 
+  /**
+   * Polls one node for its view until the monitor stops. If the node is a member, each change is recorded in the
+   * history, with the time of the previous poll as `since`.
+   */
   async #watch(target: VerifiedNode): Promise<void> {
     let since = this.context.recorder.now
     while (!this.#stopped && !this.isRefused) {
-      const asked = this.context.recorder.now
+      const askedAt = this.context.recorder.now
       const askedMs = performance.now()
-      const reported = await this.#ask(target)
+      const reported = await this.#fetchView(target)
       const before = this.#reported.get(target.name)
       this.#reported.set(target.name, { ...reported, askedMs })
-      const hasChanged = !before || !same(before, reported)
+      const hasChanged = !before || !isSameView(before, reported)
       if (hasChanged && !target.observes)
         this.context.recorder.add({ type: 'view', node: target.name, since, ...reported })
-      since = asked
+      since = askedAt
       await sleep(everyMs)
     }
   }
 
-  async #ask({ name, url, adminUrl = url }: VerifiedNode): Promise<ReportedView> {
+  /**
+   * Requests a node's view from `/cluster`. Returns `noResponse` if that fails, and also sets `isRefused` if the node
+   * denies access to its status.
+   */
+  async #fetchView({ name, url, adminUrl = url }: VerifiedNode): Promise<ReportedView> {
     try {
       const { text } = await askNode(adminUrl, { path: '/cluster', token: this.context.token, timeoutMs })
       const { view, ready = false, log }: Partial<Status> = JSON.parse(text)
@@ -116,6 +129,6 @@ export class ViewMonitor {
     } catch (error) {
       if (error instanceof RefusedError) this.isRefused = true
     }
-    return silent
+    return noResponse
   }
 }

@@ -29,7 +29,8 @@ export interface ExcusedShares {
   readonly disturbed: number
 }
 
-const meets = (span: Span, from: number, to: number): boolean => span.from <= to && span.to >= from
+/** True if `span` overlaps the period between the times `from` and `to`. */
+const overlaps = (span: Span, from: number, to: number): boolean => span.from <= to && span.to >= from
 
 /** Returns the fraction of `period` that at least one of the spans covers. */
 const measureShare = (spans: readonly Span[], period: Span): number => {
@@ -47,21 +48,21 @@ const measureShare = (spans: readonly Span[], period: Span): number => {
 
 /** Returns the periods in which all nodes were ready and reported the same view, with every node in it. */
 const connectedSpans = (nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] => {
-  const said = new Map<string, ViewEvent>()
+  const latestViews = new Map<string, ViewEvent>()
   const spans: Span[] = []
   let since: number | undefined
-  const isWhole = (): boolean => {
-    const first = said.get(nodes[0] ?? '')
+  const isClusterComplete = (): boolean => {
+    const first = latestViews.get(nodes[0] ?? '')
     return nodes.every((node) => {
-      const view = said.get(node)
+      const view = latestViews.get(node)
       return view?.ready && view.view === first?.view && nodes.every((other) => view.members.includes(other))
     })
   }
 
   for (const view of views) {
     if (since !== undefined) spans.push({ from: since, to: Math.max(since, view.since) })
-    said.set(view.node, view)
-    since = isWhole() ? view.at : undefined
+    latestViews.set(view.node, view)
+    since = isClusterComplete() ? view.at : undefined
   }
   if (since !== undefined) spans.push({ from: since, to: Number.POSITIVE_INFINITY })
   return spans
@@ -84,20 +85,21 @@ export class ConnectedPeriods {
    * nodes have rejoined the cluster.
    */
   readonly disturbances: readonly Span[]
-  readonly #whole: readonly Span[]
+  readonly #completePeriods: readonly Span[]
   readonly #splits: readonly Span[]
   readonly #hasMajority: boolean
   readonly #views: readonly ViewEvent[]
 
+  /** Derives the periods of faults, membership changes and partitions from the history's view and fault records. */
   constructor(lines: readonly HistoryRecord[], { nodes, hasMajority }: Start) {
     const views = lines.filter((line) => line.type === 'view')
-    this.#whole = connectedSpans(nodes, views)
+    this.#completePeriods = connectedSpans(nodes, views)
     this.faults = this.#buildPeriods(lines.filter((line) => line.type === 'fault'))
 
-    // A membership change is the time between two periods in which the cluster was whole.
-    const changes = this.#whole.map(({ to }, i) => ({
+    // A membership change is the time between two periods in which all nodes were in the cluster.
+    const changes = this.#completePeriods.map(({ to }, i) => ({
       from: to,
-      to: this.#whole[i + 1]?.from ?? Number.POSITIVE_INFINITY,
+      to: this.#completePeriods[i + 1]?.from ?? Number.POSITIVE_INFINITY,
     }))
     this.wipes = changes
       .filter(({ from, to }) => nodes.every((node) => this.dead(from, to).has(node)))
@@ -108,21 +110,21 @@ export class ConnectedPeriods {
       const isolatesNode = begin.fault === 'pause' || begin.fault === 'cut'
       return isolatesNode && !begin.mild
     })
-    this.#splits = [...cuts.map(({ outage }) => outage), ...this.#apart(nodes, views)]
+    this.#splits = [...cuts.map(({ outage }) => outage), ...this.#findObservedPartitions(nodes, views)]
     this.#hasMajority = hasMajority === true
     this.#views = views
   }
 
   /**
-   * True if the test's event log proves that this node served its clients throughout the period. Always false for a
-   * read-only replica, whose status is not recorded. Also always false if the cluster requires a quorum, because the
-   * node may have lost it between two status reports.
+   * True if the history proves that this node served its clients throughout the period. Always false for an observer,
+   * whose status is not recorded. Also always false if the cluster requires a majority, because the node may have lost
+   * the majority between two status reports.
    */
   hasWorked(node: string | undefined, { from, to }: Span): boolean {
-    const own = this.#views.filter((view) => view.node === node)
-    const hasFault = this.faults.some((fault) => fault.begin.node === node && meets(fault, from, to))
-    const wasUnready = own.some(({ ready, since, at }) => !ready && meets({ from: since, to: at }, from, to))
-    return own.length > 0 && !this.#hasMajority && !hasFault && !wasUnready
+    const nodeViews = this.#views.filter((view) => view.node === node)
+    const hasFault = this.faults.some((fault) => fault.begin.node === node && overlaps(fault, from, to))
+    const wasUnready = nodeViews.some(({ ready, since, at }) => !ready && overlaps({ from: since, to: at }, from, to))
+    return nodeViews.length > 0 && !this.#hasMajority && !hasFault && !wasUnready
   }
 
   /**
@@ -134,7 +136,7 @@ export class ConnectedPeriods {
   }
 
   mayBeSplit(from: number, to: number): boolean {
-    return this.#splits.some((span) => meets(span, from, to))
+    return this.#splits.some((span) => overlaps(span, from, to))
   }
 
   measureExcused(period: Span): ExcusedShares {
@@ -143,7 +145,7 @@ export class ConnectedPeriods {
 
   /** Returns the first time, at or after `at`, at which all nodes were in the cluster and agreed on its membership. */
   connectedAfter(at: number): number {
-    const span = this.#whole.find(({ to }) => to >= at)
+    const span = this.#completePeriods.find(({ to }) => to >= at)
     return span ? Math.max(at, span.from) : Number.POSITIVE_INFINITY
   }
 
@@ -159,13 +161,16 @@ export class ConnectedPeriods {
 
   /** Returns the faults that occurred during or near this period, to show in the report of a violation. */
   near(from: number, to: number): readonly FaultPeriod[] {
-    return this.faults.filter((fault) => meets(fault, from - 5000, to + 1000))
+    const beforeMs = 5000
+    const afterMs = 1000
+    return this.faults.filter((fault) => overlaps(fault, from - beforeMs, to + afterMs))
   }
 
   get #deaths(): readonly FaultPeriod[] {
     return this.faults.filter(({ begin }) => begin.fault === 'kill' || begin.fault === 'crash')
   }
 
+  /** Pairs each fault's `begin` record with its `end` record. A fault without an `end` record lasts forever. */
   #buildPeriods(lines: readonly Fault[]): readonly FaultPeriod[] {
     const isEnd = (begin: Fault, line: Fault): boolean =>
       line.phase === 'end' && line.node === begin.node && line.fault === begin.fault && line.at >= begin.at
@@ -182,11 +187,11 @@ export class ConnectedPeriods {
    * of members. Only partitions that an injected fault can explain are returned, so that a partition without such a
    * cause never excuses an anomaly.
    */
-  #apart(nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] {
+  #findObservedPartitions(nodes: readonly string[], views: readonly ViewEvent[]): readonly Span[] {
     const isDead = (node: string, at: number): boolean =>
-      this.#deaths.some(({ begin, outage }) => begin.node === node && meets(outage, at, at))
+      this.#deaths.some(({ begin, outage }) => begin.node === node && overlaps(outage, at, at))
     const causes = this.faults.filter(({ begin }) => !begin.mild && nodes.includes(begin.node))
-    const isDuringFault = ({ at }: ViewEvent): boolean => causes.some(({ outage }) => meets(outage, at, at))
+    const isDuringFault = ({ at }: ViewEvent): boolean => causes.some(({ outage }) => overlaps(outage, at, at))
     const lacksRunningNode = ({ members, at }: ViewEvent): boolean =>
       nodes.some((node) => !members.includes(node) && !isDead(node, at))
 

@@ -5,7 +5,8 @@ import type { Deliver } from './history.js'
 import type { HistoryIndex } from './history-index.js'
 import { type Finding, formatSeconds, type Violation, type ViolationKind } from './violation.js'
 
-const found = (kind: ViolationKind, { at, message, subscriber }: Deliver, what: string): Violation => ({
+/** Creates a violation for a delivery. `what` completes the sentence "The subscriber received the message, …". */
+const createViolation = (kind: ViolationKind, { at, message, subscriber }: Deliver, what: string): Violation => ({
   kind,
   at,
   what: `${subscriber} received ${message}, ${what}`,
@@ -14,18 +15,18 @@ const found = (kind: ViolationKind, { at, message, subscriber }: Deliver, what: 
 })
 
 /**
- * Runs one correctness check on every recorded delivery. The callback `wrongIn` returns a description of what is wrong
- * with a delivery, or undefined if the delivery is correct.
+ * Runs one correctness check on every recorded delivery. The callback `findProblem` returns a description of what is
+ * wrong with a delivery, or undefined if the delivery is correct.
  */
 const check = (
   kind: ViolationKind,
   deliveries: readonly Deliver[],
-  wrongIn: (delivery: Deliver) => string | undefined,
+  findProblem: (delivery: Deliver) => string | undefined,
 ): Finding => ({
   checked: deliveries.length,
   violations: deliveries.flatMap((delivery) => {
-    const what = wrongIn(delivery)
-    return what === undefined ? [] : [found(kind, delivery, what)]
+    const what = findProblem(delivery)
+    return what === undefined ? [] : [createViolation(kind, delivery, what)]
   }),
 })
 
@@ -38,17 +39,18 @@ export const phantoms = ({ messages, subscribers, deliveries }: HistoryIndex): F
     const message = messages.get(name)
     if (!message) return 'which was never published'
     if (!message.channels.includes(channel)) return `on ${channel}, but it was published to ${message.channels}`
-    const own = message.channels.filter((each) => subscribers.get(subscriber)?.channels.has(each))
-    if (!own.includes(channel)) return `on ${channel}, to which it is not subscribed`
-    if (channel !== own[0] || channels.join() !== own.join()) return `on ${channel} of ${channels}, instead of ${own}`
+    const subscribedChannels = message.channels.filter((each) => subscribers.get(subscriber)?.channels.has(each))
+    if (!subscribedChannels.includes(channel)) return `on ${channel}, to which it is not subscribed`
+    if (channel !== subscribedChannels[0] || channels.join() !== subscribedChannels.join())
+      return `on ${channel} of ${channels}, instead of ${subscribedChannels}`
     if (at < message.sentAt) return 'before it was published'
     return message.isRefused ? 'although its publish was refused' : undefined
   })
 
 /** Checks that every message arrives with exactly the bytes that were published. */
 export const alterations = ({ messages, deliveries }: HistoryIndex): Finding => {
-  const known = deliveries.filter(({ message }) => messages.has(message))
-  return check('altered', known, ({ message, sum, text }) => {
+  const ofPublishedMessages = deliveries.filter(({ message }) => messages.has(message))
+  return check('altered', ofPublishedMessages, ({ message, sum, text }) => {
     if (sum === messages.get(message)?.sum) return undefined
     return text === undefined ? 'with changed content' : `with changed content: ${text}`
   })
@@ -57,7 +59,7 @@ export const alterations = ({ messages, deliveries }: HistoryIndex): Finding => 
 /** Checks that no subscriber receives the same id twice, or the same message under two ids. */
 export const doubles = (index: HistoryIndex): Finding => {
   let checked = 0
-  let twice = 0
+  let excusedCount = 0
   const violations: Violation[] = []
   for (const subscriber of index.subscribers.values()) {
     for (const [name, deliveries] of subscriber.of) {
@@ -72,79 +74,89 @@ export const doubles = (index: HistoryIndex): Finding => {
       const isExcused = !repeatsId && message && index.mayHaveTwoIds(message)
       const idsNote = repeatsId ? '' : 'under several ids, '
       const how = `${deliveries.length} times, ${idsNote}first at ${formatSeconds(first.at)}`
-      if (isExcused) twice++
-      else violations.push(found('duplicated', last, how))
+      if (isExcused) excusedCount++
+      else violations.push(createViolation('duplicated', last, how))
     }
   }
-  return { checked, violations, excused: { 'accepted on both sides of a partition': twice } }
+  return { checked, violations, excused: { 'accepted on both sides of a partition': excusedCount } }
 }
 
 /** The ids of one message and the time at which each was first seen. */
 interface Ids {
+  /** The ids that the publisher got in acknowledgements. */
   readonly acknowledged: Map<string, number>
-  readonly given: Map<string, number>
+  /** The ids under which subscribers received the message. */
+  readonly delivered: Map<string, number>
 }
 
-/** True if all ids that publishers and subscribers have seen for a message denote the same position in the log. */
-const hasOneId = (index: HistoryIndex, { acknowledged, given }: Ids): boolean => {
+/**
+ * True if all ids seen for one message denote the same position in the log. An id is also a cursor, so a delivered id
+ * may be ahead of the message's own id (see `HistoryIndex.covers`). The message's own id is the acknowledged id or,
+ * without an acknowledgement, one of the delivered ids.
+ */
+const hasOneId = (index: HistoryIndex, { acknowledged, delivered }: Ids): boolean => {
   if (acknowledged.size > 1) return false
-  if (given.size === 0) return true
+  if (delivered.size === 0) return true
 
-  const bases = acknowledged.size > 0 ? acknowledged : given
-  const isCoveredByAll = (base: string): boolean => [...given.keys()].every((id) => index.covers(id, base))
-  return [...bases.keys()].some(isCoveredByAll)
+  const candidates = acknowledged.size > 0 ? acknowledged : delivered
+  const isCoveredByAll = (candidate: string): boolean =>
+    [...delivered.keys()].every((id) => index.covers(id, candidate))
+  return [...candidates.keys()].some(isCoveredByAll)
 }
 
 /** Checks that all clients see the same id for a message, and that no two messages share an id. */
 export const identities = (index: HistoryIndex): Finding => {
-  const ids = collectIds(index)
-  const owners = new Map<string, string>()
+  const idsByMessage = collectIds(index)
+  const messageById = new Map<string, string>()
   const violations: Violation[] = []
-  const add = (at: number, messages: readonly string[], what: string): void => {
+  const addViolation = (at: number, messages: readonly string[], what: string): void => {
     violations.push({ kind: 'id mismatch', at, messages, what })
   }
 
-  let twice = 0
-  for (const [name, known] of ids) {
+  let excusedCount = 0
+  for (const [name, messageIds] of idsByMessage) {
     const message = index.messages.get(name)
-    const all = new Map([...known.given, ...known.acknowledged])
-    const at = Math.max(0, ...all.values())
+    const firstSeenById = new Map([...messageIds.delivered, ...messageIds.acknowledged])
+    const at = Math.max(0, ...firstSeenById.values())
 
-    if (!hasOneId(index, known)) {
-      if (message && index.mayHaveTwoIds(message)) twice++
-      else add(at, [name], `${name} has the ids ${[...all.keys()].join(' and ')}`)
+    if (!hasOneId(index, messageIds)) {
+      if (message && index.mayHaveTwoIds(message)) excusedCount++
+      else addViolation(at, [name], `${name} has the ids ${[...firstSeenById.keys()].join(' and ')}`)
     }
 
-    for (const id of all.keys()) {
-      const owner = owners.get(id)
-      if (owner !== undefined) add(at, [owner, name], `${owner} and ${name} share the id ${id}`)
-      owners.set(id, name)
+    for (const id of firstSeenById.keys()) {
+      const owner = messageById.get(id)
+      if (owner !== undefined) addViolation(at, [owner, name], `${owner} and ${name} share the id ${id}`)
+      messageById.set(id, name)
     }
   }
-  return { checked: ids.size, violations, excused: { 'with two IDs after a partition': twice } }
+  return { checked: idsByMessage.size, violations, excused: { 'with two IDs after a partition': excusedCount } }
 }
 
 /**
- * Collects the message ids under which subscribers received each message. Deliveries around a network partition are
- * left out: a message id is also a resume cursor, so after a partition it can differ between subscribers.
+ * Collects, for each message, the ids from its acknowledgements and its deliveries. Deliveries around a network
+ * partition are left out: a message id is also a resume cursor, so after a partition it can differ between subscribers.
  */
 const collectIds = (index: HistoryIndex): ReadonlyMap<string, Ids> => {
-  const ids = new Map<string, Ids>()
-  const note = (message: string, kind: keyof Ids, id: string, at: number): void => {
-    const known = ids.get(message) ?? { acknowledged: new Map<string, number>(), given: new Map<string, number>() }
-    ids.set(message, known)
-    if (!known[kind].has(id)) known[kind].set(id, at)
+  const idsByMessage = new Map<string, Ids>()
+  const recordId = (message: string, kind: keyof Ids, id: string, at: number): void => {
+    const messageIds = idsByMessage.get(message) ?? {
+      acknowledged: new Map<string, number>(),
+      delivered: new Map<string, number>(),
+    }
+    idsByMessage.set(message, messageIds)
+    if (!messageIds[kind].has(id)) messageIds[kind].set(id, at)
   }
 
   for (const { name, acknowledged } of index.messages.values()) {
     for (const { result } of acknowledged) {
-      if (result.id !== undefined) note(name, 'acknowledged', result.id, result.at)
+      if (result.id !== undefined) recordId(name, 'acknowledged', result.id, result.at)
     }
   }
   for (const { message, id, at, late } of index.deliveries) {
     if (late) continue
     const sentAt = index.messages.get(message)?.sentAt ?? at
-    if (index.periods.isConnected(sentAt, at)) note(message, 'given', id, at)
+    if (index.periods.isConnected(sentAt, at)) recordId(message, 'delivered', id, at)
   }
-  return ids
+  return idsByMessage
 }

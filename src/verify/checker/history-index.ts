@@ -92,6 +92,7 @@ export class SubscriberHistory {
   basedAt: number
   /** True if the subscriber received the final message that the test publishes to each of its channels. */
   complete = false
+  /** How often the subscriber has started to read at a node. */
   hops = 0
   /** When the subscriber first received a cursor. */
   firstAt = Number.POSITIVE_INFINITY
@@ -115,6 +116,7 @@ export class SubscriberHistory {
     return this.events.filter((event) => event.type === 'gap')
   }
 
+  /** Updates this subscriber's progress and its lists of received events with one history record. */
   add(line: ReadStart | PositionEvent | Deliver | GapEvent | Failed | Done): void {
     if (line.type === 'read') this.hops++
     if (line.type === 'done') this.complete = line.complete
@@ -139,12 +141,15 @@ export class SubscriberHistory {
  * Returns the first delivery of each message to one subscriber, in order. Deliveries marked `late` (out of order after
  * a network partition) are left out. All subscribers must agree on this order.
  */
-export const sequenceOf = (chain: SubscriberHistory): readonly Deliver[] =>
-  [...chain.of.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
+export const sequenceOf = (subscriber: SubscriberHistory): readonly Deliver[] =>
+  [...subscriber.of.values()].flatMap(([first]) => (first && !first.late ? [first] : []))
 
 interface DeliveryVertex {
+  /** The first delivery that was added for this vertex. */
   readonly first: Deliver
+  /** The names of the vertices that some subscriber received directly after this one. */
   readonly next: Set<string>
+  /** The number of remaining edges that lead to this vertex (its in-degree). */
   before: number
 }
 
@@ -162,13 +167,13 @@ class OrderGraph {
   readonly circle: Deliver | undefined
 
   /**
-   * Builds a graph of "received before" edges from each subscriber's deliveries. `vertexOf` returns the name of the
-   * vertex for a delivered message, or undefined to leave the message out. Messages that may arrive in any order share
-   * one vertex.
+   * Builds a graph of "received before" edges from each subscriber's deliveries, and ranks the vertices by a
+   * topological sort. `vertexOf` returns the name of the vertex for a delivered message, or undefined to leave the
+   * message out. Messages that may arrive in any order share one vertex.
    */
-  constructor(chains: readonly SubscriberHistory[], vertexOf: (delivery: Deliver) => string | undefined) {
+  constructor(subscribers: readonly SubscriberHistory[], vertexOf: (delivery: Deliver) => string | undefined) {
     const vertices = new Map<string, DeliveryVertex>()
-    for (const chain of chains) this.#add(vertices, sequenceOf(chain), vertexOf)
+    for (const subscriber of subscribers) this.#addSequence(vertices, sequenceOf(subscriber), vertexOf)
 
     let ready = [...vertices].filter(([, { before }]) => before === 0).map(([name]) => name)
     while (vertices.size > 0) {
@@ -178,7 +183,7 @@ class OrderGraph {
         this.circle ??= first
         ready = [name]
       }
-      ready = ready.flatMap((name) => this.#take(vertices, name))
+      ready = ready.flatMap((name) => this.#removeVertex(vertices, name))
     }
   }
 
@@ -191,7 +196,8 @@ class OrderGraph {
     return vertex === undefined ? undefined : this.#ranks.get(vertex)
   }
 
-  #add(
+  /** Adds one subscriber's deliveries to the graph, with an edge from each delivery's vertex to the next. */
+  #addSequence(
     vertices: Map<string, DeliveryVertex>,
     sequence: readonly Deliver[],
     vertexOf: (delivery: Deliver) => string | undefined,
@@ -215,7 +221,7 @@ class OrderGraph {
    * Removes a vertex from the graph, and returns the vertices that are left without predecessors (a step of Kahn's
    * topological sort).
    */
-  #take(vertices: Map<string, DeliveryVertex>, name: string): readonly string[] {
+  #removeVertex(vertices: Map<string, DeliveryVertex>, name: string): readonly string[] {
     const vertex = vertices.get(name)
     if (!vertex) return []
     this.#ranks.set(name, this.#ranks.size)
@@ -247,6 +253,7 @@ export class HistoryIndex {
   readonly periods: ConnectedPeriods
   readonly order: OrderGraph
 
+  /** Indexes the records of a history. Throws SyntaxError if the first record is not the `start` record. */
   constructor(lines: readonly HistoryRecord[]) {
     const [start] = lines
     if (start?.type !== 'start') throw new SyntaxError('the first record must have the type start')
@@ -270,17 +277,17 @@ export class HistoryIndex {
    */
   #buildOrder(subscribers: readonly SubscriberHistory[]): OrderGraph {
     const times = new Map<string, number | undefined>()
-    const splitTimes = new Set<number | undefined>()
+    const partitionedTimes = new Set<number | undefined>()
     for (const { message: name, id } of subscribers.flatMap(sequenceOf)) {
       const message = this.messages.get(name)
       if (!message || times.has(name) || this.mayHaveTwoIds(message)) continue
       const time = parseCursor(id, originsMax)?.time
       times.set(name, time)
-      if (time !== undefined && !this.periods.isConnected(message.sentAt, message.settledAt)) splitTimes.add(time)
+      if (time !== undefined && !this.periods.isConnected(message.sentAt, message.settledAt)) partitionedTimes.add(time)
     }
     return new OrderGraph(subscribers, ({ message }) => {
       if (!times.has(message)) return undefined
-      return splitTimes.has(times.get(message)) ? `at ${times.get(message)}` : message
+      return partitionedTimes.has(times.get(message)) ? `at ${times.get(message)}` : message
     })
   }
 
@@ -307,8 +314,9 @@ export class HistoryIndex {
     return message.chances.length > 1 && !this.periods.isConnected(message.sentAt, message.settledAt)
   }
 
+  /** Files one history record under the message or the subscriber that it concerns. Other records are ignored. */
   #add(line: HistoryRecord): void {
-    if (line.type === 'publish') this.#message(line).attempts.push({ sent: line, result: undefined })
+    if (line.type === 'publish') this.#getOrCreateMessage(line).attempts.push({ sent: line, result: undefined })
     else if (line.type === 'result') {
       const attempt = this.messages.get(line.message)?.attempts.find(({ sent }) => sent.try === line.try)
       if (attempt) attempt.result ??= line
@@ -317,7 +325,7 @@ export class HistoryIndex {
     else if ('subscriber' in line) this.subscribers.get(line.subscriber)?.add(line)
   }
 
-  #message({ message: name, publisher, channel, also, sum }: PublishEvent): CheckedMessage {
+  #getOrCreateMessage({ message: name, publisher, channel, also, sum }: PublishEvent): CheckedMessage {
     const channels = also === undefined ? [channel] : [channel, also].sort()
     const message = this.messages.get(name) ?? new CheckedMessage(name, this.messages.size, publisher, channels, sum)
     this.messages.set(name, message)

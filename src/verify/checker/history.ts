@@ -142,8 +142,8 @@ export interface Failed extends SubscriberEvent {
 }
 
 /**
- * The value of `Failed.why` for a read by Centrifugo's protocol that the node could not recover. Another transport then
- * continues.
+ * The value of `Failed.why` when a subscriber resumes by Centrifugo's protocol and the node replies that it cannot
+ * recover the missed messages. The subscriber then retries from the same cursor, with a random transport.
  */
 export const notRecovered = 'recovered: false'
 
@@ -193,7 +193,10 @@ export interface MemberChange extends Timed {
 /** Records that a watcher (a client that observes the presence room) has received a new member list. */
 export interface MemberList extends Timed {
   readonly type: 'members'
-  /** True if the list is not the room's, but names the members whose own channels the watcher sees as occupied. */
+  /**
+   * True if this record is about channel occupancy instead of presence. Each member subscribes to a channel of its own,
+   * and `members` then lists the members whose channel the watcher sees as occupied.
+   */
   readonly isOccupancy?: true
   readonly watcher: string
   readonly members: readonly string[]

@@ -9,7 +9,7 @@ import { type Finding, formatSeconds, type Violation } from './violation.js'
  * per process that accepted messages, and its size is limited, so the messages of processes that died earlier may be
  * dropped.
  */
-const deadKept = 63
+const deadOriginsKept = 63
 
 /**
  * The order in which one subscriber received messages, as a map from message name to position. Messages flagged as
@@ -17,6 +17,10 @@ const deadKept = 63
  */
 type Path = ReadonlyMap<string, number>
 
+/**
+ * Returns one `Path` for each subscriber: the position at which that subscriber received each message. Messages that
+ * are not part of the merged order of all subscribers (`HistoryIndex.order`) are left out.
+ */
 const buildPaths = ({ subscribers: chains, order: ranks }: HistoryIndex): readonly Path[] =>
   [...chains.values()].map((chain) => {
     const ranked = sequenceOf(chain).filter(({ message }) => ranks.of(message) !== undefined)
@@ -24,8 +28,8 @@ const buildPaths = ({ subscribers: chains, order: ranks }: HistoryIndex): readon
   })
 
 /**
- * A snapshot of one subscriber's reading progress at time `at`. Progress is measured against every subscriber's list of
- * received messages: `far` holds, for each list, the highest index that this subscriber had reached.
+ * A snapshot of one subscriber's reading progress at time `at`. Progress is measured against the delivery order
+ * (`Path`) of every subscriber: `far` holds, for each path, the highest position that this subscriber had reached.
  */
 interface Reached {
   readonly at: number
@@ -41,6 +45,10 @@ class SubscriberProgress {
    */
   readonly #far: readonly number[]
 
+  /**
+   * Replays the subscriber's events to find how far it has read in each of the `paths` (the delivery orders of all
+   * subscribers), both at the end and at the time of each gap event. -1 means that it has read nothing of a path.
+   */
   constructor(
     private readonly index: HistoryIndex,
     readonly chain: SubscriberHistory,
@@ -86,9 +94,11 @@ class SubscriberProgress {
   beganTooLate({ sentAt }: CheckedMessage): boolean {
     const { basedAt, firstAt } = this.chain
     const { periods } = this.index
+    // Only a subscriber that reads from `earliest` (`basedAt` is -Infinity) expects messages from before its first
+    // cursor.
     if (Number.isFinite(basedAt)) return false
     const isWiped = periods.wipes.some(({ from, to }) => sentAt < to && from < firstAt)
-    return isWiped || periods.deaths(sentAt, firstAt).length >= deadKept
+    return isWiped || periods.deaths(sentAt, firstAt).length >= deadOriginsKept
   }
 
   /**
@@ -126,22 +136,28 @@ export const diedWithAll = (index: HistoryIndex, message: CheckedMessage): boole
 const diedWithItsNodes = (index: HistoryIndex, delivered: readonly Deliver[]): boolean =>
   delivered.every(({ node, at }) => index.periods.dead(at, index.periods.connectedAfter(at)).has(node))
 
+/**
+ * Creates the violation for a message that one subscriber missed without a gap event. `delivered` holds the message's
+ * deliveries to other subscribers: the kind is `unreported gap` if there are any, and otherwise `lost`.
+ */
 const describeLoss = (
   message: CheckedMessage,
   progress: SubscriberProgress,
   delivered: readonly Deliver[],
 ): Violation => {
   const { name } = progress.chain
-  const [first] = delivered
-  const others = first ? `, which ${first.subscriber} got from ${first.node} at ${formatSeconds(first.at)}` : ''
+  const [firstDelivery] = delivered
+  const deliveryNote = firstDelivery
+    ? `, which ${firstDelivery.subscriber} got from ${firstDelivery.node} at ${formatSeconds(firstDelivery.at)}`
+    : ''
   const [attempt] = message.acknowledged
   const acknowledged = attempt
     ? `, acknowledged by ${attempt.sent.node} at ${formatSeconds(attempt.result.at)} (${attempt.result.replicas} replicas)`
     : ''
   return {
-    kind: first ? 'unreported gap' : 'lost',
-    at: first?.at ?? attempt?.result.at ?? message.sentAt,
-    what: `${name} never received ${message.name}${acknowledged}${others}, and no gap was reported`,
+    kind: firstDelivery ? 'unreported gap' : 'lost',
+    at: firstDelivery?.at ?? attempt?.result.at ?? message.sentAt,
+    what: `${name} never received ${message.name}${acknowledged}${deliveryNote}, and no gap was reported`,
     messages: [message.name],
     subscriber: name,
   }
@@ -156,9 +172,9 @@ export const losses = (index: HistoryIndex): Finding => {
   const progresses = [...index.subscribers.values()].map((chain) => new SubscriberProgress(index, chain, paths))
   const violations: Violation[] = []
   let checked = 0
-  let died = 0
-  let reported = 0
-  let evicted = 0
+  let lostWithNodesCount = 0
+  let reportedCount = 0
+  let evictedCount = 0
 
   for (const message of index.messages.values()) {
     const delivered = progresses.flatMap(({ chain }) => chain.of.get(message.name)?.[0] ?? [])
@@ -166,31 +182,31 @@ export const losses = (index: HistoryIndex): Finding => {
     if (acknowledged.length === 0 && delivered.length === 0) continue
 
     // Narrow the subscribers down to those that should have received the message, and lack it without an excuse.
-    const covering = progresses.filter((progress) => progress.covers(message))
-    checked += covering.length
-    const missing = covering.filter(({ chain }) => !chain.of.has(message.name))
+    const expectedReceivers = progresses.filter((progress) => progress.covers(message))
+    checked += expectedReceivers.length
+    const missing = expectedReceivers.filter(({ chain }) => !chain.of.has(message.name))
     const unreported = missing.filter((progress) => !progress.hasGapFor(message))
-    const silent = unreported.filter((progress) => !progress.beganTooLate(message))
-    reported += missing.length - unreported.length
-    evicted += unreported.length - silent.length
-    if (silent.length === 0) continue
+    const unexcused = unreported.filter((progress) => !progress.beganTooLate(message))
+    reportedCount += missing.length - unreported.length
+    evictedCount += unreported.length - unexcused.length
+    if (unexcused.length === 0) continue
 
     const hasDied = acknowledged.length > 0 ? diedWithAll(index, message) : diedWithItsNodes(index, delivered)
     // Check whether all cluster members were down at once after the message was sent. Such an outage invalidates all
     // cursors, so every subscriber must receive a gap event. Losing the message without that notice is a violation.
     const isWiped = index.periods.wipes.some(({ to }) => message.sentAt < to)
     const isExcused = hasDied && !isWiped && !index.start.hasMajority
-    if (isExcused) died++
-    else violations.push(...silent.map((progress) => describeLoss(message, progress, delivered)))
+    if (isExcused) lostWithNodesCount++
+    else violations.push(...unexcused.map((progress) => describeLoss(message, progress, delivered)))
   }
 
   return {
     checked,
     violations,
     excused: {
-      'lost with all nodes that held it': died,
-      'missing, but a gap was reported': reported,
-      'evicted by restarts before the first read': evicted,
+      'lost with all nodes that held it': lostWithNodesCount,
+      'missing, but a gap was reported': reportedCount,
+      'evicted by restarts before the first read': evictedCount,
     },
   }
 }
@@ -199,11 +215,11 @@ export const losses = (index: HistoryIndex): Finding => {
  * How long after a message was acknowledged a node may still lack it, before this counts as a violation. The value is
  * the sum of the default `--max-observer-lag`, the failure detection time and a long poll's timeout.
  */
-const deafMs = 10_000 + 4000 + 2500
+const staleAfterMs = 10_000 + 4000 + 2500
 
 /**
  * Checks that a node does not return an empty poll response while it lacks a message that was acknowledged more than
- * `deafMs` ago.
+ * `staleAfterMs` ago.
  */
 export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Finding => {
   const violations: Violation[] = []
@@ -211,7 +227,7 @@ export const deafness = ({ subscribers, messages, periods }: HistoryIndex): Find
   for (const { name: subscriber, ends, deliveries } of subscribers.values()) {
     for (const { message: name, at } of deliveries) {
       const { sentAt = 0, acknowledgedAt = at } = messages.get(name) ?? {}
-      const dueAt = acknowledgedAt + deafMs
+      const dueAt = acknowledgedAt + staleAfterMs
       // For an overdue delivery, find the last response before it that told the subscriber that it was up to date.
       const end = at > dueAt ? ends.findLast((each) => each.at < at) : undefined
       checked++

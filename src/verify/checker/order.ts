@@ -12,7 +12,8 @@ interface Sequence {
   readonly indexes: ReadonlyMap<string, number>
 }
 
-const disorder = (a: Deliver, b: Deliver, what: string): Violation => ({
+/** Creates an `out of order` violation for two deliveries to one subscriber, at the time of the second delivery. */
+const createOrderViolation = (a: Deliver, b: Deliver, what: string): Violation => ({
   kind: 'out of order',
   at: b.at,
   what,
@@ -20,15 +21,19 @@ const disorder = (a: Deliver, b: Deliver, what: string): Violation => ({
   subscriber: b.subscriber,
 })
 
-/** Compares the order of two subscribers and yields each contradiction. */
-function* breaks(index: HistoryIndex, one: Sequence, other: Sequence): Generator<Violation> {
-  const shared = other.deliveries.filter(({ message }) => one.indexes.has(message))
-  const indexOf = ({ message }: Deliver): number => one.indexes.get(message) ?? missing()
-  for (const [i, delivery] of shared.entries()) {
-    const last = shared[i - 1]
-    if (!last || indexOf(delivery) >= indexOf(last)) continue
-    const what = `${other.chain.name} received ${last.message} before ${delivery.message}; ${one.chain.name} received them in reverse order`
-    if (index.order.of(last.message) !== index.order.of(delivery.message)) yield disorder(last, delivery, what)
+/**
+ * Yields a violation for each two consecutive messages of subscriber `other` that subscriber `one` received in reverse
+ * order. Messages with the same rank in `index.order` may arrive in any order, and are not reported.
+ */
+function* findContradictions(index: HistoryIndex, one: Sequence, other: Sequence): Generator<Violation> {
+  const receivedByBoth = other.deliveries.filter(({ message }) => one.indexes.has(message))
+  const positionInOne = ({ message }: Deliver): number => one.indexes.get(message) ?? missing()
+  for (const [i, delivery] of receivedByBoth.entries()) {
+    const previous = receivedByBoth[i - 1]
+    if (!previous || positionInOne(delivery) >= positionInOne(previous)) continue
+    const what = `${other.chain.name} received ${previous.message} before ${delivery.message}; ${one.chain.name} received them in reverse order`
+    if (index.order.of(previous.message) !== index.order.of(delivery.message))
+      yield createOrderViolation(previous, delivery, what)
   }
 }
 
@@ -44,16 +49,20 @@ export const oneOrder = (index: HistoryIndex): Finding => {
   let checked = 0
   sequences.forEach((one, i) => {
     checked += one.deliveries.length
-    for (const other of sequences.slice(i + 1)) violations.push(...breaks(index, one, other))
+    for (const other of sequences.slice(i + 1)) violations.push(...findContradictions(index, one, other))
   })
 
   const { circle } = index.order
   // Also report a cycle in the combined order, because some contradictions appear only among three or more subscribers.
   if (circle && violations.length === 0)
     violations.push(
-      disorder(circle, circle, `the orders of several subscribers contradict each other at ${circle.message}`),
+      createOrderViolation(
+        circle,
+        circle,
+        `the orders of several subscribers contradict each other at ${circle.message}`,
+      ),
     )
-  violations.push(...needlessLate(index))
+  violations.push(...findNeedlessLateFlags(index))
   return { checked, violations }
 }
 
@@ -61,14 +70,16 @@ export const oneOrder = (index: HistoryIndex): Finding => {
  * Finds deliveries that a node flagged as `late` (out of order) although there was no network partition, which is the
  * only valid reason for that flag.
  */
-const needlessLate = ({ deliveries, messages, periods }: HistoryIndex): readonly Violation[] =>
+const findNeedlessLateFlags = ({ deliveries, messages, periods }: HistoryIndex): readonly Violation[] =>
   deliveries.flatMap((delivery) => {
     const { subscriber, message, late, at } = delivery
     const sentAt = messages.get(message)?.sentAt
     if (!late || sentAt === undefined) return []
     const mayBePartitioned = !periods.isConnected(sentAt - 1000, at)
     if (mayBePartitioned) return []
-    return [disorder(delivery, delivery, `${subscriber} received ${message} marked as late, without a partition`)]
+    return [
+      createOrderViolation(delivery, delivery, `${subscriber} received ${message} marked as late, without a partition`),
+    ]
   })
 
 /**
@@ -102,16 +113,16 @@ export const publishersOrder = (index: HistoryIndex): Finding => {
   let checked = 0
   const violations: Violation[] = []
   for (const chain of index.subscribers.values()) {
-    const latest = new Map<string, { message: CheckedMessage; delivery: Deliver }>()
+    const newestByPublisher = new Map<string, { message: CheckedMessage; delivery: Deliver }>()
     for (const [name, [delivery]] of chain.of) {
       const message = index.messages.get(name)
       if (!message || !delivery) continue
       checked++
-      const last = latest.get(message.publisher)
-      if (!last || message.index > last.message.index) latest.set(message.publisher, { message, delivery })
+      const last = newestByPublisher.get(message.publisher)
+      if (!last || message.index > last.message.index) newestByPublisher.set(message.publisher, { message, delivery })
       else if (isBefore(index, message, last.message)) {
         const what = `${chain.name} received ${last.message.name} before ${name}, which was acknowledged before the other was sent`
-        violations.push(disorder(last.delivery, delivery, what))
+        violations.push(createOrderViolation(last.delivery, delivery, what))
       }
     }
   }

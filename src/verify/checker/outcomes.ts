@@ -4,35 +4,43 @@ import type { CheckedMessage, HistoryIndex, PublishAttempt } from './history-ind
 import { diedWithAll } from './loss.js'
 import type { Finding, Violation } from './violation.js'
 
-/** Returns when each message was first known to be accepted: by an acknowledgement or a delivery. */
-const knownAt = (index: HistoryIndex): ReadonlyMap<string, number> => {
-  const known = new Map<string, number>()
-  const note = (name: string, at: number): void => {
-    known.set(name, Math.min(at, known.get(name) ?? at))
+/**
+ * Returns, by message name, the time of the first proof that the cluster had stored the message: its first
+ * acknowledgement or its first delivery, whichever came first.
+ */
+const findAcceptanceTimes = (index: HistoryIndex): ReadonlyMap<string, number> => {
+  const acceptedAtByMessage = new Map<string, number>()
+  const keepEarliest = (name: string, at: number): void => {
+    acceptedAtByMessage.set(name, Math.min(at, acceptedAtByMessage.get(name) ?? at))
   }
-  for (const message of index.messages.values()) note(message.name, message.acknowledgedAt)
-  for (const { message, at } of index.deliveries) note(message, at)
-  return known
+  for (const message of index.messages.values()) keepEarliest(message.name, message.acknowledgedAt)
+  for (const { message, at } of index.deliveries) keepEarliest(message, at)
+  return acceptedAtByMessage
 }
 
-const wrongIn = (
+/**
+ * Checks the acknowledgement of one publish attempt: its replica count, its id and its `duplicate` flag. Returns words
+ * that describe the error, or undefined if there is none. `acceptedAt` is the time at which the message was first
+ * acknowledged or delivered.
+ */
+const findWrongOutcome = (
   index: HistoryIndex,
   message: CheckedMessage,
   { sent, result }: PublishAttempt,
-  takenAt: number,
+  acceptedAt: number,
 ): string | undefined => {
   if (result?.outcome !== 'acknowledged') return undefined
   const { replicas = 1, duplicate, id } = result
   if (replicas < (sent.minReplicas ?? 1)) return `with ${replicas} replicas, though ${sent.minReplicas} were requested`
   if (id === undefined) return 'without an id'
 
-  const others = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
-  if (duplicate && others.length === 0) return 'as a duplicate, though its key or sequence number was new'
-  if (duplicate || takenAt > sent.at) return undefined
+  const earlierAttempts = message.chances.filter((other) => other.sent !== sent && other.sent.at < result.at)
+  if (duplicate && earlierAttempts.length === 0) return 'as a duplicate, though its key or sequence number was new'
+  if (duplicate || acceptedAt > sent.at) return undefined
 
   // A retried publish must normally be reported as a duplicate. Tolerate a missing duplicate flag if the cluster may
   // have been partitioned, or if all nodes that knew the original message were killed.
-  const isWiped = index.periods.wipes.some(({ from }) => from >= takenAt && from <= sent.at)
+  const isWiped = index.periods.wipes.some(({ from }) => from >= acceptedAt && from <= sent.at)
   const mayBePartitioned = !index.periods.isConnected(message.sentAt, result.at)
   if (isWiped || mayBePartitioned || diedWithAll(index, message)) return undefined
   return 'as new, though its key or sequence number was used before'
@@ -43,13 +51,18 @@ const wrongIn = (
  * reported as a duplicate.
  */
 export const outcomes = (index: HistoryIndex): Finding => {
-  const known = knownAt(index)
+  const acceptedAtByMessage = findAcceptanceTimes(index)
   const violations: Violation[] = []
   let checked = 0
   for (const message of index.messages.values()) {
     for (const attempt of message.attempts) {
       checked++
-      const what = wrongIn(index, message, attempt, known.get(message.name) ?? Number.POSITIVE_INFINITY)
+      const what = findWrongOutcome(
+        index,
+        message,
+        attempt,
+        acceptedAtByMessage.get(message.name) ?? Number.POSITIVE_INFINITY,
+      )
       if (what === undefined) continue
       const { node, at } = attempt.sent
       const acknowledged = `${node} acknowledged ${message.name} (try ${attempt.sent.try})`
@@ -69,12 +82,12 @@ export const ends = ({ subscribers, periods, end }: HistoryIndex): Finding => {
       ? [{ kind: 'node failed', at: begin.at, messages: [], what: `${begin.node} crashed ${begin.how ?? ''}` }]
       : [],
   )
-  const stuck = [...subscribers.values()]
+  const incompleteReads = [...subscribers.values()]
     .filter(({ complete }) => !complete)
     .map(({ name }) => `${name} did not receive the last messages, published after the cluster had recovered`)
-  const all = end?.stuck === undefined ? stuck : [end.stuck]
+  const problems = end?.stuck === undefined ? incompleteReads : [end.stuck]
   const unfinished = end?.complete
-    ? all.map((what): Violation => ({ kind: 'stuck', at: end.at, messages: [], what }))
+    ? problems.map((what): Violation => ({ kind: 'stuck', at: end.at, messages: [], what }))
     : []
   return { checked: subscribers.size + 1, violations: [...crashes, ...unfinished] }
 }

@@ -48,10 +48,10 @@ class RoomHistory {
    */
   readonly #goneAt = new Map<string, number>()
   /**
-   * For each member of the presence room, the last time at which it reconnected after its grace period had expired. The
-   * member lists may correctly have dropped the member before that time.
+   * For each member, the time until which the member lists may correctly have dropped it: because it reconnected too
+   * late, or because a fault may have delayed the leave request of one of its closed connections.
    */
-  readonly #lateAt = new Map<string, number>()
+  readonly #absenceExcusedUntil = new Map<string, number>()
   readonly #lists = new Map<string, MemberList>()
   readonly #reported = new Set<string>()
 
@@ -60,23 +60,28 @@ class RoomHistory {
     private readonly isOccupancy: boolean,
   ) {}
 
+  /** Records that a member has connected, closed a connection or left, and updates the deadlines for that member. */
   change(change: MemberChange): void {
     const { member, phase, at } = change
     if (phase === 'connected') {
-      if (this.#isAway(member, at)) this.#noteLate(member, at)
+      if (this.#hasMissedReconnect(member, at)) this.#excuseAbsenceUntil(member, at)
       this.#closed.delete(member)
       if (!this.#present.has(member)) this.#present.set(member, at)
     } else {
       this.#closed.set(member, change)
       const goneAt = this.#goneAt.get(member) ?? 0
-      this.#goneAt.set(member, Math.max(goneAt, this.#leaseEndOf(change)))
+      this.#goneAt.set(member, Math.max(goneAt, this.#removalDeadlineOf(change)))
       if (change.sendsLeave && !this.isOccupancy) {
-        for (const { to } of this.#disturbancesAt(at)) this.#noteLate(member, to)
+        for (const { to } of this.#disturbancesAt(at)) this.#excuseAbsenceUntil(member, to)
       }
     }
     if (phase === 'left') this.#present.delete(member)
   }
 
+  /**
+   * Handles a watcher's new member list. Checks the watcher's previous list for the time in which it was shown, and
+   * checks that each member that the new list drops was allowed to be dropped.
+   */
   show(list: MemberList): void {
     const before = this.#lists.get(list.watcher)
     this.#lists.set(list.watcher, list)
@@ -85,19 +90,22 @@ class RoomHistory {
     for (const member of before.members) if (!list.members.includes(member)) this.#checkLeave(list, member)
   }
 
+  /** Checks each watcher's last member list at the end of the run. */
   end(at: number): void {
     for (const list of this.#lists.values()) this.#checkUntil(list, at)
   }
 
-  #noteLate(member: string, at: number): void {
-    this.#lateAt.set(member, Math.max(at, this.#lateAt.get(member) ?? at))
+  #excuseAbsenceUntil(member: string, at: number): void {
+    this.#absenceExcusedUntil.set(member, Math.max(at, this.#absenceExcusedUntil.get(member) ?? at))
   }
 
+  /** Returns the faults and membership changes that may have delayed a join or leave that was sent at time `at`. */
   #disturbancesAt(at: number): readonly Span[] {
     return this.periods.disturbances.filter(({ from, to }) => from <= at + presenceTimes.join && to >= at - slack)
   }
 
-  #isAway(member: string, at: number): boolean {
+  /** True if, at time `at`, the member has had no connection for longer than the time allowed for reconnecting. */
+  #hasMissedReconnect(member: string, at: number): boolean {
     return at > (this.#closed.get(member)?.at ?? at) + presenceTimes.reconnect
   }
 
@@ -108,8 +116,8 @@ class RoomHistory {
   #checkLeave({ watcher, at }: MemberList, member: string): void {
     if (!this.#present.has(member)) return
     const from = at - presenceTimes.heal - slack
-    const lateAt = this.#lateAt.get(member) ?? Number.NEGATIVE_INFINITY
-    const wasAway = this.#isAway(member, at) || lateAt > from
+    const excusedUntil = this.#absenceExcusedUntil.get(member) ?? Number.NEGATIVE_INFINITY
+    const wasAway = this.#hasMissedReconnect(member, at) || excusedUntil > from
     const isWiped = this.periods.wipes.some((wipe) => wipe.from <= at && wipe.to >= from)
     if (wasAway || isWiped || this.periods.mayBeSplit(from, at)) this.excused++
     else this.#report('false leave', at, watcher, member, 'leave, although it was present')
@@ -139,7 +147,7 @@ class RoomHistory {
    * shortest after an explicit leave, unless a fault may have lost the leave request. It is longer after a plain
    * disconnect, and longest (the full expiry timeout) if the node may not have noticed the disconnect.
    */
-  #leaseEndOf({ at, transport, sendsLeave, node }: MemberChange): number {
+  #removalDeadlineOf({ at, transport, sendsLeave, node }: MemberChange): number {
     if (this.isOccupancy) {
       // If a node fails before it has reported a channel as vacated, the channel stays occupied for the presence
       // timeout.
@@ -160,16 +168,17 @@ class RoomHistory {
    * its delivery to the client.
    */
   #isOverdue(dueAt: number, at: number): boolean {
-    const after = (due: number, ms: number): number =>
+    const extendDeadline = (due: number, ms: number): number =>
       this.periods.disturbances.reduce((end, { from, to }) => (from <= due ? Math.max(end, to + ms) : end), due)
     const isPastNormalDeadline = at > dueAt + slack
     if (!isPastNormalDeadline) return false
 
-    const changedBy = after(dueAt, presenceTimes.recover) + slack
-    const deliveredBy = after(changedBy, presenceTimes.heal + slack)
+    const changedBy = extendDeadline(dueAt, presenceTimes.recover) + slack
+    const deliveredBy = extendDeadline(changedBy, presenceTimes.heal + slack)
     return at > deliveredBy
   }
 
+  /** Records a violation, unless the same problem (`how`) was already recorded for this watcher and member. */
   #report(kind: ViolationKind, at: number, watcher: string, member: string, how: string): void {
     const key = JSON.stringify([watcher, member, how])
     if (this.#reported.has(key)) return
@@ -181,7 +190,8 @@ class RoomHistory {
 
 /**
  * Checks that every watcher of the room sees a member soon after it joins, keeps seeing it while it is present, and
- * stops seeing it soon after it has left.
+ * stops seeing it soon after it has left. With `isOccupancy`, the watchers' lists of occupied channels are checked
+ * instead of their member lists.
  */
 export const presence = ({ presenceLines, periods, end }: HistoryIndex, isOccupancy = false): Finding => {
   const rooms = new RoomHistory(periods, isOccupancy)

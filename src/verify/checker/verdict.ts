@@ -53,16 +53,18 @@ const measureWaits = (index: HistoryIndex): readonly { readonly message: Checked
  * Summarizes the delivery delays for each kind of fault. The delays are only reported, and never count as violations.
  * They include time that the run's own clients spent waiting for timeouts.
  */
-const stalls = (index: HistoryIndex): readonly Wait[] => {
+const summarizeWaits = (index: HistoryIndex): readonly Wait[] => {
   const waits = measureWaits(index)
   const endAt = index.end?.at ?? Number.POSITIVE_INFINITY
   const { faults } = index.periods
-  const isIn = ({ from, to }: Span, { message: { sentAt }, ms }: (typeof waits)[number]): boolean =>
+  const overlaps = ({ from, to }: Span, { message: { sentAt }, ms }: (typeof waits)[number]): boolean =>
     sentAt <= Math.min(to, endAt) && sentAt + ms >= from
-  const quiet = waits.filter((wait) => !faults.some(({ outage }) => isIn(outage, wait))).map(({ ms }) => ms)
-  const samples = new Map<Wait['during'], readonly number[]>([['no fault', quiet]])
+  const waitsWithoutFault = waits
+    .filter((wait) => !faults.some(({ outage }) => overlaps(outage, wait)))
+    .map(({ ms }) => ms)
+  const samples = new Map<Wait['during'], readonly number[]>([['no fault', waitsWithoutFault]])
   for (const { begin, outage } of faults) {
-    const most = longest(waits.filter((wait) => isIn(outage, wait)).map(({ ms }) => ms))
+    const most = longest(waits.filter((wait) => overlaps(outage, wait)).map(({ ms }) => ms))
     samples.set(begin.fault, [...(samples.get(begin.fault) ?? []), most])
   }
   return [...samples].map(([during, all]) => ({ during, count: all.length, median: median(all), most: longest(all) }))
@@ -118,17 +120,19 @@ const rules: readonly ((index: HistoryIndex) => Finding)[] = [
   ends,
 ]
 
+/** Creates the result row for one kind of violation: its count, and the earliest examples with their evidence. */
 const createRow = (index: HistoryIndex, kind: ViolationKind, violations: readonly Violation[]): Row => {
-  const own = violations.filter((each) => each.kind === kind).toSorted((a, b) => a.at - b.at)
-  const examples = own.slice(0, examplesMax).map((violation) => ({
+  const ofKind = violations.filter((each) => each.kind === kind).toSorted((a, b) => a.at - b.at)
+  const examples = ofKind.slice(0, examplesMax).map((violation) => ({
     what: violation.what,
     evidence: collectEvidence(index, violation),
   }))
-  return { kind, found: own.length, examples }
+  return { kind, found: ofKind.length, examples }
 }
 
 const sum = (values: Iterable<number>): number => [...values].reduce((a, b) => a + b, 0)
 
+/** Counts the messages, publish attempts, deliveries and presence events of a run, for the summary of its result. */
 const countEvents = ({ messages, subscribers, deliveries, presenceLines }: HistoryIndex): Verdict['counts'] => {
   const all = [...messages.values()]
   return {
@@ -154,15 +158,17 @@ const countEvents = ({ messages, subscribers, deliveries, presenceLines }: Histo
   }
 }
 
+/** Counts the deliveries, subscriptions and failed recoveries that used Centrifugo's protocol. */
 const countCentrifugo = (lines: readonly HistoryRecord[]): Verdict['counts'] => {
-  const own = lines.filter((line) => 'transport' in line && line.transport === 'centrifugo')
+  const centrifugoLines = lines.filter((line) => 'transport' in line && line.transport === 'centrifugo')
   return {
-    centrifugoDeliveries: own.filter(({ type }) => type === 'deliver').length,
-    centrifugoReads: own.filter(({ type }) => type === 'read').length,
-    notRecovered: own.filter((line) => line.type === 'failed' && line.why === notRecovered).length,
+    centrifugoDeliveries: centrifugoLines.filter(({ type }) => type === 'deliver').length,
+    centrifugoReads: centrifugoLines.filter(({ type }) => type === 'read').length,
+    notRecovered: centrifugoLines.filter((line) => line.type === 'failed' && line.why === notRecovered).length,
   }
 }
 
+/** Returns how often each name occurs in the list. */
 const tally = (names: readonly string[]): { readonly [name: string]: number } => {
   const counts: { [name: string]: number } = {}
   for (const name of names) counts[name] = (counts[name] ?? 0) + 1
@@ -195,6 +201,6 @@ export const judge = (lines: readonly HistoryRecord[]): Verdict => {
     excused,
     excusedShares: index.periods.measureExcused({ from: publishes[0]?.at ?? 0, to: publishes.at(-1)?.at ?? 0 }),
     faults: tally(index.periods.faults.map(({ begin }) => begin.fault)),
-    waits: stalls(index),
+    waits: summarizeWaits(index),
   }
 }

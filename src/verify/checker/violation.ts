@@ -50,6 +50,7 @@ export interface Finding {
 
 const linesMax = 12
 
+/** Describes the result of a publish attempt, such as `acknowledged at 1.250 s (3 replicas, id …)`. */
 const describeOutcome = ({ result }: PublishAttempt): string => {
   if (!result) return 'no outcome'
   const { outcome, at, id, replicas, duplicate, why } = result
@@ -66,7 +67,10 @@ const attemptText = (attempt: PublishAttempt): string => {
 const deliveryText = ({ at, subscriber, message, node, transport, id, late }: Deliver): string =>
   `${formatSeconds(at)}  ${subscriber} receives ${message} from ${node} via ${transport}${late ? ', late' : ''}, id ${id}`
 
-/** Returns the events around a violation: publishes, deliveries and faults. */
+/**
+ * Returns lines of text that help to explain a violation, sorted by time: the publish attempts and deliveries of the
+ * affected messages, and the faults around that time. Only a few lines of each kind are included.
+ */
 export const collectEvidence = (index: HistoryIndex, violation: Violation): readonly string[] => {
   const names = [...new Set(violation.messages)]
   const attempts = names.flatMap((name) => index.messages.get(name)?.attempts ?? [])
