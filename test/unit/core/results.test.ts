@@ -4,7 +4,7 @@ import { Results } from '../../../src/core/results.js'
 import type { Effect } from '../../../src/core/step.js'
 import { message, SingleNode } from '../../support/single-node.js'
 
-test('deliveries are counted for each subscriber, and those to subscriptions once more on their own', (t) => {
+test('deliveries are counted for each subscriber, and those to push connections once more on their own', (t) => {
   const node = new SingleNode()
   node.publish(message('a', 1))
   for (let n = 0; n < 2; n++) node.poll('now', ['a'])
