@@ -58,7 +58,7 @@ export interface HistoryOptions extends Pick<SubscribeOptions, 'text' | 'signal'
    * `last:50` (the newest 50 messages of each channel) or a cursor. Default: `earliest`.
    */
   readonly from?: string | undefined
-  /** The timeout for reaching a node, in milliseconds. Default: 30 s. */
+  /** The timeout for reaching a node, in milliseconds, including any wait behind other lookups. Default: 30 s. */
   readonly connectTimeoutMs?: number | undefined
 }
 
@@ -107,6 +107,11 @@ export interface Revoked {
 export type Purged = Revoked
 
 const historyConnectMs = 30_000
+/**
+ * The most `history` calls that run at once. Each takes one of the connection's 1,000 subscriptions, so a burst of
+ * calls would otherwise make the node refuse the application's own subscriptions.
+ */
+const lookupsMax = 100
 const callMs = 30_000
 /** How long a node may wait for the other nodes to confirm a revocation or purge before it responds. */
 const confirmationMs = 8000
@@ -149,6 +154,9 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   /** The presence sessions that this client has open, by channel and member id. */
   readonly #presenceSessions = new Map<string, PresenceSession>()
   readonly #closed = new AbortController()
+  /** The functions that start the `history` calls that wait for their turn, oldest first. */
+  readonly #waitingLookups = new Set<() => void>()
+  #runningLookups = 0
   #timer: ReturnType<typeof setTimeout> | undefined
   #timerAt = Number.POSITIVE_INFINITY
   #isTickQueued = false
@@ -203,6 +211,11 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
    * @internal
    */
   static detach = <Result>(work: () => Result): Result => work()
+
+  /** Keeps Vue from wrapping the client in a proxy, through which private fields cannot be read. @internal */
+  get [Symbol.toStringTag](): string {
+    return 'CarillonClient'
+  }
 
   /** URLs of the nodes that the client may use. */
   get servers(): readonly string[] {
@@ -295,7 +308,8 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   /**
    * Returns the retained messages of the given channels, up to the newest message. Rejects with `RefusedError` if the
    * request is invalid or forbidden, with `UnreachableError` if no node is reached within `connectTimeoutMs`, with
-   * `ClosedError` if the client is closed, or with the signal's reason if the signal aborts.
+   * `ClosedError` if the client is closed, or with the signal's reason if the signal aborts. Up to 100 calls run at
+   * once, and further calls wait for their turn.
    */
   history<Name extends NameOf<Channels>>(
     channels: Names<Name>,
@@ -307,15 +321,49 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   ): Promise<History<BusEvent<Body>>>
   async history(channels: Names<string> | Selection, options: HistoryOptions = {}): Promise<History<unknown>> {
     checkOptions('history', options, knownOptions.history)
-    const { from = 'earliest', connectTimeoutMs = historyConnectMs, text, signal } = options
+    const interest = parseInterest(channels)
+    let { connectTimeoutMs = historyConnectMs } = options
+    if (this.#runningLookups < lookupsMax) this.#runningLookups++
+    else connectTimeoutMs -= await this.#waitForLookup(options.signal)
 
-    // Subscribe, and close the subscription as soon as it has replayed the retained messages.
+    try {
+      return await this.#lookUp(interest, { ...options, connectTimeoutMs })
+    } finally {
+      // Pass the turn on. This also empties the queue of a closed client, where each lookup fails immediately.
+      const [startNext] = this.#waitingLookups
+      if (startNext) startNext()
+      else this.#runningLookups--
+    }
+  }
+
+  /** Waits until a running lookup passes its turn on, and returns how many milliseconds that took. */
+  #waitForLookup(signal: AbortSignal | undefined): Promise<number> {
+    const startMs = performance.now()
+    return new Promise((resolve, reject) => {
+      signal?.throwIfAborted()
+      const start = (): void => {
+        this.#waitingLookups.delete(start)
+        signal?.removeEventListener('abort', abort)
+        resolve(performance.now() - startMs)
+      }
+      const abort = (): void => {
+        this.#waitingLookups.delete(start)
+        reject(signal?.reason)
+      }
+      this.#waitingLookups.add(start)
+      signal?.addEventListener('abort', abort)
+    })
+  }
+
+  /** Subscribes, and closes the subscription as soon as it has replayed the retained messages. */
+  async #lookUp(interest: SubscriptionInterest, options: HistoryOptions): Promise<History<unknown>> {
+    const { from = 'earliest', connectTimeoutMs, text, signal } = options
     let cursor: string | undefined
     const onCaughtUp = (): void => {
       cursor = subscription.cursor
       void subscription.close()
     }
-    const subscription = this.#subscribe<BusEvent>(parseInterest(channels), undefined, {
+    const subscription = this.#subscribe<BusEvent>(interest, undefined, {
       from,
       connectTimeoutMs,
       text,

@@ -146,6 +146,11 @@ export class Presence<Info = Content> implements Room<Info>, AsyncDisposable {
     if (presenceSession) presenceSession.users++
   }
 
+  /** Keeps Vue from wrapping this object in a proxy, through which private fields cannot be read. @internal */
+  get [Symbol.toStringTag](): string {
+    return 'CarillonPresence'
+  }
+
   /** The room's current members. The array is immutable: each change creates a new array. */
   get members(): readonly Member<Info>[] {
     return this.#room.members

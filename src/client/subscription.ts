@@ -129,6 +129,11 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
     this.#wake = bindContext(() => this.#handle(handler))
   }
 
+  /** Keeps Vue from wrapping the subscription in a proxy, through which private fields cannot be read. @internal */
+  get [Symbol.toStringTag](): string {
+    return 'CarillonSubscription'
+  }
+
   /**
    * Resolves when the subscription is established or closed. An established subscription receives every message that is
    * published afterwards. Rejects if the subscription ends with an error before it is established.
