@@ -1,7 +1,7 @@
 // The reading end of a resumable stream: a subscription from the channel's first message, and a timer that tells a
 // silent writer from a dead one.
-import type { Bus, BusEvent, Subscription, SubscriptionStatus } from '../client/public.js'
-import { type Chunk, Sequence, StreamError, type StreamMessage } from './format.js'
+import type { Bus, BusEvent, History, Subscription, SubscriptionStatus } from '../client/public.js'
+import { type Chunk, Sequence, type StreamMessage } from './format.js'
 
 export interface ReadOptions {
   /** How long to wait for the stream's first message, in milliseconds. Default: 30 s. */
@@ -20,6 +20,10 @@ export const readerLimits = {
   graceMs: 15_000,
   /** How often a reader checks for silence. */
   checkMs: 1000,
+  /** If no live message follows the replay for this long, a reader asks a node whether the replayed ones are old. */
+  quietMs: 500,
+  /** How long a reader waits before it asks that again. A living writer sends a heartbeat meanwhile. */
+  askAgainMs: 6000,
 }
 
 type StreamEvent = BusEvent<StreamMessage>
@@ -40,6 +44,9 @@ class Source<Item extends Chunk> {
   /** When the grace period ends, or Infinity while the reader is offline. */
   #graceEndMs = 0
   #isProbing = false
+  #isCaughtUp = false
+  /** When the reader may next ask whether the replayed messages are old. Infinity once a live message has arrived. */
+  #askAgeMs = 0
 
   constructor(
     private readonly bus: Bus,
@@ -73,7 +80,7 @@ class Source<Item extends Chunk> {
       this.cancel(undefined)
       controller.close()
     } else if (sequence.outcome) {
-      this.cancel(new StreamError(sequence.outcome, this.channel))
+      this.cancel(sequence.createError(sequence.outcome, this.channel))
       // If chunks were just queued, the next `pull` throws instead, after the application has read those chunks.
       if (chunks.length === 0) signal.throwIfAborted()
     }
@@ -88,6 +95,7 @@ class Source<Item extends Chunk> {
     const chunks = this.#sequence.take(event.message)
     if (!chunks) return []
     this.#heardMs = performance.now()
+    if (this.#isCaughtUp) this.#askAgeMs = Number.POSITIVE_INFINITY
     return chunks
   }
 
@@ -102,6 +110,9 @@ class Source<Item extends Chunk> {
       signal: this.#stopped.signal,
       connectTimeoutMs: Math.max(this.startTimeoutMs, readerLimits.silenceMs),
       onStatus: (status) => this.#changed(status),
+      onCaughtUp: () => {
+        this.#isCaughtUp = true
+      },
       onError: () => {},
     })
     this.#timer = setInterval(() => void this.#check(), readerLimits.checkMs)
@@ -115,27 +126,48 @@ class Source<Item extends Chunk> {
     else this.#graceEndMs = Math.min(this.#graceEndMs, performance.now() + readerLimits.graceMs)
   }
 
-  get #isOverdue(): boolean {
-    const limitMs = this.#sequence.hasBegun ? readerLimits.silenceMs : this.startTimeoutMs
-    return performance.now() >= Math.max(this.#heardMs + limitMs, this.#graceEndMs)
+  /** Returns true if the application has waited this long for a message, and no grace period is running. */
+  #hasWaited(durationMs: number): boolean {
+    return performance.now() >= Math.max(this.#heardMs + durationMs, this.#graceEndMs)
+  }
+
+  /** Fails the stream if its writer has been silent for too long, either while this reader waited or before it began. */
+  async #check(): Promise<void> {
+    if (this.#isProbing) return
+    const { hasBegun } = this.#sequence
+    const { silenceMs, quietMs } = readerLimits
+    const limitMs = hasBegun ? silenceMs : this.startTimeoutMs
+    const mayBeOld = hasBegun && performance.now() >= this.#askAgeMs && this.#hasWaited(quietMs)
+
+    this.#isProbing = true
+    if (this.#hasWaited(limitMs)) await this.#confirmSilence(limitMs)
+    else if (mayBeOld && (await this.#lacksRecentMessages())) await this.#confirmSilence(quietMs)
+    this.#isProbing = false
+  }
+
+  /** Asks a node whether the writer's last message is too old. The node's clock decides, because the reader's may be wrong. */
+  async #lacksRecentMessages(): Promise<boolean> {
+    this.#askAgeMs = performance.now() + readerLimits.askAgainMs
+    const recent = await this.#lookUp(`last:${Math.ceil(readerLimits.silenceMs / 1000)}s`)
+    return recent?.messages.length === 0
+  }
+
+  /** Returns the channel's messages from a position, or undefined if no node has responded. */
+  #lookUp(from: string | undefined): Promise<History | undefined> {
+    return this.bus.history(this.channel, { from, signal: this.#stopped.signal }).catch(() => undefined)
   }
 
   /**
-   * Fails the stream if its writer has been silent for too long. The silence may be that of this reader's node or
-   * network, so a node must first confirm that there is no newer message.
+   * Fails the stream after a silence of `durationMs`. The silence may be that of this reader's node or network, so a
+   * node must first confirm that there is no newer message.
    */
-  async #check(): Promise<void> {
-    if (this.#isProbing || !this.#isOverdue) return
-    this.#isProbing = true
-    const options = { from: this.#subscription?.cursor, signal: this.#stopped.signal }
-    const newer = await this.bus.history(this.channel, options).catch(() => undefined)
-    this.#isProbing = false
-
+  async #confirmSilence(durationMs: number): Promise<void> {
+    const newer = await this.#lookUp(this.#subscription?.cursor)
     if (!newer) {
       // No node has responded, so this reader is offline, and the silence says nothing about the writer.
       this.#graceEndMs = Math.max(this.#graceEndMs, performance.now() + readerLimits.graceMs)
-    } else if (newer.messages.length === 0 && this.#isOverdue) {
-      this.cancel(new StreamError(this.#sequence.silence, this.channel))
+    } else if (newer.messages.length === 0 && this.#hasWaited(durationMs)) {
+      this.cancel(this.#sequence.createError(this.#sequence.silence, this.channel))
     }
   }
 }

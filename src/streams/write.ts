@@ -1,7 +1,7 @@
 // The writing end of a resumable stream. It merges chunks into numbered messages, and publishes them without waiting
 // for confirmations. The client keeps them in order, and retries them at other nodes.
 import type { Bus } from '../client/public.js'
-import { type Chunk, cancelPrefix, type StreamMessage } from './format.js'
+import { type Chunk, cancelPrefix, findObstacle, StreamError, type StreamMessage, streamSizeMax } from './format.js'
 import { PendingChunks } from './pending.js'
 import { type Writer, WriterGroup } from './writer-group.js'
 
@@ -36,6 +36,8 @@ export const writerLimits = {
   mergeMaxMs: 1000,
   /** The TTL of a cancellation, and so how long a writer that subscribes late can still find it. */
   cancellationMs: 60_000,
+  /** How long a writer tries to look up its own channel, and so how long that lookup can delay `close`. */
+  lookupMs: 10_000,
 }
 
 /** Returns a random id of up to 14 characters. */
@@ -44,12 +46,21 @@ const createWriterId = (): string => {
   return [...numbers].map((number) => number.toString(36)).join('')
 }
 
+const isWorkerd = (): boolean => {
+  const { navigator } = globalThis as { readonly navigator?: { readonly userAgent?: string } }
+  return navigator?.userAgent === 'Cloudflare-Workers'
+}
+
 /** The underlying sink of the WritableStream that `writeStream` returns. */
 class Sink implements Writer {
   readonly aborter = new AbortController()
   readonly #id = createWriterId()
   #pending = new PendingChunks()
   #seq = 0
+  /** The total length of all chunks so far. */
+  #size = 0
+  /** The state of the lookup that shows whether the channel was used before. */
+  #lookup: 'due' | 'running' | 'ended' = 'due'
   #unconfirmed = 0
   #sentMs = performance.now()
   #hasSentChunk = false
@@ -65,13 +76,15 @@ class Sink implements Writer {
 
   start(controller: { error(reason: unknown): void }): void {
     const { signal } = this.aborter
-    signal.addEventListener('abort', () => controller.error(signal.reason))
+    // In workerd before the compatibility date 2026-11-17, `controller.error` makes `pipeTo` resolve as if everything
+    // were stored. So in workerd, a failure shows in the next `write` or `close`, which does reject the pipe.
+    if (!isWorkerd()) signal.addEventListener('abort', () => controller.error(signal.reason))
     this.group.add(this)
   }
 
   write(chunk: Chunk): Promise<void> | undefined {
     try {
-      this.#pending.add(chunk)
+      this.#add(chunk)
     } catch (error) {
       this.fail(error)
       throw error
@@ -83,12 +96,24 @@ class Sink implements Writer {
     return undefined
   }
 
+  /** Adds a chunk to the pending ones. Throws if the stream has failed, or if the chunk is invalid or too large. */
+  #add(chunk: Chunk): void {
+    this.aborter.signal.throwIfAborted()
+    const sizeBefore = this.#pending.size
+    this.#pending.add(chunk)
+    this.#size += this.#pending.size - sizeBefore
+    if (this.#size <= streamSizeMax) return
+
+    this.#send('too_large')
+    throw new StreamError('stream_too_large', this.channel)
+  }
+
   async close(): Promise<void> {
     this.#send('done')
     // Wait for the node's response to the subscription for cancellations. Otherwise a missing permission would go
     // unnoticed in short streams, and fail only long streams.
     await this.group.tried
-    await this.#until(() => this.#unconfirmed === 0)
+    await this.#until(() => this.#unconfirmed === 0 && this.#lookup === 'ended')
     this.group.remove(this)
     this.#isStored = true
   }
@@ -131,7 +156,7 @@ class Sink implements Writer {
     signal.throwIfAborted()
   }
 
-  /** Resolves when a message is confirmed or the stream fails. */
+  /** Resolves when a message is confirmed, the lookup ends, or the stream fails. */
   #changed(): Promise<void> {
     return new Promise((resolve) => {
       this.#wake = resolve
@@ -158,6 +183,28 @@ class Sink implements Writer {
     this.bus.publishText(this.channel, `{${fields}}`).then(this.#settled, (error) => this.#publishFailed(seq, error))
   }
 
+  /**
+   * Fails the stream if readers would not follow it. This runs once the first message is stored, so that the channel's
+   * order shows what came before the stream. If the lookup fails, as without the permission to subscribe, the stream
+   * goes on.
+   */
+  async #checkChannel(): Promise<void> {
+    this.#lookup = 'running'
+    const timeout = new AbortController()
+    const giveUp = (): void => timeout.abort()
+    const timer = setTimeout(giveUp, writerLimits.lookupMs)
+    this.aborter.signal.addEventListener('abort', giveUp)
+    const history = await this.bus
+      .history<StreamMessage>(this.channel, { signal: timeout.signal })
+      .catch(() => undefined)
+    clearTimeout(timer)
+
+    const code = history && findObstacle(this.#id, history)
+    if (code) this.fail(new StreamError(code, this.channel))
+    this.#lookup = 'ended'
+    this.#wake()
+  }
+
   /** Fails the stream, because the message with the number `seq` could not be published. */
   #publishFailed(seq: number, error: Error): void {
     // Make `fail` send its abort with the `seq` of the refused message. Readers then report `stream_aborted`, instead
@@ -173,6 +220,7 @@ class Sink implements Writer {
 
   readonly #settled = (): void => {
     this.#unconfirmed--
+    if (this.#lookup === 'due' && !this.aborter.signal.aborted) void this.#checkChannel()
     this.#wake()
   }
 }
@@ -183,9 +231,11 @@ class Sink implements Writer {
  *
  * The first chunk is sent immediately, and later ones are merged. `close` resolves when everything is stored. The
  * stream must be closed or aborted, as `pipeTo` does, because it sends heartbeats until then. It fails with
- * `StreamError` (`stream_cancelled`), or with the error of a publish.
+ * `StreamError` (`stream_cancelled`, `stream_channel_used`, or `stream_too_large` beyond 16 MiB), or with the error of
+ * a publish.
  *
- * Requires the permission to publish to `channel`, and to subscribe to the pattern `cancel:*`.
+ * Requires the permission to publish to `channel`, and to subscribe to the pattern `cancel:*`. A used channel is
+ * noticed only with the permission to subscribe to `channel`.
  */
 export const writeStream = <Item extends Chunk = Chunk>(
   bus: Bus,

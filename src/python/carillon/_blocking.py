@@ -91,9 +91,12 @@ class Client(BaseClient):
         The first chunk is sent immediately, and later ones are merged for `merge` seconds. Leaving the block waits
         until everything is stored. An exception in the block aborts the stream.
 
-        If the stream is cancelled or a publish fails, `on_stop` is called in a new thread, and write() and the end of
-        the block raise StreamError or the error of publish(). Requires the permission to publish to `channel` and, if
-        `cancellable`, to subscribe to the pattern `cancel:*`.
+        The stream stops if it is cancelled, if it exceeds 16 MiB, if its channel was used before, or if a publish
+        fails. Then `on_stop` is called in a new thread, and write() and the end of the block raise StreamError or the
+        error of publish().
+
+        Requires the permission to publish to `channel` and, if `cancellable`, to subscribe to the pattern `cancel:*`. A
+        used channel is noticed only with the permission to subscribe to `channel`.
         """
         stream = self._open_stream(channel, merge, cancellable, on_stop)
         is_complete = False
@@ -138,7 +141,7 @@ class Client(BaseClient):
         subscribe().
         """
         reader = StreamReader(channel, start_timeout)
-        with self.subscribe(channel, 'earliest') as subscription:
+        with self.subscribe(channel, 'earliest', on_caught_up=reader.note_caught_up) as subscription:
             while reader.has_more():
                 try:
                     event = subscription.get(reader.time_left())
@@ -146,8 +149,10 @@ class Client(BaseClient):
                 except TimeoutError as error:
                     raise_if_from_signal(error)
                     # The writer is silent, or else the subscription's node hangs. Ask for newer messages to find out.
+                    recent_start = reader.recent_start()
+                    recent = self._try_history(channel, recent_start) if recent_start else None
                     newer = self._try_history(channel, subscription.cursor)
-                    chunks = reader.check(newer)
+                    chunks = reader.check(newer, recent)
                 yield from chunks
 
     def _try_history(self, channel: str, cursor: str) -> History | None:

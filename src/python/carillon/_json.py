@@ -49,6 +49,20 @@ def decode(data: bytes) -> JsonObject:
     return value if isinstance(value, dict) else {}
 
 
+def parse_object(text: str) -> JsonObject | None:
+    """Return the JSON object in `text`, or None if `text` is anything else, or is nested too deeply for Python."""
+    try:
+        value = json.loads(text, parse_int=_parse_integer, parse_constant=_refuse_constant)
+    except (ValueError, RecursionError):
+        return None
+    return value if isinstance(value, dict) else None
+
+
+def _refuse_constant(name: str) -> None:
+    """Refuse NaN and Infinity, which Python's parser would accept."""
+    raise ValueError(f'{name} is not JSON')
+
+
 def _parse_integer(digits: str) -> int | float:
     """Parse an overlong integer as a float. Otherwise one message with such a number would block a subscription."""
     if len(digits) > _INTEGER_DIGITS_MAX:

@@ -1,11 +1,12 @@
 """The writing end of resumable streams, whose format is in docs/reference/stream-format.md.
 
-Both clients write through the two threads of a `WriterGroup`, so heartbeats continue while an event loop is blocked.
+Both clients write through the threads of a `WriterGroup`, so heartbeats continue while an event loop is blocked.
 """
 
 from __future__ import annotations
 
 import collections
+import contextlib
 import json
 import math
 import threading
@@ -13,12 +14,12 @@ import time
 import uuid
 from concurrent.futures import Future
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Callable, List, Tuple
+from typing import TYPE_CHECKING, Callable, List, NamedTuple, Tuple
 
 from ._base import describe_channels
 from ._json import Encoded, JsonObject, encode, to_utf8
 from ._readers import read_messages
-from ._stream_reader import create_error
+from ._stream_reader import STREAM_SIZE_MAX, create_error, find_obstacle
 from ._types import CarillonError, RefusedError
 
 if TYPE_CHECKING:
@@ -34,6 +35,13 @@ EARLY_CANCELLATIONS = 1000
 _FIRST_POLL_SECONDS = 30
 # The most content in one message, in characters of text or bytes of objects. A write waits while this much is unsent.
 MESSAGE_SIZE = 8192
+# An object with more opening brackets than this is sent as fragments. Nodes refuse a request that is nested more than
+# 64 levels deep, which would delay the other streams in that request. Counting brackets is a cheap upper bound.
+_BRACKETS_MAX = 50
+# One request looks up the first messages of this many new streams' channels, and is retried for this long.
+_LOOKUP_CHANNELS = 100
+_LOOKUP_MESSAGES = 10
+_LOOKUP_SECONDS = 10
 # A request takes no further message at these limits. They keep it below the 1 MiB that many proxies accept by default.
 BATCH_MESSAGES = 1000
 BATCH_BYTES = 512 * 1024
@@ -48,6 +56,39 @@ HEARTBEAT_SECONDS = 4
 _Batch = List[Tuple['StreamWriter', Encoded]]
 
 
+class _Unsent(NamedTuple):
+    """An element of a message's `chunks` that is not text: an object, or a fragment of one."""
+
+    json: bytes
+    # How much of MESSAGE_SIZE the element takes.
+    size: int
+
+
+def _split_object(data: bytes) -> list[_Unsent]:
+    """Return a serialized object as it is, or as fragments if it is too large or may be too deep for one message."""
+    if len(data) <= MESSAGE_SIZE and data.count(b'{') + data.count(b'[') <= _BRACKETS_MAX:
+        return [_Unsent(data, len(data))]
+
+    text = data.decode()
+    fragments = []
+    for start in range(0, len(text), MESSAGE_SIZE):
+        end = start + MESSAGE_SIZE
+        position = 'last' if end >= len(text) else 'more'
+        part = text[start:end]
+        fragments.append(_Unsent(_encode_element([position, part]), len(part)))
+    return fragments
+
+
+def _encode_element(element: object) -> bytes:
+    """Return the JSON of a text or a fragment."""
+    return to_utf8(json.dumps(element, ensure_ascii=False, separators=(',', ':')))
+
+
+def _size_of(element: str | _Unsent) -> int:
+    """Return how much of MESSAGE_SIZE an unsent element takes."""
+    return len(element) if isinstance(element, str) else element.size
+
+
 class StreamWriter:
     """The writing end of a resumable stream. See Client.write_stream()."""
 
@@ -59,10 +100,14 @@ class StreamWriter:
         self._seq = 0
         self._sent_at = time.monotonic()
 
-        # The unsent chunks and their total length. A str is text, and bytes are a serialized object.
-        self._unsent: collections.deque[str | bytes] = collections.deque()
+        # The unsent chunks and their total length. A str is text.
+        self._unsent: collections.deque[str | _Unsent] = collections.deque()
         self._unsent_size = 0
-        # Empty while the stream is open, and then the `end` of its last message: `done` or `aborted`.
+        # The total length of all chunks so far.
+        self._size = 0
+        # True while a lookup finds out whether the channel was used before.
+        self._is_looking_up = False
+        # Empty while the stream is open, and then the `end` of its last message: `done`, `aborted` or `too_large`.
         self._end = b''
         self._has_sent_chunk = False
         self._has_sent_end = False
@@ -94,11 +139,19 @@ class StreamWriter:
                     self._has_room = Future()
                 return self._has_room
 
-            self._unsent_size += len(content)
+            self._size += len(content)
+            if self._size > STREAM_SIZE_MAX:
+                error = create_error('stream_too_large', self._channel)
+                self._fail(error, end=b'too_large')
+                raise error
+
             if isinstance(content, str):
+                self._unsent_size += len(content)
                 self._append_text(content)
             else:
-                self._unsent.append(content)
+                elements = _split_object(content)
+                self._unsent_size += sum(element.size for element in elements)
+                self._unsent.extend(elements)
             self._schedule()
             return None
 
@@ -118,15 +171,15 @@ class StreamWriter:
             self._schedule()
         return self._finished
 
-    def _fail(self, error: Exception) -> None:
+    def _fail(self, error: Exception, end: bytes = b'aborted') -> None:
         """Discard the unsent chunks, abort the stream, and call the application's `on_stop` for the first error."""
         is_first_error = not self._error
         if is_first_error:
             # The error is not published, because it may hold details that readers must not see.
             self._error = error
+            self._end = end
         self._unsent.clear()
         self._unsent_size = 0
-        self._end = b'aborted'
         self._schedule()
         if is_first_error and self._on_stop:
             # In a thread of its own, the application's function cannot delay other streams.
@@ -153,7 +206,7 @@ class StreamWriter:
         """Return whether the stream is closed, and may tell its readers so."""
         if self._end == b'done':
             return self._group.may_finish
-        return self._end == b'aborted'
+        return bool(self._end)
 
     def _take_message(self) -> Encoded:
         """Return the stream's next message. It is a heartbeat if there are neither chunks nor an end to send."""
@@ -174,15 +227,13 @@ class StreamWriter:
         chunks: list[bytes] = []
         room = MESSAGE_SIZE
         while self._unsent:
-            # The first chunk is always taken, so an object that is larger than MESSAGE_SIZE gets a message of its own.
-            if chunks and len(self._unsent[0]) > room:
+            size = _size_of(self._unsent[0])
+            if size > room:
                 break
-            chunk = self._unsent.popleft()
-            room -= len(chunk)
-            self._unsent_size -= len(chunk)
-            if isinstance(chunk, str):
-                chunk = to_utf8(json.dumps(chunk, ensure_ascii=False))
-            chunks.append(chunk)
+            element = self._unsent.popleft()
+            room -= size
+            self._unsent_size -= size
+            chunks.append(_encode_element(element) if isinstance(element, str) else element.json)
         return chunks
 
     def _settle(self, error: Exception | None) -> None:
@@ -196,17 +247,41 @@ class StreamWriter:
         else:
             self._seq += 1
             self._schedule()
+            # Now that the first message is stored, the channel's order shows what came before the stream.
+            if self._seq == 1 and not self._is_aborted():
+                self._is_looking_up = True
+                self._group.look_up(self)
 
         if self._has_sent_end:
             self._group.writers.remove(self)
             self._group.ready.pop(self, None)
+            self._finish_if_due()
+
+    def _is_aborted(self) -> bool:
+        """Return whether the stream ends, or has ended, with anything but `done`."""
+        return self._end not in (b'', b'done')
+
+    def _end_lookup(self, frames: list[JsonObject]) -> None:
+        """Fail the stream if the start of its channel shows that readers would not follow it."""
+        self._is_looking_up = False
+        code = find_obstacle(self._id.decode(), frames)
+        if code and not self._is_aborted():
+            self._fail(create_error(code, self._channel))
+        self._finish_if_due()
+
+    def _finish_if_due(self) -> None:
+        """Let the `with` block end once the last message is settled. A complete stream also awaits its lookup."""
+        is_sending = self in self._group.writers
+        awaits_lookup = self._is_looking_up and not self._is_aborted()
+        if not is_sending and not awaits_lookup and not self._finished.done():
             self._finished.set_result(None)
 
 
 class WriterGroup:
     """The open streams of one blocking client that have the same options.
 
-    One thread publishes the messages of all these streams in shared requests, and another polls for cancellations.
+    One thread publishes the messages of all these streams in shared requests, and another polls for cancellations. A
+    third runs while the channels of new streams are looked up.
     """
 
     def __init__(self, client: Client, lock: threading.RLock, merge: float, cancellable: bool) -> None:
@@ -228,6 +303,8 @@ class WriterGroup:
         # would go unnoticed in short streams, and fail only long streams.
         self.may_finish = not cancellable
         self.is_closed = False
+        # The writers whose lookup has not ended, oldest first. A thread serves them while there are any.
+        self._lookups: list[StreamWriter] = []
 
         threading.Thread(target=self._send, name='carillon-streams', daemon=True).start()
         if cancellable:
@@ -319,6 +396,39 @@ class WriterGroup:
         rest = [item for index, item in enumerate(batch) if index not in refusals]
         if rest:
             self._publish(rest)
+
+    def look_up(self, writer: StreamWriter) -> None:
+        """Start to find out whether a writer's channel was used before. The caller holds the lock."""
+        self._lookups.append(writer)
+        if len(self._lookups) == 1:
+            threading.Thread(target=self._run_lookups, args=([writer],), name='carillon-streams', daemon=True).start()
+
+    def _run_lookups(self, writers: list[StreamWriter]) -> None:
+        """Look up the channels of `writers`, and then those of the waiting writers, until none is left."""
+        while writers:
+            results = self._read_channel_starts(writers)
+            with self.changed:
+                for index, frames in results.items():
+                    self._lookups.remove(writers[index])
+                    writers[index]._end_lookup(frames)
+                writers = self._lookups[:_LOOKUP_CHANNELS]
+
+    def _read_channel_starts(self, writers: list[StreamWriter]) -> dict[int, list[JsonObject]]:
+        """Return the first frames of each writer's channel, by index. A full response leaves out the last writers.
+
+        If a lookup fails, as without the permission to subscribe, it has no messages, and so its stream goes on.
+        """
+        subscriptions = [
+            {'subscription': index, 'channels': [writer._channel], 'from': 'earliest'}
+            for index, writer in enumerate(writers)
+        ]
+        results: dict[int, list[JsonObject]] = {}
+        with contextlib.suppress(Exception):
+            body = encode({'subscriptions': subscriptions, 'timeout': 0, 'limit': _LOOKUP_MESSAGES})
+            response = self.client._run(self.client._prepare_call('/poll', body, ['frames'], _LOOKUP_SECONDS))
+            for frame in response['frames']:
+                results.setdefault(frame['subscription'], []).append(frame)
+        return results or {index: [] for index in range(len(writers))}
 
     def _watch_cancellations(self) -> None:
         """Poll for cancellations until the group closes. If polling fails for good, fail all streams."""

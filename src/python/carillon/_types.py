@@ -176,5 +176,6 @@ class StreamError(CarillonError):
     """A resumable stream has not reached its end, and never will.
 
     `code` is `stream_aborted` (by its writer), `stream_cancelled`, `stream_abandoned` (its writer has died),
-    `stream_incomplete` (it is no longer retained in full) or `stream_not_found` (it did not begin in time).
+    `stream_incomplete` (a part is missing), `stream_not_found` (it did not begin in time), `stream_too_large` (over
+    16 MiB), `stream_malformed` (its writer breaks the format) or, for a writer, `stream_channel_used`.
     """

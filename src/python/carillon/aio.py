@@ -101,7 +101,7 @@ class AsyncClient(BaseClient):
     ) -> AsyncIterator[AsyncStreamWriter]:
         """Write a resumable stream for the duration of an `async with` block, like Client.write_stream().
 
-        If the stream is cancelled or a publish fails, whatever the block awaits is cancelled, and the block raises the
+        If the stream is cancelled or otherwise stops, whatever the block awaits is cancelled, and the block raises the
         stream's error. As with asyncio.timeout(), a generator must therefore not yield inside the block. Closing the
         client does not end the stream.
         """
@@ -127,15 +127,17 @@ class AsyncClient(BaseClient):
     async def read_stream(self, channel: str, start_timeout: float = 30) -> AsyncIterator[Any]:
         """Read a resumable stream with `async for`, like Client.read_stream()."""
         reader = StreamReader(channel, start_timeout)
-        async with self.subscribe(channel, 'earliest') as subscription:
+        async with self.subscribe(channel, 'earliest', on_caught_up=reader.note_caught_up) as subscription:
             while reader.has_more():
                 try:
                     event = await subscription.get(reader.time_left())
                     chunks = reader.take(event)
                 except TimeoutError:
                     # The writer is silent, or else the subscription's node hangs. Ask for newer messages to find out.
+                    recent_start = reader.recent_start()
+                    recent = await self._try_history(channel, recent_start) if recent_start else None
                     newer = await self._try_history(channel, subscription.cursor)
-                    chunks = reader.check(newer)
+                    chunks = reader.check(newer, recent)
                 for chunk in chunks:
                     yield chunk
 

@@ -33,7 +33,7 @@ test('one client writes 5,000 streams in shared requests, and refused ones fail 
   const writers = channels.map((channel) => writeStream(bus, channel).getWriter())
   const results = await Promise.allSettled(
     writers.map(async (writer, i) => {
-      for (const chunk of ['a', i === 9 ? { text: 'x'.repeat(30_000) } : 'b', `${i}`]) await writer.write(chunk)
+      for (const chunk of ['a', i === 9 ? '\0'.repeat(5000) : 'b', `${i}`]) await writer.write(chunk)
       await writer.close()
     }),
   )

@@ -9,6 +9,9 @@ test("Python's stream reader yields the text and the outcome of every shared cas
   const { stdout } = await run(pythons['conda-forge'](), args, { env: { ...process.env, PYTHONPATH: source } })
   const lines = stdout.trim().split('\n')
   t.equal(lines.length, readerCases.length, 'each case has a result')
-  for (const [index, { title, text, outcome }] of readerCases.entries())
-    t.strictSame(JSON.parse(lines[index] ?? 'null'), { text, outcome }, title)
+  for (const [index, { title, text, outcome, cause = '' }] of readerCases.entries()) {
+    const { message, ...result } = JSON.parse(lines[index] ?? '{}')
+    t.strictSame(result, { text, outcome }, title)
+    t.ok(message.includes(cause), `${title}: the error names its cause`)
+  }
 })

@@ -17,17 +17,20 @@ def read(events):
     reader = StreamReader('channel', start_timeout=30)
     text = ''
     for entry in events:
-        text += ''.join(reader.take(to_event(entry)))
+        for chunk in reader.take(to_event(entry)):
+            text += chunk if isinstance(chunk, str) else json.dumps(chunk, separators=(',', ':'))
 
-    # After the events, a node confirms that nothing more has arrived.
-    for _ in range(SILENCE_CHECKS):
+    # After the events, a node confirms that nothing more has arrived. The first check after a replay does not count.
+    for _ in range(1 + SILENCE_CHECKS):
         reader.check(carillon.History(messages=[], cursor='', gap=None))
 
+    message = ''
     try:
         outcome = 'still waiting' if reader.has_more() else 'done'
     except carillon.StreamError as error:
         outcome = error.code
-    return {'text': text, 'outcome': outcome}
+        message = str(error)
+    return {'text': text, 'outcome': outcome, 'message': message}
 
 
 with open(sys.argv[1]) as file:

@@ -125,7 +125,12 @@ test('resumable streams in Python', async (t) => {
     const reading = Promise.all(received.map((chunks, i) => readInto(chunks, `from-${clients[i]}`)))
     const written: Chunk[] = []
     const write = async (): Promise<void> => {
-      for (const chunk of [`é😀 ${written.length} `, { n: written.length }, 'x😀'.repeat(5000)]) {
+      for (const chunk of [
+        `é😀 ${written.length} `,
+        { n: written.length },
+        'x😀'.repeat(5000),
+        { large: 'x😀'.repeat(5000) },
+      ]) {
         written.push(chunk)
         for (const writer of writers) writer.tell(chunk)
         await javascript.write(chunk)

@@ -7,6 +7,7 @@ import logging
 import os
 import sys
 import threading
+import time
 import unittest
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +15,7 @@ from unittest import mock
 
 import carillon
 from carillon import _stream_reader, _stream_writer
+from carillon._json import Encoded
 from carillon.aio import AsyncClient
 from either import Client, only
 
@@ -101,6 +103,36 @@ class Writing(unittest.TestCase):
         self.assertEqual(max(sizes), _stream_writer.MESSAGE_SIZE)
         self.assertRaisesRegex(RuntimeError, 'has ended', stream.write, 'late')
 
+    def test_large_and_deeply_nested_objects_arrive(self):
+        channel = name()
+        deep = json.loads('{"a":' * 70 + '1' + '}' * 70)
+        chunks = ['before', {'image': 'é😀"\ud800' * 300_000}, deep, 'after']
+        with bus.write_stream(channel) as stream:
+            for chunk in chunks:
+                stream.write(chunk)
+        self.assertTrue(list(bus.read_stream(channel)) == chunks)
+
+    def test_a_stream_that_grows_too_large_fails_with_that_cause(self):
+        channel = name()
+        with self.assertRaises(carillon.StreamError) as caught, bus.write_stream(channel) as stream:
+            stream.write('a')
+            stream.write('x' * _stream_reader.STREAM_SIZE_MAX)
+        self.assertEqual([caught.exception.code, read(channel)[1]], ['stream_too_large'] * 2)
+
+    def test_a_writer_fails_on_a_used_channel_even_if_the_first_stream_is_gone(self):
+        used = publish(part(0, 'a', end='aborted'))
+        evicted = publish(*[{}] * 6, prefix='short')
+        for channel in used, evicted:
+            with self.assertRaises(carillon.StreamError) as caught, bus.write_stream(channel) as stream:
+                stream.write('b')
+            self.assertEqual(caught.exception.code, 'stream_channel_used')
+
+    def test_a_writer_goes_on_if_it_may_not_look_up_its_channel_or_has_lost_its_own_start(self):
+        with Client(SERVERS, token=sign(subscribe=[])).write_stream(name(), cancellable=False) as stream:
+            stream.write('a')
+        frames = [{'type': 'gap', 'reason': 'evicted'}, {'type': 'message', 'message': part(1)}]
+        self.assertIsNone(_stream_reader.find_obstacle('a', frames))
+
     def test_the_first_chunk_is_sent_immediately_and_later_ones_are_merged(self):
         channel = name()
         with without_ticks(), bus.write_stream(channel) as stream:
@@ -158,13 +190,13 @@ class Writing(unittest.TestCase):
                 return error.code
 
         channels = [name(), 'x' * 5000, name(), name(), name()]
-        chunks = ['a', 'b', {'huge': 'x' * 2 ** 20}, 'refused', 'e']
+        chunks = ['a', 'b', Encoded(b'{"number":NaN}'), 'refused', 'e']
         written = threading.Barrier(6)
         with held_request(refuse_like_a_proxy) as (_, released), ThreadPoolExecutor(5) as pool:
             codes = pool.map(write, channels, chunks)
             written.wait()
             released.set()
-        self.assertEqual(list(codes), [None, 'bad_channel', 'too_large', 'refused', None])
+        self.assertEqual(list(codes), [None, 'bad_channel', 'bad_json', 'refused', None])
         self.assertEqual([read(channels[i]) for i in (0, 2, 3, 4)],
                          [('a', 'done'), ('', 'stream_aborted'), ('', 'stream_aborted'), ('e', 'done')])
 
@@ -278,9 +310,10 @@ class Cancelling(unittest.TestCase):
             for channel in first, second:
                 stopped = threading.Event()
                 with self.assertRaises(carillon.StreamError), bus.write_stream(channel, merge=0.09, on_stop=stopped.set):
-                    bus.cancel_stream(channel)
+                    other.publish(f'cancel:{channel}', {'cancel': True})
                     stopped.wait()
-            with bus.write_stream(first, merge=0.09):
+            # The first attempt has used the channel, which only the writer's lookup would notice.
+            with mock.patch.object(_stream_writer, 'find_obstacle', lambda *_: None), bus.write_stream(first, merge=0.09):
                 pass
 
     def test_a_stream_that_has_ended_is_not_affected(self):
@@ -339,7 +372,27 @@ class Reading(unittest.TestCase):
             reader.check(newer)
         self.assertTrue(reader.has_more())
         reader.check(nothing)
-        self.assertRaisesRegex(carillon.StreamError, 'evicted or purged', reader.has_more)
+        self.assertRaisesRegex(carillon.StreamError, 'lacks a message', reader.has_more)
+
+    def test_a_writer_that_died_long_ago_is_reported_at_the_first_check(self):
+        channel = publish(part(0, 'a'))
+        with mock.patch.multiple(_stream_reader, SILENCE_SECONDS=1, SILENCE_CHECKS=1, QUIET_SECONDS=0.01):
+            time.sleep(1.1)
+            check = _stream_reader.StreamReader.check
+            with mock.patch.object(_stream_reader.StreamReader, 'check', autospec=True, side_effect=check) as checks:
+                self.assertEqual(read(channel), ('a', 'stream_abandoned'))
+        self.assertEqual(checks.call_count, 1)
+
+    def test_a_live_message_needs_no_request_for_its_age(self):
+        reader = _stream_reader.StreamReader('a', 30)
+        reader.note_caught_up()
+        reader.take(carillon.Message('a', part(0), '', False))
+        self.assertIsNone(reader.recent_start())
+
+    def test_no_object_is_assembled_beyond_the_size_of_a_stream(self):
+        channel = publish(part(0, ['more', '{"a":']), part(1, ['last', '1}'], end='done'))
+        with mock.patch.object(_stream_reader, 'STREAM_SIZE_MAX', 6):
+            self.assertEqual(read(channel), ('', 'stream_too_large'))
 
     def test_a_reader_waits_through_an_outage(self):
         def fail(*args):

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { MockLanguageModelV4 } from 'ai/test'
 
-export const model = { words: 60, allowed: Number.POSITIVE_INFINITY, aborts: 0, isBroken: false }
+export const model = { words: 60, allowed: Number.POSITIVE_INFINITY, aborts: 0, isBroken: false, endsEarly: false }
 
 export const textOf = (count) => Array.from({ length: count }, (_, i) => `word${i} `).join('')
 
@@ -25,6 +25,7 @@ async function* produce({ abortSignal, tools, prompt }) {
     do await sleep(5, undefined, { signal: abortSignal })
     while (i >= model.allowed)
     if (model.isBroken && i === 3) return yield { type: 'error', error: new Error('the model is overloaded') }
+    if (model.endsEarly && i === 3) return yield { type: 'finish', finishReason: { unified: 'interrupted' }, usage }
     yield { type: 'text-delta', id: 't', delta: `word${i} ` }
   }
   yield { type: 'text-end', id: 't' }

@@ -219,8 +219,18 @@ test("the guide's writer and reader carry the whole text, or report the model's 
   await assert.rejects(Array.fromAsync(readStream(bus, 'response:ann:10')), { code: 'stream_aborted' })
 })
 
+test("the guide's writer fails if the model's response ends early or times out", async (t) => {
+  t.mock.method(console, 'error', () => {})
+  model.endsEarly = true
+  await import('./write-early.js')
+  Object.assign(model, { endsEarly: false, allowed: 3 })
+  await import('./write-timeout.js')
+  for (const name of ['early', 'timeout'])
+    await assert.rejects(Array.fromAsync(readStream(bus, `response:ann:${name}`)), { code: 'stream_aborted' })
+})
+
 test('TanStack AI resumes a run from any offset, and fails if its start is gone', async () => {
-  const deltas = Array.from({ length: 50 }, (_, i) => `${i} `.repeat(200))
+  const deltas = Array.from({ length: 50 }, (_, i) => `${i} `.repeat(i === 30 ? 9000 : 200))
   async function* run() {
     yield await { type: 'RUN_STARTED', runId: 'r', threadId: 't' }
     for (const delta of deltas) yield { type: 'TEXT_MESSAGE_CONTENT', messageId: 'm', delta }

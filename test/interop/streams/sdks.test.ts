@@ -7,8 +7,12 @@ test('the AI SDK and TanStack AI work with the code of the guide', async (t) => 
   const { url } = await startNode(t, { channelRetention: ['tight:*=2'] })
   const folder = createProject(t, ['sdk-cases.js'], {
     'bus.js': `import { connect } from 'carillon/client'\nexport const bus = connect({ servers: ['${url}'] })`,
-    'write.js': guide('stream.fail'),
-    'write-10.js': guide('stream.fail').replace('ann:9', 'ann:10'),
+    'write.js': guide('textStream.pipeTo'),
+    'write-10.js': guide('textStream.pipeTo').replace('ann:9', 'ann:10'),
+    'write-early.js': guide('textStream.pipeTo').replace('ann:9', 'ann:early'),
+    'write-timeout.js': guide('textStream.pipeTo')
+      .replace('ann:9', 'ann:timeout')
+      .replace('prompt:', 'timeout: 100, prompt:'),
     'read.js': guide('console.log(text)'),
     'adapter.js': guide('createAdapter'),
   })

@@ -1,10 +1,10 @@
 import { test } from 'tap'
 import { createUnpacker, pack, type UiChunk } from '../../../src/ai-sdk/deltas.js'
-import { type Chunk, Sequence } from '../../../src/streams/format.js'
+import { type Chunk, Sequence, streamSizeMax } from '../../../src/streams/format.js'
 import { PendingChunks } from '../../../src/streams/pending.js'
 import { readerCases } from '../../support/reader-cases.js'
 import { fc } from '../../support/seed.js'
-import { joinTexts } from '../../support/streams.js'
+import { joinTexts, textOf } from '../../support/streams.js'
 
 const chunk = fc.oneof(fc.string({ unit: 'grapheme' }), fc.record({ text: fc.string() }, { noNullPrototype: true }))
 
@@ -20,11 +20,12 @@ test('messages hold all chunks in order, stay within their size, and never split
         send()
       }
       while (pending.size > 0) send()
-      const textOf = (each: Chunk): string => (typeof each === 'string' ? each : JSON.stringify(each))
-      const fits = (chunks: Chunk[]): boolean =>
-        chunks.map(textOf).join('').length <= sizeMax || (chunks.length === 1 && typeof chunks[0] === 'object')
-      const isWhole = JSON.stringify(joinTexts(messages.flat())) === JSON.stringify(joinTexts(bursts.flat()))
-      return isWhole && messages.every(fits) && !messages.flat().some((each) => /\p{Cs}/u.test(textOf(each)))
+      const contentOf = (each: Chunk): string => (Array.isArray(each) ? each[1] : textOf([each]))
+      const fits = (chunks: Chunk[]): boolean => chunks.map(contentOf).join('').length <= sizeMax
+      const sequence = new Sequence()
+      const received = messages.flatMap((chunks, seq) => sequence.take({ writer: 'w', seq, chunks }) ?? [])
+      const isWhole = JSON.stringify(joinTexts(received)) === JSON.stringify(joinTexts(bursts.flat()))
+      return isWhole && messages.every(fits) && !messages.flat().some((each) => /\p{Cs}/u.test(contentOf(each)))
     }),
   )
   t.end()
@@ -41,8 +42,17 @@ test('a chunk is a string or a JSON object, and later changes to an object are n
   t.end()
 })
 
+test('a reader assembles no object beyond the size of a stream', (t) => {
+  const sequence = new Sequence()
+  sequence.take({ writer: 'w', seq: 0, chunks: [['more', 'x'.repeat(streamSizeMax)]] })
+  t.equal(sequence.outcome, undefined)
+  sequence.take({ writer: 'w', seq: 1, chunks: [['more', 'x']] })
+  t.equal(sequence.outcome, 'stream_too_large')
+  t.end()
+})
+
 // test/interop/python/reader-cases.test.ts runs the same cases with the reader of the Python client.
-for (const { title, events, text, outcome } of readerCases)
+for (const { title, events, text, outcome, cause } of readerCases)
   test(title, (t) => {
     const sequence = new Sequence()
     const chunks: Chunk[] = []
@@ -51,7 +61,8 @@ for (const { title, events, text, outcome } of readerCases)
       if ('gap' in event) sequence.takeGap(event.gap)
       else chunks.push(...(sequence.take(event.message) ?? []))
     }
-    t.strictSame([chunks.join(''), sequence.outcome ?? sequence.silence], [text, outcome])
+    t.strictSame([textOf(chunks), sequence.outcome ?? sequence.silence], [text, outcome])
+    if (cause) t.match(sequence.createError('stream_incomplete', 'channel').message, cause)
     t.end()
   })
 

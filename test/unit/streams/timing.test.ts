@@ -21,6 +21,8 @@ const setUp = (t: Test) => {
   Object.assign(globalThis, { setInterval: start, clearInterval: (ring: () => void) => timers.delete(ring) })
   t.teardown(() => void Object.assign(globalThis, real))
   const sent: StreamMessage[] = []
+  /** The channel of each message that a writer has published. */
+  const channels = new Map<StreamMessage, string>()
   const unconfirmed: (() => void)[] = []
   const state = {
     isDelivering: true,
@@ -30,9 +32,18 @@ const setUp = (t: Test) => {
     onCancel: (_event: object): void => {},
   }
   const bus = {
-    publishText: (_: string, json: string) =>
-      new Promise<void>((resolve) => sent.push(JSON.parse(json)) && unconfirmed.push(resolve)),
-    history: () => (state.isReachable ? Promise.resolve({ messages: sent.slice(state.delivered) }) : Promise.reject()),
+    publishText(channel: string, json: string) {
+      const message: StreamMessage = JSON.parse(json)
+      sent.push(message)
+      channels.set(message, channel)
+      return new Promise<void>((resolve) => unconfirmed.push(resolve))
+    },
+    history(channel: string, { from }: SubscribeOptions) {
+      if (!state.isReachable) return Promise.reject()
+      const messages = from?.startsWith('last:') ? sent : sent.slice(state.delivered)
+      const ofChannel = messages.filter((message) => (channels.get(message) ?? channel) === channel)
+      return Promise.resolve({ messages: ofChannel.map((message) => ({ message })) })
+    },
     subscribe(_: unknown, first: SubscribeOptions | ((event: object) => void), second?: SubscribeOptions) {
       if (typeof first === 'function') {
         state.onCancel = first
@@ -211,4 +222,40 @@ test('a message that arrives while a node confirms the silence keeps the stream 
   await pass(0)
   publish({ end: 'done' })
   t.strictSame(await reading.ended, ['012', 'done'])
+})
+
+test('a reader reports a writer that died long ago at its first check', async (t) => {
+  const { bus, pass, sent } = setUp(t)
+  sent.push({ writer: 'w', seq: 0, chunks: ['half'] })
+  Object.assign(bus, { history: () => Promise.resolve({ messages: [] }) })
+  const reading = new Reading(readStream(bus, 'a'))
+  await pass(checkMs)
+  t.strictSame([reading.text, reading.outcome], ['half', 'stream_abandoned'])
+})
+
+test('a reader that has received a live message sends no request during a pause', async (t) => {
+  const { bus, pass, sent, state } = setUp(t)
+  const lookups = t.capture(bus, 'history', bus.history)
+  const reading = new Reading(readStream(bus, 'a'))
+  await pass(0)
+  state.options.onCaughtUp?.()
+  sent.push({ writer: 'w', seq: 0, chunks: ['a'] })
+  await pass(silenceMs - 1)
+  sent.push({ writer: 'w', seq: 1, end: 'done' })
+  t.strictSame([await reading.ended, lookups().length], [['a', 'done'], 0])
+})
+
+test('in workerd, a failed writer rejects its next write or close, because only that rejects a pipe', async (t) => {
+  const { bus } = setUp(t)
+  const original = Object.getOwnPropertyDescriptor(globalThis, 'navigator') ?? { value: undefined }
+  Object.defineProperty(globalThis, 'navigator', { value: { userAgent: 'Cloudflare-Workers' }, configurable: true })
+  t.teardown(() => void Object.defineProperty(globalThis, 'navigator', original))
+  for (const method of ['write', 'close'] as const) {
+    const stream = writeStream(bus, method)
+    const writer = stream.getWriter()
+    await writer.write('a')
+    stream.fail(new Error('failed'))
+    t.not(writer.desiredSize, null, 'the stream is not errored between two calls')
+    await t.rejects(writer[method]('b'), /failed/)
+  }
 })
