@@ -667,6 +667,31 @@ class Subscriptions(unittest.TestCase):
 
         self.assertEqual(asyncio.run(main()).id, 'd')
 
+    @only('asyncio')
+    def test_closing_the_client_does_not_repeat_a_leave_that_has_succeeded(self):
+        def is_leave(request):
+            return any(item.get('leave') for item in request.get('messages', []))
+
+        def respond(handler):
+            if 'subscriptions' in handler.body:
+                return hang(handler)
+            # A node responds to a leave with versions instead of message ids.
+            body = '{"versions":[1],"replicas":1}' if is_leave(handler.body) else EMPTY[1]
+            handler.wfile.write(f'HTTP/1.0 200 OK\r\n\r\n{body}'.encode())
+
+        async def main():
+            bus = connect(node).inner
+            room = await bus.presence('a', 'ann')
+            room.close()
+            # Let the leave finish first, because the client rightly repeats a leave that close() has interrupted.
+            await asyncio.wait(bus._resources[asyncio.get_running_loop()].tasks, timeout=30)
+            await bus.close()
+
+        node = Server(respond)
+        asyncio.run(main())
+        leaves = [request for request in node.requests if is_leave(request)]
+        self.assertEqual(len(leaves), 1)
+
     @only('blocking')
     def test_presence_compares_lists_and_starts_again_after_a_gap(self):
         def page(count, *ids):
