@@ -194,9 +194,10 @@ export const listSources = (flags: GivenFlags, environment: Environment): Readon
 export interface Reload {
   /** The options that apply after the reload. */
   readonly options: Options
-  readonly taken: readonly OptionName[]
+  /** The options that have changed and take effect immediately. */
+  readonly applied: readonly OptionName[]
   /** The options that have changed but take effect only after a restart. */
-  readonly left: readonly OptionName[]
+  readonly pendingRestart: readonly OptionName[]
 }
 
 /**
@@ -211,6 +212,16 @@ const certificateGroups: readonly (readonly OptionName[])[] = [['tlsCert', 'tlsK
  */
 const protections: readonly (readonly OptionName[])[] = [['secretFile', 'secret'], ['revokedTokens']]
 
+/** Throws NodeError `bad_option` if the new options clear a whole group of `protections` that was in use. */
+const checkProtectionsRemain = (before: Options, after: Options): void => {
+  for (const names of protections) {
+    const optionInUse = names.find((name) => before[name] !== '')
+    if (optionInUse && names.every((name) => after[name] === ''))
+      throw badOption(`${optionInUse} was removed, but disabling it requires a restart`)
+  }
+}
+
+/** Removes the credentials (`user:password@`) from each URL in a comma-separated list. */
 const withoutLogins = (servers: string): string => servers.replace(/[^/,]*@/g, '')
 
 /**
@@ -225,24 +236,22 @@ export const planReload = (before: Options, after: Options): Reload => {
     const isSet = after[name] !== ''
     return wasSet !== isSet
   }
-  const needRestart = certificateGroups.filter((group) => group.some(isTurnedOnOrOff)).flat()
-  const canApply = (name: OptionName): boolean =>
-    name === 'jetstream'
-      ? withoutLogins(before.jetstream) === withoutLogins(after.jetstream)
-      : specOf(name).reload === true && !needRestart.includes(name)
-  const taken = changed.filter(canApply)
-  const left = changed.filter((name) => !canApply(name))
-
-  for (const names of protections) {
-    const optionInUse = names.find((name) => before[name] !== '')
-    if (optionInUse && names.every((name) => after[name] === ''))
-      throw badOption(`${optionInUse} was removed, but disabling it requires a restart`)
+  const toggledTlsOptions = certificateGroups.filter((group) => group.some(isTurnedOnOrOff)).flat()
+  const canApply = (name: OptionName): boolean => {
+    // A running node can change the credentials in the URLs of its NATS servers, but not the servers themselves.
+    if (name === 'jetstream') return withoutLogins(before.jetstream) === withoutLogins(after.jetstream)
+    return specOf(name).reload === true && !toggledTlsOptions.includes(name)
   }
+  const applied = changed.filter(canApply)
+  const pendingRestart = changed.filter((name) => !canApply(name))
+
+  checkProtectionsRemain(before, after)
   try {
-    const options = resolveOptions({ ...before, ...Object.fromEntries(taken.map((name) => [name, after[name]])) })
-    return { options, taken, left }
+    const newValues = Object.fromEntries(applied.map((name) => [name, after[name]]))
+    const options = resolveOptions({ ...before, ...newValues })
+    return { options, applied, pendingRestart }
   } catch (error) {
-    throw badOption(`${left.join(', ')} can change only at a restart; until then, ${messageOf(error)}`)
+    throw badOption(`${pendingRestart.join(', ')} can change only at a restart; until then, ${messageOf(error)}`)
   }
 }
 

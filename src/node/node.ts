@@ -295,7 +295,7 @@ export class NodeRuntime implements NodeHandle {
   }
 
   /** Applies a checked configuration without closing connections. Logs the options that need a restart. */
-  applyConfig(options: Options, secrets: Secrets, { taken = [], left = [] }: Partial<Reload> = {}): void {
+  applyConfig(options: Options, secrets: Secrets, { applied = [], pendingRestart = [] }: Partial<Reload> = {}): void {
     const files = this.config.replace(options, secrets)
     this.monitor.reloadedMs = performance.now()
     this.#parts.onChange?.()
@@ -310,8 +310,8 @@ export class NodeRuntime implements NodeHandle {
     ]
     this.http.applyConfig({ ...this.#budget.limits.http, ...accessSettingsFor(options), clusterIds }, secrets.tls)
 
-    const detail = { taken, changed_files: files, needs_restart: left }
-    if (left.length > 0) this.#log.warn(detail, 'reloaded')
+    const detail = { taken: applied, changed_files: files, needs_restart: pendingRestart }
+    if (pendingRestart.length > 0) this.#log.warn(detail, 'reloaded')
     else this.#log.info(detail, 'reloaded')
     this.#reportCertificates()
   }

@@ -11,9 +11,9 @@ import { until } from '../support/until.js'
 
 test('reloads what can change at run time, and reports the rest', (t) => {
   const after = { ...defaults, corsOrigin: ['*'], logLevel: 'debug', maxStreamingConnections: 7 } as const
-  const { options, taken, left } = planReload(defaults, after)
-  t.strictSame(taken, ['logLevel', 'corsOrigin'])
-  t.strictSame(left, ['maxStreamingConnections'])
+  const { options, applied, pendingRestart } = planReload(defaults, after)
+  t.strictSame(applied, ['logLevel', 'corsOrigin'])
+  t.strictSame(pendingRestart, ['maxStreamingConnections'])
   t.strictSame(options, { ...after, maxStreamingConnections: defaults.maxStreamingConnections })
   t.end()
 })
@@ -22,10 +22,14 @@ test('a reload can replace a certificate, but cannot turn TLS or peer certificat
   const plain = { ...defaults }
   const secure = { ...defaults, tlsCert: 'a.pem', tlsKey: 'a.key' }
   const mutual = { ...secure, tlsCert: 'b.pem', peerCa: 'ca.pem' }
-  t.match(planReload(secure, { ...secure, tlsCert: 'b.pem' }), { taken: ['tlsCert'], left: { length: 0 } })
-  t.match(planReload(plain, secure), { taken: { length: 0 }, left: ['tlsCert', 'tlsKey'], options: plain })
-  t.match(planReload(secure, plain), { taken: { length: 0 }, left: ['tlsCert', 'tlsKey'] })
-  t.match(planReload(secure, mutual), { taken: { length: 0 }, left: ['tlsCert', 'peerCa'], options: secure })
+  t.match(planReload(secure, { ...secure, tlsCert: 'b.pem' }), { applied: ['tlsCert'], pendingRestart: { length: 0 } })
+  t.match(planReload(plain, secure), { applied: { length: 0 }, pendingRestart: ['tlsCert', 'tlsKey'], options: plain })
+  t.match(planReload(secure, plain), { applied: { length: 0 }, pendingRestart: ['tlsCert', 'tlsKey'] })
+  t.match(planReload(secure, mutual), {
+    applied: { length: 0 },
+    pendingRestart: ['tlsCert', 'peerCa'],
+    options: secure,
+  })
   t.end()
 })
 
