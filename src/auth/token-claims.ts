@@ -47,12 +47,12 @@ export interface SignOptions {
 
 /**
  * Returns the first line of a secret file, trimmed. Nodes read the file in the same way, so both sides use the same
- * secret. `importPem` is the call that the error for a PEM key recommends.
+ * secret. `pemHint` is text for the error message if `text` is a PEM key: it names the call that imports such a key.
  */
-export const parseFirstSecret = (text: string, importPem: string): string => {
+export const parseFirstSecret = (text: string, pemHint: string): string => {
   const [secret = ''] = text.trim().split('\n')
   if (secret === '') throw new TypeError('the secret is empty: pass the text of the file of --jwt-secret-file')
-  if (secret.startsWith('-----BEGIN')) throw new TypeError(`pass a PEM key as ${importPem}, not as a string`)
+  if (secret.startsWith('-----BEGIN')) throw new TypeError(`pass a PEM key as ${pemHint}, not as a string`)
   return secret.trim()
 }
 

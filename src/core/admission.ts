@@ -300,7 +300,7 @@ export class Publishing {
       const stale = results.isStale(publish.publisher, sinceMs) ? outdated : undefined
       refusal = this.context.refusal() ?? stale ?? conflict ?? this.#findRefusal(publish)
     } catch (error) {
-      results.contain(error)
+      results.reportInternalError(error)
     }
 
     if (refusal) results.refuse(publish, refusal)

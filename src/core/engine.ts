@@ -136,8 +136,8 @@ export class Engine {
    * Processes one input, and returns the effects that the caller must carry out.
    *
    * Invalid input from a client or peer does not throw, and neither does a bug that affects only one request or message
-   * (see `Results.contain`). Any other bug throws or emits the effect `stop`. The state may then be inconsistent, so
-   * `step` must not be called again.
+   * (see `Results.reportInternalError`). Any other bug throws or emits the effect `stop`. The state may then be
+   * inconsistent, so `step` must not be called again.
    */
   step(input: Input, now: Now): readonly Effect[] {
     this.#effects = nothing
@@ -257,7 +257,7 @@ export class Engine {
       if (!wasRefused) this.#leases.hold(request, this.#results.nowMs)
     } catch (error) {
       log.cancel(request.subscriber)
-      this.#results.contain(error, [request.subscriber])
+      this.#results.reportInternalError(error, [request.subscriber])
     }
   }
 

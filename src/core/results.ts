@@ -124,7 +124,7 @@ export class Results {
    * crashing the node. A crash would spread through the cluster, because clients retry at other nodes and all nodes
    * process the same messages.
    */
-  contain(error: unknown, subscribers: readonly Subscriber[] = []): void {
+  reportInternalError(error: unknown, subscribers: readonly Subscriber[] = []): void {
     this.report('request_failed', { error: error instanceof Error ? error.stack : String(error) })
     for (const subscriber of subscribers) this.emit({ type: 'refuse', subscriber, ...internalError })
   }

@@ -869,7 +869,7 @@ export const mutants = {
   },
   /** A restored value that subscribers have passed gives them a gap. */
   stateFileGap: {
-    edits: [['this.channels.lastValues.revealCopy(run[0])', ';']],
+    edits: [['this.channels.lastValues.raiseFloorForCopy(run[0])', ';']],
     caughtBy: 'lateFileGivesGap',
   },
   /** Members restore one after the other. */

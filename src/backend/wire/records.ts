@@ -286,8 +286,8 @@ class RowReader extends BinaryReader {
   }
 
   /**
-   * Reads the channels and lengths of a block's further messages. The first message's length is what they leave of the
-   * payload bytes.
+   * Reads the channel and length of each message in a block after the first. The first message's length is not sent: it
+   * is the length of the block's payload minus the lengths of all other messages.
    */
   #columns(flags: number, { channel, tail, dedupKey }: StampedBlock): NonNullable<Block['columns']> {
     const singleMessageFlags = has.head | has.lastValue | has.since | has.preceding
@@ -297,14 +297,14 @@ class RowReader extends BinaryReader {
 
     const channels = [channel]
     const lengths = [0]
-    let left = tail.length
+    let remainingBytes = tail.length
     for (let count = this.integer(recordsMax); count > 0; count--) {
-      const length = this.integer(left)
+      const length = this.integer(remainingBytes)
       lengths.push(length)
       channels.push(this.#channel())
-      left -= length
+      remainingBytes -= length
     }
-    lengths[0] = left
+    lengths[0] = remainingBytes
     if (lengths.includes(0)) throw badFrame('a block with an empty message')
     return { channels, lengths }
   }
@@ -319,8 +319,8 @@ class RowReader extends BinaryReader {
   }
 
   /**
-   * Reads the less common optional fields into `record`. If it has a `head`, that is split off the start of its
-   * payload.
+   * Reads the less common optional fields into `record`. If the record has a `head`, the head is split off the start of
+   * the payload.
    */
   #rareFields(flags: number, record: Mutable<StampedBlock>): void {
     if (flags & has.batchRemaining) record.batchRemaining = this.integer(2 ** 16 - 1)

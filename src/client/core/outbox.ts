@@ -585,8 +585,8 @@ export class Outbox {
     // come.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
 
-    // Remove each stored message from the queue, and note whether its promise is still to be resolved. That is not the
-    // case if the node has refused the message, or if it has left the queue earlier through a timeout or cancellation.
+    // Remove each stored message from the queue, and note which promises to resolve. Two kinds of message are skipped:
+    // those that the node has refused, and those that a timeout or cancellation has already removed from the queue.
     const shouldResolve = batch.map((item, i) => {
       const isRefused = errors.some(({ index }) => index === i)
       return !isRefused && this.#remove(item)
@@ -630,9 +630,9 @@ export class Outbox {
   }
 
   /**
-   * Switches to a new producer id, under which the client numbers its messages for deduplication. Pending messages that
-   * already have a sequence number get an idempotency key made of the old id and that number. The switch is needed in
-   * two cases:
+   * Clears the producer id, under which the client numbers its messages for deduplication. `#encodeBatch` creates a new
+   * id when it next sends a numbered message. Pending messages that already have a sequence number get an idempotency
+   * key made of the old id and that number. The old id must be given up in two cases:
    * 1. A clone of this process, restored from a snapshot, may be using the old id.
    * 2. The client has given up on a message that may have been stored. The application may retry it much later, so the
    *    cluster must still recognize its sequence number then. Further requests under the old id would allow the cluster

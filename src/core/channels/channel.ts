@@ -485,8 +485,7 @@ class AudienceGroup implements Audience {
   readonly subscriptions: WaitingSubscription[] = []
   size = 0
   /**
-   * Caches the last result of the `with` method: the group for those of this group's subscribers that also follow
-   * `channel`.
+   * The group that `moveSubscriber` created last. It takes this group's subscribers that also follow `channel`.
    */
   #next: { readonly channel: Channel; readonly group: AudienceGroup } | undefined
 
@@ -503,10 +502,12 @@ class AudienceGroup implements Audience {
   }
 
   /**
-   * Moves one subscriber from this group to the group of those subscribers that follow this group's channels plus
-   * `channel`. Returns the new group.
+   * Accounts for one subscriber of this group that also follows `channel`, and returns the group to which the caller
+   * must assign it. Normally that is the group for this group's channels plus `channel`, and the `size` of both groups
+   * is updated. If no such group exists yet and the subscriber is alone here, this group itself gains `channel` and is
+   * returned.
    */
-  with(channel: Channel): AudienceGroup {
+  moveSubscriber(channel: Channel): AudienceGroup {
     if (this.#next?.channel !== channel) {
       const listed = this.listed && this.listed.length < listedMax ? [...this.listed, channel] : undefined
       // If the subscriber is the only member of this group, update the group in place. Otherwise a new group would be
@@ -539,7 +540,7 @@ export const groupAudiences = (changed: readonly Channel[]): readonly Audience[]
     for (const subscription of channel.subscribers) {
       if (!subscription.group) found.push(subscription)
       const group = subscription.group ?? start
-      subscription.group = group.with(channel)
+      subscription.group = group.moveSubscriber(channel)
     }
   }
 

@@ -205,7 +205,7 @@ export class LastValues {
    * for example from a state file. A copy is delivered at the position of its original, so subscribers whose cursors
    * are past that position will never receive it. This method raises a floor, so that they get a gap instead.
    */
-  revealCopy(copy: Entry): void {
+  raiseFloorForCopy(copy: Entry): void {
     const { origin, seq, tenant } = copy
     const floor = this.#channels.rules.ordinaryFloor
     if (isMarkerName(copy.channel)) return

@@ -205,7 +205,7 @@ export class Followers implements CommitListener {
    * Called if the record that was just committed is a duplicate. Observers then get its sequence number without the
    * payload.
    */
-  repeats(): void {
+  markDuplicate(): void {
     const records = this.#runs.at(-1)?.records
     const last = records?.pop()
     if (last) records?.push({ ...last, head: '', tail: '' })

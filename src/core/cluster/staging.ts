@@ -43,15 +43,19 @@ interface Staged {
   /** The sequence number after which the eviction information in the fields `floors`, `lost` and `owed` applies. */
   since: number
   floors: Floor[]
+  /** The sequence number up to which all channels count as evicted, whatever later pages report. */
   lost: number
   /**
    * The ranges of sequence numbers, after `since` and up to `seq`, for which a sender has yet to report what each
-   * channel has evicted. If it never does, all channels must be treated as evicted up to `seq`.
+   * channel has evicted. If that report never arrives, all channels must be treated as evicted up to `seq`.
    */
   owed: { readonly sender: NodeId; readonly since: number; readonly seq: number }[]
 }
 
-/** Returns the sequence number up to which all channels count as evicted, unless a transfer reports more. */
+/**
+ * Returns the sequence number up to which all channels count as evicted. This includes the `owed` ranges, so the result
+ * can fall when a later page reports which channels those evictions really affect.
+ */
 const lostIn = ({ lost, owed }: Staged): number => Math.max(lost, ...owed.map(({ seq }) => seq))
 
 const endsBetweenBatches = ({ records, to }: PagePart): boolean =>

@@ -299,19 +299,25 @@ export class Tombstones {
   }
 
   /**
-   * Called when a view is installed. Every node outside the view now counts as dead. Records where each dead node's log
-   * ends, and that the next record of every member is ordered after that whole log.
+   * Records where the log of each dead node ends. Called when a view is installed: every node that is not one of the
+   * view's `members` now counts as dead. Also notes how far each member's own log has got, because the member's next
+   * record is ordered after the dead node's whole log (see `OriginEnd.after`).
    */
-  begin(members: readonly NodeId[]): void {
+  recordDeadEnds(members: readonly NodeId[]): void {
     for (const { id, received, isRetired } of this.orderedLog.origins) {
       if (members.includes(id)) {
         this.#ends.delete(id)
         continue
       }
+
+      // An entry from an earlier view remains valid if the log still ends at the same record.
       const previous = this.#ends.get(id)
-      const end = previous?.seq === received ? previous : { seq: received, after: new Map<NodeId, number>() }
+      const isEndUnchanged = previous?.seq === received
+      const end = isEndUnchanged ? previous : { seq: received, after: new Map<NodeId, number>() }
       this.#ends.set(id, end)
-      if (isRetired && end === previous) continue
+
+      // A retired log needs no entries for new members: its retirement already names the records that follow it.
+      if (isRetired && isEndUnchanged) continue
       for (const member of members) {
         if (!end.after.has(member)) end.after.set(member, this.orderedLog.received(member))
       }

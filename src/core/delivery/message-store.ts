@@ -17,7 +17,7 @@ import { Subscribers } from './subscribers.js'
 export interface CommitListener {
   commit(run: Run, nowMs: number): void
   /** Called after `commit` if the committed record has turned out to be a duplicate. */
-  repeats(): void
+  markDuplicate(): void
   /** Called when the log has changed by something other than a commit, so that observers must synchronize again. */
   restart(): void
 }
@@ -42,7 +42,7 @@ export class MessageStore {
     const { options, usage, results, onPresence } = context
     this.channels = new Channels(orderedLog, options, usage, results.counters, onPresence)
     this.subscribers = new Subscribers({ ...context, orderedLog, channels: this.channels })
-    orderedLog.records.onFailure = (error) => results.contain(error)
+    orderedLog.records.onFailure = (error) => results.reportInternalError(error)
   }
 
   /**
@@ -57,8 +57,10 @@ export class MessageStore {
   }
 
   /**
-   * Adds a newly committed batch of messages to their channels. If the batch is a duplicate of a stored message, drops
-   * the batch and returns that message.
+   * Adds a newly committed batch of messages to their channels, and returns undefined. There are three exceptions:
+   * - The batch is a duplicate of a stored message. The batch is dropped, and the stored message is returned.
+   * - The batch's payload is already gone. The batch is dropped as lost, so subscribers get a gap event.
+   * - Storing the batch throws. The error is logged, and the batch is likewise dropped as lost.
    */
   commit(run: Run): Repeat | undefined {
     const { results, options, ageMs } = this.context
@@ -71,15 +73,17 @@ export class MessageStore {
     results.counters.committed += run.length
 
     try {
-      if (run[0].contentBytes === 0) return this.#dropAsLost(run)
+      // No published message is empty, so a size of 0 means that the payload has been dropped.
+      const isPayloadGone = run[0].contentBytes === 0
+      if (isPayloadGone) return this.#dropAsLost(run)
       this.listener?.commit(run, results.nowMs)
-      if (run[0].lastValue?.original) this.channels.lastValues.revealCopy(run[0])
+      if (run[0].lastValue?.original) this.channels.lastValues.raiseFloorForCopy(run[0])
       const original = this.channels.keep(run, results.nowMs)
-      if (original) this.listener?.repeats()
+      if (original) this.listener?.markDuplicate()
       this.#enforceBudgets()
       return original
     } catch (error) {
-      results.contain(error)
+      results.reportInternalError(error)
       return this.#dropAsLost(run)
     }
   }
@@ -104,11 +108,13 @@ export class MessageStore {
     const { results } = this.context
     const { contentBytes, seq, origin } = run[0]
     try {
-      if (contentBytes === 0 && seq <= origin.failedSeq) this.#dropAsLost(run)
+      // A record without a payload is either a duplicate or, up to `failedSeq`, a message that a bug has lost.
+      const isLost = contentBytes === 0 && seq <= origin.failedSeq
+      if (isLost) this.#dropAsLost(run)
       else this.channels.adopt(run, results.nowMs)
       this.#enforceBudgets()
     } catch (error) {
-      results.contain(error)
+      results.reportInternalError(error)
       this.#dropAsLost(run)
     }
   }

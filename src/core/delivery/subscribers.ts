@@ -97,7 +97,7 @@ export class Subscribers {
   #failSubscribers(error: unknown, affected: readonly (Subscribe | WaitingSubscription)[]): void {
     const subscribers = affected.map(({ subscriber }) => subscriber)
     for (const subscriber of subscribers) this.cancel(subscriber)
-    this.#results.contain(error, subscribers)
+    this.#results.reportInternalError(error, subscribers)
   }
 
   /** Finds the position at which a request starts, and serves it from there. Refuses an invalid cursor. */
@@ -395,7 +395,10 @@ export class Subscribers {
     this.#results.emit({ type: 'deferred', subscribers: sharingCursor, cursor: formatPosition(before) })
   }
 
-  /** Serves the subscribers of one audience. The deliveries are built once for each group (see `groupKeyOf`). */
+  /**
+   * Serves one audience: the subscribers that have new messages on exactly the same channels. The deliveries are built
+   * once for each group within the audience (see `groupKeyOf`).
+   */
   #deliver(audience: Audience, { before, workByPrincipal, deferred }: Waking): void {
     const { results, options } = this.context
     const groups = new Map<number | WaitingSubscription, Group>()
@@ -506,8 +509,8 @@ export class Subscribers {
   }
 
   /**
-   * Lets a poll wait for new messages. `ahead` is its cursor if that is ahead of this node's log, and `gap` is a gap
-   * that it has yet to be told about.
+   * Lets a poll wait for new messages. `ahead` is the poll's cursor, given only if the cursor is ahead of this node's
+   * log. `gap` is a gap that has yet to be reported to the subscriber.
    */
   #addWaitingPoll(
     { subscriber, limit, waitMs, lenientMs }: Subscribe,
@@ -531,8 +534,11 @@ export class Subscribers {
 }
 
 /**
- * Returns a key that is equal for the subscriptions of an audience that can share their deliveries: all push
- * subscriptions, or all polls with the same limit. A subscription with its own cursor or a pending gap shares nothing.
+ * Returns the key by which `#deliver` groups subscriptions that have new messages on the same channels (an `Audience`).
+ * Subscriptions with equal keys get the same deliveries, which are built only once.
+ * - A subscription with its own cursor or a pending gap is its own key, so it is alone in its group.
+ * - All other push subscriptions have the key 0.
+ * - All other polls have their message limit as the key.
  */
 const groupKeyOf = (subscription: WaitingSubscription): number | WaitingSubscription => {
   if (subscription.ahead || subscription.gap) return subscription

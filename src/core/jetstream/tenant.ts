@@ -136,7 +136,10 @@ export class JetStreamTenant {
       : notReady(`the tenant is not in sync with JetStream: ${failure}`)
   }
 
-  /** The fraction of the quota for last values that this tenant uses. Until they are loaded, it may be all of it. */
+  /**
+   * The fraction of the quota for last values that this tenant uses. While the tenant's last values are still loading,
+   * their size is unknown, so the tenant counts as using the whole quota.
+   */
   get valueShare(): number {
     const { hasValues, isLoaded, failure } = this.reader
     return hasValues && !isLoaded && !failure ? 1 : this.log.store.channels.lastValues.shareOf(this.name)

@@ -55,7 +55,7 @@ export const install = (mesh: InstallContext, sync: Sync, decisions: readonly De
     if (origin) store.channels.forget(origin, seq)
   }
   forget(mesh, sync)
-  tombstones.begin(members)
+  tombstones.recordDeadEnds(members)
   tombstones.retire(sync.retired)
   store.raiseHorizon(sync.horizon, before, sync.lossHorizon)
 

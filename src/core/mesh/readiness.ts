@@ -112,6 +112,8 @@ export class Readiness {
     const { detector, viewChange, now } = this.mesh
     if (this.mesh.isCaughtUp || viewChange.frozen) return false
     if (this.mayFound) {
+      // This node may hold a partial copy of the logs of a cluster that has since died. The list of members that could
+      // complete the copy is empty, because this node founds the new cluster alone. So any such copy is dropped.
       this.mesh.catchUp.dropOrphans([])
       this.mesh.isCaughtUp = true
       return true

@@ -33,16 +33,19 @@ export const timesOf = ({ presenceTimeoutMs: timeoutMs, presenceGraceMs }: CoreO
   const heartbeatMs = Math.min(1000, timeoutMs / 8)
   return {
     heartbeatMs,
-    /** A process whose last heartbeat is older than this is silent. */
+    /** A process counts as silent once its last heartbeat is older than `silenceMs`. */
     silenceMs: Math.min(2500, timeoutMs / 2),
-    /** The TTL of a lease. It is a little shorter than the presence timeout, so that watchers are told within that. */
+    /**
+     * The TTL of a lease. It is one heartbeat shorter than the presence timeout, so that watchers learn of an expired
+     * lease before the presence timeout has passed.
+     */
     ttlMs: Math.ceil(timeoutMs - heartbeatMs),
     renewMs: timeoutMs / 4,
     /** How long clients get to reconnect after an outage of the whole cluster. */
     recoveryMs: timeoutMs / 2,
     /** For how long a name is `returning`, and for how long it is listed at all, after its client has disconnected. */
     closed: { returningMs: 250, listedMs: presenceGraceMs },
-    /** The same two periods for a client that is expected back: its long poll has completed, or the node moved it. */
+    /** The same two periods for a client that is expected back: after a long poll, or a move to another node. */
     expected: { returningMs: presenceGraceMs, listedMs: Math.max(presenceGraceMs, timeoutMs * 0.75) },
   }
 }

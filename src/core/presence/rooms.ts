@@ -99,7 +99,7 @@ export class Rooms {
 
   constructor(
     private readonly options: CoreOptions,
-    private readonly results: Pick<Results, 'contain' | 'nowMs'>,
+    private readonly results: Pick<Results, 'reportInternalError' | 'nowMs'>,
     private readonly leases: Pick<Leases, 'hasLeft'>,
     /**
      * True if this node is the announcer, the node that publishes member lists, for this tenant. Only on JetStream does
@@ -208,7 +208,7 @@ export class Rooms {
         this.#checkRoom(room, nowMs, out)
       } catch (error) {
         room.listedMs = nowMs + this.options.presenceGraceMs
-        this.results.contain(error)
+        this.results.reportInternalError(error)
       }
       workLeft -= room.records.size + roomOverhead
       // Rate-limit the checks of a very large room, even if this check published no new member list. Every update of a

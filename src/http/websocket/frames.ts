@@ -257,7 +257,7 @@ export class FrameReader implements ConnectionHandler {
    * unconsumed byte.
    */
   #feed(bytes: Buffer, at: number, size: number): number {
-    // Collect the frame's header until its length is known.
+    // Collect header bytes until the header's length field is complete. It tells how many bytes of the frame follow.
     let end = at
     while (this.#missing === undefined && end < size) {
       this.#head.push(bytes[end] ?? missing())

@@ -65,9 +65,10 @@ _BACKOFF_MAX_SECONDS = 3
 # The longest random delay that is added to a response's Retry-After.
 _JITTER_MAX_SECONDS = 10
 # The retry budget of a client, as in gRPC and Finagle: a token bucket for the retries that follow overload or a
-# timeout. The bucket is large enough for all threads that a hung node may block. It gains one retry per second, and a
-# tenth of a retry per success.
+# timeout. The bucket is large enough for all threads that a hung node may block. It holds up to `_BUDGET_BURST`
+# retries. It gains one retry every `_BUDGET_SECONDS_PER_RETRY`, and `_BUDGET_PER_SUCCESS` retries for each success.
 _BUDGET_BURST = 100
+_BUDGET_SECONDS_PER_RETRY = 1
 _BUDGET_PER_SUCCESS = 0.1
 # A publish fails if it would wait longer than this for the retry budget, so that publishes do not pile up under
 # overload.
@@ -225,7 +226,7 @@ class Call:
             logger.warning('a node at %s has denied access that another node grants: run `carillon doctor`', url)
             self._servers.avoid(url)
         self._servers.avoid_until[self.url] = -math.inf
-        self._servers.budget_at -= _BUDGET_PER_SUCCESS
+        self._servers.budget_at -= _BUDGET_PER_SUCCESS * _BUDGET_SECONDS_PER_RETRY
         self._tokens.was_accepted = True
 
     def _record_error_response(self, status: int, headers: Mapping[str, str], body: JsonObject) -> None:
@@ -477,12 +478,13 @@ class Servers:
         return min(self.avoid_until.values()) > time.monotonic()
 
     def spend_retry(self, now: float) -> None:
-        """Take one retry from the retry budget."""
+        """Take one retry from the retry budget, by postponing `budget_at` by the time that a retry takes to refill."""
         # However long the client has been idle, the budget holds no more than `_BUDGET_BURST` retries.
-        budget_at = max(self.budget_at, now - _BUDGET_BURST)
+        full_refill_seconds = _BUDGET_BURST * _BUDGET_SECONDS_PER_RETRY
+        budget_at = max(self.budget_at, now - full_refill_seconds)
         # Randomize the refill time, so that clients that have exhausted their retry budgets together do not retry in
         # waves.
-        self.budget_at = budget_at + random.uniform(0.5, 1.5)
+        self.budget_at = budget_at + random.uniform(0.5, 1.5) * _BUDGET_SECONDS_PER_RETRY
 
 
 def _check_urls(urls: list[str]) -> None:

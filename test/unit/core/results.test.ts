@@ -37,7 +37,7 @@ test('a contained error is reported with its stack, or as text if it is no Error
   const effects: Effect[] = []
   const results = new Results((effect) => effects.push(effect))
   const error = new Error('a bug')
-  for (const thrown of [error, 'a text']) results.contain(thrown)
+  for (const thrown of [error, 'a text']) results.reportInternalError(thrown)
   t.strictSame(
     effects.map((effect) => effect.type === 'report' && effect.report.detail),
     [{ error: error.stack }, { error: 'a text' }],
