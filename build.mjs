@@ -140,6 +140,7 @@ const removePrivateTypes = () => {
     'socket-io/index',
     'streams/index',
     'ai-sdk/index',
+    'ai-sdk/react',
   ]
   const reached = new Set(entries.map((name) => join('dist/src', `${name}.d.ts`)))
   for (const path of reached)

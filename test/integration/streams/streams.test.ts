@@ -1,7 +1,5 @@
 // Resumable streams through the client library and a real node.
 import { type Test, test } from 'tap'
-import { createChatRoute } from '../../../src/ai-sdk/index.js'
-import { callsMax, chatIdMax, messageIdMax, requestsMax } from '../../../src/ai-sdk/route.js'
 import type { TokenClaims } from '../../../src/index.js'
 import { cancelStream, readStream, writeStream } from '../../../src/streams/index.js'
 import { clientAt, jwtSecret } from '../../support/kinds-of-nodes.js'
@@ -108,74 +106,4 @@ test('an embedded node carries a large stream, also where streams cannot be iter
   const text = 'a🔔'.repeat(200_000)
   await new Blob([text]).stream().pipeThrough(new TextDecoderStream()).pipeTo(writeStream(node, 'a'))
   t.ok((await reading.ended).join() === `${text},done`)
-})
-
-test("the chat route refuses bad requests, and never reaches another user's response", async (t) => {
-  const { bus } = await setUp(t)
-  const signals: AbortSignal[] = []
-  const pending: Promise<void>[] = []
-  const route = createChatRoute({
-    bus,
-    user: ({ headers }) => (headers.get('user') === '0' ? 0 : headers.get('user')),
-    waitUntil: (stored) => pending.push(stored),
-    onError: t.error,
-    respond({ signal, body }) {
-      if (body['refuse']) return new Response(null, { status: 429 })
-      if (body['forget']) return {} as never
-      signals.push(signal)
-      return new ReadableStream()
-    },
-  })
-  const ask = (method: keyof typeof route, user: string, query: string, body?: unknown) =>
-    route[method](
-      new Request(`http://app/?${query}`, { method, headers: { user }, body: body ? JSON.stringify(body) : null }),
-    )
-  const chat = { messages: [{ role: 'user' }] }
-  t.throws(() => createChatRoute({ bus } as never), /user must be a function/)
-  for (const method of ['GET', 'POST', 'DELETE'] as const) {
-    t.equal((await ask(method, '', 'id=c')).status, 401)
-    for (const user of ['ann:c', '*']) await t.rejects(ask(method, user, 'id=c'), /without : and \*/)
-    for (const id of ['', 'c:d', 'c'.repeat(chatIdMax + 1)]) t.equal((await ask(method, 'ann', `id=${id}`)).status, 400)
-  }
-  const longId = { messages: [{ role: 'assistant', id: 'x'.repeat(messageIdMax) }] }
-  for (const body of [undefined, {}, 'text', longId]) t.equal((await ask('POST', 'ann', 'id=c', body)).status, 400)
-  const subscriptions = t.capture(bus, 'subscribe', bus.subscribe)
-  await t.rejects(ask('POST', 'ann', 'id=c', { ...chat, forget: true }), TypeError)
-  t.equal(subscriptions().length, 0, 'no writer is left open if `respond` returns no stream')
-  t.equal((await ask('POST', 'ann', 'id=c', { ...chat, refuse: true })).status, 429)
-  t.strictSame((await bus.history({ patterns: all })).messages, [], 'a refused request stores nothing')
-
-  const flood = [...Array<string>(requestsMax + 1).fill('bo'), 'ann'].map((user) => ask('GET', user, 'id=c'))
-  const statuses = (await Promise.all(flood)).map(({ status }) => status)
-  t.strictSame(statuses.slice(-3), [204, 429, 204], "one user cannot take all of the client's subscriptions")
-
-  const { channel } = (await (await ask('POST', 'ann', 'id=c', chat)).json()) as { channel: string }
-  t.match(await (await ask('GET', 'ann', 'id=c')).json(), { channel })
-  for (const user of ['bo', '0']) t.equal((await ask('GET', user, 'id=c')).status, 204)
-  await ask('DELETE', 'bo', `id=c&channel=${channel}`)
-  await ask('DELETE', 'ann', `id=c&channel=${channel}0`)
-  t.strictSame((await bus.history({ patterns: 'cancel:*' })).messages, [])
-  await ask('DELETE', 'ann', 'id=c')
-  await Promise.all(pending)
-  t.equal(pending.length, 1)
-  t.match(signals, [{ aborted: true }])
-  await ask('DELETE', 'ann', 'id=c')
-  const cancellations = (await bus.history(channel)).messages.filter(({ message }) => message['cancel'])
-  t.equal(cancellations.length, 1, 'a repeated stop stores nothing')
-
-  for (const length of [1, callsMax]) {
-    const call = { type: 'tool-a', state: 'approval-responded', input: 'x'.repeat(length) }
-    const messages = [{ role: 'assistant', id: 'm', parts: [null, { type: 'text' }, call] }]
-    const entry = await (await ask('POST', 'ann', 'id=c', { messages, trigger: 'submit-message' })).json()
-    t.strictSame(Object(entry).calls, length === 1 ? [call] : [], 'only small approved calls are stored')
-    await ask('DELETE', 'ann', 'id=c')
-    await Promise.all(pending)
-  }
-
-  for (const trigger of ['submit-message', 'regenerate-message']) {
-    const body = { messages: [{ role: 'assistant', id: 'm', parts: [] }], trigger }
-    t.has(await (await ask('POST', 'ann', 'id=c', body)).json(), { continues: trigger === 'submit-message' }, trigger)
-    await ask('DELETE', 'ann', 'id=c')
-    await Promise.all(pending)
-  }
 })

@@ -51,6 +51,7 @@ const findNeededModules = (checkout: string): readonly string[] => {
     'src/socket-io/index',
     'src/streams/index',
     'src/ai-sdk/index',
+    'src/ai-sdk/react',
     'bench/generator',
   ]
   const { metafile } = buildSync({

@@ -53,6 +53,7 @@ const entries = {
   token: 'auth/web-token',
   streams: 'streams/index',
   'ai-sdk': 'ai-sdk/index',
+  'ai-sdk-react': 'ai-sdk/react',
 }
 
 test('the exports and their types are as listed', (t) => {

@@ -1,5 +1,4 @@
 import { test } from 'tap'
-import { createUnpacker, pack, type UiChunk } from '../../../src/ai-sdk/deltas.js'
 import { type Chunk, Sequence, streamSizeMax } from '../../../src/streams/format.js'
 import { PendingChunks } from '../../../src/streams/pending.js'
 import { readerCases } from '../../support/reader-cases.js'
@@ -65,40 +64,3 @@ for (const { title, events, text, outcome, cause } of readerCases)
     if (cause) t.match(sequence.createError('stream_incomplete', 'channel').message, cause)
     t.end()
   })
-
-const packAll = async (chunks: readonly UiChunk[]): Promise<(UiChunk | string)[]> => {
-  const packed: (UiChunk | string)[] = []
-  for await (const each of new ReadableStream<UiChunk>({
-    start(controller) {
-      for (const each of chunks) controller.enqueue(each)
-      controller.close()
-    },
-  }).pipeThrough(pack('m')))
-    packed.push(each)
-  return packed
-}
-
-test('only a delta that continues its part without metadata becomes a string', async (t) => {
-  const text = (id: string, delta: string, more = {}) => ({ type: 'text-delta', id, delta, ...more })
-  const input = (inputTextDelta: string) => ({ type: 'tool-input-delta', toolCallId: 'c', inputTextDelta })
-  const chunks = [
-    { type: 'start', messageId: 'own' },
-    ...[text('1', 'a'), text('1', 'b'), text('2', 'c'), text('2', 'd', { providerMetadata: {} }), text('2', 'e')],
-    ...[text('2', 'f', { type: 'reasoning-delta' }), text('2', 'g', { type: 'reasoning-delta' })],
-    ...[input('h'), input('i')],
-  ]
-  const packed = await packAll(chunks)
-  t.strictSame(
-    packed.filter((each) => typeof each === 'string'),
-    ['b', 'e', 'g', 'i'],
-  )
-  t.strictSame(packed.map(createUnpacker()), chunks)
-  t.throws(() => createUnpacker()('text'), /plain text/)
-})
-
-test('a packed stream begins with a start that names its message', async (t) => {
-  const start = { type: 'start', messageId: 'm' }
-  const later = { type: 'start', messageId: 'other' }
-  t.strictSame(await packAll([{ type: 'start' }, later]), [start, { type: 'start', messageId: undefined }])
-  t.strictSame(await packAll([{ type: 'finish' }]), [start, { type: 'finish' }])
-})

@@ -1,0 +1,80 @@
+'use client'
+
+// The entry point `carillon/ai-sdk/react`: the AI SDK's `useChat`, connected to a route of `createChatRoute`.
+import { Chat, type UIMessage, type UseChatHelpers, useChat } from '@ai-sdk/react'
+import { useLayoutEffect, useMemo } from 'react'
+import { CarillonChatTransport, type ChatTransportOptions } from './tab/transport.js'
+
+/** The options of a chat. They come from `@ai-sdk/react`, which may have another version of `ai` than the application. */
+type ChatInit<Message extends UIMessage> = ConstructorParameters<typeof Chat<Message>>[0]
+
+export interface UseCarillonChatOptions<Message extends UIMessage = UIMessage>
+  extends ChatTransportOptions<Message>,
+    Omit<ChatInit<Message>, 'id' | 'transport' | 'experimental_queue'> {
+  /** The id of the chat. */
+  readonly id: string
+  /** The least time between two renderings of a running response, in milliseconds. Default: none. */
+  readonly throttle?: number | undefined
+}
+
+/** The result of `useChat`, without the functions that would change the messages only in this tab. */
+export type UseCarillonChatResult<Message extends UIMessage = UIMessage> = Pick<
+  UseChatHelpers<Message>,
+  | 'id'
+  | 'messages'
+  | 'status'
+  | 'error'
+  | 'clearError'
+  | 'sendMessage'
+  | 'regenerate'
+  | 'addToolOutput'
+  | 'addToolApprovalResponse'
+  | 'stop'
+>
+
+/**
+ * Like `useChat`, but the chat is loaded from the route, and follows the turns of other tabs. The option `messages` only
+ * fills the first rendering. `stop` stops the response in all tabs, and unmounting never does. Callbacks such as
+ * `onToolCall` run only in the tab that has begun the turn.
+ */
+export const useCarillonChat = <Message extends UIMessage = UIMessage>(
+  options: UseCarillonChatOptions<Message>,
+): UseCarillonChatResult<Message> => {
+  const { id, bus, api, throttle } = options
+
+  // biome-ignore lint/correctness/useExhaustiveDependencies: only another chat, client or route needs a new chat object
+  const { chat, transport, latest } = useMemo(() => createChat(options), [id, bus, api])
+  useLayoutEffect(() => {
+    latest.current = options
+  })
+  // A layout effect runs before all ordinary effects, so a child component can send a message from its own effect.
+  useLayoutEffect(() => transport.follow(chat), [chat, transport])
+
+  const helpers = useChat({ chat, ...(throttle !== undefined && { throttle }) })
+  return { ...helpers, stop: transport.stop }
+}
+
+/**
+ * Creates a chat that calls the callbacks in `latest`. Each chat has its own `latest`, because a chat may still be
+ * finishing its turn when the component already shows another one.
+ */
+const createChat = <Message extends UIMessage>(options: UseCarillonChatOptions<Message>) => {
+  const { bus, api, fetch: _fetch, onUnsent: _onUnsent, throttle: _throttle, ...init } = options
+  const latest = { current: options }
+  const transport = new CarillonChatTransport<Message>({
+    bus,
+    api,
+    fetch: (url, request) => (latest.current.fetch ?? globalThis.fetch)(url, request),
+    onUnsent: (message) => latest.current.onUnsent?.(message),
+  })
+  const chat = new Chat<Message>({
+    ...init,
+    transport,
+    onToolCall: (event) => latest.current.onToolCall?.(event),
+    onData: (part) => latest.current.onData?.(part),
+    onFinish: (event) => latest.current.onFinish?.(event),
+    onError: (error) => latest.current.onError?.(error),
+    sendAutomaticallyWhen: (event) => latest.current.sendAutomaticallyWhen?.(event) ?? false,
+  })
+  return { chat, transport, latest }
+}

@@ -1,0 +1,178 @@
+// A tab's copy of the saved chat. It is loaded through the route whenever the chat may have changed: after a notice,
+// after a reconnect or a gap, and once more when the notices have stopped.
+import type { Bus, BusEvent, Subscription, SubscriptionStatus } from '../../client/public.js'
+import { findRunningTurn } from '../messages.js'
+import { type ChatState, claimLimits, type Notice } from '../protocol.js'
+import { ChatError } from './errors.js'
+import type { RouteClient } from './route-client.js'
+
+export const reloadLimits = {
+  /**
+   * The chat is loaded this long after its last notice. A process that has died cannot say so, and may have saved
+   * something just before. By this time, its last heartbeat has expired.
+   */
+  quietMs: claimLimits.ttlMs + 1000,
+  /** How often the chat is loaded while a turn is running and no heartbeat arrives. */
+  pollMs: 10_000,
+  /** The shortest and the longest delay before a failed load is repeated. */
+  retryMs: { first: 500, max: 10_000 },
+}
+
+export interface SavedCopyListener {
+  /** The copy has been loaded, and may have changed. */
+  loaded(): void
+  /** The producer of this turn could not save its answer. */
+  notSaved(turn: string): void
+  /** The copy will not stay current, because the route or the nodes refuse this user. */
+  refused(error: Error): void
+}
+
+export class SavedCopy {
+  /** Undefined before the first load, after the route has refused one, and until a load shows this tab's new turn. */
+  state: ChatState | undefined
+  /** Counts the calls of `invalidate`. A response is discarded if its request was sent before the latest call. */
+  #generation = 0
+  #loading: Promise<void> | undefined
+  #needsLoad = false
+  #retryMs = reloadLimits.retryMs.first
+  #timer: ReturnType<typeof setTimeout> | undefined
+  #isActive = false
+  #notices: { readonly channel: string; readonly subscription: Subscription<BusEvent<Notice>> } | undefined
+
+  constructor(
+    private readonly bus: Bus,
+    private readonly route: RouteClient,
+    private readonly listener: SavedCopyListener,
+  ) {}
+
+  /** Starts or stops keeping the copy current. */
+  setActive(isActive: boolean): void {
+    if (isActive === this.#isActive) return
+    this.#isActive = isActive
+    if (isActive) {
+      this.reloadSoon()
+    } else {
+      this.#clearTimer()
+      this.#unsubscribe()
+    }
+  }
+
+  /** Discards the copy, because this tab has just changed the saved chat. */
+  invalidate(): void {
+    this.state = undefined
+    this.#generation++
+    this.reloadSoon()
+  }
+
+  /** Resolves when the copy includes everything that was saved before this call. Rejects with `ChatError`. */
+  reload(): Promise<void> {
+    this.#needsLoad = true
+    this.#loading ??= this.#loadWhileNeeded()
+    return this.#loading
+  }
+
+  /** Like `reload`, for callers that do not wait. A failed load is repeated. */
+  reloadSoon(): void {
+    this.reload().catch(() => {})
+  }
+
+  /** Loads with one request at a time, so that an older response cannot replace a newer one. */
+  async #loadWhileNeeded(): Promise<void> {
+    try {
+      while (this.#needsLoad) {
+        this.#needsLoad = false
+        const generation = this.#generation
+        const changed = await this.route.load(this.state?.version)
+        if (generation === this.#generation) this.#take(changed)
+      }
+    } catch (error) {
+      this.#loadFailed(error as Error)
+      throw error
+    } finally {
+      this.#loading = undefined
+    }
+  }
+
+  #take(changed: ChatState | undefined): void {
+    this.state = changed ?? this.state
+    this.#retryMs = reloadLimits.retryMs.first
+    if (this.state && this.#isActive) {
+      this.#subscribe(this.state.channel)
+      const mustPoll = findRunningTurn(this.state.messages) !== undefined && this.#timer === undefined
+      if (mustPoll) this.#reloadIn(reloadLimits.pollMs)
+    }
+    this.listener.loaded()
+  }
+
+  #loadFailed(error: Error): void {
+    const status = error instanceof ChatError ? error.status : undefined
+    const isFinal = status !== undefined && status < 500 && status !== 408 && status !== 429
+    if (isFinal) {
+      this.state = undefined
+      this.listener.refused(error)
+      // The user may sign in again in another tab.
+      if (status === 401) this.#reloadIn(reloadLimits.retryMs.max)
+      return
+    }
+    // The random factor spreads out the tabs that have failed together.
+    this.#reloadIn(this.#retryMs * (0.5 + Math.random() / 2))
+    this.#retryMs = Math.min(2 * this.#retryMs, reloadLimits.retryMs.max)
+  }
+
+  #reloadIn(delayMs: number): void {
+    this.#clearTimer()
+    if (!this.#isActive) return
+    this.#timer = setTimeout(() => {
+      this.#timer = undefined
+      this.reloadSoon()
+    }, delayMs)
+  }
+
+  #clearTimer(): void {
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+  }
+
+  #subscribe(channel: string): void {
+    if (this.#notices?.channel === channel) return
+    this.#unsubscribe()
+    try {
+      const subscription = this.bus.subscribe<Notice>(channel, (event) => this.#takeEvent(event), {
+        onStatus: (status) => this.#takeStatus(status),
+        onError: () => {},
+      })
+      this.#notices = { channel, subscription }
+    } catch (error) {
+      // A closed client throws. Loading the chat again would not help, so this must not count as a failed load.
+      this.listener.refused(error as Error)
+    }
+  }
+
+  #unsubscribe(): void {
+    void this.#notices?.subscription.close()
+    this.#notices = undefined
+  }
+
+  #takeEvent(event: BusEvent<Notice>): void {
+    const notice = event.type === 'gap' ? undefined : event.message
+    if (notice?.type === 'not_saved') this.listener.notSaved(notice.turn)
+
+    // A heartbeat needs no load, but must not postpone the repetition of a failed one.
+    const isSignOfProducer = notice?.type === 'heartbeat' || notice?.type === 'began'
+    const hasFailed = this.#retryMs > reloadLimits.retryMs.first
+    this.#reloadIn(reloadLimits.quietMs)
+    if (!isSignOfProducer || hasFailed) this.reloadSoon()
+  }
+
+  #takeStatus(status: SubscriptionStatus): void {
+    if (status.type === 'ended' && status.error) {
+      // The next load subscribes again.
+      this.#notices = undefined
+      this.listener.refused(status.error)
+    }
+    if (status.type !== 'connected') return
+    // Notices that were published before this connection may have expired, which causes no gap.
+    this.#reloadIn(reloadLimits.quietMs)
+    this.reloadSoon()
+  }
+}

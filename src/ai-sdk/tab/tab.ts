@@ -1,0 +1,355 @@
+// Keeps one chat object of the SDK right. It always shows the saved messages, with two additions: the response that is
+// running, and what the user has just entered.
+import type { ChatStatus, UIMessage, UIMessageChunk } from 'ai'
+import type { Bus } from '../../client/public.js'
+import { findRunningTurn, hasSameContent, type RunningTurn, turnOf, withTurn } from '../messages.js'
+import { type ChatChange, type ChatState, type TurnResponse, turnChannel, type Version } from '../protocol.js'
+import { describeChange, type SdkRequest, withLocalResults } from './changes.js'
+import { ChatError, createAbortError } from './errors.js'
+import { OwnTurn } from './own-turn.js'
+import type { RouteClient } from './route-client.js'
+import { SavedCopy } from './saved-copy.js'
+import { WatchedTurn } from './watched-turn.js'
+
+/** The members of the SDK's `AbstractChat` that a tab uses. `setStatus` is protected there. */
+export interface SdkChat {
+  messages: UIMessage[]
+  readonly status: ChatStatus
+  readonly error: Error | undefined
+  stop(): Promise<void>
+  setStatus(state: { status: ChatStatus; error?: Error | undefined }): void
+}
+
+export interface SendRequest extends SdkRequest {
+  readonly abortSignal: AbortSignal | undefined
+  readonly headers?: Record<string, string> | Headers | undefined
+  readonly body?: object | undefined
+}
+
+/** A stop is requested again after this long, because a restart of all nodes may have lost it. */
+export const repeatStopMs = 10_000
+
+/** What the user sees, as far as a change depends on it. The version is undefined until the saved chat is shown. */
+interface Shown {
+  readonly version: Version | undefined
+  readonly lastId: string | undefined
+}
+
+export class Tab {
+  readonly #saved: SavedCopy
+  #shown: Shown
+  #followers = 0
+  /** The end of the queue of sends and stops. They run in the user's order, so a question waits for a stop before it. */
+  #queue: Promise<unknown> = Promise.resolve()
+  /** The number of sends that the route has not responded to. Meanwhile the chat shows the user's change. */
+  #sending = 0
+  #stops = 0
+  #own: OwnTurn | undefined
+  #watched: WatchedTurn | undefined
+  /** The id of the assistant's message of the latest turn that this tab has begun. */
+  #ownMessageId: string | undefined
+  /** True while the chat's status is `streaming` because of a watched turn. */
+  #showsStreaming = false
+  /** True if the next rendering must drop the tab's tool results, because they will not be sent. */
+  #dropsLocalResults = false
+  /** Is called after each load, while a stop waits for the end of its turn. */
+  #onLoaded = (): void => {}
+
+  constructor(
+    readonly chat: SdkChat,
+    private readonly bus: Bus,
+    private readonly route: RouteClient,
+    private readonly onUnsent: (message: UIMessage) => void,
+  ) {
+    this.#shown = { version: undefined, lastId: chat.messages.at(-1)?.id }
+    this.#saved = new SavedCopy(bus, route, {
+      loaded: () => this.#loaded(),
+      notSaved: (turn) => this.#notSaved(turn),
+      refused: (error) => this.#refused(error),
+    })
+  }
+
+  /** Keeps the chat current until the returned function is called. */
+  follow(): () => void {
+    let isFollowing = true
+    this.#followers++
+    this.#updateActivity()
+    return () => {
+      if (!isFollowing) return
+      isFollowing = false
+      this.#followers--
+      this.#updateActivity()
+    }
+  }
+
+  /** A chat that is no longer followed stays active until its own turn or its stop has ended. */
+  get #isActive(): boolean {
+    return this.#followers > 0 || this.#own !== undefined || this.#stops > 0
+  }
+
+  #updateActivity(): void {
+    this.#saved.setActive(this.#isActive)
+    if (!this.#isActive) this.#watch(undefined)
+  }
+
+  /** Sends the user's change, and returns the chunks of the response. Rejects with `ChatError`. */
+  async send(request: SendRequest): Promise<ReadableStream<UIMessageChunk>> {
+    // The SDK owns the status now, and goes on changing its array of messages.
+    this.#showsStreaming = false
+    const frozen = { ...request, messages: [...request.messages] }
+    const shown = this.#shown
+    const followsStop = this.#stops > 0
+
+    this.#sending++
+    try {
+      return await this.#enqueue(() => this.#begin(frozen, shown, followsStop))
+    } catch (error) {
+      this.#dropsLocalResults = true
+      if (error instanceof ChatError) await this.#catchUp(frozen, error)
+      throw error
+    } finally {
+      this.#sending--
+      this.renderSoon()
+    }
+  }
+
+  #enqueue<Result>(operation: () => Promise<Result>): Promise<Result> {
+    const result = this.#queue.then(operation)
+    this.#queue = result.catch(() => {})
+    return result
+  }
+
+  async #begin(request: SendRequest, shown: Shown, followsStop: boolean): Promise<ReadableStream<UIMessageChunk>> {
+    const state = await this.#currentState()
+    const change = describeChange(request, state.messages)
+    if (!change || this.#isNeedless(change, state)) throw createAbortError()
+
+    // The user cannot have seen the current version just after opening the chat, or just after stopping its turn. It
+    // stands in for the version on the screen if it ends with the same message.
+    const lastId = followsStop ? this.#shown.lastId : shown.lastId
+    const mayAdopt = shown.version === undefined || followsStop
+    const adopts = mayAdopt && state.messages.at(-1)?.id === lastId
+    const version = adopts ? state.version : shown.version
+    if (version === undefined) throw new ChatError('stale', 'The chat has changed in the meantime. Try again.')
+
+    const body = request.body as Record<string, unknown> | undefined
+    const response = await this.route.begin({ version, change, body }, request.headers)
+    return this.#readOwnTurn(response, request.abortSignal)
+  }
+
+  async #currentState(): Promise<ChatState> {
+    while (!this.#saved.state) await this.#saved.reload()
+    return this.#saved.state
+  }
+
+  /**
+   * True for a continuation without results that must not be sent. The SDK asks for one whenever the last step has only
+   * finished tool calls. That is right only in the tab that has begun the turn, and only if the turn is complete.
+   */
+  #isNeedless(change: ChatChange, { messages }: ChatState): boolean {
+    if (change.type !== 'continue' || change.results.length > 0) return false
+    const last = messages.at(-1)
+    return last?.id !== this.#ownMessageId || turnOf(last) !== undefined
+  }
+
+  #readOwnTurn({ channel, message }: TurnResponse, signal: AbortSignal | undefined): ReadableStream<UIMessageChunk> {
+    const start = findRunningTurn([message])
+    if (!start) throw new ChatError('refused', 'The server has not started a response.')
+    this.#own?.end(createAbortError())
+    this.#watch(undefined)
+    this.#shown = { version: undefined, lastId: message.id }
+    this.#ownMessageId = message.id
+
+    const own = new OwnTurn(this.bus, turnChannel(channel, start.turn.id), start, {
+      streamEnded: () => this.#saved.reloadSoon(),
+      released: (turn) => this.#released(turn),
+    })
+    this.#own = own
+    this.#saved.invalidate()
+    this.#updateActivity()
+
+    // The SDK's own `stop` ends only the reading. The tab then watches the turn like any other tab.
+    signal?.addEventListener('abort', () => own.release())
+    if (signal?.aborted) own.release()
+    return own.chunks
+  }
+
+  #released(turn: OwnTurn): void {
+    if (this.#own !== turn) return
+    this.#own = undefined
+    // After an incomplete read, the SDK sends nothing automatically, so results of browser tools would never be saved.
+    if (!turn.hasAllChunks) this.#dropsLocalResults = true
+    this.#updateActivity()
+    // Render before the SDK decides whether to send automatically, and again after it has set its status.
+    this.#renderMessages()
+    this.renderSoon()
+  }
+
+  /** Loads the chat after a send has failed, and hands the user's message back unless it was saved after all. */
+  async #catchUp({ messages, trigger }: SendRequest, error: ChatError): Promise<void> {
+    await this.#saved.reload().catch(() => {})
+    const message = messages.at(-1)
+    if (trigger !== 'submit-message' || message?.role !== 'user') return
+
+    const stored = this.#saved.state?.messages.find(({ id }) => id === message.id)
+    const wasSaved = error.code !== 'stale' && stored !== undefined && hasSameContent(stored, message)
+    // Only the route's response was lost, so the tab watches the turn, and the user needs no error.
+    if (wasSaved) throw createAbortError()
+    this.onUnsent(message)
+  }
+
+  /** Stops the running turn, and resolves when its partial answer is saved and shown. A failure is shown in the chat. */
+  async stop(): Promise<void> {
+    // Only the turn that the user sees or has just requested is stopped, and no turn that another tab begins later.
+    const seen = this.#watched?.start.turn.id
+    const hasOwn = this.#own !== undefined || this.#sending > 0
+    this.#stops++
+    this.#updateActivity()
+    void this.chat.stop()
+    this.#render()
+
+    try {
+      await this.#enqueue(() => this.#stopTurn(seen, hasOwn))
+    } catch (error) {
+      this.#fail(error as Error)
+    } finally {
+      this.#stops--
+      this.#render()
+      this.#updateActivity()
+    }
+  }
+
+  async #stopTurn(seen: string | undefined, hasOwn: boolean): Promise<void> {
+    const findTurn = async (): Promise<string | undefined> => {
+      const { messages } = await this.#currentState()
+      const running = findRunningTurn(messages)
+      const isOwn = hasOwn && running?.message.id === this.#ownMessageId
+      return isOwn || running?.turn.id === seen ? running?.turn.id : undefined
+    }
+
+    let requestedMs = Number.NEGATIVE_INFINITY
+    for (let turn = await findTurn(); turn !== undefined; turn = await findTurn()) {
+      const nextLoad = this.#nextLoad()
+      if (performance.now() >= requestedMs + repeatStopMs) {
+        requestedMs = performance.now()
+        await this.route.stop(turn)
+      }
+      await nextLoad
+    }
+  }
+
+  /** Resolves after the next load of the chat, or after `repeatStopMs`. */
+  #nextLoad(): Promise<void> {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, repeatStopMs)
+      this.#onLoaded = () => {
+        clearTimeout(timer)
+        resolve()
+      }
+    })
+  }
+
+  #loaded(): void {
+    if (this.#own) this.#checkOwnTurn(this.#own, this.#saved.state?.messages ?? [])
+    this.#render()
+    this.#onLoaded()
+  }
+
+  /** Ends the SDK's request if the saved chat shows that its turn is over, or that the application has intervened. */
+  #checkOwnTurn(own: OwnTurn, messages: readonly UIMessage[]): void {
+    const message = messages.find(({ id }) => id === own.start.message.id)
+    if (message && hasSameContent(message, own.start.message)) return
+
+    const turn = turnOf(message)
+    const isSameTurn = turn?.id === own.start.turn.id
+    if (message && !turn) own.end(undefined)
+    else if (isSameTurn && turn.status === 'failed') own.end(new ChatError('failed', turn.errorText ?? lostText))
+    else if (isSameTurn && turn.status === 'lost') own.end(new ChatError('lost', lostText))
+    else own.end(createAbortError())
+  }
+
+  #notSaved(turn: string): void {
+    const error = new ChatError('not_saved', 'The response could not be saved.')
+    if (this.#own?.start.turn.id === turn) this.#own.end(error)
+    else if (this.#watched?.start.turn.id === turn) this.#fail(error)
+  }
+
+  /** Ends the watched turn, because this tab would never learn how it has ended. */
+  #refused(error: Error): void {
+    this.#watch(undefined)
+    this.#showsStreaming = false
+    this.#fail(error)
+  }
+
+  /** Shows an error in the chat. */
+  #fail(error: Error): void {
+    if (this.#own) this.#own.end(error)
+    else this.chat.setStatus({ status: this.#showsStreaming ? 'streaming' : 'error', error })
+  }
+
+  /** Renders after the SDK has finished with its current request, which sets the chat's status. */
+  renderSoon(): void {
+    setTimeout(() => this.#render(), 0)
+  }
+
+  #render(): void {
+    const { state } = this.#saved
+    if (!state || this.#sending > 0) return
+
+    const running = findRunningTurn(state.messages)
+    const shouldWatch = this.#isActive && !this.#own && this.#stops === 0
+    this.#watch(shouldWatch ? running : undefined)
+    this.#renderMessages()
+    if (!this.#own) this.#renderStatus()
+  }
+
+  /** Watches this turn, or none. If the application has changed the turn's message, the replay starts over. */
+  #watch(running: RunningTurn | undefined): void {
+    const channel = this.#saved.state?.channel
+    if (running && this.#watched && hasSameContent(running.message, this.#watched.start.message)) return
+    // The SDK sends no decision that the user has made while a response was running. So the user must decide again.
+    if (this.#watched) this.#dropsLocalResults = true
+    this.#watched?.close()
+    this.#watched = undefined
+    if (!running || !channel) return
+
+    this.#watched = new WatchedTurn(this.bus, turnChannel(channel, running.turn.id), running, {
+      grew: () => this.#renderMessages(),
+      streamEnded: () => this.#saved.reloadSoon(),
+    })
+  }
+
+  #renderMessages(): void {
+    const { state } = this.#saved
+    if (!state || this.#sending > 0) return
+
+    const last = state.messages.at(-1)
+    this.chat.messages = state.messages.map((message) => this.#toShown(message, message === last))
+    this.#dropsLocalResults = false
+    this.#shown = { version: state.version, lastId: last?.id }
+  }
+
+  /** Returns what the chat shows in the place of a saved message. */
+  #toShown(saved: UIMessage, isLast: boolean): UIMessage {
+    if (saved.id === this.#watched?.message.id) return this.#watched.message
+    const isOwn = saved.id === this.#own?.start.message.id
+    const isRunning = turnOf(saved)?.status === 'running'
+    if (!isOwn && !isRunning && !isLast) return saved
+
+    // The SDK may change the last message in place, so it gets a copy.
+    const local = this.chat.messages.findLast(({ id }) => id === saved.id)
+    const isBeingStopped = isRunning && this.#stops > 0
+    if (isOwn || isBeingStopped) return local ?? withTurn(structuredClone(saved), undefined)
+    return withLocalResults(structuredClone(saved), this.#dropsLocalResults ? undefined : local)
+  }
+
+  #renderStatus(): void {
+    const { chat } = this
+    const { error } = chat
+    if (this.#watched) chat.setStatus({ status: 'streaming', error })
+    else if (this.#showsStreaming) chat.setStatus({ status: error ? 'error' : 'ready', error })
+    this.#showsStreaming = this.#watched !== undefined
+  }
+}
+
+const lostText = 'The response was interrupted.'
