@@ -1,0 +1,131 @@
+// The time limits of a chat, each in a situation that random runs rarely reach.
+import { type Test, test } from 'tap'
+import { turnOf, turnPartType } from '../../../src/ai-sdk/messages.js'
+import { lookupLimits } from '../../../src/ai-sdk/route/notices.js'
+import { saveLimits } from '../../../src/ai-sdk/route/producer.js'
+import { Prng } from '../../../src/verify/prng.js'
+import { Backend } from './backend.js'
+import { textOf } from './checker.js'
+import { Page } from './page.js'
+import { Site } from './site.js'
+import * as subject from './subject.js'
+
+/** Runs a story with one backend and two tabs. Its assertions run afterwards, because tap needs the real timers. */
+const play = async (story: (site: Site, author: Page, watcher: Page) => Promise<(t: Test) => void>, t: Test) => {
+  const prng = new Prng('limits')
+  const site = new Site(subject, prng)
+  const restore = site.clock.install(prng.next)
+  let check: (t: Test) => void
+  try {
+    site.servers = [new Backend(site, 'backend')]
+    const pages = ['author', 'watcher'].map((name) => new Page(site, name, [])) as [Page, Page]
+    await site.clock.pass(10_000)
+    check = await story(site, ...pages)
+  } finally {
+    restore()
+  }
+  check(t)
+}
+
+const startAnswer = async ({ clock }: Site, author: Page, watcher: Page): Promise<void> => {
+  author.act(() => author.chat.sendMessage({ text: 'long' }))
+  await clock.pass(60_000, () => textOf(watcher.chat.messages[1]) !== '')
+}
+
+const codeOf = ({ chat }: Page): unknown => Object(chat.error).code
+
+test('if the answer cannot be saved, every tab is told, and the chat goes on when the database is back', (t) =>
+  play(async (site, author, watcher) => {
+    await startAnswer(site, author, watcher)
+    site.database.isDown = true
+    await site.clock.pass(120_000, () => author.chat.error !== undefined && watcher.chat.error !== undefined)
+    const codes = [author, watcher].map(codeOf)
+    site.database.isDown = false
+    await site.clock.pass(20_000)
+    const statuses = [author, watcher].map(({ chat }) => turnOf(chat.messages[1])?.status)
+    return (t) =>
+      t.strictSame(
+        [codes, statuses],
+        [
+          ['not_saved', 'not_saved'],
+          ['lost', 'lost'],
+        ],
+      )
+  }, t))
+
+test("an answer outlasts a database's short outage", (t) =>
+  play(async (site, author, watcher) => {
+    await startAnswer(site, author, watcher)
+    site.database.isDown = true
+    await site.clock.pass(120_000, () => [...site.checker.turns.values()].every(({ hasFinished }) => hasFinished))
+    await site.clock.pass(10_000)
+    site.database.isDown = false
+    await site.clock.pass(60_000)
+    return (t) => t.strictSame([author.chat.status, turnOf(site.database.messages[1])], ['ready', undefined])
+  }, t))
+
+test('a save that hangs is tried again', (t) =>
+  play(async (site, author, watcher) => {
+    await startAnswer(site, author, watcher)
+    const { database } = site
+    const { save } = database
+    database.save = () => {
+      database.save = save
+      return new Promise(() => {})
+    }
+    await site.clock.pass(120_000)
+    return (t) => t.strictSame([author.chat.status, turnOf(database.messages[1])], ['ready', undefined])
+  }, t))
+
+test('a session that ends during a turn is shown as an error, and the tabs catch up after a new login', (t) =>
+  play(async (site, author, watcher) => {
+    await startAnswer(site, author, watcher)
+    site.user = undefined
+    await site.clock.pass(120_000)
+    const during = [author, watcher].map(({ chat }) => [chat.status, Object(chat.error).status])
+    site.user = 'ann'
+    await site.clock.pass(20_000)
+    const after = [author, watcher].map(({ chat }) => chat.messages)
+    return (t) => {
+      for (const each of during) t.strictSame(each, ['error', 401])
+      for (const messages of after) t.strictSame(messages, site.database.messages)
+    }
+  }, t))
+
+test('a save that always loses is given up', (t) =>
+  play(async (site, author, watcher) => {
+    await startAnswer(site, author, watcher)
+    let saves = 0
+    site.database.save = () => {
+      saves++
+      return Promise.resolve(false)
+    }
+    await site.clock.pass(600_000, () => author.chat.error !== undefined)
+    const expected = saveLimits.conflicts * (saveLimits.retryDelaysMs.length + 1)
+    return (t) => t.strictSame([codeOf(author), saves], ['not_saved', expected])
+  }, t))
+
+test('a tab that cannot reach the nodes gets the answer of its own turn from the route', (t) =>
+  play(async (site, author) => {
+    site.nodes.unreachableFrom = author.process
+    author.act(() => author.chat.sendMessage({ text: 'long' }))
+    await site.clock.pass(120_000)
+    const { status, messages } = author.chat
+    return (t) => t.match([status, textOf(messages[1])], ['ready', /^(w\d+; ){40}$/])
+  }, t))
+
+for (const [ageMs, expected] of [
+  [lookupLimits.forgottenMs + 1, 'lost'],
+  [60_000, 'running'],
+] as const) {
+  test(`a claim that is ${ageMs} ms old and unknown to the nodes is ${expected} at the first load`, (t) =>
+    play(async (site) => {
+      const data = { id: 't', status: 'running', startedMs: Date.now() - ageMs }
+      site.database.write([{ id: 't', role: 'assistant', parts: [{ type: turnPartType, data }] }])
+      const page = new Page(site, 'late', [])
+      await site.clock.pass(60_000, () => page.chat.messages.length > 0)
+      const first = turnOf(site.database.messages[0])?.status
+      await site.clock.pass(60_000)
+      return (t) => t.strictSame([first, turnOf(page.chat.messages[0])?.status], [expected, 'lost'])
+    }, t))
+}
