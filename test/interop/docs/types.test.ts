@@ -19,6 +19,18 @@ const completed = (code: string): string => {
   return `${connecting}${code.includes('connect(') ? '' : 'const bus = connect({ servers: [] })\n'}${code}`
 }
 
+const chatGuide = 'docs/guides/ai-chat.md'
+
+/** The chat guide's blocks without imports are options of its route. */
+const completedOption = (code: string): string => {
+  if (/^import /m.test(code)) return code
+  return `import type { ChatRouteOptions } from 'carillon/ai-sdk'
+    declare function hasUsedUpQuota(user: string): Promise<boolean>
+    declare function tenantOf(user: string): Promise<string>
+    declare function clientOf(tenant: string): import('carillon/client').Bus
+    export const options: Partial<ChatRouteOptions> = {\n${code}}`
+}
+
 // The blocks of the tutorial are files of a project, which is checked as a whole.
 const snippets = documents
   .filter((document) => document !== 'docs/getting-started/tutorial.md')
@@ -32,7 +44,7 @@ const snippets = documents
         ? [
             [
               `${document.replace(/\W/g, '-')}-${line}.${language.startsWith('ts') ? 'tsx' : 'js'}`,
-              completed(script ?? ''),
+              document === chatGuide ? completedOption(code) : completed(script ?? ''),
             ] as const,
           ]
         : []
@@ -62,9 +74,23 @@ import('carillon/streams').then(({ readStream }) => readStream(bus, 'response:1'
 const session = `declare module '@/session' {
   export function currentUser(): Promise<{ id: string; isEditor: boolean } | undefined>
 }
-declare module '@/db' {
-  export function saveChat(user: string, chatId: string, messages: unknown[]): Promise<void>
+declare module '@/payments' {
+  export function refundOrder(order: string): Promise<string>
+}
+declare module 'next/server' {
+  export function after<T>(task: Promise<T> | (() => T | Promise<T>)): void
 }`
+
+/** The modules that the chat guide's blocks import. */
+const chatModules = {
+  'db.ts': blockWith(chatGuide, 'function loadChat'),
+  'tools.ts': blockWith(chatGuide, 'needsApproval'),
+  'chat.d.ts': `import type { ChatRouteOptions } from 'carillon/ai-sdk'
+    export const user: ChatRouteOptions['user']
+    export const load: ChatRouteOptions['load']
+    export const save: ChatRouteOptions['save']
+    export const respond: ChatRouteOptions['respond']`,
+}
 
 tap.before(() => {
   execFileSync(process.execPath, ['node_modules/typescript/bin/tsc', '-p', 'tsconfig.build.json'], { cwd: root })
@@ -79,7 +105,11 @@ test('the application of the tutorial compiles', (t) => {
 
 test('every snippet compiles under strict, and code with type errors does not', (t) => {
   const files = { ...Object.fromEntries(snippets), 'type-errors.ts': typeErrors, 'session.d.ts': session }
-  const folder = projectWith(t, { ...files, 'bus.ts': blockWith('docs/guides/recipes.md', "['/push']") })
+  const folder = projectWith(t, {
+    ...files,
+    ...chatModules,
+    'bus.ts': blockWith('docs/guides/recipes.md', "['/push']"),
+  })
   const settings = {
     strict: true,
     checkJs: true,
@@ -88,6 +118,7 @@ test('every snippet compiles under strict, and code with type errors does not', 
     module: 'nodenext',
     jsx: 'react-jsx',
     types: ['node'],
+    paths: { '@/*': [join(folder, '*.ts')] },
   }
   const { options } = ts.convertCompilerOptionsFromJson(settings, folder)
   const names = Object.keys(files).map((name) => join(folder, name))
@@ -95,7 +126,8 @@ test('every snippet compiles under strict, and code with type errors does not', 
   const host = { getCanonicalFileName: String, getCurrentDirectory: () => folder, getNewLine: () => '\n' }
   compare(t, snippets.length, '>', 15)
   // The declarations of the AI SDKs need packages that only their own builds have.
-  const checked = program.getSourceFiles().filter(({ fileName }) => !fileName.includes('client-programs/node_modules'))
+  const foreign = /client-programs\/node_modules|node_modules\/@ai-sdk\//
+  const checked = program.getSourceFiles().filter(({ fileName }) => !foreign.test(fileName))
   const diagnostics = checked.flatMap((file) => ts.getPreEmitDiagnostics(program, file))
   t.equal(ts.formatDiagnostics(diagnostics, host), '')
   t.end()

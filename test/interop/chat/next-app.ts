@@ -1,0 +1,166 @@
+// Builds and runs the Next.js application of the chat guide, behind a load balancer that a test controls.
+import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { request as forward } from 'node:http'
+import { dirname, join } from 'node:path'
+import { pipeline } from 'node:stream'
+import { build } from 'esbuild'
+import type { Test } from 'tap'
+import { Cli } from '../../support/cli.js'
+import { freePort, host } from '../../support/free-port.js'
+import { fromRoot, readText } from '../../support/paths.js'
+import { scratchFolder } from '../../support/scratch-folder.js'
+import { serve } from '../../support/serve.js'
+import { until } from '../../support/until.js'
+import { requireConda, requireFile } from '../debian.js'
+import { blockWith } from '../docs/markdown.js'
+import { guide } from './chats.js'
+
+export const serverlessGuide = (text: string): string => blockWith('docs/guides/serverless.md', text)
+
+const printedFiles = {
+  'db.ts': guide('function loadChat'),
+  'tools.ts': guide('needsApproval'),
+  'clear.ts': guide('function clearChat'),
+  'app/chat.tsx': guide('useCarillonChat({'),
+  'app/api/chat/route.ts': guide('waitUntil: after'),
+  'app/bus.js': serverlessGuide('export const bus'),
+  'app/api/token/route.js': serverlessGuide('signToken').replace("SECRET ?? ''", '$&, { expiresIn: 10 }'),
+}
+
+/** What the guide leaves to the application. A request is from Ann, unless its cookie `user` says otherwise. */
+const ownFiles = {
+  'package.json': '{"type":"module"}',
+  'tsconfig.json': '{"compilerOptions":{"paths":{"@/*":["./*"]}}}',
+  // docs/types.test.ts checks the types.
+  'next.config.js': 'export default { typescript: { ignoreBuildErrors: true }, experimental: { cpus: 1 } }',
+  'provider.ts': readText('test/interop/chat/provider.ts'),
+  'instrumentation.js': `
+    import { modelAt } from './provider'
+    export function register() {
+      globalThis.AI_SDK_DEFAULT_PROVIDER = { specificationVersion: 'v4', languageModel: () => modelAt(process.env.MODEL_URL) }
+    }`,
+  'session.js': `
+    import { cookies } from 'next/headers'
+    export const currentUser = async () => ({ id: (await cookies()).get('user')?.value ?? 'ann' })`,
+  'payments.js': `
+    export async function refundOrder(order) {
+      const response = await fetch(process.env.MODEL_URL + '/refund', { method: 'POST', body: JSON.stringify(order) })
+      await response.text()
+      return 'refunded'
+    }`,
+  'app/layout.js': 'export default ({ children }) => <html lang="en"><body>{children}</body></html>',
+  'app/chats/[id]/page.js': `
+    import { Chat } from '../../chat'
+    export default async ({ params }) => <main><Chat id={(await params).id} /></main>`,
+  'app/api/clear/route.js': `
+    import { connect } from 'carillon/client'
+    import { clearChat } from '@/clear'
+    const bus = connect({ servers: [process.env.NEXT_PUBLIC_CARILLON_SERVER], token: process.env.CARILLON_API_KEY, discover: false })
+    export async function POST(request) {
+      await clearChat(bus, 'ann', await request.text())
+      return new Response(null, { status: 204 })
+    }`,
+}
+
+/** Copies a package and its dependencies, because Turbopack follows no link out of a project. */
+const copyPackage = (modules: string, name: string, folder: string): void => {
+  const source = join(modules, name)
+  const target = join(folder, 'node_modules', name)
+  if (!existsSync(source) || existsSync(target)) return
+  cpSync(source, target, { recursive: true, dereference: true, filter: (path) => !/\.(map|mdx?)$/.test(path) })
+  const { dependencies, optionalDependencies } = JSON.parse(readFileSync(join(source, 'package.json'), 'utf8'))
+  for (const each of Object.keys({ ...dependencies, ...optionalDependencies })) copyPackage(modules, each, folder)
+}
+
+const createProject = (): string => {
+  const folder = scratchFolder()
+  const packages = fromRoot('test/interop/client-programs/node_modules')
+  requireFile(join(packages, 'next'), 'next')
+  for (const name of ['next', 'react', 'react-dom', 'ai', '@ai-sdk/react', 'zod', '@types/react', '@types/node'])
+    copyPackage(packages, name, folder)
+  for (const name of ['pg', 'typescript', 'ws']) copyPackage(fromRoot('node_modules'), name, folder)
+  for (const path of ['package.json', 'dist/src', 'dist/client'])
+    cpSync(fromRoot(path), join(folder, 'node_modules/carillon', path), { recursive: true })
+
+  for (const [name, text] of Object.entries({ ...printedFiles, ...ownFiles })) {
+    mkdirSync(dirname(join(folder, name)), { recursive: true })
+    writeFileSync(join(folder, name), text)
+  }
+  return folder
+}
+
+/** Bundles the same component with React's development build, whose strict mode mounts each component twice. */
+const bundleStrictMode = async (resolveDir: string, env: NodeJS.ProcessEnv): Promise<string> => {
+  const contents = `
+    import { StrictMode } from 'react'
+    import { createRoot } from 'react-dom/client'
+    import { Chat } from './app/chat.tsx'
+    createRoot(document.querySelector('main')).render(<StrictMode><Chat id={location.hash.slice(1)} /></StrictMode>)`
+  const define = {
+    'process.env.NODE_ENV': '"development"',
+    'process.env.NEXT_PUBLIC_CARILLON_SERVER': JSON.stringify(env['NEXT_PUBLIC_CARILLON_SERVER']),
+  }
+  const stdin = { contents, loader: 'tsx', resolveDir } as const
+  const options = { stdin, define, bundle: true, write: false, jsx: 'automatic', tsconfigRaw: {} } as const
+  return (await build(options)).outputFiles[0]?.text ?? ''
+}
+
+/** Builds the application. It serves a chat at `/chats/ID`, and in strict mode at `/strict#ID`, once it is deployed. */
+export const buildApp = async (t: Test, env: NodeJS.ProcessEnv) => {
+  const folder = createProject()
+  const runNext = (command: string, ...flags: string[]): Cli => {
+    const args = [join(folder, 'node_modules/next/dist/bin/next'), command, folder, ...flags]
+    const settings = { ...env, NODE_ENV: 'production', NODE_OPTIONS: '', NEXT_TELEMETRY_DISABLED: '1' }
+    const next = new Cli(args, settings, undefined, requireConda('node'))
+    t.teardown(() => next.kill())
+    return next
+  }
+  const { code, stdout, stderr } = await runNext('build', '--turbopack').ended
+  if (code !== 0) throw new Error(`next build has failed:\n${stdout}\n${stderr}`)
+
+  const files: Record<string, string> = {
+    '/strict': '<!doctype html><meta charset="utf-8"><main></main><script src="/strict.js"></script>',
+    '/strict.js': await bundleStrictMode(folder, env),
+  }
+  let port = 0
+  /** By method: takes the next request to the chat route, as a function that lets it pass. */
+  const traps = new Map<string, (pass: () => void) => void>()
+  const balancer = await serve(t, (request, response) => {
+    const { url: path = '', method = '', headers } = request
+    if (path in files) return void response.end(files[path])
+    const pass = (): void => {
+      const upstream = forward({ host, port, path, method, headers, agent: false }, (result) => {
+        pipeline(result, response.writeHead(result.statusCode ?? 502, result.headers), () => {})
+      })
+      request.pipe(upstream).on('error', () => response.destroy())
+    }
+    const trap = path.startsWith('/api/chat') ? traps.get(method) : undefined
+    if (!trap) return pass()
+    traps.delete(method)
+    trap(pass)
+  })
+  balancer.server.keepAliveTimeout = 0
+
+  return {
+    url: `http://${balancer.host}`,
+
+    /** Starts a new process, and sends all further requests to it. */
+    async deploy(): Promise<Cli> {
+      const newPort = await freePort()
+      const server = runNext('start', '--hostname', host, '--port', `${newPort}`)
+      await server.shows(/Ready/)
+      port = newPort
+      return server
+    },
+
+    /** Runs `action`, and delays the request with this method that it causes. Returns the function that lets it pass. */
+    async hold(method: string, action: () => Promise<void>): Promise<() => void> {
+      let held: (() => void) | undefined
+      traps.set(method, (pass) => {
+        held = pass
+      })
+      await action()
+      return await until(`a ${method} request`, () => held)
+    },
+  }
+}
