@@ -23,8 +23,9 @@ export interface OwnTurnListener {
 export class OwnTurn {
   /** The chunks for the SDK. */
   readonly chunks: ReadableStream<UIMessageChunk>
-  /** True once the SDK has got every chunk of the response. */
-  hasAllChunks = false
+  /** True if the SDK has got every chunk of the response, and its request ends without an error or an abort. */
+  hasEndedNormally = false
+  #hasAllChunks = false
   readonly #reading = new AbortController()
   readonly #reader: ReadableStreamDefaultReader<PackedChunk>
   readonly #unpack = createUnpacker()
@@ -76,10 +77,11 @@ export class OwnTurn {
 
     if (!this.#isOver) this.listener.streamEnded()
     const error = await this.#outcome
+    this.hasEndedNormally = !error && this.#hasAllChunks
     this.release()
     if (error) throw error
     // The chat shows the complete answer, but the SDK's own copy lacks chunks. `onFinish` must not get it as complete.
-    if (!this.hasAllChunks) throw createAbortError()
+    if (!this.#hasAllChunks) throw createAbortError()
     controller.close()
   }
 
@@ -91,7 +93,7 @@ export class OwnTurn {
     const next = await this.#reader.read().catch(() => undefined)
     this.#isAwaitingChunk = false
     clearTimeout(this.#drainTimer)
-    this.hasAllChunks ||= next?.done === true
+    this.#hasAllChunks ||= next?.done === true
     return next?.value
   }
 

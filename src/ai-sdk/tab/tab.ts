@@ -177,8 +177,8 @@ export class Tab {
   #released(turn: OwnTurn): void {
     if (this.#own !== turn) return
     this.#own = undefined
-    // After an incomplete read, the SDK sends nothing automatically, so results of browser tools would never be saved.
-    if (!turn.hasAllChunks) this.#dropsLocalResults = true
+    // The SDK sends automatically only after a normal end. Otherwise results of browser tools would never be saved.
+    if (!turn.hasEndedNormally) this.#dropsLocalResults = true
     this.#updateActivity()
     // Render before the SDK decides whether to send automatically, and again after it has set its status.
     this.#renderMessages()
@@ -307,8 +307,6 @@ export class Tab {
   #watch(running: RunningTurn | undefined): void {
     const channel = this.#saved.state?.channel
     if (running && this.#watched && hasSameContent(running.message, this.#watched.start.message)) return
-    // The SDK sends no decision that the user has made while a response was running. So the user must decide again.
-    if (this.#watched) this.#dropsLocalResults = true
     this.#watched?.close()
     this.#watched = undefined
     if (!running || !channel) return
@@ -325,7 +323,8 @@ export class Tab {
 
     const last = state.messages.at(-1)
     this.chat.messages = state.messages.map((message) => this.#toShown(message, message === last))
-    this.#dropsLocalResults = false
+    // The SDK sends no decision that the user makes during a turn that it does not read. The user must decide again.
+    this.#dropsLocalResults = !this.#own && turnOf(last)?.status === 'running'
     this.#shown = { version: state.version, lastId: last?.id }
   }
 
