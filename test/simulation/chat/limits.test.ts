@@ -3,6 +3,7 @@ import { type Test, test } from 'tap'
 import { turnOf, turnPartType } from '../../../src/ai-sdk/messages.js'
 import { lookupLimits } from '../../../src/ai-sdk/route/notices.js'
 import { saveLimits } from '../../../src/ai-sdk/route/producer.js'
+import { CarillonError } from '../../../src/client/core/errors.js'
 import { Prng } from '../../../src/verify/prng.js'
 import { Backend } from './backend.js'
 import { textOf } from './checker.js'
@@ -89,6 +90,25 @@ test('a session that ends during a turn is shown as an error, and the tabs catch
     return (t) => {
       for (const each of during) t.strictSame(each, ['error', 401])
       for (const messages of after) t.strictSame(messages, site.database.messages)
+    }
+  }, t))
+
+test('a tab whose subscription the nodes have refused shows the error, and follows again after its next load', (t) =>
+  play(async (site, author, watcher) => {
+    const refusal = new CarillonError('forbidden', 'the token does not permit this channel')
+    for (const subscription of site.nodes.subscriptions) subscription.refuse(refusal)
+    await site.clock.pass(3000)
+    const codes = [author, watcher].map(codeOf)
+
+    for (const page of [watcher, author]) {
+      page.act(() => page.chat.sendMessage({ text: 'long' }))
+      await site.clock.pass(120_000)
+    }
+
+    return (t) => {
+      t.strictSame(codes, ['forbidden', 'forbidden'])
+      t.equal(site.database.messages.length, 4)
+      t.strictSame(watcher.chat.messages, site.database.messages)
     }
   }, t))
 

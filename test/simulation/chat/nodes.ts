@@ -1,6 +1,14 @@
 // The nodes of the chat's simulation: the real engine, which decides on retention, TTLs, purges and gaps, behind a client
 // that has only what streams and chats use. Like the real client, it keeps publishes in order, and retries them.
-import type { Bus, BusEvent, HistoryOptions, PublishOptions, SubscribeOptions } from '../../../src/client/public.js'
+import type { CarillonError } from '../../../src/client/core/errors.js'
+import type {
+  Bus,
+  BusEvent,
+  HistoryOptions,
+  PublishOptions,
+  SubscribeOptions,
+  SubscriptionStatus,
+} from '../../../src/client/public.js'
 import { patternName } from '../../../src/core/channels/names.js'
 import { toPublishes } from '../../../src/core/channels/purges.js'
 import type { CoreOptions } from '../../../src/core/options.js'
@@ -219,11 +227,20 @@ class Subscription {
     })
   }
 
+  /** Ends the subscription as the client does after a node has refused it for good. */
+  refuse(error: CarillonError): void {
+    this.#deliver(() => this.#end({ type: 'ended', error }))
+  }
+
   close(): void {
+    this.#end({ type: 'ended' })
+  }
+
+  #end(status: SubscriptionStatus): void {
     if (this.#isClosed) return
     this.#isClosed = true
     this.nodes.subscriptions.delete(this)
-    this.options.onStatus?.({ type: 'ended' })
+    this.options.onStatus?.(status)
     this.#wake()
   }
 
