@@ -36,6 +36,7 @@ export interface Packed {
   readonly checkout: string
   readonly tarball: string
   readonly files: readonly string[]
+  readonly unpackedBytes: number
 }
 
 /** The contents of the published package, built from a copy. Other tests may use `dist`. */
@@ -60,6 +61,7 @@ export const pack = (t: Test): Packed => {
     checkout: folder,
     tarball: join(folder, packed.filename),
     files: packed.files.map((file: { readonly path: string }) => file.path).sort(),
+    unpackedBytes: packed.unpackedSize,
   }
 }
 

@@ -43,6 +43,9 @@ const allowed = [
   /^(LICENSE|package\.json)$/,
 ]
 
+/** The size of the installed package, without its dependencies. It is about 7 MB. */
+const maxUnpackedBytes = 7_400_000
+
 /** Returns the modules that the entry points and the benchmark's load generator import. */
 const findNeededModules = (checkout: string): readonly string[] => {
   const entries = [
@@ -107,7 +110,7 @@ export const wrong = createNode({ listen: 1 })
 `
 
 test('the package, as it would be published', async (t) => {
-  const { checkout, tarball, files } = pack(t)
+  const { checkout, tarball, files, unpackedBytes } = pack(t)
 
   await t.test('the package has the needed files, and few others', (t) => {
     t.strictSame(
@@ -123,7 +126,7 @@ test('the package, as it would be published', async (t) => {
       findNeededModules(checkout).filter((file) => !files.includes(file)),
       [],
     )
-    compare(t, files.length, '<=', 650)
+    compare(t, unpackedBytes, '<=', maxUnpackedBytes)
     t.end()
   })
 
