@@ -115,13 +115,26 @@ const bundleExecutable = async () => {
   )
 }
 
+/**
+ * Leaves presence and watchers out of the client library. The status page only subscribes, but a bundler cannot tell
+ * which methods of a class are unused.
+ */
+const withoutPresenceAndWatchers = {
+  name: 'without-presence-and-watchers',
+  setup(plugin) {
+    plugin.onLoad({ filter: /src[\\/]client[\\/](presence|occupancy)\.ts$/ }, () => ({ contents: '', loader: 'empty' }))
+  },
+}
+
 const bundleForBrowsers = async () => {
   const options = { bundle: true, minify: true, target: 'es2022' }
   const client = { entryPoints: ['src/client/browser.ts'], format: 'esm', outfile: 'dist/client/carillon.js' }
   await emit({ ...options, ...client })
-  const names = ['page', 'example'].flatMap((name) => ['ts', 'css', 'html'].map((type) => `${name}.${type}`))
-  const entryPoints = [...names, 'report.css'].map((name) => join(pages, name))
-  await emit({ ...options, entryPoints, loader: { '.html': 'copy' }, outdir: 'dist/page' })
+
+  const pageOptions = { ...options, loader: { '.html': 'copy' }, outdir: 'dist/page' }
+  const names = ['page.css', 'page.html', 'example.ts', 'example.css', 'example.html', 'report.css']
+  await emit({ ...pageOptions, entryPoints: names.map((name) => join(pages, name)) })
+  await emit({ ...pageOptions, entryPoints: [join(pages, 'page.ts')], plugins: [withoutPresenceAndWatchers] })
 }
 
 const declareTypes = () => {
