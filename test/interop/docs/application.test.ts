@@ -123,7 +123,8 @@ test('two users get everything once, while tokens expire and a node is stopped a
   const status = await View.open(browser, `http://${address}`)
   await status.page.getByLabel('API key').fill(printedKey)
   await status.page.keyboard.press('Enter')
-  await status.page.getByRole('link', { name: 'Live demo' }).click()
+  // The link moves down when the status appears. A click could begin on the link and end on a chart.
+  await status.page.getByRole('link', { name: 'Live demo' }).press('Enter')
   const stop = status.page.getByRole('region', { name: 'Ann', exact: true }).getByRole('button', { name: 'Stop' })
   await stop.click()
   await status.shows('.person h3 + p', /^Reconnected/)
