@@ -26,7 +26,10 @@ export interface SendRequest extends SdkRequest {
   readonly body?: object | undefined
 }
 
-/** A stop is requested again after this long, because a restart of all nodes may have lost it. */
+/**
+ * If a response is still running this long after the user has stopped it, the tab asks the route to stop it again. The
+ * first request may have been lost in a restart of all nodes.
+ */
 export const repeatStopMs = 10_000
 
 /** What the user sees, as far as a change depends on it. The version is undefined until the saved chat is shown. */

@@ -161,7 +161,10 @@ export class OccupancyTable {
     for (const old of listings) this.#update(old, (all) => all.toSpliced(all.indexOf(old), 1))
   }
 
-  /** Replaces the listings of one name by the result of `change`. Empty buckets and scopes are removed. */
+  /**
+   * Replaces the table's entries for one channel or user by the result of `change`. A hash bucket or a scope that this
+   * leaves empty is removed.
+   */
   #update({ scope, name }: Listing, change: (all: readonly Listing[]) => readonly Listing[]): void {
     const index = hash(name) % bucketCount
     const buckets = this.#scopes.get(scope) ?? new Map<number, Bucket>()
