@@ -35,7 +35,7 @@ EXPOSE 7400 7500
 STOPSIGNAL SIGTERM
 # `carillon health` reads the port and TLS settings from the node's flags, environment variables and config file.
 # Each check starts Node.js, which takes about 0.2 s of CPU time, so checks are rare. Docker 27 and later check every
-# 5 s until the first success within the start period.
-HEALTHCHECK --interval=60s --timeout=5s --start-period=60s --retries=2 CMD ["carillon", "health"]
+# 5 s until the first success within the start period, in which a joining node copies the retained messages.
+HEALTHCHECK --interval=60s --timeout=5s --start-period=5m --retries=2 CMD ["carillon", "health"]
 ENTRYPOINT ["carillon"]
 CMD ["start"]

@@ -22,12 +22,12 @@ x-node: &node
   image: carillon
   build: .
   restart: unless-stopped
-  # Longer than --drain-timeout (10 s), so that a stopping node can finish its publishes.
-  stop_grace_period: 30s
+  # A stop takes up to --drain-timeout (10 s). The last node also waits until a joining node has copied its messages.
+  stop_grace_period: 60s
   read_only: true
   cap_drop: [ALL]
   security_opt: [no-new-privileges:true]
-  # A node lowers its own limits to fit this memory limit.
+  # A node fits its limits to this memory: 10,800 users and a million messages. See docs/operations/sizing.md.
   mem_limit: 1g
   ulimits:
     nofile: 65536

@@ -131,7 +131,7 @@ spec:
       # Otherwise Kubernetes sets variables such as CARILLON_PORT for the Service.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 150
       securityContext:
         fsGroup: 1000
         fsGroupChangePolicy: OnRootMismatch
@@ -239,10 +239,10 @@ spec:
               exec: { command: [sleep, "5"] }
           resources:
             limits:
-              memory: 1Gi
+              memory: 3Gi
             requests:
               cpu: 250m
-              memory: 512Mi
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

@@ -243,6 +243,21 @@ const checkFailover = ({ name, gauges: { failover_shortfall: count = 0 } }: Doct
   return count > 0 ? [warning(`${risk} ${advice}`)] : []
 }
 
+/** Says how many users and messages fit into each node. Nodes with the same capacity share one finding. */
+const describeCapacities = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const format = (count: number): string => count.toLocaleString('en-US')
+  const namesByText = new Map<string, readonly string[]>()
+  for (const { name, capacity } of reports) {
+    if (!capacity) continue
+    const { users, messages, messages_with_all_users: fewest, raise_users, raise_messages } = capacity
+    const withUsers = fewest < messages ? ` (${format(fewest)} with all users connected)` : ''
+    const figures = `${format(users)} users and ${format(messages)} messages of 200 bytes${withUsers}.`
+    const text = `${figures} For more users, raise ${raise_users}. For more messages, raise ${raise_messages}.`
+    namesByText.set(text, [...(namesByText.get(text) ?? []), name])
+  }
+  return [...namesByText].map(([text, names]) => ok(`Capacity per node (${names.toSorted().join(', ')}): ${text}`))
+}
+
 /** The doctor warns when this fraction of a storage quota is used, as does the alert CarillonQuotaNearlyFull. */
 const quotaWarningUsage = 0.75
 
@@ -398,6 +413,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     ...reports.flatMap(checkFailover),
     ...reports.flatMap(checkQuotas),
     ...checkVersions(reports),
+    ...describeCapacities(reports),
     ...checkSecrets(reports),
     ...all.flatMap((each) => (each instanceof CarillonError || separate.length > 0 ? [] : checkReplicas(each))),
     ...reports.flatMap(({ skew }) => (skew ? warning(skew) : [])).slice(0, 1),

@@ -6,6 +6,7 @@ import type { Options } from '../config/options.js'
 import { asArguments, asVariables, clusterOptions, toVariableName } from '../config/sources.js'
 import type { Status } from '../core/status.js'
 import { LocalCluster, type NodePlan } from '../node/local-cluster.js'
+import { localNodesVariable } from '../node/process-memory.js'
 import { freePort } from '../runtime/listening.js'
 import { execArgvOfNode } from '../runtime/supervised-process.js'
 import { missing } from '../shared/missing.js'
@@ -98,7 +99,7 @@ export const plansFor = (
   given: Partial<Options>,
   { env: inherited = process.env, program = startProgram, proxyPortOf }: PlanOptions = {},
 ): readonly NodePlan[] => {
-  const env = environmentFor(given, inherited)
+  const env = { ...environmentFor(given, inherited), [localNodesVariable]: `${placements.length}` }
   const members = placements.filter(({ observes }) => !observes)
   const directAddress = ({ peerPort }: LocalPlacement): string => `${host}:${peerPort}`
   const address = (placement: LocalPlacement): string =>

@@ -7,6 +7,7 @@ import { type GivenFlags, givenOptions, unreadableFile } from '../config/sources
 import { resolveOptions } from '../config/validate.js'
 import { startNode } from '../node/create-node.js'
 import type { NodeRuntime } from '../node/node.js'
+import { containerLimit } from '../node/process-memory.js'
 import { startWorker } from '../node/worker.js'
 import type { Workers } from '../node/workers.js'
 import { messageOf } from '../runtime/error-message.js'
@@ -68,9 +69,16 @@ interface RunningNode {
  */
 const markingFlag = '--incremental-marking-soft-trigger=80'
 
+/**
+ * A V8 flag that limits the garbage on the heap to what the memory budget allows for. By default, V8 lets the heap grow
+ * to up to four times its live size, because it does not know that messages occupy the rest of the container.
+ */
+const growthFlag = '--heap-growing-percent=40'
+
 /** Starts either a node with all its processes or, if this process is a worker, only that worker. */
 const create = async (flags: StartFlags, startSingleNode: StartFunction): Promise<RunningNode> => {
   setFlagsFromString(markingFlag)
+  if (containerLimit() !== undefined) setFlagsFromString(growthFlag)
   try {
     if (flags.asWorker) return await startWorker()
     const given = givenOptions(flags, process.env)

@@ -98,6 +98,7 @@ const coreLimitsFor = (options: Options): CoreOptions => ({
   presenceTimeoutMs: presenceTimeoutMsOf(options),
   presenceGraceMs: toMs(options.presenceGrace),
   retentionMs: toMs(options.retentionSeconds),
+  retentionBytes: options.retentionBytes || coreDefaults.retentionBytes,
   jetStreamRetentionMs: toMs(options.jetstreamRetentionSeconds),
   subscribersMax: Math.max(coreDefaults.subscribersMax, options.maxConnections),
 })

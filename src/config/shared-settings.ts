@@ -2,6 +2,7 @@
 // digest of each setting to the other nodes (`NodeInfo.settings`), and warns if their digests differ from its own.
 import { createHash } from 'node:crypto'
 import type { Secrets } from '../auth/secrets.js'
+import { coreDefaults } from '../core/options.js'
 import type { Options } from './options.js'
 
 /**
@@ -90,7 +91,8 @@ const sharedSettings: readonly SharedSetting[] = [
   ...authSettings,
   { name: '--retention-seconds', read: ({ retentionSeconds }) => retentionSeconds },
   { name: '--retention-count', read: ({ retentionCount }) => retentionCount },
-  { name: '--retention-bytes', read: ({ retentionBytes }) => retentionBytes },
+  // The default follows each node's container, so it may differ. It has the digest of earlier releases' default.
+  { name: '--retention-bytes', read: ({ retentionBytes }) => retentionBytes || coreDefaults.retentionBytes },
   { name: '--channel-retention', read: ({ channelRetention }) => channelRetention },
   { name: '--max-message-bytes', read: ({ maxMessageBytes }) => maxMessageBytes },
   { name: '--quorum', read: ({ observe, quorum }) => (observe.length > 0 ? undefined : quorum) },

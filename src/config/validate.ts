@@ -346,9 +346,9 @@ const refuseContradictions = (options: Options): void => {
       `must be 0, or at least retentionSeconds, which is ${retentionSeconds}; it is ${keptSeconds}`,
     )
   // `maxBatchBytes` and `retentionBytes` must each be at least `maxMessageBytes`, so that the largest allowed message
-  // can be published and retained.
+  // can be published and retained. A `retentionBytes` of 0 is chosen by the node.
   for (const name of ['maxBatchBytes', 'retentionBytes'] as const)
-    if (options[name] < options.maxMessageBytes)
+    if (options[name] > 0 && options[name] < options.maxMessageBytes)
       refuse(name, `must not be less than maxMessageBytes, which is ${options.maxMessageBytes}; it is ${options[name]}`)
 }
 

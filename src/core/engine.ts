@@ -20,11 +20,11 @@ import {
 import type { Purges } from './channels/purges.js'
 import type { Revocations } from './channels/revocations.js'
 import type { SavedState } from './channels/saved-state.js'
-import { type Holding, Usage } from './channels/usage.js'
+import { costs, type Holding, Usage } from './channels/usage.js'
+import { freeUnusedMemory } from './log/arena.js'
 import { joinMessages } from './log/block.js'
 import type { Now } from './log/lamport-order.js'
 import { makeNodeId, type NodeId } from './log/node-id.js'
-import { slabBytes } from './log/record-store.js'
 import { OccupancyTracker } from './occupancy/tracker.js'
 import type { CoreOptions } from './options.js'
 import { Leases } from './presence/leases.js'
@@ -32,7 +32,7 @@ import { OwnPublishes } from './presence/own-publishes.js'
 import { Rooms } from './presence/rooms.js'
 import type { LeaseSource, LogContext, ReplicatedLog } from './replicated-log.js'
 import { Results } from './results.js'
-import type { Status } from './status.js'
+import type { CoreMemory, Status } from './status.js'
 import type { Effect, Input, Membership, Publish, Subscribe } from './step.js'
 
 /**
@@ -121,6 +121,11 @@ export class Engine {
     return this.#results.work + this.#usage.eviction.work
   }
 
+  /** The current limit on retained messages, in bytes. The input `retain` changes it. */
+  get retentionLimit(): number {
+    return this.#usage.eviction.bytesMax
+  }
+
   /** After the input `leave`, true once the other nodes no longer need this node's acknowledgements. */
   get hasLeft(): boolean {
     return this.#log.hasLeft
@@ -140,6 +145,7 @@ export class Engine {
    * inconsistent, so `step` must not be called again.
    */
   step(input: Input, now: Now): readonly Effect[] {
+    freeUnusedMemory()
     this.#effects = nothing
     this.#results.begin(now.ms, this.#options)
     this.#usage.eviction.work = 0
@@ -183,6 +189,9 @@ export class Engine {
       case 'tick':
         log.take(input)
         this.#tick(nowMs)
+        break
+      case 'retain':
+        this.#usage.eviction.limitTo(input.bytes)
         break
       case 'drain':
         // This is the last chance to write the heartbeat `stopped`, because a draining log refuses all publishes.
@@ -346,6 +355,23 @@ export class Engine {
     for (const publish of this.#ownPublishes.take()) this.#log.publish(publish)
   }
 
+  /** Returns the memory that the core holds, from which the node computes the input `retain`. */
+  measureMemory(): CoreMemory {
+    const { memory, eviction, budgets } = this.#usage
+    const { stores, staging } = this.#log
+    const recordStores = stores.map(({ orderedLog }) => orderedLog.records).concat(staging?.records ?? [])
+    const messages = stores.reduce((sum, { channels }) => sum + channels.count, 0)
+    // The tables already include `costs.message`. The remaining heap holds attributes and publishers' accounts.
+    const extraHeapBytes = Math.max(0, eviction.total.heap - messages * costs.message)
+    return {
+      retainedBytes: eviction.total.bytes,
+      tableBytes: recordStores.reduce((sum, { tableBytes }) => sum + tableBytes, 0),
+      contentBytes: recordStores.reduce((sum, { arena }) => sum + arena.residentBytes, extraHeapBytes),
+      clientBytes: memory.used + (budgets.keys.used + budgets.producers.used) * costs.keyHeap,
+      heavyUserBytes: Math.min(memory.used, memory.heldByHeavyUsers),
+    }
+  }
+
   /** Returns the node's state, counters and gauges, for `/cluster` and the metrics. */
   status(now: Now): Status {
     const { counters, gauges, ...state } = this.#log.status(now)
@@ -369,8 +395,8 @@ export class Engine {
     const { subscriptions, memory, eviction, budgets, memoryCapacity, subscribers } = this.#usage
     const kept = { subscriptions: subscriptions.used, memory_bytes: memory.used + eviction.total.heap }
     const capacities = { capacity_memory: memoryCapacity, capacity_subscribers: subscribers.leastCapacity }
-    const { maxMemory, maxChannels, retentionBytes } = this.#options
-    const limits = { max_memory: maxMemory, max_channels: maxChannels, max_retained_bytes: retentionBytes }
+    const { maxMemory, maxChannels } = this.#options
+    const limits = { max_memory: maxMemory, max_channels: maxChannels, max_retained_bytes: eviction.bytesMax }
     const dedupKeys = { keys: budgets.keys.dedupRecords, producers: budgets.producers.dedupRecords }
 
     const gauges = {
@@ -393,7 +419,7 @@ export class Engine {
       gauges.channels += channels.size
       gauges.retained_messages += channels.count
       gauges.retained_bytes += channels.bytes
-      gauges.record_table_bytes += channels.orderedLog.records.size * slabBytes
+      gauges.record_table_bytes += channels.orderedLog.records.tableBytes
       gauges.last_values_usage = Math.max(gauges.last_values_usage, channels.lastValues.usage)
     }
     return gauges

@@ -82,7 +82,10 @@ export const coreDefaults = {
    * the channel's retention rule has an age. 0 means that `retentionMs` applies.
    */
   jetStreamRetentionMs: 0,
+  /** The most bytes of messages that are retained. The input `retain` lowers it while other things need the memory. */
   retentionBytes: 256 * 2 ** 20,
+  /** Limits the quota for last values, which is otherwise as large as `retentionBytes`. */
+  lastValueBytesMax: Number.POSITIVE_INFINITY,
   /**
    * Publishes are refused while more than this many bytes of messages wait for acknowledgement by the other members.
    */
@@ -94,6 +97,8 @@ export const coreDefaults = {
   queueMax: 10_000,
   /** The heap memory that channels and subscribers may use before new ones are refused. 0 means no limit. */
   maxMemory: 0,
+  /** A user who is charged this much of `maxMemory` may not subscribe to more. */
+  userMemoryMax: Number.POSITIVE_INFINITY,
   subscribersMax: 100_000,
   /** The maximum number of subscriptions, where each waiting subscriber counts once for each of its channels. */
   subscriptionsMax: 10_000_000,

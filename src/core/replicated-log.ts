@@ -7,6 +7,7 @@ import type { Usage } from './channels/usage.js'
 import type { MessageStore } from './delivery/message-store.js'
 import type { Now } from './log/lamport-order.js'
 import type { NodeId } from './log/node-id.js'
+import type { RecordStore } from './log/record-store.js'
 import type { CoreOptions } from './options.js'
 import type { LeaseCopy } from './presence/leases.js'
 import type { Results } from './results.js'
@@ -17,6 +18,8 @@ import type { Input, Publish, Subscribe, Subscriber } from './step.js'
 export interface ReplicatedLog {
   /** The message stores of this node. The mesh has one store, and JetStream has one store for each tenant. */
   readonly stores: readonly MessageStore[]
+  /** The records that were copied from other nodes, and have not entered a store yet. JetStream has none. */
+  readonly staging?: { readonly records: RecordStore }
   /** The last values that the state file saves and restores. Undefined unless this node is a member of the mesh. */
   readonly durable: SavedState | undefined
   /** Why the node is not ready, or undefined if it is ready. */
@@ -90,8 +93,8 @@ export interface LogContext {
   readonly resume: (request: Subscribe) => void
 }
 
-/** The inputs that do not come from a client's request. */
-export type LogInput = Exclude<Input, { readonly type: 'publish' | 'subscribe' | 'cancel' }>
+/** The inputs that the log handles, apart from clients' requests. */
+export type LogInput = Exclude<Input, { readonly type: 'publish' | 'subscribe' | 'cancel' | 'retain' }>
 
 /**
  * The part of the node's status that the replicated log reports. Its counters and gauges are added to those of the

@@ -190,3 +190,17 @@ export interface HistogramData {
   readonly counts: readonly number[]
   readonly sum: number
 }
+
+/** The memory that the core holds, on the heap and outside it, in bytes. */
+export interface CoreMemory {
+  /** What the retained messages are charged against the retention limit. */
+  readonly retainedBytes: number
+  /** The tables of all stored and staged records, including their free rows and indexes. */
+  readonly tableBytes: number
+  /** All other memory of those records: payloads, the unused space between payloads, and attributes. */
+  readonly contentBytes: number
+  /** Subscribers, channels and dedup keys. */
+  readonly clientBytes: number
+  /** The part of `clientBytes` that heavy users are charged. */
+  readonly heavyUserBytes: number
+}

@@ -174,6 +174,8 @@ export type Input =
    * does no harm.
    */
   | { readonly type: 'tick' }
+  /** Sets how many bytes of messages fit into the free memory. See `Eviction.limitTo`. */
+  | { readonly type: 'retain'; readonly bytes: number }
   /**
    * The node is stopping: it accepts no new requests, finishes pending publishes, and ends the fraction `share` of its
    * polls and push subscriptions (default: all).

@@ -126,6 +126,7 @@ export abstract class BaseRequest implements ResultHandler {
   assignConnection(): void {
     const isAuthenticated = this.identity !== anonymous || !this.context.authenticator
     this.connection.charges.assign(this.principal, isAuthenticated)
+    if (isAuthenticated) this.connection.assignMemory(this.memoryPrincipal)
   }
 
   /** Runs `work` immediately and returns true, or returns false if the node is busy and the work must be queued. */

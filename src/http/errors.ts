@@ -115,6 +115,10 @@ export const requestMemoryFull = createErrorResponse('overloaded', 'the memory f
   limit: 'request_memory',
 })
 
+export const connectionMemoryFull = createErrorResponse('overloaded', 'the memory for connections is full', {
+  limit: 'connection_memory',
+})
+
 /**
  * Creates the response for a caught error. Any error other than a NodeError is a bug, whose details are hidden from the
  * client.

@@ -130,6 +130,12 @@ export const httpDefaults = {
   /** The maximum number of open connections. Further connections get status 503. */
   maxConnections: 48_000,
   /**
+   * The limits of `ConnectionMemory`, which a node derives from its memory. While the port has `maxUserConnections`
+   * user connections, a request on a new connection gets status 503.
+   */
+  maxUserConnections: Number.POSITIVE_INFINITY,
+  connectionReserveBytes: Number.POSITIVE_INFINITY,
+  /**
    * The maximum number of open connections from one address. Further connections get status 503. Behind a trusted
    * proxy, it limits the connections of a forwarded address that have not shown a valid token.
    */

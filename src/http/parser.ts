@@ -3,6 +3,7 @@
 import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Server } from 'node:http'
 import { Duplex } from 'node:stream'
 import { NodeError } from '../shared/errors.js'
+import { connectionCosts } from './connections/memory.js'
 import type { HttpOptions } from './limits.js'
 
 /** The request line and the headers of an HTTP request. */
@@ -140,14 +141,23 @@ export class RequestParser extends Duplex {
   fault: NodeError | undefined
   request: IncomingMessage | undefined
   #emptyLines = 0
+  #fedBytes = 0
 
   /**
    * Creates a parser for one HTTP request. `server` is the node:http server that does the parsing, and must come from
    * `createParserServer`.
    */
-  constructor(server: Server) {
+  constructor(
+    server: Server,
+    private readonly maxHeaderBytes: number,
+  ) {
     super()
     server.emit('connection', this)
+  }
+
+  /** The memory of this parser. node:http holds an incomplete head up to twice, but does not hold a body. */
+  get bytes(): number {
+    return connectionCosts.parser + 2 * Math.min(this.#fedBytes, this.maxHeaderBytes)
   }
 
   override _read(): void {}
@@ -165,6 +175,7 @@ export class RequestParser extends Duplex {
       if (this.#emptyLines > emptyLinesMax)
         this.fault = new NodeError('too_large', 'the body has too many empty lines: send it with Content-Length')
     }
+    this.#fedBytes += end - at
     this.emit('data', bytes.subarray(at, end))
     return end
   }

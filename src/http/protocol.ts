@@ -99,6 +99,10 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
     return this.request?.missingBytes === 0
   }
 
+  get parserBytes(): number {
+    return this.#parser?.bytes ?? 0
+  }
+
   get isIdle(): boolean {
     return !this.request && !this.#parser && !this.connection.hasInput
   }
@@ -329,7 +333,7 @@ export class HttpProtocol implements ConnectionHandler, Sheddable {
       return at + upgrade.size
     }
 
-    this.#parser = new RequestParser(this.context.parserServer)
+    this.#parser = new RequestParser(this.context.parserServer, this.context.requests.options.maxHeaderBytes)
     return this.#parse(this.#parser, bytes, at, size)
   }
 

@@ -21,6 +21,7 @@ import { PublishRate } from './access/publish-rate.js'
 import { Inbound } from './connections/body.js'
 import { type Connection, Connections } from './connections/connection.js'
 import { Handshakes } from './connections/handshakes.js'
+import { ConnectionMemory } from './connections/memory.js'
 import { Counters } from './counters.js'
 import { type ErrorResponse, toErrorResponse } from './errors.js'
 import { FastPath } from './fast-path.js'
@@ -91,7 +92,15 @@ export class HttpServer {
     const workQueue = new WorkQueue(options)
     const trustedProxies = new TrustedProxies(options)
     const cors = new Cors(options.corsOrigins, node, !privateCounters)
-    this.connections = new Connections(options, counters, workQueue, trustedProxies, authenticator !== undefined)
+    const memory = new ConnectionMemory(options, tls !== undefined)
+    this.connections = new Connections(
+      options,
+      counters,
+      workQueue,
+      trustedProxies,
+      authenticator !== undefined,
+      memory,
+    )
 
     const context: RequestContext = {
       node,
@@ -117,8 +126,8 @@ export class HttpServer {
       parserServer: createParserServer(options),
     }
 
-    if (tls) this.#handshakes = new Handshakes(tls, context)
-    this.#server = createServer(socketOptions(options), (socket) => this.#accept(socket, this.#handshakes))
+    if (tls) this.#handshakes = new Handshakes(tls, context, memory)
+    this.#server = createServer(this.#socketOptions, (socket) => this.#accept(socket, this.#handshakes))
     // Accepting fails when the process has no free file descriptors. Log that, and keep serving the existing
     // connections.
     this.#server.on('error', (error) => {
@@ -138,8 +147,19 @@ export class HttpServer {
     this.usesInternals = mayUseInternals && acceptBufferedSockets(server, options.keepAliveTimeoutMs)
 
     const { port } = server.address() as AddressInfo
-    this.#otherServers = await listenToo(server, others, { ...wanted, port }, socketOptions(options))
+    this.#otherServers = await listenToo(server, others, { ...wanted, port }, this.#socketOptions)
     return port
+  }
+
+  get #socketOptions() {
+    return {
+      allowHalfOpen: true,
+      noDelay: true,
+      keepAlive: true,
+      keepAliveInitialDelay: this.context.options.keepAliveTimeoutMs,
+      // A socket that waits for its TLS handshake stops after its first read, so its memory is known and cannot grow.
+      ...(this.#handshakes && { highWaterMark: 1 }),
+    }
   }
 
   get isListening(): boolean {
@@ -378,10 +398,3 @@ const pickOldest = (subscribers: readonly (PushConnection | HttpProtocol)[], cou
   const movable = subscribers.filter(({ canMove }) => canMove)
   return movable.sort((a, b) => a.openedMs - b.openedMs).slice(0, count)
 }
-
-const socketOptions = ({ keepAliveTimeoutMs }: HttpOptions) => ({
-  allowHalfOpen: true,
-  noDelay: true,
-  keepAlive: true,
-  keepAliveInitialDelay: keepAliveTimeoutMs,
-})

@@ -19,6 +19,7 @@ import { type Address, isLoopback } from '../runtime/address.js'
 import { resolveAddresses } from '../runtime/listening.js'
 import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
+import type { PortMemory } from './memory-budget.js'
 
 export interface ClientPortOptions extends AdminParts, Omit<HttpServerOptions, 'privateCounters'> {
   /** The options of the node's core, which say how long each channel retains its messages. */
@@ -113,6 +114,12 @@ export class ClientPort {
     await Promise.all([this.server.close(graceMs), ...this.#privatePorts.map(({ server }) => server.close(0))])
   }
 
+  /** Returns the memory that the client port holds. */
+  measureMemory(): PortMemory {
+    const { connections, context } = this.server
+    return { userBytes: connections.memory.userBytes, transitBytes: context.inbound.bytes + connections.unsent.used }
+  }
+
   /** Returns the counters of the port, of its push connections and of the authenticator, for the node's status. */
   counters(): Numbers {
     const { context, connections, pushRegistry } = this.server
@@ -141,6 +148,7 @@ export class ClientPort {
     const capacities = {
       streaming_connections: pushRegistry.capacity,
       connections: connectionCapacity,
+      connection_memory: connections.memory.userCapacity,
       memory: capacity_memory,
       subscribers: capacity_subscribers,
     }

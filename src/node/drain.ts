@@ -24,16 +24,25 @@ export const releaseMs = 2000
  */
 export const noticeMs = 1500
 
+/**
+ * How much longer than `--drain-timeout` the last member waits for a joining node, for each retained message. That is
+ * 25 s for a million messages, about twice what copying them takes on a 2 GHz core.
+ */
+export const copyMsPerMessage = 0.025
+
 const incompleteHandover =
   'the last member stops before a joining node has copied its messages, so they are lost: wait until the new node is ready, or raise --drain-timeout'
 
 /**
  * Delays the shutdown until a joining node has copied the retained messages, if this node is the last member that has
- * them.
+ * them. Resolves with the milliseconds by which a large history has extended the drain timeout.
  */
-export const handOver = async (node: NodeHandle, limitMs: number): Promise<void> => {
-  await waitUntil(() => !isOnlySource(node), limitMs)
+export const handOver = async (node: NodeHandle, limitMs: number): Promise<number> => {
+  const startMs = performance.now()
+  const copyMs = (node.status().gauges['retained_messages'] ?? 0) * copyMsPerMessage
+  await waitUntil(() => !isOnlySource(node), limitMs + copyMs)
   if (isOnlySource(node)) node.report({ event: 'handover_incomplete', detail: { reason: incompleteHandover } })
+  return Math.min(copyMs, performance.now() - startMs)
 }
 
 /**

@@ -246,7 +246,7 @@ export const createNode = async <Channels extends object = AnyChannels>(
   let inner: InnerNode | undefined
   try {
     const resolved = resolveEmbeddedOptions(given, options)
-    inner = await Client.detach(() => startWith(resolved, { authenticate, logger, onChange }))
+    inner = await Client.detach(() => startWith(resolved, { authenticate, logger, onChange, isEmbedded: true }))
     checkTenant(tenant ?? 'main', inner.http.server.context.options)
     return new EmbeddedNode<Channels>(inner, changes, { ...inProcessOptions, tenant, publishTimeoutMs, onError })
   } catch (error) {

@@ -1,112 +1,266 @@
-// Lowers a node's memory limits at start-up so that together they fit the memory that the process really has, for
-// example in a container.
-import { totalmem } from 'node:os'
-import { getHeapStatistics } from 'node:v8'
+// Divides the memory of a process among everything that clients can make it hold. `README.md` has the rules.
+//
+// At start-up, the budget lowers each limit to its share of the memory. What the fixed shares leave is the *shared
+// memory*. Users, channels and dedup keys take what they need of it, and retained messages get the rest.
 import type { Limits } from '../config/limits.js'
-import { costs } from '../core/channels/usage.js'
+import { costs, messageShare } from '../core/channels/usage.js'
+import { recordOverhead } from '../core/log/block.js'
+import type { CoreOptions } from '../core/options.js'
+import type { CoreMemory } from '../core/status.js'
+import { connectionCosts } from '../http/connections/memory.js'
+import type { HttpOptions } from '../http/limits.js'
 import type { Report } from '../shared/report.js'
-
-/** Memory that this process may use, in bytes. */
-export interface ProcessMemory {
-  /** The part of the memory that long-lived JavaScript objects may take: V8's old space. */
-  readonly heapBytes: number
-  readonly totalBytes: number
-}
-
-/**
- * Returns the size of V8's old space: the value of `--max-old-space-size` if it is given, and otherwise an estimate.
- * The estimate subtracts 48 MiB from V8's heap limit for the young generation, whose real size depends on the version
- * (48 MiB in Node.js 20, 96 MiB in 26).
- */
-const oldSpaceBytes = (): number => {
-  const flags = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ')
-  const givenMib = Number([...flags.matchAll(/--max[-_]old[-_]space[-_]size=(\d+)/g)].at(-1)?.[1])
-  return givenMib > 0 ? givenMib * 2 ** 20 : getHeapStatistics().heap_size_limit - 48 * 2 ** 20
-}
-
-/**
- * Returns the memory that this process may use, if `processes` processes of one node share the machine or container.
- */
-export const processMemory = (processes = 1): ProcessMemory => {
-  // Outside a container, `constrainedMemory` returns 0, undefined or a huge number, depending on the version of
-  // Node.js.
-  const container = process.constrainedMemory() || Number.POSITIVE_INFINITY
-  return { heapBytes: oldSpaceBytes(), totalBytes: Math.min(container, totalmem()) / processes }
-}
+import type { ProcessMemory } from './process-memory.js'
 
 const mib = 2 ** 20
-/** The memory outside the JavaScript heap that a node's process needs even without clients or messages. */
-const ownBytes = 64 * mib
+
+/** The fraction of the memory that the process may fill. The rest is for the kernel's socket buffers. */
+export const usableShare = 0.9
 
 /**
- * For each memory limit, the largest fraction of the JavaScript heap that it may be set to. The rest of the heap is for
- * requests in progress and for garbage. `unacknowledged` is the limit on published messages that the cluster or
- * JetStream has not accepted yet.
+ * What Node.js itself takes under load: its code, the young generation, and buffers that await garbage collection. In a
+ * small container these are smaller too, so at most `share` of the memory is set aside.
+ */
+const runtime = { bytes: 192 * mib, share: 0.6 }
+
+/**
+ * The fixed shares, as fractions of the memory that Node.js leaves.
+ * - `inbound`: request bodies that are still arriving.
+ * - `outbound`: responses that clients have not read.
+ * - `unacknowledged`: published messages that the cluster or JetStream has not accepted yet.
+ * - `heavyUser`: the subscriptions of one user.
+ * - `connections`, `tlsConnections`: the reserve of `ConnectionMemory`.
+ */
+const fixedShares = {
+  inbound: 0.04,
+  outbound: 0.04,
+  unacknowledged: 0.04,
+  heavyUser: 0.08,
+  connections: 0.1,
+  tlsConnections: 0.14,
+}
+
+/**
+ * For each limit, the largest fraction of the JavaScript heap that it may be set to. The rest of the heap is for
+ * requests in progress and for garbage.
  */
 const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connections: 0.3 }
+
+/** The retention that does not yield to users: 256 MiB, or this share of a smaller container. */
+const protectedRetention = { bytes: 256 * mib, share: 0.25 }
+
+/** With TLS, users get at least this fraction of the shared memory, however small the container is. */
+const leastUserShare = 0.4
+
 /**
  * When the total connection limit is lowered, the limit per client address is lowered with it, but not below this
  * fraction of the total.
  */
 const addressShare = 0.25
-/**
- * For each memory limit, the largest fraction of the process's off-heap memory that it may be set to. Retained messages
- * are stored off the heap.
- */
-const outsideShares = { retention: 0.6, inbound: 0.2, unacknowledged: 0.15 }
 
-export interface MemoryBudget {
-  readonly limits: Limits
-  /** A log entry that lists the lowered limits, or undefined if all limits fit the memory. */
-  readonly report: Report | undefined
+/** The user and the message for which `Capacity` is given. A user has one connection and a private channel. */
+const typical = { userBytes: costs.subscriber + costs.channel + 500, payloadBytes: 200, channelBytes: 10 }
+
+export interface BudgetOptions extends ProcessMemory {
+  readonly hasTls?: boolean
+  /** True if messages may use all memory that is free, instead of `retentionBytes`. */
+  readonly retainsAll?: boolean
+  /** The number of the node's processes that serve clients. Default: 1. */
+  readonly servingProcesses?: number
 }
 
-/** Returns the limits, lowered where necessary to fit the memory of this process. */
-export const fitToMemory = (limits: Limits, { heapBytes, totalBytes }: ProcessMemory): MemoryBudget => {
-  const heap = Math.min(heapBytes, totalBytes / 2)
-  const outside = Math.max(0, totalBytes - heap - ownBytes)
-  const { core, http } = limits
-  const lowered: string[] = []
+/** The memory of the client port, in bytes. */
+export interface PortMemory {
+  /** See `ConnectionMemory.userBytes`. */
+  readonly userBytes: number
+  /** The request bodies that are still arriving, and the responses that clients have not read. */
+  readonly transitBytes: number
+}
+
+/** How much fits into a node. Each `raise_` field names the setting that limits the figure before it. */
+export type Capacity = {
+  /** Users of one tenant, each with one streaming connection and one private channel. */
+  readonly users: number
+  readonly raise_users: string
+  /** Retained messages of 200 bytes, without users and with the number of `users`. */
+  readonly messages: number
+  readonly messages_with_all_users: number
+  readonly raise_messages: string
+}
+
+const settings = {
+  memory: 'the memory limit',
+  heap: 'the heap size (--max-old-space-size in NODE_OPTIONS)',
+}
+
+export class MemoryBudget {
+  /** The given limits, lowered where necessary. */
+  readonly limits: Limits
+  readonly #lowered: string[] = []
+  readonly #heapBytes: number
+  /** The memory that Node.js leaves for messages and clients. */
+  readonly #availableBytes: number
+  /** The part of `#availableBytes` that the fixed shares leave. */
+  readonly #sharedBytes: number
+  readonly #protectedBytes: number
+  /** The memory of a typical user, including its connection. */
+  readonly #userBytes: number
+  #peakTableBytes = 0
+
+  constructor(
+    private readonly given: Limits,
+    private readonly options: BudgetOptions,
+  ) {
+    const { heapBytes, totalBytes, hasTls } = options
+    this.#heapBytes = Math.min(heapBytes, totalBytes / 2)
+    this.#availableBytes = totalBytes * usableShare - Math.min(runtime.bytes, totalBytes * runtime.share)
+    this.#protectedBytes = Math.min(protectedRetention.bytes, totalBytes * protectedRetention.share)
+    this.#userBytes = typical.userBytes + (hasTls ? connectionCosts.tls : connectionCosts.plain)
+
+    const fixed = this.#fitFixedShares()
+    const fixedBytes = Object.values({ ...fixed.core, ...fixed.http }).reduce((sum, bytes) => sum + bytes)
+    this.#sharedBytes = Math.max(given.http.maxBatchBytes, this.#availableBytes - fixedBytes)
+
+    const core = { ...given.core, ...fixed.core, ...this.#fitCore() }
+    const requestMemoryBytes = Math.max(given.http.requestMemoryBytes, core.maxMemory / 4)
+    const http = { ...given.http, ...fixed.http, ...this.#fitConnections(), requestMemoryBytes }
+    this.limits = { ...given, core, http }
+  }
+
+  /**
+   * Returns how many bytes of messages the node may retain beside everything else that it holds now. The fixed shares
+   * count as full, so nothing that happens within them evicts a message. Below `protectedRetention`, messages are
+   * evicted only if the container would overflow, so only the connections' reserve counts as full there.
+   */
+  retentionLimit(core: CoreMemory, port: PortMemory): number {
+    const { retentionBytes, userMemoryMax } = this.limits.core
+    // Record tables count at their peak, because malloc does not return their memory to the operating system.
+    this.#peakTableBytes = Math.max(this.#peakTableBytes, core.tableBytes)
+    const unchargedBytes = Math.max(0, this.#peakTableBytes + core.contentBytes - core.retainedBytes)
+    const usedBytes = unchargedBytes + core.clientBytes + port.userBytes
+
+    const freeSharedBytes = this.#sharedBytes - usedBytes + Math.min(core.heavyUserBytes, userMemoryMax)
+    const freeBytes = this.#availableBytes - usedBytes - this.limits.http.connectionReserveBytes - port.transitBytes
+    const fitting = Math.min(freeBytes, Math.max(freeSharedBytes, this.#protectedBytes))
+    return Math.floor(Math.min(retentionBytes, Math.max(this.limits.http.maxBatchBytes, fitting)))
+  }
+
+  /** How many users and messages fit, and which setting raises each number. */
+  get capacity(): Capacity {
+    const { given, options } = this
+    const { core, http } = this.limits
+    const ofHeap = options.heapBytes < options.totalBytes / 3 ? settings.heap : settings.memory
+    const ofMaxMemory = core.maxMemory === given.core.maxMemory ? '--max-memory' : ofHeap
+
+    const tenantShare = core.maxTenantShare / 100
+    const [users, raiseUsers] = lowestOf([
+      [given.http.maxStreamingConnections * tenantShare, '--max-streaming-connections'],
+      [http.maxStreamingConnections * tenantShare, settings.memory],
+      [given.http.maxConnections, '--max-connections'],
+      [http.maxConnections, ofHeap],
+      [(core.maxMemory * (1 - messageShare) * tenantShare) / typical.userBytes, ofMaxMemory],
+    ])
+
+    const messageBytes = typical.payloadBytes + typical.channelBytes + recordOverhead
+    const isAsGiven = !options.retainsAll && core.retentionBytes === given.core.retentionBytes
+    const [messages, raiseMessages] = lowestOf([
+      [core.retentionBytes / messageBytes, isAsGiven ? '--retention-bytes' : settings.memory],
+      [(core.maxMemory * messageShare) / costs.message, ofMaxMemory],
+    ])
+
+    const usersBytes = users * this.#userBytes
+    const protectedBytes = Math.min(this.#protectedBytes, this.#availableBytes - usersBytes)
+    const leftBytes = Math.max(http.maxBatchBytes, protectedBytes, this.#sharedBytes - usersBytes)
+    return {
+      users: users * (options.servingProcesses ?? 1),
+      raise_users: raiseUsers,
+      messages,
+      messages_with_all_users: Math.min(messages, Math.floor(leftBytes / messageBytes)),
+      raise_messages: raiseMessages,
+    }
+  }
+
+  /** The entries for the log at start-up: the capacity, and the limits that do not fit the memory, if any. */
+  get reports(): readonly Report[] {
+    const { core } = this.limits
+    const capacity: Report = { event: 'capacity', detail: this.capacity }
+    const wanted =
+      core.maxChannels * costs.channel +
+      core.subscribersMax * costs.subscriber +
+      core.subscriptionsMax * costs.subscription
+    if (wanted <= core.maxMemory && this.#lowered.length === 0) return [capacity]
+
+    const detail = { memory_mib: toMib(core.maxMemory), limits_mib: toMib(wanted), lowered: this.#lowered }
+    return [{ event: 'limits_exceed_memory', detail }, capacity]
+  }
+
+  #fitFixedShares() {
+    const { core, http } = this.given
+    const share = (name: keyof typeof fixedShares): number => Math.floor(this.#availableBytes * fixedShares[name])
+    const unacknowledged = Math.min(share('unacknowledged'), this.#heapBytes * heapShares.unacknowledged)
+    const outbound = Math.min(share('outbound'), this.#heapBytes * heapShares.outbound)
+    const connections = share(this.options.hasTls ? 'tlsConnections' : 'connections')
+    return {
+      core: {
+        unacknowledgedBytes: this.#fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
+        userMemoryMax: Math.min(core.userMemoryMax, share('heavyUser')),
+      },
+      http: {
+        inboundBytes: this.#fit('inboundBytes', http.inboundBytes, share('inbound')),
+        outboundTotalBytes: this.#fit('outboundTotalBytes', http.outboundTotalBytes, outbound),
+        connectionReserveBytes: Math.min(http.connectionReserveBytes, connections),
+      },
+    }
+  }
+
+  #fitCore(): Pick<CoreOptions, 'maxMemory' | 'retentionBytes' | 'lastValueBytesMax'> {
+    const { core } = this.given
+    const wantedBytes = this.options.retainsAll ? 0 : core.retentionBytes
+    return {
+      maxMemory: this.#fit('maxMemory', core.maxMemory, this.#heapBytes * heapShares.memory),
+      retentionBytes: this.#fit('retentionBytes', wantedBytes, this.#sharedBytes),
+      // Every node must hold all last values, so their limit does not grow with this node's container.
+      lastValueBytesMax: core.retentionBytes,
+    }
+  }
+
+  #fitConnections(): Pick<HttpOptions, `max${'' | 'User' | 'Streaming'}Connections` | 'maxConnectionsPerAddress'> {
+    const { core, http } = this.given
+    const inHeap = Math.floor((this.#heapBytes * heapShares.connections) / costs.subscriber)
+    const maxConnections = this.#lower('maxConnections', http.maxConnections, inHeap)
+    const perAddressShare = Math.max(addressShare, http.maxConnectionsPerAddress / http.maxConnections)
+    const perAddress = Math.ceil(maxConnections * perAddressShare)
+
+    // Most of a TLS connection lies outside the heap, so the heap's limit does not cover it.
+    const besideMessages = this.#sharedBytes - Math.min(this.#protectedBytes, core.retentionBytes)
+    const forUsers = Math.max(besideMessages, this.#sharedBytes * leastUserShare)
+    const users = this.options.hasTls ? Math.floor(forUsers / this.#userBytes) : Number.POSITIVE_INFINITY
+    return {
+      maxConnections,
+      maxConnectionsPerAddress: this.#lower('maxConnectionsPerAddress', http.maxConnectionsPerAddress, perAddress),
+      maxUserConnections: Math.min(http.maxUserConnections, users),
+      maxStreamingConnections: this.#lower('maxStreamingConnections', http.maxStreamingConnections, users),
+    }
+  }
+
+  /** Lowers a limit in bytes, but not below the size of one batch, or the node could not accept a valid request. */
+  #fit(name: string, given: number, bytes: number): number {
+    return this.#lower(name, given, Math.max(this.given.http.maxBatchBytes, Math.floor(bytes)))
+  }
+
   /** Returns the limit `given`, but at most `most`, and records it if it was lowered. A limit of 0 becomes `most`. */
-  const lower = (name: string, given: number, most: number): number => {
-    if (given > most) lowered.push(`${name}: ${given} to ${most}`)
+  #lower(name: string, given: number, most: number): number {
+    if (given > most) this.#lowered.push(`${name}: ${given} to ${most}`)
     return given > 0 ? Math.min(given, most) : most
   }
-  // No limit is lowered below the size of one batch, or the node could not accept a valid request at all.
-  const fit = (name: string, given: number, bytes: number): number =>
-    lower(name, given, Math.max(http.maxBatchBytes, Math.floor(bytes)))
+}
 
-  const unacknowledged = Math.min(heap * heapShares.unacknowledged, outside * outsideShares.unacknowledged)
-  const maxMemory = fit('maxMemory', core.maxMemory, heap * heapShares.memory)
-  const fittedCore = {
-    ...core,
-    maxMemory,
-    retentionBytes: fit('retentionBytes', core.retentionBytes, outside * outsideShares.retention),
-    unacknowledgedBytes: fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
-  }
+type Bound = readonly [count: number, setting: string]
 
-  const connections = Math.floor((heap * heapShares.connections) / costs.subscriber)
-  const maxConnections = lower('maxConnections', http.maxConnections, connections)
-  const perAddress = Math.ceil(
-    maxConnections * Math.max(addressShare, http.maxConnectionsPerAddress / http.maxConnections),
-  )
-  const fittedHttp = {
-    ...http,
-    maxConnections,
-    maxConnectionsPerAddress: lower('maxConnectionsPerAddress', http.maxConnectionsPerAddress, perAddress),
-    inboundBytes: fit('inboundBytes', http.inboundBytes, outside * outsideShares.inbound),
-    outboundTotalBytes: fit('outboundTotalBytes', http.outboundTotalBytes, heap * heapShares.outbound),
-    requestMemoryBytes: Math.max(http.requestMemoryBytes, maxMemory / 4),
-  }
-
-  const wanted =
-    core.maxChannels * costs.channel +
-    core.subscribersMax * costs.subscriber +
-    core.subscriptionsMax * costs.subscription
-  const detail = { memory_mib: toMib(maxMemory), limits_mib: toMib(wanted), lowered }
-  const exceedsMemory = wanted > maxMemory || lowered.length > 0
-  const report = exceedsMemory ? { event: 'limits_exceed_memory' as const, detail } : undefined
-  return { limits: { ...limits, core: fittedCore, http: fittedHttp }, report }
+/** Returns the lowest bound, rounded down. Among equal bounds, the first one wins. */
+const lowestOf = (bounds: readonly Bound[]): Bound => {
+  const [count, setting] = bounds.reduce((lowest, bound) => (bound[0] < lowest[0] ? bound : lowest))
+  return [Math.floor(count), setting]
 }
 
 const toMib = (bytes: number): number => Math.round(bytes / mib)

@@ -33,8 +33,9 @@ import { ClientPort } from './client-port.js'
 import { endSubscribers, handOver, isOnlySource, noticeMs, releaseMs, reportDiscarded, waitUntil } from './drain.js'
 import { LiveConfig } from './live-config.js'
 import { createLogger, logReport, type ProgramLogger } from './logger.js'
-import { fitToMemory, type MemoryBudget, processMemory } from './memory-budget.js'
+import { type Capacity, MemoryBudget } from './memory-budget.js'
 import { Monitor } from './monitor.js'
+import { containerLimit, processMemory } from './process-memory.js'
 import { StateFile } from './state-file.js'
 import { StepLoop } from './step-loop.js'
 import { WebhookSender } from './webhooks.js'
@@ -60,6 +61,8 @@ export interface NodeStatus extends Status {
    */
   readonly secret_fingerprint?: string
   readonly quorum?: number
+  /** How many users and messages fit into the node. */
+  readonly capacity?: Capacity
 }
 
 export interface NodeParts {
@@ -69,6 +72,8 @@ export interface NodeParts {
   readonly createBackend: CreateBackend
   readonly role?: ProcessRole | undefined
   readonly siblings?: Siblings
+  /** True if the node runs inside an application, whose memory it must leave free. */
+  readonly isEmbedded?: boolean
   /** Called when the node's readiness, configuration or token keys have changed. */
   readonly onChange?: () => void
   readonly logger?: ProgramLogger | undefined
@@ -76,9 +81,13 @@ export interface NodeParts {
   readonly authenticate?: Authenticate | undefined
 }
 
+/** How often the node adapts its retention to the memory that is free, in milliseconds. */
+const budgetCheckMs = 250
+
 export class NodeRuntime implements NodeHandle {
   readonly config: LiveConfig
   readonly #budget: MemoryBudget
+  #budgetTimer: NodeJS.Timeout | undefined
   #log: Logger
   readonly #backend: Backend
   readonly #bridges: readonly DatabaseBridge[]
@@ -111,7 +120,12 @@ export class NodeRuntime implements NodeHandle {
       ? new ApiKeyAuthenticator([], new SessionAuthenticator(authenticate, { ...options, ...limits.auth }, report))
       : createAuthenticator({ ...options, ...limits.auth }, secrets, report)
 
-    this.#budget = fitToMemory(limits, processMemory(role?.processes))
+    this.#budget = new MemoryBudget(limits, {
+      ...processMemory(role?.processes),
+      hasTls: secrets.tls !== undefined,
+      retainsAll: options.retentionBytes === 0 && containerLimit() !== undefined && !parts.isEmbedded,
+      servingProcesses: role ? role.processes - 1 : 1,
+    })
     const { http, core } = this.#budget.limits
     const surveys = new Surveys({
       self: this,
@@ -244,6 +258,7 @@ export class NodeRuntime implements NodeHandle {
       },
       ...(lastingSkew && { skew: lastingSkew }),
       quorum: this.config.options.quorum,
+      capacity: this.#budget.capacity,
       node_internals: this.http.server.usesInternals,
       ...(warnings.length > 0 && { warnings }),
       ...(secretFingerprint && { secret_fingerprint: secretFingerprint }),
@@ -345,13 +360,13 @@ export class NodeRuntime implements NodeHandle {
     return this.#closing
   }
 
-  /** Performs the steps of `close` in order. All waits together end within the drain timeout. */
+  /** Performs the steps of `close` in order. All waits together end within the drain timeout, which only `handOver` extends. */
   async #drain(): Promise<void> {
-    const end = performance.now() + this.config.options.drainTimeout * 1000
+    let end = performance.now() + this.config.options.drainTimeout * 1000
     const leftMs = (): number => (this.hasFailed ? 0 : Math.max(0, end - performance.now()))
     const waitMs = this.announceStop()
     if (waitMs > 0) await sleep(waitMs)
-    if (isOnlySource(this)) await handOver(this, leftMs() - releaseMs)
+    if (isOnlySource(this)) end += await handOver(this, leftMs() - releaseMs)
 
     this.#isDraining = true
     this.monitor.stop()
@@ -373,6 +388,7 @@ export class NodeRuntime implements NodeHandle {
 
     if (!this.stateFile && this.#engine) reportDiscarded(this, this.#engine)
     await this.#backend.close()
+    clearInterval(this.#budgetTimer)
     this.#loop.close()
     await this.stateFile?.close(!this.hasFailed)
     this.report({ event: 'stopped' })
@@ -405,7 +421,7 @@ export class NodeRuntime implements NodeHandle {
   #startEngine(): void {
     const { name, address, url } = this
     const isWorker = this.#parts.role?.part === 'worker'
-    const { limits, report } = this.#budget
+    const { limits, reports } = this.#budget
     const role = { founder: this.#backend.founds, isWorker, hasUsers: this.#authenticator !== undefined }
     const engine = this.#backend.engine({ ...limits.core, name, address, url, ...role })
     if (engine.durable) this.stateFile?.start(engine.durable, this.config.options.cluster)
@@ -414,11 +430,15 @@ export class NodeRuntime implements NodeHandle {
     this.#authenticator?.enforce(engine.revocations)
 
     this.report({ event: 'started', detail: { id: engine.id, pid: process.pid, url, address } })
-    if (report) this.report(report)
+    // All processes of a node have the same budget, so only the main process logs it.
+    if (!isWorker) {
+      for (const report of reports) this.report(report)
+    }
     this.#reportCertificates()
 
     this.#backend.begin()
     this.#loop.start(engine)
+    this.#budgetTimer = setInterval(() => this.#fitRetention(engine), budgetCheckMs).unref()
     // Workers run no monitor, because the main process reports and balances for the whole node.
     if (!isWorker) {
       this.monitor.start()
@@ -426,6 +446,12 @@ export class NodeRuntime implements NodeHandle {
       if (engine.occupancy && hasWebhook) this.#webhooks = new WebhookSender(this, engine.occupancy)
     }
     for (const bridge of this.#bridges) bridge.start()
+  }
+
+  /** Gives retained messages the memory that nothing else uses. */
+  #fitRetention(engine: Engine): void {
+    const bytes = this.#budget.retentionLimit(engine.measureMemory(), this.http.measureMemory())
+    if (bytes !== engine.retentionLimit) this.step({ type: 'retain', bytes })
   }
 
   /** Tells the other parts of the node about new revocations, and about a change of readiness. */

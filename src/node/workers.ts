@@ -18,6 +18,7 @@ import { type Refusal, refuseOption } from '../shared/errors.js'
 import { missing } from '../shared/missing.js'
 import { startNode } from './create-node.js'
 import type { NodeRuntime } from './node.js'
+import { processMemory } from './process-memory.js'
 import {
   hungReports,
   type PrimaryMessage,
@@ -289,9 +290,18 @@ export class Workers implements Siblings {
   }
 }
 
-/** Returns the number of workers to start. `auto` means one for each core, less one core for the main process. */
-export const workerCount = (workers: Options['workers']): number =>
-  workers === 'auto' ? availableParallelism() - 1 : workers
+/** With `--workers auto`, each process gets at least this much memory. Node.js itself takes up to half of it. */
+export const processBytesMin = 384 * 2 ** 20
+
+/**
+ * Returns the number of workers to start. `auto` means one process for each core, including the main process, as far as
+ * the memory allows.
+ */
+export const workerCount = (workers: Options['workers']): number => {
+  if (workers !== 'auto') return workers
+  const fitting = Math.max(1, Math.floor(processMemory().totalBytes / processBytesMin))
+  return Math.min(availableParallelism(), fitting) - 1
+}
 
 /** Returns the address at which the workers connect to the main process. */
 const localAddressOf = (node: NodeRuntime, { host, port }: Address): string =>

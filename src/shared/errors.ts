@@ -59,6 +59,7 @@ export type Limit =
   | NonNullable<Refusal['limit']>
   | 'connections'
   | 'connections_per_address'
+  | 'connection_memory'
   | 'pipeline'
   | 'queue_delay'
   | 'throttled'

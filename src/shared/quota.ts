@@ -204,6 +204,11 @@ export class Quota<Item> extends SharedLimit {
     this.#column = holdings.addColumn()
   }
 
+  /** The total usage of the principals that are not light users. */
+  get heldByHeavyUsers(): number {
+    return [...this.#large.keys()].reduce((sum, principal) => sum + this.heldBy(principal), 0)
+  }
+
   heldBy(principal: string | undefined): number {
     return this.holdings.amountOf(principal, this.#column)
   }

@@ -9,10 +9,10 @@ import { type Test, test } from 'tap'
 import { connect } from '../../src/client/index.js'
 import { heapOption } from '../../src/runtime/supervised-process.js'
 import { compare } from '../support/compare.js'
+import { Inspector, inspectOption } from '../support/inspector.js'
 import { type TestProcess, TestProcesses } from '../support/node-processes.js'
 import { ask, expectStatus, hangUp } from '../support/request.js'
 import { chooseMinutes } from './form.js'
-import { Inspector, inspectOption } from './inspector.js'
 
 const minutes = chooseMinutes(1.5)
 const batchesPerMinute = 600

@@ -140,13 +140,14 @@ grafanaDashboard:
   labels:
     grafana_dashboard: "1"
 
-# resources apply to each pod. A node scales its own limits to the memory limit.
+# resources apply to each pod. A node fits its own limits to the memory limit. With TLS, 10,800 users need 3Gi, and
+# without TLS 1Gi. Retained messages may fill the limit, so request as much as you expect to use.
 resources:
   requests:
     cpu: 250m
-    memory: 512Mi
-  limits:
     memory: 1Gi
+  limits:
+    memory: 3Gi
 
 # The timing of the probes, which request /livez and /readyz on the health port.
 startupProbe:
@@ -162,8 +163,9 @@ readinessProbe:
   timeoutSeconds: 3
   failureThreshold: 2
 
-# terminationGracePeriodSeconds must exceed drain-timeout by more than 5 seconds.
-terminationGracePeriodSeconds: 30
+# terminationGracePeriodSeconds must exceed drain-timeout by more than 5 seconds. Add 25 seconds for each million
+# retained messages, for which the last member waits if a joining pod is still copying them.
+terminationGracePeriodSeconds: 150
 
 podSecurityContext:
   runAsNonRoot: true

@@ -442,7 +442,7 @@ const releaseDedupRecord = (entry: Entry): void => {
  * kept.
  */
 const follows = (previous: Entry, entry: Entry, distance: number): boolean =>
-  previous.positionSource === entry.positionSource &&
+  previous.sharesPositionWith(entry) &&
   previous.number + distance === entry.number &&
   previous.seq + distance === entry.seq &&
   previous.time + distance === entry.time

@@ -72,7 +72,7 @@ const keepingUp = { free: 0.05, all: 0.6 }
  * enough for the accounting to catch up before a limit is reached. The heap threshold is the lower one, so that the
  * accounts fit into memory even if each message has a different publisher.
  */
-const chargedFrom = { bytes: 0.75, heap: 0.2 }
+const chargedFrom = { bytes: 0.75, heap: 0.05 }
 /**
  * The work of attributing one message to its publisher's memory account. One unit of work is the removal of one message
  * from one channel (see `Eviction.work`).
@@ -90,6 +90,9 @@ const urgentGrowth = 1.02
  */
 const reportMs = 60_000
 
+/** The excess that a lowered limit may cause at one time, as a fraction of `unacknowledgedBytes`. */
+const shrinkShare = 0.5
+
 export class Eviction implements Retained {
   readonly bytes = new Share<Evictable>()
   readonly heap = new Share<Evictable>()
@@ -106,6 +109,8 @@ export class Eviction implements Retained {
    * charged to a publisher.
    */
   readonly total = { bytes: 0, heap: 0 }
+  /** The current limit on `total.bytes`. */
+  bytesMax: number
   /** The work that the current step has spent on removals. One unit is the removal of one message from one channel. */
   work = 0
   /**
@@ -125,7 +130,19 @@ export class Eviction implements Retained {
     private readonly options: CoreOptions,
     private readonly heapMax: number,
     private readonly channelLimits: readonly ChannelLimit[],
-  ) {}
+  ) {
+    this.bytesMax = options.retentionBytes
+  }
+
+  /**
+   * Moves the limit on retained messages towards `bytes`. One call adds little to `excess`, because a large excess would
+   * make the node refuse publishes.
+   */
+  limitTo(bytes: number): void {
+    const lowest = Math.min(this.bytesMax, this.total.bytes - this.options.unacknowledgedBytes * shrinkShare)
+    this.bytesMax = Math.max(bytes, lowest)
+    if (this.excess > 0) this.isBehind = true
+  }
 
   /**
    * The number of bytes by which retained messages currently exceed their limits, because eviction has not caught up
@@ -133,7 +150,7 @@ export class Eviction implements Retained {
    */
   get excess(): number {
     const { bytes, heap } = this.total
-    return Math.max(0, bytes - this.options.retentionBytes, heap - this.heapMax)
+    return Math.max(0, bytes - this.bytesMax, heap - this.heapMax)
   }
 
   /**
@@ -153,12 +170,12 @@ export class Eviction implements Retained {
    * running out of memory. That can happen while a node replicates from a node with more memory.
    */
   fitMessages(): void {
-    const { total, options } = this
-    const hasSpareBytes = total.bytes < options.retentionBytes * chargedFrom.bytes
+    const { total, bytesMax } = this
+    const hasSpareBytes = total.bytes < bytesMax * chargedFrom.bytes
     const hasSpareHeap = total.heap < this.heapMax * chargedFrom.heap
     if (hasSpareBytes && hasSpareHeap) return
     while (this.#chargeAll() && this.excess > 0 && this.#mayFit()) {
-      const { largest } = total.bytes > options.retentionBytes ? this.bytes : this.heap
+      const { largest } = total.bytes > bytesMax ? this.bytes : this.heap
       if (!largest?.evictOldest(this.excess)) return
       this.#lastEvictedAccount = largest
     }

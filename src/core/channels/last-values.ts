@@ -7,7 +7,7 @@
 
 import { joinRefusals, type Refusal } from '../../shared/errors.js'
 import { Quota, shareLimits } from '../../shared/quota.js'
-import { splitAll } from '../log/block.js'
+import { recordOverhead, splitAll } from '../log/block.js'
 import { compareOrderPositions, orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
 import type { OrderedLog } from '../log/ordered-log.js'
 import type { Block, LastValue, NewMessage, OrderPosition } from '../log/record.js'
@@ -68,7 +68,7 @@ export class LastValues {
     this.#channels = channels
     this.#purges = purges
     this.#hasRules = longestAgeMs(options.channelRetention, 'lastsMs') > 0
-    const bytesMax = Math.min(options.retentionBytes, channelBytes * lastValueLimits.share)
+    const bytesMax = Math.min(options.retentionBytes, options.lastValueBytesMax, channelBytes * lastValueLimits.share)
     usage.lastValues ??= new Quota(bytesMax, options, undefined, shareLimits.wideReserve)
     this.#quota = usage.lastValues
   }
@@ -260,7 +260,7 @@ type Sized = Pick<Entry, 'channel' | 'contentBytes' | 'attributes'>
  */
 export const costOf = ({ channel, contentBytes, attributes = '' }: Sized): number => {
   const bytes = Math.max(lastValueLimits.leastBytes, contentBytes + attributes.length)
-  return costs.channel + costs.message + channel.length + 2 ** Math.ceil(Math.log2(bytes))
+  return costs.channel + recordOverhead + channel.length + 2 ** Math.ceil(Math.log2(bytes))
 }
 
 /** Returns how many more bytes of the quota a channel needs if `value` replaces its current last value. */

@@ -12,19 +12,21 @@ import { purgeLimits } from './purges.js'
 import { Revocations } from './revocations.js'
 
 /**
- * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. The values were
- * measured with `test/measure/memory.test.ts`, except `message` and `attributes`, which are estimates. `subscriber`
- * includes the connection, and `channel` includes `includedFloors` floors. `nameCharacter` is charged per character
+ * The heap memory that each kind of object takes, in bytes, excluding the text of names and keys. Each value has a
+ * margin for garbage, which `test/integration/node/memory-costs.test.ts` checks against measured memory. `subscriber`
+ * excludes the connection, and `channel` includes `includedFloors` floors. `nameCharacter` is charged per character
  * of the channel names of a message that is on several channels.
  */
 export const costs = {
-  channel: 900,
-  message: 200,
+  channel: 1000,
+  message: 54,
   attributes: 100,
   nameCharacter: 5,
+  /** A dedup key with its record, which lies mostly outside the heap, and without that record. */
   key: 330,
-  subscriber: 3000,
-  subscription: 45,
+  keyHeap: 200,
+  subscriber: 2880,
+  subscription: 60,
   /** The heap memory, in bytes, of the link between a pattern subscription and one channel that it matches. */
   match: 50,
   origin: 110,
@@ -41,7 +43,7 @@ export const includedFloors = 4
  * The fraction of `maxMemory` that retained messages may use before eviction starts. The fraction is fixed, so that
  * messages and subscribers never compete for memory.
  */
-const messageShare = 0.25
+export const messageShare = 0.25
 
 /** The fractions of the limits on memory and on channels that eviction keeps free for new channels. */
 const keptFree = { memory: 0.4, channels: 0.2 }
@@ -91,12 +93,14 @@ export class Usage {
   readonly maintenance = new Holdings<Channel>()
   /** Shares the byte limit for unacknowledged messages fairly between users. */
   readonly unconfirmed: Headroom
+  readonly #userMemoryMax: number
 
   /** Derives all of the node's quotas and memory budgets from its options. A `maxMemory` of 0 means no limit. */
   constructor(options: CoreOptions) {
     const maxMemory = options.maxMemory || Number.POSITIVE_INFINITY
     const createBudget = (kind: keyof typeof dedupShares): DedupQuota =>
       new DedupQuota(kind, Math.min(options.keysMax, Math.floor((maxMemory * dedupShares[kind]) / costs.key)))
+    this.#userMemoryMax = options.userMemoryMax
     this.budgets = { keys: createBudget('keys'), producers: createBudget('producers') }
     this.subscribers = new Quota(options.subscribersMax, options, this.holdings)
     this.subscriptions = new Quota(options.subscriptionsMax, options, this.holdings)
@@ -140,10 +144,12 @@ export class Usage {
         `a user may subscribe to at most ${subscriptionsPerPrincipal} channels at a node: give each user a sub`,
       )
     const bytes = costs.subscriber + channels * costs.subscription
+    const charged = bytes + headBytes + channels * costs.channel
     return (
+      this.#checkUserMemory(principal, charged) ??
       this.check('subscribers', tenant, 1, principal) ??
       this.check('subscriptions', tenant, channels, principal) ??
-      this.check('memory', tenant, bytes, principal, bytes + headBytes + channels * costs.channel)
+      this.check('memory', tenant, bytes, principal, charged)
     )
   }
 
@@ -167,7 +173,14 @@ export class Usage {
     }
     const isSearching = patterns.some(({ searchFrom }) => searchFrom !== undefined)
     const needsMemory = isSearching || sharedBytes > 0
-    return needsMemory ? this.check('memory', tenant, 1, principal, 1 + sharedBytes) : undefined
+    if (!needsMemory) return undefined
+    return this.#checkUserMemory(principal, sharedBytes) ?? this.check('memory', tenant, 1, principal, 1 + sharedBytes)
+  }
+
+  /** Returns a refusal if `bytes` more would take a user beyond the memory that the node reserves for one user. */
+  #checkUserMemory(principal: string | undefined, bytes: number): Refusal | undefined {
+    if (principal === undefined || this.memory.heldBy(principal) + bytes <= this.#userMemoryMax) return undefined
+    return overUserQuota("this user's subscriptions take too much memory: use fewer channels, and give each user a sub")
   }
 
   /** Updates all counts for a subscriber: `count` is 1 when it starts to wait, and -1 when it stops. */

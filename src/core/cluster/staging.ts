@@ -5,6 +5,7 @@
 // as they arrive. Staged records have their own record store, so they use no more heap than retained records.
 
 import type { MessageStore } from '../delivery/message-store.js'
+import { freeUnusedMemory } from '../log/arena.js'
 import { blocksAfter } from '../log/block.js'
 import { byOrder } from '../log/lamport-order.js'
 import type { NodeId } from '../log/node-id.js'
@@ -64,11 +65,11 @@ const endsBetweenBatches = ({ records, to }: PagePart): boolean =>
 export class Staging {
   /** The total size of all staged records, in bytes. */
   bytes = 0
-  readonly #records = new RecordStore()
+  readonly records = new RecordStore()
   readonly #staged = new Map<NodeId, Staged>()
 
   constructor(private readonly context: StagingContext) {
-    this.#records.onFailure = (error) => context.store.orderedLog.records.onFailure(error)
+    this.records.onFailure = (error) => context.store.orderedLog.records.onFailure(error)
   }
 
   /**
@@ -163,7 +164,7 @@ export class Staging {
    */
   #open({ origin: id, after, since }: PagePart): Staged {
     const none = { from: 0, batchEnd: 0, undecided: 0, since, floors: [], lost: 0, owed: [] }
-    const staged = this.#staged.get(id) ?? { log: new OriginLog(id, this.#records), senders: new Set(), ...none }
+    const staged = this.#staged.get(id) ?? { log: new OriginLog(id, this.records), senders: new Set(), ...none }
     const isContinued = this.#staged.has(id) && staged.from <= after && after <= staged.log.received
     if (!isContinued) this.#empty(staged, after)
     this.#staged.set(id, staged)
@@ -195,7 +196,9 @@ export class Staging {
       this.bytes -= entry.size
       log.drop(entry.seq)
     }
-    this.#records.endStep()
+    // No effect ever points into the staging buffer, so its memory can be freed within the step.
+    this.records.endStep()
+    freeUnusedMemory()
   }
 
   /**
@@ -269,7 +272,8 @@ export class Staging {
   }
 
   /** Copies the staged records up to the sequence number `to` into the origin's log. */
-  #moveRecords({ log, from }: Staged, origin: OriginLog, to: number): void {
+  #moveRecords(staged: Staged, origin: OriginLog, to: number): void {
+    const { log, from } = staged
     const { ms } = this.context.now
     // If this node already holds a copied record but has not committed it, take over the results of the sender's
     // commit, such as the record's log position.
@@ -282,9 +286,13 @@ export class Staging {
     }
 
     if (to <= origin.received) return
-    for (const run of toRuns(log.between(origin.received, to)))
+    const time = log.timeAt(to)
+    for (const run of toRuns(log.between(origin.received, to))) {
       this.#store(origin, run[0].copy(ms, run), run[0].acceptedAtMs)
-    origin.skip(to, log.timeAt(to), ms)
+      // Free each run immediately, or the node would hold everything that it has copied twice.
+      this.#release(staged, lastOf(run).seq)
+    }
+    origin.skip(to, time, ms)
   }
 
   /**

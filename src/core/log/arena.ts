@@ -6,6 +6,7 @@
 
 import { missing } from '../../shared/missing.js'
 import { copyContent } from './block.js'
+import { allocateMapped, freeMapped } from './mapped-buffer.js'
 import { Piece } from './record.js'
 
 const none = new Int32Array(0)
@@ -103,6 +104,11 @@ export const longMost = 2 ** 18
 
 const regionBytes = 2 ** 20
 /**
+ * The unused space that an arena tolerates, as a fraction of its payloads. It cannot be lower, because four payloads
+ * may leave a fifth of a region unused.
+ */
+const wasteShare = 0.25
+/**
  * The number of empty regions that are kept for reuse. An arena also tolerates this much unused space before it
  * compacts.
  */
@@ -140,7 +146,7 @@ interface TextColumns {
 class Region {
   /** The index of this memory region in the list of regions of the payload store (`Arena`) that currently uses it. */
   number = 0
-  readonly bytes = Buffer.allocUnsafeSlow(regionBytes)
+  readonly bytes = allocateMapped(regionBytes)
   /** For each payload in this region, the cell of the record that owns it, or -1 once the payload is released. */
   cells = new Int32Ring()
   /** The offset at which the next payload is written. */
@@ -155,13 +161,25 @@ class Region {
  */
 const spare: Region[] = []
 
+/** The separate buffers of the payloads that were released in engine steps that have ended. */
+const unusedBuffers: Buffer[] = []
+
+/**
+ * Returns the memory that earlier engine steps have released to the operating system, except for a few spare regions.
+ * This must wait until the effects of those steps have been carried out, because they may point into that memory.
+ */
+export const freeUnusedMemory = (): void => {
+  while (spare.length > slackRegions) freeMapped((spare.pop() ?? missing()).bytes)
+  while (unusedBuffers.length > 0) freeMapped(unusedBuffers.pop() ?? missing())
+}
+
 /**
  * Holds the payloads of messages outside the JavaScript heap. On the heap, V8 would copy each new string twice and
  * visit old ones in every collection, which with many messages takes longer than all other work.
  *
  * Payloads are appended to 1 MiB regions, and a region is reused once all of its payloads are released. Usually the
  * oldest payloads are released first, which empties whole regions. Otherwise compaction moves the payloads out of the
- * emptiest region, a few at a time. So the arena takes at most 1.5 times the size of its payloads, plus a few spare
+ * emptiest region, a few at a time. So the arena takes at most 1.25 times the size of its payloads, plus a few spare
  * regions. Subscribers get copies of payloads, so reusing a region cannot change what they receive.
  */
 export class Arena {
@@ -186,6 +204,9 @@ export class Arena {
   #stringCache = new Map<number, string>()
   /** The separate buffers of payloads that are too large for a region, keyed by the record's cell number. */
   readonly #ownBuffers = new Map<number, Buffer>()
+  #ownBytes = 0
+  /** The separate buffers that were released in the current engine step. */
+  readonly #releasedBuffers: Buffer[] = []
   /**
    * The total size, in bytes, of the payloads in the shared memory regions. Large payloads with a buffer of their own
    * are not counted.
@@ -197,6 +218,12 @@ export class Arena {
   /** The total size of the regions in use, including their unused space. */
   get capacity(): number {
     return (this.#regions.length - this.#freeNumbers.length) * regionBytes
+  }
+
+  /** The memory of all regions and separate buffers. The end of the open region takes none until it is written. */
+  get residentBytes(): number {
+    const unwritten = this.#open ? regionBytes - this.#open.used : 0
+    return this.capacity - unwritten + this.#ownBytes
   }
 
   /**
@@ -226,7 +253,8 @@ export class Arena {
 
   /** Allocates a separate buffer for a payload that is too large for a region, and assigns it to the record's row. */
   #allocateAlone(slab: TextColumns, index: number, length: number): Buffer {
-    const bytes = Buffer.allocUnsafeSlow(length)
+    const bytes = allocateMapped(length)
+    this.#ownBytes += length
     slab.regions[index] = ownRegion
     slab.ats[index] = 0
     this.#ownBuffers.set(slab.cellOf(index), bytes)
@@ -261,18 +289,15 @@ export class Arena {
     return new Piece(bytes, at + skip, length - skip)
   }
 
-  /**
-   * Clears the step's cache of strings, and returns the regions that became empty to the shared pool, if it has room.
-   */
+  /** Clears the step's cache of strings, and gives up the regions and buffers that the step has emptied. */
   endStep(): void {
     if (this.#stringCache.size > 0) this.#stringCache = new Map()
-    let region = this.#freed.pop()
-    while (region && spare.length < slackRegions) {
+    for (let region = this.#freed.pop(); region; region = this.#freed.pop()) {
       region.cells = new Int32Ring()
       region.used = 0
       spare.push(region)
-      region = this.#freed.pop()
     }
+    while (this.#releasedBuffers.length > 0) unusedBuffers.push(this.#releasedBuffers.pop() ?? missing())
   }
 
   /** Frees a record's payload, if it has one. Compacts the arena a little if too much of its space is then unused. */
@@ -280,10 +305,8 @@ export class Arena {
     const number = slab.regions[index] ?? noRegion
     if (number === noRegion) return
     const length = slab.lengths[index] ?? missing()
-    if (length >= sharedBytes) {
-      this.#stringCache.delete(slab.cellOf(index))
-      this.#ownBuffers.delete(slab.cellOf(index))
-    }
+    if (length >= sharedBytes) this.#stringCache.delete(slab.cellOf(index))
+    if (number === ownRegion) this.#releaseOwnBuffer(slab.cellOf(index))
     slab.regions[index] = noRegion
     slab.lengths[index] = 0
 
@@ -292,7 +315,14 @@ export class Arena {
     this.bytes -= length
     this.#removeFromRegion(region, slab.ranks[index] ?? missing(), length)
     const waste = this.capacity - this.bytes
-    if (waste > this.bytes / 2 + slackRegions * regionBytes) this.#compact()
+    if (waste > this.bytes * wasteShare + slackRegions * regionBytes) this.#compact()
+  }
+
+  #releaseOwnBuffer(cell: number): void {
+    const buffer = this.#ownBuffers.get(cell) ?? missing()
+    this.#ownBuffers.delete(cell)
+    this.#ownBytes -= buffer.length
+    this.#releasedBuffers.push(buffer)
   }
 
   /**
@@ -333,7 +363,7 @@ export class Arena {
     this.#freeNumbers.push(region.number)
     if (region === this.#open) this.#open = undefined
     if (region === this.#leaving) this.#leaving = undefined
-    if (this.#freed.length < slackRegions) this.#freed.push(region)
+    this.#freed.push(region)
   }
 
   /** Compacts the arena a little, by moving some payloads out of its emptiest region. */

@@ -3,7 +3,10 @@
 import { missing } from '../../shared/missing.js'
 import { type Block, type Mutable, type NewMessage, type Owned, Piece, type StampedBlock } from './record.js'
 
-/** The fixed overhead that each record is charged, in bytes, in addition to its payload and its channel name. */
+/**
+ * The bytes that each record is charged in addition to its payload and its channel name. They cover all its other
+ * memory, on the heap and outside it.
+ */
 export const recordOverhead = 200
 
 /**

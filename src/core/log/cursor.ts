@@ -138,8 +138,9 @@ export type IdSource = Pick<Entry, 'origin' | 'seq' | 'time' | 'positionSource'>
  * they are rarely needed after delivery.
  */
 export const formatId = (entry: IdSource): string => {
-  const { origin, seq, positionSource } = entry
+  const { origin, seq } = entry
   if (origin.cachedIdSeq === seq) return origin.cachedId
+  const { positionSource } = entry
   if (positionSource === undefined) return ''
   if (isShared(positionSource)) {
     const origins = positionSource[0]

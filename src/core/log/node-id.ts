@@ -58,4 +58,4 @@ export const startTimeOf = (id: NodeId): number => {
 
 /** True if both lists hold the same ids in the same order. */
 export const sameIds = (a: readonly NodeId[], b: readonly NodeId[] | undefined): boolean =>
-  a.length === b?.length && a.every((id, i) => id === b[i])
+  a === b || (a.length === b?.length && a.every((id, i) => id === b[i]))

@@ -16,6 +16,7 @@ import { countOf, recordOverhead } from './block.js'
 import { CellIndex } from './cell-index.js'
 import { keepShapes } from './keep-shape.js'
 import type { NodeId } from './node-id.js'
+import { PositionColumns } from './position-columns.js'
 import { PrefixFloors } from './prefix-floors.js'
 import {
   type Block,
@@ -32,8 +33,14 @@ import {
 
 /** The maximum number of empty slabs that are kept for reuse. */
 const spareMost = 4
-/** The memory of one slab, without its optional columns: 68 bytes in typed arrays and five pointers for each row. */
-export const slabBytes = 108 * slabCells
+const pointerBytes = 8
+/**
+ * The memory of a row, without the optional columns:
+ * - 68 bytes in typed arrays, and four pointers;
+ * - 40 bytes in the indexes of its origin, its channel and its arena region, which grow with the tables;
+ * - 20 bytes for the garbage that V8 tolerates in proportion to those pointers.
+ */
+const rowBytes = 68 + 4 * pointerBytes + 40 + 20
 
 /**
  * Templates for the initial contents of a slab's columns. Copying a template is several times faster than filling a new
@@ -68,7 +75,7 @@ export class Slab {
   /** For each record: 0 if no channel retains it, 1 if a channel does, and 2 if it is also pinned against eviction. */
   readonly kept = new Uint8Array(slabCells)
   readonly channelRefs: (ChannelRef | undefined)[] = emptyColumn.slice()
-  readonly positionSources: (PositionSource | undefined)[] = emptyColumn.slice()
+  readonly positions = new PositionColumns()
   /** The time to live of each record in milliseconds, or -1 if it has none. */
   readonly ttls = new Int32Array(slabCells)
   readonly batchRemainders = new Uint16Array(slabCells)
@@ -105,6 +112,15 @@ export class Slab {
 
   constructor(readonly number: number) {}
 
+  /** The memory of this slab in bytes, including its free rows. */
+  get bytes(): number {
+    let bytes = rowBytes * slabCells + this.positions.bytes
+    if (this.numbers) bytes += this.numbers.byteLength
+    if (this.attributes) bytes += pointerBytes * slabCells
+    if (this.lastValue) bytes += pointerBytes * slabCells
+    return bytes
+  }
+
   get isFull(): boolean {
     return this.#freeCount === 0
   }
@@ -129,7 +145,7 @@ export class Slab {
     this.seqs[index] = 0
     this.kept[index] = 0
     this.channelRefs[index] = undefined
-    this.positionSources[index] = undefined
+    this.positions.set(index, undefined)
     this.publishers[index] = ''
     this.dedupKeys[index] = undefined
     this.held[index] = 0
@@ -167,6 +183,13 @@ export class RecordStore {
   /** The number of allocated slabs, including the spare ones. */
   get size(): number {
     return this.#slabs.length - this.#freeNumbers.length
+  }
+
+  /** The memory of all slabs, in bytes. */
+  get tableBytes(): number {
+    let bytes = 0
+    for (const slab of this.#slabs) bytes += slab?.bytes ?? 0
+    return bytes
   }
 
   entry(cell: number): Entry {
@@ -356,11 +379,16 @@ export class Entry {
    * `position` expands it.
    */
   get positionSource(): PositionSource | undefined {
-    return this.slab.positionSources[this.index]
+    return this.slab.positions.get(this.index)
   }
 
   set positionSource(positionSource: PositionSource | undefined) {
-    this.slab.positionSources[this.index] = positionSource
+    this.slab.positions.set(this.index, positionSource)
+  }
+
+  /** True if both records have the same `positionSource`. */
+  sharesPositionWith(other: Entry): boolean {
+    return this.slab.positions.equals(this.index, other.slab.positions, other.index)
   }
 
   /** The position of this record in the total order, or undefined while it is not committed. */
@@ -563,11 +591,11 @@ export class Entry {
       slab.origins[index] === other.origins[at] &&
       slab.seqs[index] === (other.seqs[at] as number) + 1 &&
       slab.acceptedAtMs[index] === other.acceptedAtMs[at] &&
-      slab.positionSources[index] === other.positionSources[at] &&
+      slab.positions.equals(index, other.positions, at) &&
       slab.dedupKeys[index] === other.dedupKeys[at] &&
       // A committed record that is kept to detect duplicate publishes is never grouped with its neighbours, because it
       // has deduplication state of its own (`since` and `preceding`).
-      !(slab.dedupKeys[index] && slab.positionSources[index]) &&
+      !(slab.dedupKeys[index] && slab.positions.has(index)) &&
       slab.lastValue?.[index] === other.lastValue?.[at] &&
       // Two records can be handled as a unit only if their payloads are adjacent in the same memory region.
       (slab.regions[index] as number) >= 0 &&

@@ -209,9 +209,6 @@ export interface Position {
  * A log position that is shared by consecutively committed records of one origin node: the list of all origins,
  * followed by each origin's committed sequence number. The records' positions differ only in their own sequence number,
  * which each record stores anyway.
- *
- * This is a flat array because that takes a third less memory than an object. The saving matters when nodes publish
- * alternately, since every record then needs its own array.
  */
 export type SharedPosition = readonly [origins: readonly NodeId[], ...seqs: number[]]
 
@@ -223,8 +220,7 @@ export type PositionSource = Position | SharedPosition
 
 /**
  * Packs a log position (the ids of all nodes' logs, and the committed sequence number of each) into one flat array,
- * which consecutive records can share. It uses `concat` because a spread would make V8 reserve unused slots, and a node
- * may keep a million such arrays.
+ * which consecutive records can share. It uses `concat` because a spread would make V8 reserve unused slots.
  */
 export const sharePosition = (origins: readonly NodeId[], seqs: readonly number[]): SharedPosition =>
   ([origins] as unknown[]).concat(seqs) as unknown as SharedPosition

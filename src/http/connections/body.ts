@@ -22,6 +22,10 @@ export class Inbound {
     this.#quota = new Quota(options.inboundBytes, options)
   }
 
+  get bytes(): number {
+    return this.#quota.used
+  }
+
   /**
    * Opens a memory account for one sender's incomplete request bodies. Returns a function with which the caller reports
    * how many bytes it currently buffers. That function throws NodeError if the bytes exceed the quota.

@@ -12,9 +12,10 @@ import { Quota, SharedLimit } from '../../shared/quota.js'
 import { addressKey, type TrustedProxies } from '../access/client-address.js'
 import { type Concerned, readsTooSlowly } from '../client-events.js'
 import type { Counters } from '../counters.js'
-import { createErrorResponse, requestMemoryFull, shedding } from '../errors.js'
+import { connectionMemoryFull, createErrorResponse, requestMemoryFull, shedding } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 import { Charges, unmeasuredMs } from './charges.js'
+import { type Allocation, ConnectionMemory, connectionCosts, trustedUser } from './memory.js'
 
 /**
  * The handler of a connection's input: an `HttpProtocol` at first, and perhaps an SSE response or a WebSocket later.
@@ -26,6 +27,8 @@ export interface ConnectionHandler {
   readonly isIdle: boolean
   /** The time of `performance.now()` at which the handler's current timeout expires and `expire` is called. */
   readonly deadlineMs?: number | undefined
+  /** The memory that the handler holds for input that it has not parsed completely, in bytes. */
+  readonly parserBytes?: number
   /**
    * Handles at most one request or frame, starting at index `at`, and returns the index of the remaining input. The
    * buffer is valid only during this call.
@@ -79,6 +82,8 @@ export class Connection implements Sheddable {
    * route such as a health check.
    */
   exceededLimit: Limit | undefined
+  /** The connection's memory. Undefined for a client in the same process. */
+  allocation: Allocation | undefined
   /** The input that has been received, but not yet passed to the handler. */
   #held: Buffer | undefined
   #pauses = 0
@@ -124,6 +129,35 @@ export class Connection implements Sheddable {
     // A throttled client that sends one byte at a time must not make the node read thousands of times while it waits.
     const keepsSendingWhileThrottled = held !== undefined && this.#isThrottled
     if (this.#heldBytes >= heldMax || keepsSendingWhileThrottled) this.socket.pause()
+    this.#countInput()
+  }
+
+  /** Records the memory of the input that waits in the connection, in its handler and in its socket. */
+  #countInput(): void {
+    const { allocation, socket } = this
+    if (!allocation) return
+    let bytes = this.#heldBytes + (this.protocol.parserBytes ?? 0)
+    // A user's request head is charged with its subscription, so only what exceeds the largest head counts here.
+    const headBytes = allocation.user === undefined ? 0 : this.all.options.maxHeaderBytes
+    bytes += Math.max(0, this.#heapBytes - headBytes)
+    const readsAhead = this.hasInput && !(socket instanceof BufferedSocket) && socket.isPaused()
+    if (readsAhead) bytes += connectionCosts.readAhead
+    this.all.memory.resize(allocation, allocation.socketBytes, bytes)
+  }
+
+  /** Charges the connection's memory to an authenticated client. A trusted client has no `user`. */
+  assignMemory(user = trustedUser): void {
+    if (this.allocation) this.all.memory.assign(this.allocation, user)
+  }
+
+  get account(): string {
+    return this.charges.account
+  }
+
+  /** Closes the connection to free its memory, also if it is already closing gracefully. */
+  evict(): void {
+    this.shed(connectionMemoryFull)
+    this.socket.destroy()
   }
 
   /**
@@ -200,6 +234,7 @@ export class Connection implements Sheddable {
     if (held) this.#meter(held.length, () => this.#read(held, held.length, false))
     if (this.ended) return
     if (this.#heldBytes < heldMax) this.socket.resume()
+    this.#countInput()
     if (!this.#isInputEnded) return
     if (!this.hasInput || this.protocol.isBusy) this.protocol.inputEnded()
   }
@@ -220,7 +255,9 @@ export class Connection implements Sheddable {
     const { isOfProxy, account } = this.charges
     const isOverAddressLimit =
       isOfProxy && this.all.forwarded.usedBy(account) > this.all.options.maxConnectionsPerAddress
-    return isOverAddressLimit ? 'connections_per_address' : this.exceededLimit
+    if (isOverAddressLimit) return 'connections_per_address'
+    const isNew = this.allocation !== undefined && this.allocation.user === undefined
+    return isNew && this.all.memory.userCapacity <= 0 ? 'connection_memory' : this.exceededLimit
   }
 
   get #heldBytes(): number {
@@ -421,6 +458,7 @@ export class Connections {
     readonly workQueue: WorkQueue,
     readonly proxies: Pick<TrustedProxies, 'has'>,
     readonly hasAccessControl = false,
+    readonly memory = new ConnectionMemory(options),
   ) {
     this.requestMemory = new Quota(options.requestMemoryBytes, { maxTenantShare: 100 * addressShare })
     this.unsent = new SharedLimit(options.outboundTotalBytes, addressShare)
@@ -495,6 +533,7 @@ export class Connections {
   open(socket: Socket, address: string, createProtocol: (connection: Connection) => ConnectionHandler): Connection {
     const { error, end, drain, close } = this.#listeners
     const connection = new Connection(socket, address, this, createProtocol)
+    connection.allocation = this.memory.allocate(connection)
     this.#all.set(socket, connection)
     socket.on('error', error).on('end', end).on('drain', drain).on('close', close)
     readFrom(socket, connection)
@@ -548,6 +587,7 @@ export class Connections {
     const connection = this.#all.get(socket)
     if (!connection) return
     this.#all.delete(socket)
+    if (connection.allocation) this.memory.free(connection.allocation)
     if (!connection.exceededLimit) this.release(connection.address)
     connection.abandon()
     if (this.size === 0) this.#onEmpty?.()

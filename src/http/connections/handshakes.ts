@@ -6,8 +6,10 @@ import { clientPort, describeEndpoints, type Tls } from '../../runtime/tls.js'
 import { missing } from '../../shared/missing.js'
 import { addressKey } from '../access/client-address.js'
 import type { PortContext } from '../base-request.js'
-import { shedding, throttling } from '../errors.js'
+import { connectionMemoryFull, shedding, throttling } from '../errors.js'
 import { anonymousAccount, isFree, unmeasuredMs } from './charges.js'
+import { type Allocation, type ConnectionMemory, connectionCosts } from './memory.js'
+import { splitLargeWrites } from './tls-writes.js'
 
 /**
  * An accepted connection that has not finished its TLS handshake. Either `secured` or `abandoned` is called later, but
@@ -21,7 +23,8 @@ export interface TlsHandshake {
   abandoned(): void
 }
 
-type Waiting = Pick<TlsHandshake, 'socket' | 'address'> & { readonly queuedMs: number }
+type Pending = TlsHandshake & { readonly allocation: Allocation }
+type Waiting = Pick<Pending, 'socket' | 'address' | 'allocation'> & { readonly queuedMs: number }
 
 /**
  * The pace of TLS handshakes. For every `everyMs` milliseconds that the node spends on other work, it may start one
@@ -42,7 +45,7 @@ const ignore = (): void => {}
 export class Handshakes {
   /** A TLS server that never listens. It only performs the handshakes of the connections that `add` passes to it. */
   readonly #server: Server
-  readonly #open = new Map<string, TlsHandshake>()
+  readonly #open = new Map<string, Pending>()
   /** The waiting handshakes, by client address. */
   readonly #waiting = new Rotation<Waiting>()
   /**
@@ -57,6 +60,7 @@ export class Handshakes {
   constructor(
     tls: Tls,
     private readonly context: Pick<PortContext, 'options' | 'counters' | 'workQueue'>,
+    private readonly memory: ConnectionMemory,
   ) {
     const handshakeTimeout = context.options.headerTimeoutMs
     this.#server = createServer({ ...clientPort(tls), handshakeTimeout, ALPNProtocols: ['http/1.1'] })
@@ -71,14 +75,22 @@ export class Handshakes {
    * Registers a newly accepted connection, and queues its handshake once the client has sent its first bytes. The
    * connection is closed if the client sends nothing within `headerTimeoutMs`.
    */
-  add(handshake: TlsHandshake): void {
-    const { socket, address } = handshake
+  add(given: TlsHandshake): void {
+    const { socket, address } = given
     const { counters, options, workQueue } = this.context
     const endpoints = describeEndpoints(socket)
     const timer = setTimeout(() => {
       counters.cutOff('tls', address)
       socket.destroy()
     }, options.headerTimeoutMs).unref()
+
+    const account = anonymousAccount(addressKey(address))
+    const evict = (): void => {
+      counters.refuse(connectionMemoryFull, { address, tenant: '' })
+      socket.destroy()
+    }
+    const allocation = this.memory.allocate({ account, evict }, connectionCosts.plain)
+    const handshake = { ...given, allocation }
 
     // An entry with the same addresses and ports belongs to an earlier connection, which must have closed.
     this.#open.get(endpoints)?.abandoned()
@@ -90,10 +102,11 @@ export class Handshakes {
     socket.allowHalfOpen = false
     socket.on('error', ignore).once('close', () => {
       clearTimeout(timer)
+      this.memory.free(allocation)
       if (this.#open.get(endpoints) !== handshake) return
       this.#open.delete(endpoints)
       handshake.abandoned()
-      if (!this.#free.has(socket)) workQueue.charge(anonymousAccount(addressKey(address)), unmeasuredMs.tlsConnection)
+      if (!this.#free.has(socket)) workQueue.charge(account, unmeasuredMs.tlsConnection)
     })
 
     socket.once('readable', () => {
@@ -103,7 +116,8 @@ export class Handshakes {
         return
       }
       clearTimeout(timer)
-      this.#enqueue({ socket, address, queuedMs: performance.now() })
+      this.memory.resize(allocation, connectionCosts.plain, socket.readableLength)
+      this.#enqueue({ socket, address, allocation, queuedMs: performance.now() })
     })
   }
 
@@ -125,9 +139,15 @@ export class Handshakes {
     const endpoints = describeEndpoints(socket)
     const handshake = this.#open.get(endpoints)
     this.#open.delete(endpoints)
+    if (!handshake) {
+      socket.destroy()
+      return
+    }
     socket.allowHalfOpen = true
-    if (handshake) handshake.secured(socket)
-    else socket.destroy()
+    splitLargeWrites(socket)
+    // From here on, the `Connection` counts the socket's memory.
+    this.memory.free(handshake.allocation)
+    handshake.secured(socket)
   }
 
   #enqueue(waiting: Waiting): void {
@@ -179,10 +199,13 @@ export class Handshakes {
   }
 
   /** Starts a handshake and returns true, unless its client has gone or it has waited too long. */
-  #start({ socket, address, queuedMs }: Waiting, isThrottled: boolean): boolean {
+  #start({ socket, address, allocation, queuedMs }: Waiting, isThrottled: boolean): boolean {
     if (socket.destroyed) return false
     const isInTime = performance.now() - queuedMs < this.context.options.shedding.delayMaxMs
-    if (isInTime) return this.#server.emit('connection', socket)
+    if (isInTime) {
+      this.memory.resize(allocation, connectionCosts.anonymousTls, 0)
+      return this.#server.emit('connection', socket)
+    }
 
     this.context.counters.refuse(isThrottled ? throttling : shedding, { address, tenant: '' })
     if (isFree('shed', { isAnonymous: true, isThrottled })) this.#free.add(socket)

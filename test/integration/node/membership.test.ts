@@ -66,6 +66,18 @@ test('the only member stops after its successor has copied the messages', async 
   t.notMatch(JSON.stringify(reports().map(({ args }) => args)), 'handover_incomplete')
 })
 
+test('the only member waits beyond --drain-timeout while its successor copies a large history', async (t) => {
+  const { old, next, copying } = await startSuccessor(t, 0.001)
+  const status = old.status.bind(old)
+  old.status = () => ({ ...status(), gauges: { retained_messages: 10_000_000 } })
+  const closed = old.close()
+  await publish(old, 'a', { n: 2 })
+  copying.isStalled = false
+  await closed
+  await agreed([next])
+  t.equal((await readAll(next)).messages.length, 2)
+})
+
 test('the only member warns if --drain-timeout ends before the copy', async (t) => {
   const { old, reports } = await startSuccessor(t, 2.2)
   await old.close()

@@ -1,8 +1,6 @@
 // What a node retains of a request must not keep the whole request in memory.
 import { randomUUID } from 'node:crypto'
 import { test } from 'tap'
-import { limitsFor } from '../../../src/config/limits.js'
-import { resolveOptions } from '../../../src/config/validate.js'
 import { Channels } from '../../../src/core/channels/channels.js'
 import { costs } from '../../../src/core/channels/usage.js'
 import { Engine } from '../../../src/core/engine.js'
@@ -12,7 +10,6 @@ import type { NewMessage } from '../../../src/core/log/record.js'
 import { OriginLog } from '../../../src/core/log/record-store.js'
 import { coreDefaults } from '../../../src/core/options.js'
 import { httpDefaults } from '../../../src/http/limits.js'
-import { fitToMemory } from '../../../src/node/memory-budget.js'
 import { createDedupKey } from '../../../src/protocols/publishing.js'
 import { readNewMessage } from '../../../src/protocols/tryton/database-bridge.js'
 import { compare } from '../../support/compare.js'
@@ -167,21 +164,5 @@ test('a node that joins keeps no position object for each message that it has co
   const bytes = Math.round((heapUsed() - before) / messages)
   t.equal(late.status.gauges['retained_messages'], messages)
   t.ok(bytes < 80, `${bytes} bytes for each message`)
-  t.end()
-})
-
-test('limits are lowered to the memory of the process, and the log says so', (t) => {
-  const given = limitsFor(resolveOptions({}))
-  const large = fitToMemory(given, { heapBytes: 4 * 2 ** 30, totalBytes: 2 ** 34 }).limits
-  t.equal(large.http.maxConnections, given.http.maxConnections)
-  const {
-    limits: { core, http },
-    report,
-  } = fitToMemory(given, { heapBytes: 192 * 2 ** 20, totalBytes: 2 ** 29 })
-  compare(t, http.maxConnections, '<', given.http.maxConnections)
-  compare(t, http.maxConnectionsPerAddress, '<', http.maxConnections / 2, 'one address leaves connections to others')
-  compare(t, core.maxMemory, '>', 0)
-  compare(t, core.maxMemory, '<', 150 * 2 ** 20)
-  t.equal(report?.event, 'limits_exceed_memory')
   t.end()
 })

@@ -210,7 +210,7 @@ test('the usual values reach the pods, and observers may have their own', (t) =>
     image: `carillon:1@${digest}`,
     envFrom: [{ secretRef: { name: 'more' } }],
     securityContext: { runAsUser: 7, readOnlyRootFilesystem: true },
-    resources: { limits: { memory: '1Gi' } },
+    resources: { limits: { memory: '3Gi' } },
   })
   t.strictSame([sidecar.name, member.volumes.at(-1).name, node.volumeMounts.at(-1).name], ['sidecar', 'nats', 'nats'])
   const { nodeSelector, priorityClassName, containers } = observer

@@ -17,6 +17,7 @@ const flagsOf = ({ options, commands }: Command): readonly string[] => [
 const others = {
   carillon: '--help CARILLON_SERVER CARILLON_TENANT CARILLON_CONFIG CARILLON_TOKEN',
   node: '--jitless --permission --max-old-space-size --max-semi-space-size --incremental-marking-soft-trigger',
+  v8: '--heap-growing-percent',
   npm: '--global --ignore-scripts --omit --no-install',
   pip: '--no-build-isolation',
   curl: '--max-time --http2 --fail-with-body',

@@ -6,6 +6,7 @@ import { Server } from 'node:tls'
 import { type Test, test } from 'tap'
 import { anonymousAccount } from '../../../src/http/connections/charges.js'
 import { Handshakes, handshakePace } from '../../../src/http/connections/handshakes.js'
+import { ConnectionMemory } from '../../../src/http/connections/memory.js'
 import { Counters } from '../../../src/http/counters.js'
 import { httpDefaults } from '../../../src/http/limits.js'
 import { sheddingDefaults, WorkQueue } from '../../../src/runtime/work-queue.js'
@@ -20,7 +21,11 @@ const setUp = (t: Test, timeoutMs = 60_000) => {
   const options = { ...httpDefaults, headerTimeoutMs: timeoutMs }
   const counters = new Counters(0, ({ detail }) => timedOut.push(String(detail?.address)))
   const workQueue = new WorkQueue(options)
-  const handshakes = new Handshakes({ cert: '', key: '' }, { options, counters, workQueue })
+  const handshakes = new Handshakes(
+    { cert: '', key: '' },
+    { options, counters, workQueue },
+    new ConnectionMemory(options),
+  )
   let remotePort = 0
   const connect = (address: string): Socket => {
     const ends = { remoteAddress: address, remotePort: ++remotePort }

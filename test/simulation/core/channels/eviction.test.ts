@@ -13,7 +13,7 @@ const tipOf = (node: SingleNode): string => node.poll('now', ['a'], now).cursor
 const flood = (node: SingleNode, channel: string, more: MessageFields = eve): unknown =>
   times(200, () => node.publish(message(channel, 'x'.repeat(1000), more)))
 
-for (const limit of [{ retentionBytes: 50_000 }, { maxMemory: 100_000 }])
+for (const limit of [{ retentionBytes: 50_000 }, { maxMemory: 40_000 }])
   test(`only the largest publisher loses messages to ${Object.keys(limit)}`, (t) => {
     const node = new SingleNode(limit)
     const cursor = tipOf(node)

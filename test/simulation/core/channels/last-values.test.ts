@@ -58,7 +58,7 @@ test('a value ends at its age, also after it was carried over, and frees its sha
 })
 
 test('values that are not committed yet count towards the share', (t) => {
-  for (const limit of [{ retentionBytes: 25_000 }, { maxChannels: 56 }, { maxMemory: 67_000 }]) {
+  for (const limit of [{ retentionBytes: 26_500 }, { maxChannels: 53 }, { maxMemory: 71_000 }]) {
     const cluster = new LastValueCluster('ab', limit)
     for (let n = 0; n < 40; n++) cluster.node('a').publish(message(`v:${n}`, n))
     cluster.net.pass(100)
@@ -121,7 +121,7 @@ test('a large value takes more of the share, and a value that shrinks makes no s
 })
 
 test('a committed value counts once towards the share, however many publishes follow', (t) => {
-  const node = new SingleNode({ ...rule, retentionBytes: 25_000 })
+  const node = new SingleNode({ ...rule, retentionBytes: 26_500 })
   const outcomes = times(40, (i) => node.publish(message(`v:${i}`, i))?.ok)
   t.equal(outcomes.filter(Boolean).length, 10)
   t.end()

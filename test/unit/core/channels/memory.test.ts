@@ -5,7 +5,7 @@ import { joinNames, patternName } from '../../../../src/core/channels/names.js'
 import { costs, includedFloors } from '../../../../src/core/channels/usage.js'
 import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
 import { slabCells } from '../../../../src/core/log/arena.js'
-import { slabBytes } from '../../../../src/core/log/record-store.js'
+import type { Piece } from '../../../../src/core/log/record.js'
 import { missing } from '../../../../src/shared/missing.js'
 import { SharedLimit } from '../../../../src/shared/quota.js'
 import { leaveOf } from '../../../scenarios/presence.js'
@@ -76,7 +76,7 @@ test('restarts of a busy peer with a few long-lived messages do not add tables o
     cluster.publish('b', ...range(2 * slabCells).map((n) => message(n % 500 === 0 ? 'user' : 'busy', n)))
     cluster.restart('b', 'a')
     cluster.net.pass(1500)
-    return cluster.node('a').gauge('record_table_bytes') / slabBytes
+    return cluster.node('a').engine.channels[0]?.orderedLog.records.size
   })
   t.equal(cluster.node('a').texts('user').length, 15)
   t.strictSame(tables, [3, 3, 3])
@@ -202,7 +202,8 @@ for (const limit of [{ subscribersMax: 20 }, { subscriptionsMax: 20 }, { maxMemo
   })
 
 test('idle patterns of the heaviest user are evicted, and those with subscribers stay', (t) => {
-  const node = new SingleNode({ maxMemory: 2 ** 17 })
+  const maxMemory = 146 * costs.channel
+  const node = new SingleNode({ maxMemory })
   const open = (principal: string, i: number) =>
     node.poll('now', [patternName(`${principal}${i}:*`)], { subscriber: { principal }, waitMs: 0 })
   for (const i of range(100)) open('eve', i)
@@ -211,7 +212,7 @@ test('idle patterns of the heaviest user are evicted, and those with subscribers
     range(30).flatMap((i) => open('bob', i).refusal ?? []),
     [],
   )
-  compare(t, node.gauge('memory_bytes'), '<', 0.6 * 2 ** 17)
+  compare(t, node.gauge('memory_bytes'), '<', 0.6 * maxMemory)
   node.publish(message('eve0:a', 1))
   t.strictSame(shared.texts, [1])
   t.end()
@@ -255,7 +256,7 @@ test('the capacity that a node offers is that of its fullest tenant', (t) => {
   limit.add('large', 30)
   limit.add('small', 10)
   t.equal(limit.leastCapacity, 15)
-  t.equal(new SingleNode({ maxMemory: 2 ** 20 }).gauge('capacity_memory'), 171)
+  t.equal(new SingleNode({ maxMemory: 2 ** 20 }).gauge('capacity_memory'), 172)
   t.end()
 })
 
@@ -273,5 +274,51 @@ test('last values fill their share by their size, and can still be replaced when
   t.equal(write(0), true)
   t.equal(write(1, 1), true)
   t.match(node.publish(message(joinNames(['a', 'v0']), 1)), { code: 'bad_request' })
+  t.end()
+})
+
+test('a lowered retention limit evicts in steps that do not stop publishers, and can rise again', (t) => {
+  const node = new SingleNode({ unacknowledgedBytes: 10_000 })
+  const large = message('a', 'x'.repeat(790))
+  for (let n = 0; n < 100; n++) node.publish(large)
+  while (node.engine.retentionLimit > 20_500) {
+    node.step({ type: 'retain', bytes: 20_500 })
+    t.ok(node.publish(large)?.ok)
+  }
+  t.equal(node.gauge('retained_messages'), 20)
+  node.step({ type: 'retain', bytes: 50_500 })
+  for (let n = 0; n < 100; n++) node.publish(large)
+  t.equal(node.gauge('retained_messages'), 50)
+  t.end()
+})
+
+test('one user cannot subscribe beyond the memory that is reserved for it, by name or by pattern', (t) => {
+  const node = new SingleNode({ userMemoryMax: 20_000, maxMemory: 2 ** 22, stepWorkMax: 100 })
+  const names = range(1000).map((n) => `a${n}`)
+  for (const name of names) node.publish(message(name, 1))
+  const isRefused = (principal: string | undefined, channels: string[]): boolean => {
+    node.effects = []
+    node.poll('now', channels, { subscriber: { principal }, waitMs: 1000 })
+    node.resume()
+    return node.effects.some(({ type }) => type === 'refuse')
+  }
+  t.notOk(isRefused('ann', names.slice(0, 16)))
+  t.equal(node.engine.measureMemory().heavyUserBytes, costs.subscriber + 16 * (costs.subscription + costs.channel))
+  t.ok(isRefused('ann', ['b']), 'by name')
+  t.notOk(isRefused(undefined, names.slice(0, 30)))
+  t.ok(isRefused('bo', [patternName('a*')]))
+  t.end()
+})
+
+test('an evicted payload stays readable for the effects of its step, and is freed in the next step', (t) => {
+  const node = new SingleNode({ retentionCount: 1 })
+  node.publish(message('a', 'x'.repeat(300_000)))
+  const tail = node.engine.channels[0]?.orderedLog.origins[0]?.at(1)?.borrow().tail as Piece
+  t.ok(node.engine.measureMemory().contentBytes > 300_000)
+  node.publish(message('a', 'small'))
+  t.equal(tail.bytes.length, tail.length)
+  t.ok(node.engine.measureMemory().contentBytes < 1000)
+  node.step({ type: 'tick' })
+  t.equal(tail.bytes.length, 0)
   t.end()
 })

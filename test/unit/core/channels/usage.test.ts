@@ -4,14 +4,14 @@ import { formatCursor } from '../../../../src/core/log/cursor.js'
 import { compare } from '../../../support/compare.js'
 import { message, nodeId, SingleNode } from '../../../support/single-node.js'
 
-const maxMemory = 400 * costs.message
+const maxMemory = 80_000
 
 test('messages keep to a quarter of the memory, and leave the capacity of other tenants', (t) => {
   const node = new SingleNode({ maxMemory })
   let channels = 0
   while (node.publish(message(`c${channels}`, 0))?.ok) channels++
   for (let i = 0; i < 2000; i++) node.publish(message(`c${i % channels}`, i))
-  t.equal(node.gauge('retained_messages'), 100 - costs.account / costs.message)
+  t.equal(node.gauge('retained_messages'), Math.floor((maxMemory / 4 - costs.account) / costs.message))
   compare(t, node.gauge('memory_bytes'), '<', maxMemory)
   t.match(node.publish(message('new', 1, { tenant: 'other' })), { ok: true })
   t.equal(node.poll('now', ['a'], { tenant: 'other' }).refusal, undefined)
@@ -21,7 +21,7 @@ test('messages keep to a quarter of the memory, and leave the capacity of other 
 test('a trace counts as memory of its message, until that is evicted', (t) => {
   const node = new SingleNode({ maxMemory, retentionMs: 1000 })
   for (let i = 0; i < 200; i++) node.publish(message('a', i, { attributes: 'trace' }))
-  t.equal(node.gauge('retained_messages'), 62)
+  t.equal(node.gauge('retained_messages'), 120)
   node.pass(10_000)
   t.equal(node.gauge('memory_bytes'), 0)
   t.end()

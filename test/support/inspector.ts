@@ -1,9 +1,9 @@
 // Reads the memory of a node process through its inspector, so the node needs no code for that.
 import { once } from 'node:events'
 import { WebSocket } from 'ws'
-import { host } from '../support/free-port.js'
-import type { TestProcess } from '../support/node-processes.js'
-import type { Teardown } from '../support/test-nodes.js'
+import { host } from './free-port.js'
+import type { TestProcess } from './node-processes.js'
+import type { Teardown } from './test-nodes.js'
 
 export interface Memory {
   readonly heapUsed: number

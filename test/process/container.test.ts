@@ -1,0 +1,107 @@
+// What a node does with the memory limit of its container. `test/soak/container.test.ts` checks the peak memory.
+import type { Socket } from 'node:net'
+import { test } from 'tap'
+import { createNode } from '../../src/index.js'
+import type { NodeStatus } from '../../src/node/node.js'
+import { processBytesMin, workerCount } from '../../src/node/workers.js'
+import { Cli } from '../support/cli.js'
+import { compare } from '../support/compare.js'
+import { ContainerNode, containerEnv, inLanes } from '../support/container-node.js'
+import { freePort, host } from '../support/free-port.js'
+import { startProcess } from '../support/node-processes.js'
+import { ask, expectStatus } from '../support/request.js'
+import { secret } from '../support/test-nodes.js'
+import { until } from '../support/until.js'
+
+const mib = 2 ** 20
+const retentionOf = (status?: NodeStatus): number => Number(status?.gauges['max_retained_bytes']) / mib
+const patient = { headerTimeoutMs: 600_000 }
+
+test('nodes in unequal containers form a cluster without a warning, and say what fits', async (t) => {
+  const start = (flags: readonly string[], limitMib: number) =>
+    startProcess(t, flags, { ...containerEnv(limitMib), CARILLON_SECRET: secret })
+  const small = await start(['--name', 'small'], 1024)
+  await until('the first node is ready', () => small.joined(1))
+  const large = await start(['--name', 'large', '--join', `${host}:${small.peerPort}`], 2048)
+  await until('both are ready', async () => (await small.joined(2)) && large.joined(2))
+  t.match(small.said, /"users":10800,"raise_users":"--max-streaming-connections","messages":1\d{6},/)
+
+  const doctor = new Cli(['doctor', '--server', small.url])
+  await doctor.ended
+  t.match(doctor.stdout, /\(small\): 10,800 users and 1,\d{3},\d{3} messages.*more messages, raise the memory limit/)
+  t.match(doctor.stdout, /\(large\): 10,800 users and 2,\d{3},\d{3} messages/)
+  t.notMatch(doctor.stdout, 'differ')
+})
+
+test('workers, and the nodes of `carillon cluster`, share the container', async (t) => {
+  const alone = await startProcess(t, [], containerEnv(1024))
+  const withWorker = await startProcess(t, ['--workers', '1'], containerEnv(2048))
+  const cluster = new Cli(['cluster', '--nodes', '2', '--port', '0', '--peer-port', '0'], containerEnv(2048))
+  t.teardown(() => cluster.kill())
+  await cluster.shows(/ready: /)
+  const [url] = await cluster.shows(/http:\S+/)
+
+  const messagesOf = ({ capacity }: NodeStatus) => capacity?.messages
+  const expected = messagesOf(await until('a status', () => alone.status()))
+  t.equal(messagesOf(await until('a status', () => withWorker.status())), expected)
+  t.equal(messagesOf(JSON.parse((await ask(url, 'GET', '/cluster')).text)), expected)
+
+  t.capture(process, 'constrainedMemory', () => 1.9 * processBytesMin)
+  t.equal(workerCount('auto'), 0)
+})
+
+test('without a limit, and in an embedded node, the default is 256 MiB', async (t) => {
+  const unlimited = await startProcess(t, [], { ...containerEnv(2048), CARILLON_TEST_CONTAINER_MIB: '0' })
+  t.equal(retentionOf(await until('a status', () => unlimited.status())), 256)
+
+  t.capture(process, 'constrainedMemory', () => 2048 * mib)
+  const listen = `${host}:${await freePort()}`
+  const embedded = await createNode({ listen })
+  t.teardown(() => embedded.close())
+  t.equal(retentionOf(JSON.parse((await ask(`http://${listen}`, 'GET', '/cluster')).text)), 256)
+})
+
+test('messages yield to users with a gap, but not to one heavy user or to anonymous clients', async (t) => {
+  const limits = { http: { ...patient, connectionReserveBytes: 8 * mib } }
+  const node = await ContainerNode.start(t, { mib: 400, hasTls: true, limits, flags: ['--retention-seconds', '3600'] })
+  const poll = async (from: object) =>
+    JSON.parse((await expectStatus(node.post('backend', 'poll', { channels: ['a'], timeout: 0, ...from }))).text)
+  const { cursor } = await poll({})
+  const message = { text: 'x'.repeat(mib - 1000) }
+  const count = Math.floor(retentionOf(await node.status())) - 5
+  for (let n = 0; n < count; n++) await expectStatus(node.post('backend', 'publish', { channel: 'a', message }))
+
+  await inLanes(150, 4, () => node.subscribe('heavy', ['b']))
+  await inLanes(150, 4, () => node.openStalledHandshake())
+  await inLanes(150, 4, () => node.openStalledHead())
+  const { counters, gauges } = await node.status()
+  compare(t, Number(counters['limit_connection_memory']), '>', 350)
+  t.equal(gauges['retained_messages'], count)
+  t.equal((await poll({ cursor })).messages[0].message.text, message.text, 'a large message arrives whole over TLS')
+
+  const users: (Socket | undefined)[] = []
+  await inLanes(100, 4, async (n) => users.push(await node.subscribe(`${n}`, ['b'])))
+  await until('messages are evicted', async () => Number((await node.status()).gauges['retained_messages']) < count)
+  t.ok((await poll({ cursor })).gap)
+  t.equal(users.filter((socket) => socket?.destroyed === false).length, 100)
+})
+
+test('stalled heads count with their size', async (t) => {
+  const limits = { http: { ...patient, connectionReserveBytes: mib } }
+  const node = await ContainerNode.start(t, { mib: 1024, hasTls: false, limits })
+  await inLanes(30, 1, () => node.openStalledHead())
+  await until('some are closed', async () => Number((await node.status()).counters['limit_connection_memory']) > 0)
+  t.ok(await node.subscribe('ann', ['a']))
+})
+
+test('a node that is full of users refuses new connections, and serves the open ones', async (t) => {
+  const node = await ContainerNode.start(t, { mib: 1024, hasTls: false, limits: { http: { maxUserConnections: 2 } } })
+  const publish = () => node.post('backend', 'publish', { channel: 'a', message: {} })
+  await expectStatus(publish())
+  const ann = await node.subscribe('ann', ['a'])
+  t.equal(await node.subscribe('bo', ['a']), undefined)
+  t.equal((await node.status()).counters['limit_connection_memory'], 1)
+  t.equal((await publish()).status, 200)
+  ann?.destroy()
+  await until('there is room again', () => node.subscribe('bo', ['a']))
+})
