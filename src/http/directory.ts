@@ -12,6 +12,9 @@ import type { HttpRequest } from './request.js'
  */
 export const earlyListsMax = 200
 
+/** The interval at which the client libraries ask for pings by default. */
+const usualPingMs = 10_000
+
 /** A snapshot of the list of nodes, in three variants. Each is JSON text with one character for each byte. */
 interface Listing {
   readonly builtMs: number
@@ -88,7 +91,8 @@ export class Directory {
 
     // Subtract one check period (`pushCheckMs`) from the ping interval. Pings are sent only during the periodic check
     // of all push connections, so they could otherwise be up to one period late.
-    return new DirectoryWatch(isShown ? this : undefined, intervalMs - this.options.pushCheckMs, send)
+    const dueAfterMs = intervalMs - this.options.pushCheckMs
+    return new DirectoryWatch(isShown ? this : undefined, dueAfterMs, send, intervalMs < usualPingMs)
   }
 }
 
@@ -107,6 +111,8 @@ export class DirectoryWatch {
     private readonly directory: Directory | undefined,
     private readonly intervalMs: number,
     private readonly send: SendFrame,
+    /** True if the client has asked for more pings than the client libraries do by default. */
+    readonly isFrequent: boolean,
   ) {
     this.attend(Math.floor(performance.now()))
   }

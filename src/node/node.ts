@@ -167,7 +167,7 @@ export class NodeRuntime implements NodeHandle {
       backend: this.#backend,
       report,
       logError: (detail, event) => this.#log.error(detail, event),
-      defer: (work) => this.http.server.context.workQueue.defer(work),
+      defer: (work, principal) => this.http.server.context.workQueue.defer(work, principal),
       afterSteps: (engine) => this.#passOnChanges(engine),
     })
   }

@@ -7,13 +7,15 @@ import type { Effect, Input } from '../core/step.js'
 import type { ResultHandler } from '../http/node-handle.js'
 import { clock, WakeTimer } from '../runtime/clock.js'
 import { messageOf } from '../runtime/error-message.js'
+import { sliceFairly } from '../runtime/fair-slices.js'
 import type { Report } from '../shared/report.js'
 
 interface LoopContext {
   readonly backend: Backend
   report(report: Report): void
   logError(detail: object, event: Report['event']): void
-  defer(work: () => void): void
+  /** Queues work that is charged to a principal. Without a principal, it is the node's own work. */
+  defer(work: () => void, principal: string | undefined): void
   /** Called when all queued inputs have been handled. */
   afterSteps(engine: Engine): void
 }
@@ -151,11 +153,16 @@ export class StepLoop {
    * Responds to long polls in batches. Thousands may wait for the same message, and other requests must be served in
    * between.
    */
-  #page(effect: Extract<Effect, { type: 'page' }>, from = 0): void {
+  #page(effect: Extract<Effect, { type: 'page' }>): void {
     const { subscribers } = effect
-    const end = Math.min(subscribers.length, from + pagesMax)
-    for (let i = from; i < end; i++) this.#settle(subscribers[i] as object, effect)
-    if (end < subscribers.length) this.context.defer(() => this.#page(effect, end))
+    const respond = (batch: readonly object[]): void => {
+      for (const subscriber of batch) this.#settle(subscriber, effect)
+    }
+    respond(subscribers.slice(0, pagesMax))
+    if (subscribers.length <= pagesMax) return
+
+    const slices = sliceFairly(subscribers.slice(pagesMax), pagesMax, (subscriber) => subscriber.principal)
+    for (const { items, principal } of slices) this.context.defer(() => respond(items), principal)
   }
 
   /**

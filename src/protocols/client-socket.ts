@@ -107,7 +107,8 @@ export abstract class ClientSocket<Subscriptions extends { authorize(): Promise<
 
   /** Closes the WebSocket if nothing has arrived since the last ping, and otherwise sends another ping. */
   checkClient(): void {
-    if (!this.#isResponsive) this.request.connection.destroy()
+    const { connection } = this.request
+    if (!this.#isResponsive && !connection.isWaitingForNode) connection.destroy()
     this.#isResponsive = false
     this.ping()
   }

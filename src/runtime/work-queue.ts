@@ -6,7 +6,8 @@
 // deficit round robin (Shreedhar and Varghese, 1995): each principal is charged the time that its work took, and a
 // principal that has had more time than the others is skipped until they have caught up. A principal that waits alone
 // gets all the time. The work of one principal runs in the order in which it was added. The node's own work, such as
-// pings and deliveries, goes first.
+// pings and deliveries, goes first, and gets nearly all the time once it is overdue. `fair-slices.ts` limits how much of
+// that work one principal can cause.
 //
 // The queue also sheds load, based on queueing delay (Maurer, "Fail at Scale", ACM Queue, 2015). Only a principal that
 // exceeds its fair share builds up a delay, so only that principal's requests are shed.
@@ -101,6 +102,14 @@ const quantumMs = 0.25
 const ownWeight = 3
 
 /**
+ * The node's own work is overdue once it has waited for `afterMs`. It then gets up to `sliceMs` in each turn of the
+ * event loop, ahead of the usual time slice. A client reconnects if its ping is 3 s late, and that costs as much as
+ * twenty pings, so a node that fell behind would never catch up. The slice is limited so that the node still reads from
+ * its peers and responds to probes.
+ */
+export const overdueLimits = { afterMs: 250, sliceMs: 100 }
+
+/**
  * The CPU time of throttled clients is multiplied by this factor, so together they get only a fraction of one user's
  * share. The factor also allows for the work that their input causes outside the queue, such as responses and new
  * connections.
@@ -118,8 +127,8 @@ const stretchMax = 20
 
 /**
  * The names of the accounts that are charged for CPU time that belongs to no single user or IP address. `node` is for
- * pings, deliveries and timeouts. `connections` is for new subscribers, which may arrive in floods. `tasks` is for long
- * tasks that the `complete` method runs in slices. `throttled` is for the input of all throttled clients.
+ * pings and deliveries. `connections` is for new subscribers, which may arrive in floods. `tasks` is for long tasks
+ * that the `complete` method runs in slices. `throttled` is for the input of all throttled clients.
  */
 const ownWork = { node: '\0node', connections: '\0connections', tasks: '\0tasks', throttled: '\0throttled' }
 
@@ -170,6 +179,7 @@ export class WorkQueue {
    */
   #acceptingSinceMs = Number.POSITIVE_INFINITY
   #overloadedUntilMs = 0
+  #refusesSubscribersUntilMs = 0
   #longestWait = { ms: 0, untilMs: 0 }
 
   constructor(
@@ -191,6 +201,14 @@ export class WorkQueue {
    */
   get isFlooded(): boolean {
     return this.now() - this.#acceptingSinceMs >= this.options.shedding.floodMs
+  }
+
+  /**
+   * True if a subscriber that reconnected now might not get in, because the port is flooded or has shed a new
+   * subscriber within the last `windowMs`.
+   */
+  get refusesSubscribers(): boolean {
+    return this.isFlooded || this.now() < this.#refusesSubscribersUntilMs
   }
 
   /** True while queued work is skipped, so that the port accepts connections faster. See `accepted`. */
@@ -415,13 +433,13 @@ export class WorkQueue {
 
     if (this.#isLate(task, nowMs)) {
       if (!this.isThrottledTurn) this.#overloadedUntilMs = nowMs + this.options.shedding.overloadMs
+      if (principal === ownWork.connections) this.#refusesSubscribersUntilMs = nowMs + this.options.shedding.windowMs
       task.request?.shed()
     } else task.work()
   }
 
-  /** Runs the next task, and charges its duration to its account. Returns the time at which it ended. */
-  #runTask(startMs: number): number {
-    const account = this.#next()
+  /** Runs the next task of an account, and charges its duration to that account. Returns the time at which it ended. */
+  #runTask(account: WorkAccount | undefined, startMs: number): number {
     const own = this.#own
     if (!account) return startMs
 
@@ -446,15 +464,31 @@ export class WorkQueue {
     return endMs
   }
 
+  /** Runs the node's own tasks that are overdue, within `overdueLimits`. Returns the time at which they ended. */
+  #runOverdue(): number {
+    const own = this.#own
+    let nowMs = this.now()
+    const untilMs = nowMs + overdueLimits.sliceMs
+    while (nowMs < untilMs) {
+      const oldest = own.tasks.first
+      if (!oldest || nowMs - oldest.queuedMs < overdueLimits.afterMs) break
+      nowMs = this.#runTask(own, nowMs)
+    }
+    return nowMs
+  }
+
   /** Runs queued tasks for one time slice. It is called once in each turn of the event loop while there is work. */
   readonly #run = (): void => {
+    // Schedule the next turn first, so that an exception in one task does not stop the others.
+    this.#immediate = setImmediate(this.#run)
+
     const { turnMs, shedding } = this.options
-    let nowMs = this.now()
+    let nowMs = this.#runOverdue()
     const hasAccepted = this.#hasAccepted
     this.#hasAccepted = false
     this.#acceptingSinceMs = hasAccepted ? Math.min(this.#acceptingSinceMs, nowMs) : Number.POSITIVE_INFINITY
 
-    // The time slice is normally as long as sockets and timers have taken since the previous slice.
+    // The time slice is normally as long as sockets, timers and overdue tasks have taken since the previous slice.
     const subscribers = this.#accounts.get(ownWork.connections)?.tasks.length ?? 0
     const isServingFlood = subscribers >= shedding.floodWaiting && this.isFlooded
     // Raise the limit of the slice by the time that reading input has taken. Otherwise a crowd of clients that are each
@@ -462,9 +496,6 @@ export class WorkQueue {
     // such clients cost.
     const sliceMaxMs = stretchMax * turnMs + 2 * this.#inputMs
     const sliceMs = isServingFlood ? stretchMax * turnMs : Math.min(nowMs - this.#pausedMs, sliceMaxMs)
-
-    // Schedule the next turn first, so that an exception in one task does not stop the others.
-    this.#immediate = setImmediate(this.#run)
 
     // Skip queued work while connections keep arriving, so that they are accepted faster. Normally a count limits the
     // skipped turns. If pings or deliveries are waiting, or in a flood, time limits them instead: tasks then run as
@@ -479,7 +510,7 @@ export class WorkQueue {
     const untilMs = nowMs + Math.max(turnMs, sliceMs)
     this.#untilMs = nowMs + turnMs
     try {
-      do nowMs = this.#runTask(nowMs)
+      do nowMs = this.#runTask(this.#next(), nowMs)
       while (this.isBusy && nowMs < untilMs)
     } finally {
       this.#untilMs = undefined

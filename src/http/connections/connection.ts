@@ -111,6 +111,14 @@ export class Connection implements Sheddable {
     return this.#held !== undefined
   }
 
+  /**
+   * True if the node has not finished handling what the client has sent. A reply that the node expects, such as a pong,
+   * may be part of that input, so the client must not be blamed for the delay.
+   */
+  get isWaitingForNode(): boolean {
+    return this.hasInput || this.#pauses > 0
+  }
+
   /** True if the client has closed the connection, or at least its sending side. */
   get isAbandoned(): boolean {
     return this.#isInputEnded || this.ended
@@ -441,6 +449,8 @@ export class Connections {
   readonly requestMemory: Quota<Charges>
   readonly forwarded = new SharedLimit(Number.POSITIVE_INFINITY, 1)
   readonly #all = new Map<Socket, Connection>()
+  /** The connections whose timeout is waiting in the work queue. */
+  readonly #expiring = new Set<Connection>()
   readonly #lingering = new Set<Socket>()
   /** The sockets that were accepted although they exceed a connection limit, oldest first. */
   readonly #excess = new Set<Socket>()
@@ -562,7 +572,12 @@ export class Connections {
    */
   check(nowMs: number): void {
     for (const connection of this) {
-      if (connection.isLate(nowMs)) this.workQueue.defer(() => connection.expire())
+      if (!connection.isLate(nowMs) || this.#expiring.has(connection)) continue
+      this.#expiring.add(connection)
+      this.workQueue.defer(() => {
+        this.#expiring.delete(connection)
+        connection.expire()
+      }, connection.charges.principal)
     }
   }
 

@@ -1,5 +1,6 @@
 // All push connections of a port and their subscriptions: their quota, and the periodic check that sends heartbeats and
 // ends the clients that read too slowly or have lost access.
+import { sliceFairly } from '../../runtime/fair-slices.js'
 import { displaced, NodeError, shareHint } from '../../shared/errors.js'
 import { Quota } from '../../shared/quota.js'
 import type { Identity } from '../access/authenticator.js'
@@ -39,6 +40,16 @@ const earlyShare = 0.4
  */
 const jitterShare = 0.2
 
+/**
+ * Returns the principal that causes the pings and heartbeats of a connection or subscription. API keys and the clients
+ * of a node without access control have none, because one key or address may stand for all users. They do have one if
+ * they ask for more pings than usual.
+ */
+const findPrincipal = (checked: Checked): string | undefined => {
+  const hasFrequentPings = checked instanceof PushConnection && checked.watch?.isFrequent
+  return hasFrequentPings ? checked.request.principal : checked.principal
+}
+
 export class PushRegistry {
   readonly node: NodeHandle
   readonly options: HttpOptions
@@ -65,6 +76,11 @@ export class PushRegistry {
    * much unread data on its connections.
    */
   readonly #postponed = new Set<PushSubscription>()
+  /**
+   * The connections and subscriptions for which the periodic check has queued a task. Later checks skip them, because a
+   * node that is late would otherwise queue the same work again every second.
+   */
+  readonly #queued = new Set<Checked>()
   #timer: NodeJS.Timeout | undefined
 
   constructor(private readonly context: PortContext) {
@@ -203,7 +219,8 @@ export class PushRegistry {
 
   /**
    * The periodic check. It ends the connections and subscriptions whose clients read too slowly, and finds those that
-   * need a ping, a heartbeat or a check of their access. Those are served in slices of `checkedMax`.
+   * need a ping, a heartbeat or a check of their access. Those are queued in slices of `checkedMax`. None is served
+   * immediately, because after a pause the node must first read the pongs that have arrived meanwhile.
    */
   check(ms: number): void {
     const previousMs = this.nowMs
@@ -212,23 +229,34 @@ export class PushRegistry {
     const due = new Set<PushConnection>()
     const isNodeUnready = isUnready(this.node)
     for (const connection of this.#connections) {
+      if (this.#queued.has(connection)) continue
       if (this.#isSlow(connection, previousMs)) this.#endSlowSoon(connection)
       else if (this.#needsAttention(connection, isNodeUnready)) due.add(connection)
     }
     for (const [subscription, connection] of this.#subscriptions) {
+      if (this.#queued.has(subscription)) continue
       if (this.#isSlow(subscription, previousMs)) this.#endSlowSoon(subscription)
       else if (this.#hasExpired(subscription.grant) || this.#isIdle(subscription)) due.add(connection)
     }
 
     // Serve a connection together with all of its subscriptions, so that their heartbeats can share one packet.
     const all = [...due].flatMap((connection) => [connection, ...connection.addedSubscriptions])
-    this.#attend(all.slice(0, checkedMax))
-    for (let at = checkedMax; at < all.length; at += checkedMax) {
-      this.context.workQueue.defer(() => this.#attend(all.slice(at, at + checkedMax)))
+    const unqueued = all.filter((checked) => !this.#queued.has(checked))
+    for (const { items, principal } of sliceFairly(unqueued, checkedMax, findPrincipal)) {
+      this.#defer(items, principal, () => this.#attend(items))
     }
 
     for (const subscription of this.#postponed) this.resumeSoon(subscription)
     this.#postponed.clear()
+  }
+
+  /** Queues a task for these connections and subscriptions, and keeps them in `#queued` until it runs. */
+  #defer(slice: readonly Checked[], principal: string | undefined, work: () => void): void {
+    for (const checked of slice) this.#queued.add(checked)
+    this.context.workQueue.defer(() => {
+      for (const checked of slice) this.#queued.delete(checked)
+      work()
+    }, principal)
   }
 
   /** True if a connection is due for a ping, a heartbeat or a check of its credentials, or if it must be ended. */
@@ -280,6 +308,8 @@ export class PushRegistry {
   /** Lets the transport check that the client is still connected. */
   #probe(connection: PushConnection): void {
     connection.probedMs &&= this.nowMs
+    // An SSE connection without a primary subscription writes no heartbeat itself, and would be due in every check.
+    if (!connection.primary) connection.writtenMs = this.nowMs
     connection.transport.checkClient?.()
   }
 
@@ -303,7 +333,7 @@ export class PushRegistry {
 
   /** Schedules the end of a connection whose client reads too slowly. */
   #endSlowSoon(checked: Checked): void {
-    this.context.workQueue.defer(() => {
+    this.#defer([checked], checked.principal, () => {
       if (checked.isClosed) return
       this.#slow++
       this.context.counters.cutOff('slow_subscriber', checked.request.clientAddress)

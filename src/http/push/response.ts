@@ -76,12 +76,14 @@ export class PushResponse implements ConnectionTransport, SubscriptionTransport,
 
   /**
    * Periodically ends the response of a client that is in a presence room, to make it reconnect. A client
-   * cannot answer pings on an HTTP response, so only a reconnect proves that it is still present.
+   * cannot answer pings on an HTTP response, so only a reconnect proves that it is still present. While the node
+   * refuses new subscribers, the response stays open, because the client might not get in again.
    */
   checkClient(): void {
-    const { presenceTimeoutMs, heartbeatIntervalMs } = this.request.context.options
+    const { options, workQueue } = this.request.context
+    const { presenceTimeoutMs, heartbeatIntervalMs } = options
     const isDue = performance.now() - this.#sinceMs + heartbeatIntervalMs >= 2 * presenceTimeoutMs
-    if (!this.pushConnection.hasMember || !isDue) return
+    if (!this.pushConnection.hasMember || !isDue || workQueue.refusesSubscribers) return
     this.end(createErrorResponse('timeout', 'the SSE connection of a room member is closed periodically: reconnect'))
   }
 

@@ -468,7 +468,10 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
     const check = (): void => {
       // If a later ping is still unanswered, its pong will start the time limit again.
       const isOverdue = this.#pings === 0 && this.#renewing.size > 0
-      if (isOverdue && !this.pushConnection.isClosed) this.pushConnection.end(notResubscribed)
+      if (!isOverdue || this.pushConnection.isClosed) return
+      // The subscribe commands may have arrived, and be waiting for their turn.
+      if (this.request.connection.isWaitingForNode) this.#timer?.refresh()
+      else this.pushConnection.end(notResubscribed)
     }
     this.#timer = setTimeout(check, this.pushRegistry.options.resubscribeMs).unref()
   }

@@ -1,0 +1,40 @@
+// Divides work that the node does for many subscribers together, such as sending pings, into tasks for the work queue.
+//
+// The node's own work goes ahead of all requests. A user with thousands of connections could therefore take most of the
+// CPU time by asking for pings. So only a small part of each user's items counts as the node's own work, and the rest
+// is paid for from that user's share of the queue.
+
+/** How many items of one principal count as the node's own work, in one call of `sliceFairly`. */
+export const freeItemsMax = 100
+
+export interface Slice<Item> {
+  /** Who is charged for these items. Undefined if they are the node's own work. */
+  readonly principal: string | undefined
+  readonly items: readonly Item[]
+}
+
+/** Divides the items into slices of at most `size`. An item without a principal is always the node's own work. */
+export const sliceFairly = <Item>(
+  items: readonly Item[],
+  size: number,
+  findPrincipal: (item: Item) => string | undefined,
+): Slice<Item>[] => {
+  const counts = new Map<string | undefined, number>()
+  const byPayer = new Map<string | undefined, Item[]>()
+  for (const item of items) {
+    const principal = findPrincipal(item)
+    const count = (counts.get(principal) ?? 0) + 1
+    counts.set(principal, count)
+
+    const payer = count > freeItemsMax ? principal : undefined
+    const group = byPayer.get(payer)
+    if (group) group.push(item)
+    else byPayer.set(payer, [item])
+  }
+
+  const slices: Slice<Item>[] = []
+  for (const [principal, group] of byPayer) {
+    for (let at = 0; at < group.length; at += size) slices.push({ principal, items: group.slice(at, at + size) })
+  }
+  return slices
+}
