@@ -121,8 +121,8 @@ export class Admin {
 
   #healthRoutes(showsReason: (request: HttpRequest) => boolean): readonly Route[] {
     return [
-      route('/livez', () => this.#liveness()),
-      route('/readyz', (request) => this.#readiness(request, showsReason(request))),
+      { ...route('/livez', () => this.#liveness()), isProbe: true },
+      { ...route('/readyz', (request) => this.#readiness(request, showsReason(request))), isProbe: true },
     ]
   }
 

@@ -124,9 +124,9 @@ export abstract class BaseRequest implements ResultHandler {
 
   /** Charges the connection's further input to this client. */
   assignConnection(): void {
-    const isAuthenticated = this.identity !== anonymous || !this.context.authenticator
+    const isAuthenticated = this.identity !== anonymous
     this.connection.charges.assign(this.principal, isAuthenticated)
-    if (isAuthenticated) this.connection.assignMemory(this.memoryPrincipal)
+    if (!this.connection.charges.isAnonymous) this.connection.assignMemory(this.memoryPrincipal)
   }
 
   /** Runs `work` immediately and returns true, or returns false if the node is busy and the work must be queued. */

@@ -112,7 +112,7 @@ export class DirectoryWatch {
     private readonly intervalMs: number,
     private readonly send: SendFrame,
     /** True if the client has asked for more pings than the client libraries do by default. */
-    readonly isFrequent: boolean,
+    readonly isFrequent = false,
   ) {
     this.attend(Math.floor(performance.now()))
   }

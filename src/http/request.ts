@@ -36,6 +36,8 @@ export interface Route extends Routable {
   readonly permission?: Permission
   /** True if the client sends its credentials after a WebSocket upgrade, so that the handler must authenticate it. */
   readonly authenticatesLater?: true
+  /** True for a health check, whose handler costs less than reading its request. */
+  readonly isProbe?: true
   /**
    * The name of the option that limits the size of this route's POST body. Undefined if the route takes no JSON body.
    */
@@ -356,6 +358,12 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
     const handle = (): void => {
       this.#handle(bytes, 0, bytes.length)
       this.#dropBody()
+    }
+    // A probe must not wait for the turns of thousands of users. Only an anonymous client may skip the queue, because
+    // only such a client is throttled for sending too many probes.
+    if (this.#target?.route.isProbe && this.connection.charges.isAnonymous) {
+      handle()
+      return
     }
     if (this.tryNow(handle)) return
     this.context.workQueue.defer(handle, this.principal, this.#isSheddable ? this : undefined)

@@ -47,6 +47,11 @@ export interface HttpServerOptions {
    * share them. Their presence also makes this server refuse CORS requests from other nodes' status pages.
    */
   readonly privateCounters?: Counters
+  /**
+   * The connections of the client port, given only when this server is the health port. Strangers can reach both ports,
+   * so both share one work queue and one set of connection limits.
+   */
+  readonly clientPort?: Connections
 }
 
 /** The waiting polls are counted at most this often, because counting visits every HTTP connection. */
@@ -87,19 +92,22 @@ export class HttpServer {
   #isConfirming = false
   #timer: NodeJS.Timeout | undefined
 
-  constructor({ node, options, authenticator, tls, privateCounters }: HttpServerOptions) {
+  constructor({ node, options, authenticator, tls, privateCounters, clientPort }: HttpServerOptions) {
     const counters = privateCounters ?? new Counters(options.reportMs, (report) => node.report(report))
-    const workQueue = new WorkQueue(options)
+    const workQueue = clientPort?.workQueue ?? new WorkQueue(options)
     const trustedProxies = new TrustedProxies(options)
     const cors = new Cors(options.corsOrigins, node, !privateCounters)
-    const memory = new ConnectionMemory(options, tls !== undefined)
+    const memory = clientPort?.memory ?? new ConnectionMemory(options, tls !== undefined)
+    // The health port checks no tokens, so all of its clients stay anonymous, and can be throttled.
+    const hasAccessControl = authenticator !== undefined || clientPort !== undefined
     this.connections = new Connections(
       options,
       counters,
       workQueue,
       trustedProxies,
-      authenticator !== undefined,
+      hasAccessControl,
       memory,
+      clientPort,
     )
 
     const context: RequestContext = {

@@ -21,7 +21,7 @@ import type { Tls } from '../runtime/tls.js'
 import { version } from '../runtime/version.js'
 import type { PortMemory } from './memory-budget.js'
 
-export interface ClientPortOptions extends AdminParts, Omit<HttpServerOptions, 'privateCounters'> {
+export interface ClientPortOptions extends AdminParts, Omit<HttpServerOptions, 'privateCounters' | 'clientPort'> {
   /** The options of the node's core, which say how long each channel retains its messages. */
   readonly core?: CoreOptions
   readonly adminListen?: Address | undefined
@@ -31,10 +31,22 @@ export interface ClientPortOptions extends AdminParts, Omit<HttpServerOptions, '
 }
 
 /**
- * The settings in which the admin and health ports differ from the client port. They allow only a few connections,
- * because only operators and probes use them, and no cross-origin requests.
+ * The settings in which the admin port differs from the client port. It allows only a few connections, because only
+ * operators use it, and no cross-origin requests.
  */
-const privateLimits: Partial<HttpOptions> = { maxConnections: 64, corsOrigins: [] }
+const adminSettings: Partial<HttpOptions> = { maxConnections: 64, corsOrigins: [] }
+
+/**
+ * The settings in which the health port differs from the client port. Probes pass through no proxy, so a client must
+ * not escape throttling by sending `X-Forwarded-For`.
+ */
+const healthSettings: Partial<HttpOptions> = { corsOrigins: [], trustProxy: [], proxyHops: 0 }
+
+interface PrivatePort {
+  readonly server: HttpServer
+  readonly address: Address
+  readonly settings: Partial<HttpOptions>
+}
 
 /** The HTTP server for clients, with all protocols mounted on it, and the optional admin and health ports. */
 export class ClientPort {
@@ -49,7 +61,7 @@ export class ClientPort {
    */
   isReachable = false
   /** The admin and health ports. Each has its own accept queue, which a reconnect storm of clients cannot fill. */
-  readonly #privatePorts: { readonly server: HttpServer; readonly address: Address }[] = []
+  readonly #privatePorts: PrivatePort[] = []
 
   constructor({
     node,
@@ -76,16 +88,25 @@ export class ClientPort {
       ...this.admin.clientPortRoutes,
     ])
 
-    const addPort = (address: Address, routes: readonly Route[], tls?: Tls): void => {
-      const portOptions = { ...options, ...privateLimits }
-      const server = new HttpServer({ node, options: portOptions, tls, privateCounters: context.counters })
+    const addPort = (
+      address: Address,
+      routes: readonly Route[],
+      settings: Partial<HttpOptions>,
+      more: Pick<HttpServerOptions, 'tls' | 'clientPort'>,
+    ): void => {
+      const portOptions = { ...options, ...settings }
+      const server = new HttpServer({ node, options: portOptions, privateCounters: context.counters, ...more })
       server.context.router.add(routes)
-      this.#privatePorts.push({ server, address })
+      this.#privatePorts.push({ server, address, settings })
     }
     // An admin port on loopback uses plain HTTP: TLS would protect nothing there, and would complicate scripts.
-    if (adminListen) addPort(adminListen, this.admin.adminPortRoutes, isLoopback(adminListen.host) ? undefined : tls)
+    if (adminListen)
+      addPort(adminListen, this.admin.adminPortRoutes, adminSettings, {
+        tls: isLoopback(adminListen.host) ? undefined : tls,
+      })
     // Health is no secret, and a TLS handshake would cost more CPU time than the probe itself.
-    if (healthListen) addPort(healthListen, this.admin.healthPortRoutes)
+    if (healthListen)
+      addPort(healthListen, this.admin.healthPortRoutes, healthSettings, { clientPort: this.server.connections })
   }
 
   /**
@@ -102,7 +123,7 @@ export class ClientPort {
 
   applyConfig(options: HttpOptions, tls: Tls | undefined): void {
     this.server.applyConfig(options, tls)
-    for (const { server } of this.#privatePorts) server.applyConfig({ ...options, ...privateLimits }, tls)
+    for (const { server, settings } of this.#privatePorts) server.applyConfig({ ...options, ...settings }, tls)
   }
 
   /**

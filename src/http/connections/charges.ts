@@ -83,6 +83,11 @@ export interface SharedCharges {
   readonly workQueue: WorkQueue
   /** Without access control, no client is anonymous, and its address stands in for its user. */
   readonly hasAccessControl: boolean
+  /**
+   * Separates an address's account on the health port from its account on the client port. A TCP load balancer that is
+   * throttled for its clients' requests must still pass its health checks.
+   */
+  readonly accountPrefix: string
   readonly requestMemory: Quota<Charges>
   /** The number of anonymous connections through trusted proxies, by account. */
   readonly forwarded: SharedLimit
@@ -164,7 +169,7 @@ export class Charges {
     this.#book(-1)
     this.principal = principal
     this.isAnonymous = isAnonymous
-    this.account = isAnonymous ? anonymousAccount(principal) : principal
+    this.account = isAnonymous ? anonymousAccount(this.shared.accountPrefix + principal) : principal
     this.#book(1)
     this.#owedMs = 0
   }

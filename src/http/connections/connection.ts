@@ -448,6 +448,7 @@ export class Connections {
   isClosing = false
   readonly requestMemory: Quota<Charges>
   readonly forwarded = new SharedLimit(Number.POSITIVE_INFINITY, 1)
+  readonly accountPrefix: string
   readonly #all = new Map<Socket, Connection>()
   /** The connections whose timeout is waiting in the work queue. */
   readonly #expiring = new Set<Connection>()
@@ -457,7 +458,7 @@ export class Connections {
   /**
    * The number of connections by address. They count from the moment they are accepted, even before a TLS handshake.
    */
-  readonly #accepted = new SharedLimit(Number.POSITIVE_INFINITY, 1)
+  readonly #accepted: SharedLimit
   /** One set of event listeners for all sockets, which saves four closures for each connection. */
   readonly #listeners: { readonly [event in 'error' | 'end' | 'drain' | 'close']: (this: Socket) => void }
   #onEmpty: (() => void) | undefined
@@ -469,7 +470,11 @@ export class Connections {
     readonly proxies: Pick<TrustedProxies, 'has'>,
     readonly hasAccessControl = false,
     readonly memory = new ConnectionMemory(options),
+    /** Given only for the health port, whose connections count against the limits of the client port. */
+    clientPort?: Connections,
   ) {
+    this.#accepted = clientPort ? clientPort.#accepted : new SharedLimit(Number.POSITIVE_INFINITY, 1)
+    this.accountPrefix = clientPort ? 'health ' : ''
     this.requestMemory = new Quota(options.requestMemoryBytes, { maxTenantShare: 100 * addressShare })
     this.unsent = new SharedLimit(options.outboundTotalBytes, addressShare)
     const all = this.#all

@@ -40,16 +40,6 @@ const earlyShare = 0.4
  */
 const jitterShare = 0.2
 
-/**
- * Returns the principal that causes the pings and heartbeats of a connection or subscription. API keys and the clients
- * of a node without access control have none, because one key or address may stand for all users. They do have one if
- * they ask for more pings than usual.
- */
-const findPrincipal = (checked: Checked): string | undefined => {
-  const hasFrequentPings = checked instanceof PushConnection && checked.watch?.isFrequent
-  return hasFrequentPings ? checked.request.principal : checked.principal
-}
-
 export class PushRegistry {
   readonly node: NodeHandle
   readonly options: HttpOptions
@@ -77,10 +67,10 @@ export class PushRegistry {
    */
   readonly #postponed = new Set<PushSubscription>()
   /**
-   * The connections and subscriptions for which the periodic check has queued a task. Later checks skip them, because a
-   * node that is late would otherwise queue the same work again every second.
+   * The connections and subscriptions for which the periodic check has queued a task, each with the principal that is
+   * charged for that task. See `#isQueued`.
    */
-  readonly #queued = new Set<Checked>()
+  readonly #queued = new Map<Checked, string | undefined>()
   #timer: NodeJS.Timeout | undefined
 
   constructor(private readonly context: PortContext) {
@@ -229,30 +219,57 @@ export class PushRegistry {
     const due = new Set<PushConnection>()
     const isNodeUnready = isUnready(this.node)
     for (const connection of this.#connections) {
-      if (this.#queued.has(connection)) continue
+      if (this.#isQueued(connection)) continue
       if (this.#isSlow(connection, previousMs)) this.#endSlowSoon(connection)
       else if (this.#needsAttention(connection, isNodeUnready)) due.add(connection)
     }
     for (const [subscription, connection] of this.#subscriptions) {
-      if (this.#queued.has(subscription)) continue
+      if (this.#isQueued(subscription)) continue
       if (this.#isSlow(subscription, previousMs)) this.#endSlowSoon(subscription)
       else if (this.#hasExpired(subscription.grant) || this.#isIdle(subscription)) due.add(connection)
     }
 
     // Serve a connection together with all of its subscriptions, so that their heartbeats can share one packet.
     const all = [...due].flatMap((connection) => [connection, ...connection.addedSubscriptions])
-    const unqueued = all.filter((checked) => !this.#queued.has(checked))
-    for (const { items, principal } of sliceFairly(unqueued, checkedMax, findPrincipal)) {
-      this.#defer(items, principal, () => this.#attend(items))
-    }
+    const unqueued = all.filter((checked) => !this.#isQueued(checked))
+    const slices = sliceFairly(unqueued, checkedMax, (checked) => this.#findPrincipal(checked))
+    for (const { items, principal } of slices) this.#defer(items, () => this.#attend(items), principal)
 
     for (const subscription of this.#postponed) this.resumeSoon(subscription)
     this.#postponed.clear()
   }
 
+  /**
+   * True if the periodic check must skip this connection or subscription, because its task is still waiting. A node
+   * that is late would otherwise queue the same work again every second. A check of access does not wait for a task in
+   * the user's own queue, because the user could prolong its access by filling that queue.
+   */
+  #isQueued(checked: Checked): boolean {
+    if (!this.#queued.has(checked)) return false
+    const isOwnWork = this.#queued.get(checked) === undefined
+    return isOwnWork || !this.#mayHaveLostAccess(checked)
+  }
+
+  /**
+   * Returns the principal that is charged if it causes many pings and heartbeats. API keys and the clients of a node
+   * without access control have none, because one key or address may stand for all users, unless they ask for more
+   * pings than usual. A check of access is always the node's own work.
+   */
+  #findPrincipal(checked: Checked): string | undefined {
+    if (this.#mayHaveLostAccess(checked)) return undefined
+    const hasFrequentPings = checked instanceof PushConnection && checked.watch?.isFrequent
+    return hasFrequentPings ? checked.request.principal : checked.principal
+  }
+
+  /** True if the token has expired, or the credentials must be checked again. */
+  #mayHaveLostAccess(checked: Checked): boolean {
+    if (checked instanceof PushConnection) return this.#hasExpired(checked.identity) || this.#isStale(checked)
+    return this.#hasExpired(checked.grant)
+  }
+
   /** Queues a task for these connections and subscriptions, and keeps them in `#queued` until it runs. */
-  #defer(slice: readonly Checked[], principal: string | undefined, work: () => void): void {
-    for (const checked of slice) this.#queued.add(checked)
+  #defer(slice: readonly Checked[], work: () => void, principal?: string): void {
+    for (const checked of slice) this.#queued.set(checked, principal)
     this.context.workQueue.defer(() => {
       for (const checked of slice) this.#queued.delete(checked)
       work()
@@ -263,7 +280,7 @@ export class PushRegistry {
   #needsAttention(connection: PushConnection, isNodeUnready: boolean): boolean {
     if (connection.watch?.check(this.nowMs)) return true
     if (isNodeUnready && this.#isStranded(connection)) return true
-    return this.#hasExpired(connection.identity) || this.#isStale(connection) || this.#isIdle(connection)
+    return this.#mayHaveLostAccess(connection) || this.#isIdle(connection)
   }
 
   /**
@@ -333,7 +350,7 @@ export class PushRegistry {
 
   /** Schedules the end of a connection whose client reads too slowly. */
   #endSlowSoon(checked: Checked): void {
-    this.#defer([checked], checked.principal, () => {
+    this.#defer([checked], () => {
       if (checked.isClosed) return
       this.#slow++
       this.context.counters.cutOff('slow_subscriber', checked.request.clientAddress)

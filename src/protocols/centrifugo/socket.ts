@@ -463,14 +463,17 @@ export class CentrifugoSocket extends ClientSocket<SubscriptionSet<string>> impl
   #takePong(): void {
     this.#pings = Math.max(0, this.#pings - 1)
     clearTimeout(this.#timer)
-    if (this.#renewing.size === 0) return
+    if (this.#renewing.size > 0) this.#awaitRenewals()
+  }
 
+  /** Disconnects the client unless it subscribes again in time to all channels in `#renewing`. */
+  #awaitRenewals(): void {
     const check = (): void => {
       // If a later ping is still unanswered, its pong will start the time limit again.
       const isOverdue = this.#pings === 0 && this.#renewing.size > 0
       if (!isOverdue || this.pushConnection.isClosed) return
       // The subscribe commands may have arrived, and be waiting for their turn.
-      if (this.request.connection.isWaitingForNode) this.#timer?.refresh()
+      if (this.request.connection.isWaitingForNode) this.#awaitRenewals()
       else this.pushConnection.end(notResubscribed)
     }
     this.#timer = setTimeout(check, this.pushRegistry.options.resubscribeMs).unref()

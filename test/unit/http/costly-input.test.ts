@@ -57,7 +57,11 @@ test('a tenant and a user leave inbound bytes to others, but the largest request
 })
 
 test('push connections whose tokens expire together end in several turns', async (t) => {
-  const parts = { options: httpDefaults, connections: { unsentBytes: 0 }, workQueue: new WorkQueue(httpDefaults) }
+  const parts = {
+    options: httpDefaults,
+    connections: { unsentBytes: 0 },
+    workQueue: new WorkQueue({ ...httpDefaults, turnMs: 0 }, () => 0),
+  }
   const pushRegistry = new PushRegistry({ ...parts, node: { ready: true, serves: true } } as never)
   const counts = pushRegistry.countsOf('ws')
   for (let i = 0; i < 100; i++) {
@@ -69,6 +73,7 @@ test('push connections whose tokens expire together end in several turns', async
     pushRegistry.add(connection)
   }
   pushRegistry.check(performance.now())
+  await new Promise(setImmediate)
   t.equal(counts.open, 68)
   await until('all have ended', () => counts.open === 0)
 })

@@ -148,8 +148,7 @@ test('the heartbeats of a connection with many subscriptions are sent in slices'
   const sizes: number[] = []
   node.step = (input) => void (input.type === 'refreshCursors' && sizes.push(input.subscribers.length))
   pushRegistry.check(pushRegistry.nowMs + httpDefaults.heartbeatIntervalMs)
-  t.strictSame(sizes, [31], 'the first slice also has the connection itself')
   asked()
-  t.strictSame(sizes, [31, 32, 32, 5])
+  t.strictSame(sizes, [31, 32, 32, 5], 'the first slice also has the connection itself')
   t.end()
 })

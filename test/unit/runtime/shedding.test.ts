@@ -3,7 +3,7 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { test } from 'tap'
 import { httpDefaults } from '../../../src/http/limits.js'
-import { sheddingDefaults, WorkQueue } from '../../../src/runtime/work-queue.js'
+import { overdueLimits, sheddingDefaults, WorkQueue } from '../../../src/runtime/work-queue.js'
 import { compare } from '../../support/compare.js'
 
 const { delayMaxMs, targetMs, overloadMs, windowMs } = sheddingDefaults
@@ -115,11 +115,41 @@ test('during overload the newest connection is served first, and the requests of
 test('pings and deliveries get most of the time beside a thousand users, but not all', async (t) => {
   const { add, drain, queue, work } = setUp()
   for (let i = 0; i < 1000; i++) add(`user${i}`, 'user')
-  for (let i = 0; i < 300; i++) queue.defer(work('ping', 1))
+  for (let i = 0; i < 150; i++) queue.defer(work('ping', 1))
   const order = (await drain()).split(' ')
   t.equal(order[0], 'ping')
-  compare(t, order.lastIndexOf('ping'), '<', 400)
-  compare(t, order.lastIndexOf('ping'), '>', 390)
+  compare(t, order.lastIndexOf('ping'), '<', 200)
+  compare(t, order.lastIndexOf('ping'), '>', 190)
+})
+
+test('overdue pings run ahead of new connections, but leave time for sockets and users in each turn', async (t) => {
+  const { add, drain, queue, work, clock, log } = setUp()
+  const { afterMs, sliceMs } = overdueLimits
+  for (let i = 0; i < 100; i++) add('new', 'new')
+  for (let i = 0; i < 1000; i++) queue.defer(work('ping', 1))
+  clock.ms += afterMs
+  for (let turn = 0; turn < 3; turn++) {
+    queue.accepted()
+    await nextTurn()
+    t.strictSame(log.splice(0), [...Array<string>(sliceMs).fill('ping'), ...Array<string>(20).fill('new')])
+  }
+  await drain()
+})
+
+test('a node refuses subscribers for a while after it has shed one, and during a flood', async (t) => {
+  const { add, drain, queue, clock, overload } = setUp()
+  await overload()
+  t.notOk(queue.refusesSubscribers, 'the backlog of one user does not count')
+  add('new', 'late')
+  clock.ms += delayMaxMs
+  await drain()
+  t.ok(queue.refusesSubscribers)
+  clock.ms += windowMs
+  t.notOk(queue.refusesSubscribers)
+  queue.accepted()
+  await nextTurn()
+  clock.ms += sheddingDefaults.floodMs
+  t.ok(queue.refusesSubscribers)
 })
 
 test('queued work yields to a burst of connections even in long turns, but still runs in a flood', async (t) => {

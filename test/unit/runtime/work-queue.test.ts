@@ -34,7 +34,7 @@ test('waiting work gets as much time as other events, up to 20 times its own', a
     turns.defer(() => {
       done++
       nowMs++
-    })
+    }, 'ann')
   const counts: number[] = []
   for (const othersMs of [0, 0, 7, 500]) {
     const before = done

@@ -230,7 +230,10 @@ test('a WebSocket without channels has a whole heartbeat for its pong', async (t
       .map(({ receiver }) => receiver)
       .find(isOwn),
   )
-  for (const laterMs of [600_000, 601_000]) pushRegistry.check(performance.now() + laterMs)
+  for (const laterMs of [600_000, 601_000]) {
+    pushRegistry.check(performance.now() + laterMs)
+    await new Promise(setImmediate)
+  }
   const pinged = Promise.race([once(client.ws, 'pong').then(() => true), client.closed.then(() => false)])
   client.ws.ping()
   t.ok(await pinged, 'it is still open')
