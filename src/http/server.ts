@@ -349,10 +349,11 @@ export class HttpServer {
 
   /**
    * Rebalances by ending the oldest push connections and polls. It picks only clients that will reconnect and
-   * resume from their cursor, most likely at another node or worker process.
+   * resume from their cursor, most likely at another node or worker process. Nobody is moved while this port refuses
+   * new subscribers, because a moved client might not get in anywhere.
    */
   move({ pushConnections = 0, polls = 0 }: Partial<Moves>): void {
-    if (pushConnections + polls === 0) return
+    if (pushConnections + polls === 0 || this.context.workQueue.refusesSubscribers) return
     const leaving = [
       ...pickOldest([...this.pushRegistry.connections], pushConnections),
       ...pickOldest(this.#polling(), polls),

@@ -102,12 +102,12 @@ const quantumMs = 0.25
 const ownWeight = 3
 
 /**
- * The node's own work is overdue once it has waited for `afterMs`. It then gets up to `sliceMs` in each turn of the
- * event loop, ahead of the usual time slice. A client reconnects if its ping is 3 s late, and that costs as much as
- * twenty pings, so a node that fell behind would never catch up. The slice is limited so that the node still reads from
- * its peers and responds to probes.
+ * The node's own work is overdue once it has waited for `afterMs`. A client reconnects if its ping is 3 s late, and
+ * that costs as much as twenty pings, so a node that fell behind would never catch up. Overdue work therefore runs
+ * ahead of the usual time slice, for `sliceMs` or as long as sockets and timers have taken, if that is longer.
+ * `sliceMaxMs` ensures that the node still reads from its peers and responds to probes.
  */
-export const overdueLimits = { afterMs: 250, sliceMs: 100 }
+export const overdueLimits = { afterMs: 250, sliceMs: 100, sliceMaxMs: 500 }
 
 /**
  * The CPU time of throttled clients is multiplied by this factor, so together they get only a fraction of one user's
@@ -468,7 +468,8 @@ export class WorkQueue {
   #runOverdue(): number {
     const own = this.#own
     let nowMs = this.now()
-    const untilMs = nowMs + overdueLimits.sliceMs
+    const sliceMs = Math.max(overdueLimits.sliceMs, nowMs - this.#pausedMs)
+    const untilMs = nowMs + Math.min(sliceMs, overdueLimits.sliceMaxMs)
     while (nowMs < untilMs) {
       const oldest = own.tasks.first
       if (!oldest || nowMs - oldest.queuedMs < overdueLimits.afterMs) break

@@ -222,9 +222,9 @@ test('a late token refresh is not shed', async (t) => {
   t.match(socket.text, '"type":"authenticated"')
 })
 
-test('the SSE connection of a room member stays open while new subscribers are shed', async (t) => {
-  const { connect, check, clock, pushRegistry } = setUp(t)
-  await connect().send(get('/main/bus/events?channel=presence:room&member=ann', as('ann')))
+test('the SSE connection of a room member is neither closed nor moved while new subscribers are shed', async (t) => {
+  const { connect, check, clock, pushRegistry, server } = setUp(t)
+  await connect().send(get('/main/bus/events?channel=presence:room&member=ann&resumes=1', as('ann')))
   clock.ms += 2 * presenceTimeoutMs
   const newcomer = connect()
   newcomer.emit('data', Buffer.from(poll(as('bob'))))
@@ -234,6 +234,7 @@ test('the SSE connection of a room member stays open while new subscribers are s
   await rest()
   t.strictSame(newcomer.statuses, [503])
 
+  server.move({ pushConnections: 1 })
   check(0)
   await rest()
   t.equal(pushRegistry.openCount, 1)

@@ -124,14 +124,19 @@ test('pings and deliveries get most of the time beside a thousand users, but not
 
 test('overdue pings run ahead of new connections, but leave time for sockets and users in each turn', async (t) => {
   const { add, drain, queue, work, clock, log } = setUp()
-  const { afterMs, sliceMs } = overdueLimits
+  const { afterMs, sliceMs, sliceMaxMs } = overdueLimits
   for (let i = 0; i < 100; i++) add('new', 'new')
   for (let i = 0; i < 1000; i++) queue.defer(work('ping', 1))
-  clock.ms += afterMs
-  for (let turn = 0; turn < 3; turn++) {
+  const turns = [
+    { socketsMs: afterMs, pings: afterMs },
+    { socketsMs: 0, pings: sliceMs },
+    { socketsMs: sliceMaxMs + 1, pings: sliceMaxMs },
+  ]
+  for (const { socketsMs, pings } of turns) {
+    clock.ms += socketsMs
     queue.accepted()
     await nextTurn()
-    t.strictSame(log.splice(0), [...Array<string>(sliceMs).fill('ping'), ...Array<string>(20).fill('new')])
+    t.strictSame(log.splice(0), [...Array<string>(pings).fill('ping'), ...Array<string>(20).fill('new')])
   }
   await drain()
 })
