@@ -6,7 +6,7 @@
 // deficit round robin (Shreedhar and Varghese, 1995): each principal is charged the time that its work took, and a
 // principal that has had more time than the others is skipped until they have caught up. A principal that waits alone
 // gets all the time. The work of one principal runs in the order in which it was added. The node's own work, such as
-// pings and deliveries, goes first, and gets nearly all the time once it is overdue. `fair-slices.ts` limits how much of
+// pings and deliveries, goes first, and gets more time once it is overdue. `fair-slices.ts` limits how much of
 // that work one principal can cause.
 //
 // The queue also sheds load, based on queueing delay (Maurer, "Fail at Scale", ACM Queue, 2015). Only a principal that

@@ -105,11 +105,12 @@ test('a late timeout is queued once, and its client is charged for it', async (t
 })
 
 test('the end of a slow client is queued once', async (t) => {
-  const { connect, check } = setUp(t)
+  const { connect, check, node } = setUp(t)
   const socket = await connect().send(pinged())
   socket.stopReading()
   socket.emit('data', toFrame({ type: 'subscribe', subscription: 0, channels: ['a'] }))
   socket.emit('data', toFrame({ type: 'unsubscribe', subscription: 1 }))
+  node.answer(empty)
   check(1000)
   t.strictSame([check(2 * httpDefaults.slowMs), check(1000)], [['node'], []])
 })
