@@ -23,8 +23,29 @@ interface Tab {
   readonly client: Client
   readonly room: Presence
   readonly transport: TransportName
-  /** The URLs of all nodes that the client of this simulated browser tab has connected to, or tried to. */
-  readonly servers: ReadonlySet<string>
+  readonly route: Route
+}
+
+/** Which nodes a tab has used, according to its client's status reports. */
+class Route {
+  /** The URL of the tab's node. Undefined while the tab is between two nodes. */
+  server: string | undefined
+  /** The URLs of all nodes that the tab has connected to, or tried to. */
+  readonly #tried = new Set<string>()
+  #changedMs = 0
+
+  /** If the tab has used several nodes, the milliseconds since it last connected or failed to. */
+  get sinceFailoverMs(): number | undefined {
+    return this.#tried.size > 1 ? Math.floor(performance.now() - this.#changedMs) : undefined
+  }
+
+  update(status: SubscriptionStatus): void {
+    if (status.type === 'ended') return
+    this.#tried.add(status.server)
+    this.#changedMs = performance.now()
+    const isBetweenNodes = status.type === 'waiting' && this.#tried.size > 1
+    this.server = isBetweenNodes ? undefined : status.server
+  }
 }
 
 /**
@@ -119,6 +140,9 @@ export class CheckedRoom {
     let tab = await this.#openTab(`${slot}-${memberNumber}`, random)
     for (;;) {
       await sleep(random.between(stayMs.least, stayMs.most), signal)
+      // After a failover, every second member stays until the checker's shorter limit for its leave applies again.
+      const staysLonger = tab.route.sinceFailoverMs !== undefined && memberNumber % 2 === 1
+      if (staysLonger) await sleep(presenceTimes.failover, signal)
       if (signal.aborted) return
 
       // Choose what the member does next. To change tabs, it opens the new tab before it closes the old tab.
@@ -131,9 +155,11 @@ export class CheckedRoom {
       if (signal.aborted) return
 
       // Close the current tab.
-      const { transport, servers } = tab
-      const node = targets.find(({ url }) => servers.size === 1 && servers.has(url))?.name
-      recorder.add({ type: 'member', member, phase: leaves ? 'left' : 'closed', transport, sendsLeave, node })
+      const { transport } = tab
+      const { server, sinceFailoverMs } = tab.route
+      const node = targets.find(({ url }) => url === server)?.name
+      const phase = leaves ? 'left' : 'closed'
+      recorder.add({ type: 'member', member, phase, transport, sendsLeave, node, sinceFailoverMs })
       if (nextTab) recorder.add({ type: 'member', member, phase: 'connected', transport: nextTab.transport })
       void tab.room.close({ grace: !sendsLeave })
       this.#clients.delete(tab.client)
@@ -157,10 +183,8 @@ export class CheckedRoom {
     const transport = random.pick(transports)
     const urls = targets.map(({ url }) => url)
     const client = this.#createClient(urls, transport)
-    const servers = new Set<string>()
-    const onStatus = (status: SubscriptionStatus): void => {
-      if (status.type !== 'ended') servers.add(status.server)
-    }
+    const route = new Route()
+    const onStatus = (status: SubscriptionStatus): void => route.update(status)
 
     const room = client.presence(this.context.room, { member, onStatus })
     client.subscribe(`${this.context.room}:${member}`, () => {})
@@ -170,7 +194,7 @@ export class CheckedRoom {
     })
     // Ignore a failure to connect, because the client's error handler has already recorded it in the test's event log.
     await Promise.race([connected.catch(() => {}), this.#stopped])
-    return { client, room, transport, servers }
+    return { client, room, transport, route }
   }
 
   /** Creates a client that uses only the given servers and retries quickly. `close` closes all such clients. */

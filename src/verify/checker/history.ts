@@ -184,10 +184,10 @@ export interface MemberChange extends Timed {
   readonly transport: string
   /** True if the client explicitly left the room when it closed this connection, instead of just disconnecting. */
   readonly sendsLeave?: boolean
-  /**
-   * The node to which the closed presence connection was connected. Undefined if the client used more than one node.
-   */
+  /** The node of the closed connection. Undefined if the client was between two nodes. */
   readonly node?: string | undefined
+  /** If the client has used several nodes, the milliseconds since it last connected. */
+  readonly sinceFailoverMs?: number | undefined
 }
 
 /** Records that a watcher (a client that observes the presence room) has received a new member list. */

@@ -12,8 +12,10 @@ export const presenceTimes = {
   join: 2000,
   /** The longest time until a member is removed from the lists after its connection has closed. */
   leave: 12_000,
-  /** The same as `leave`, for a member that was long polling, whose node has failed, or that has changed nodes. */
+  /** The same as `leave`, for a member that was long polling, whose node has failed, or that has just changed nodes. */
   expire: 62_000,
+  /** For this long after a member has changed nodes, a closed connection counts as a failed attempt to reconnect. */
+  failover: 10_000,
   /** A member that reconnects within this time must not be shown as having left. */
   reconnect: 8000,
   /** The longest time until all member lists are correct after a network partition has healed. */
@@ -147,7 +149,7 @@ class RoomHistory {
    * shortest after an explicit leave, unless a fault may have lost the leave request. It is longer after a plain
    * disconnect, and longest (the full expiry timeout) if the node may not have noticed the disconnect.
    */
-  #removalDeadlineOf({ at, transport, sendsLeave, node }: MemberChange): number {
+  #removalDeadlineOf({ at, transport, sendsLeave, node, sinceFailoverMs }: MemberChange): number {
     if (this.isOccupancy) {
       // If a node fails before it has reported a channel as vacated, the channel stays occupied for the presence
       // timeout.
@@ -156,8 +158,8 @@ class RoomHistory {
     }
     const disturbances = this.#disturbancesAt(at)
     if (sendsLeave && disturbances.length === 0) return at + presenceTimes.join
-    // `node` is undefined if the client has used several nodes. It may then stay listed for the presence timeout.
-    if (transport === 'poll' || node === undefined) return at + presenceTimes.expire
+    const followsFailover = sinceFailoverMs !== undefined && sinceFailoverMs <= presenceTimes.failover
+    if (transport === 'poll' || node === undefined || followsFailover) return at + presenceTimes.expire
     const isNoticed = disturbances.every((span) => this.periods.hasWorked(node, span))
     return at + (isNoticed ? presenceTimes.leave : presenceTimes.expire)
   }

@@ -411,6 +411,8 @@ test('a leave must be seen sooner than a close, and only a failover or a fault o
   t.strictSame(['node-1', 'node-2', 'observer-1'].map(closedAt), [{}, { 'stale member': 1 }, {}])
   const afterFailover = (ms: number) => left(room(), ms, { node: undefined })
   t.strictSame([66_000, 68_000].map(afterFailover), [{}, { 'stale member': 1 }], 'a reconnect may hide it too')
+  const closedAfter = (sinceFailoverMs: number) => left(room(), 18_000, { node: 'node-2', sinceFailoverMs })
+  t.strictSame([10_000, 10_001].map(closedAfter), [{}, { 'stale member': 1 }], 'but only for ten seconds')
   const changesTabs = (story: Story) =>
     story.member('ann', 'closed', 'ws', leave).member('ann', 'connected').list().wait(1000).list('ann').end().found
   t.strictSame([room(), killed()].map(changesTabs), [{ 'false leave': 1 }, {}], 'only a fault may hold up the next tab')
