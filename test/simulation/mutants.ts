@@ -1383,4 +1383,69 @@ export const mutants = {
     edits: [['findId(offset, recoveryMessages + 1, true)', 'findId(offset, 1, true)']],
     caughtBy: ['centrifugocalm', 8, 'needless'],
   },
+
+  // Webhooks
+
+  /** A term begins above the version that a 409 has named. */
+  webhookPrefix: {
+    edits: [['computePrefixAbove(this.#storedVersion)', "''"]],
+    caughtBy: 'webhookPassesAnyVersion',
+  },
+  /** A stored version has a maximum length. */
+  webhookVersionLength: {
+    edits: [['version.length <= webhookLimits.versionLength', 'true']],
+    caughtBy: 'webhookIgnoresLongVersion',
+  },
+  /** A newly named version ends the backoff. */
+  webhookNewVersion: {
+    edits: [['this.#storedVersion = version\n    this.failures = 0', 'this.#storedVersion = version']],
+    caughtBy: 'webhookConflictAfterOutage',
+  },
+  /** A version that was named before does not end the backoff. */
+  webhookSameVersion: {
+    edits: [['version === this.#storedVersion', 'false']],
+    caughtBy: 'webhookLastingConflict',
+  },
+  /** Only the current sender continues above a named version. */
+  webhookOnlySender: {
+    edits: [
+      ['return this.isSender && !hasNewcomer', "return (this.isSender || this.#storedVersion !== '') && !hasNewcomer"],
+    ],
+    caughtBy: 'webhookFormerSender',
+  },
+  /** A prefix exceeds all later versions of the stored term. */
+  webhookIncrement: {
+    edits: [['if (digits === undefined) return `', 'if (true) return `']],
+    caughtBy: 'webhookFormerSender',
+  },
+  /** A term with a prefix sends its `reset` alone. */
+  webhookLoneReset: {
+    edits: [["term.prefix !== '' && !term.isAccepted", 'false']],
+    caughtBy: 'webhookLateFirstBatch',
+  },
+  /** A refused body is halved. */
+  webhookSplit: {
+    edits: [['term.batch.count > 1', 'false']],
+    caughtBy: 'webhookBodyLimit',
+  },
+  /** A single event is not split, but reported. */
+  webhookLoneEvent: {
+    edits: [['term.batch.count > 1', 'true']],
+    caughtBy: 'webhookRefusedAlone',
+  },
+  /** Batches return to their full size. */
+  webhookFullSize: {
+    edits: [['untilMs: nowMs + smallerForMs', 'untilMs: Infinity']],
+    caughtBy: 'webhookRefusedAlone',
+  },
+  /** `Retry-After` delays the next request. */
+  webhookDelay: {
+    edits: [['Math.min(retryAfterMs, retryAfterMaxMs)', '0']],
+    caughtBy: 'webhookRetryAfter',
+  },
+  /** `Retry-After` counts for at most a minute. */
+  webhookDelayMax: {
+    edits: [['Math.min(retryAfterMs, retryAfterMaxMs)', 'retryAfterMs']],
+    caughtBy: 'webhookRetryAfter',
+  },
 } as const satisfies Record<string, Mutant>

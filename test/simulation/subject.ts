@@ -14,6 +14,7 @@ import * as purges from '../scenarios/purges.js'
 import * as quorum from '../scenarios/quorum.js'
 import * as stateFile from '../scenarios/state-file.js'
 import * as views from '../scenarios/views.js'
+import * as webhooks from '../scenarios/webhooks.js'
 
 export { Engine } from '../../src/core/engine.js'
 export { MeshLog } from '../../src/core/mesh/mesh-log.js'
@@ -27,6 +28,7 @@ export const scenarios = {
   ...lastValue,
   ...ages,
   ...presence,
+  ...webhooks,
   ...quorum,
   ...orphans,
   ...latest,

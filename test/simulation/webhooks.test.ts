@@ -1,84 +1,15 @@
 // The rules for webhooks in src/core/occupancy/README.md, in virtual time with the default timeouts.
 import { test } from 'tap'
-import type { OccupancyTracker } from '../../src/core/occupancy/tracker.js'
-import { type WebhookBatch, WebhookFeed, webhookLimits } from '../../src/core/occupancy/webhook-feed.js'
+import { type WebhookFeed, webhookLimits } from '../../src/core/occupancy/webhook-feed.js'
+import { Cluster, enter, start, trackerOf, tracking } from '../scenarios/support/webhook-cluster.js'
+import * as scenarios from '../scenarios/webhooks.js'
 import { compare } from '../support/compare.js'
-import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
-import { StoredState } from '../support/webhooks.js'
 
-const tracking = { trackUsers: true, trackChannels: ['feed:*'] }
-const stepMs = 200
-
-const trackerOf = (node: SimulatedNode) => node.engine.occupancy as OccupancyTracker
-
-/** Connects a user. Returns the function that disconnects it. */
-const enter = (node: SimulatedNode, user: string, channels: string[] = [], tenant = 'main') => {
-  const names = trackerOf(node).enter(tenant, channels, user)
-  return () => trackerOf(node).leave(names, false)
-}
-
-/** Three members that can send webhooks, and their endpoint. The member `a` is the oldest. */
-class Cluster {
-  readonly net = new SimulatedNetwork()
-  readonly state = new StoredState()
-  readonly feeds = new Map<SimulatedNode, WebhookFeed>()
-  readonly requests: (WebhookBatch & { readonly from: string; readonly ms: number; readonly status: number })[] = []
-  readonly nodes: [SimulatedNode, SimulatedNode, SimulatedNode]
-  isDown = false
-  hasMismatch = false
-
-  constructor() {
-    const a = this.add('a')
-    this.nodes = [a, this.add('b', a), this.add('c', a)]
-  }
-
-  add(name: string, via?: SimulatedNode, aheadMs = 0): SimulatedNode {
-    this.net.pass(1)
-    const node = this.net.add(name, { ...tracking, founder: !via }, aheadMs)
-    this.feeds.set(node, new WebhookFeed(trackerOf(node)))
-    if (via) this.net.link(via, node)
-    this.net.until(() => node.engine.ready)
-    return node
-  }
-
-  stop(node: SimulatedNode): void {
-    const { net } = this
-    this.feeds.delete(node)
-    trackerOf(node).isStopping = true
-    net.until(() => trackerOf(node).mayLeave)
-    for (const type of ['drain', 'leave'] as const) net.step(node, { type })
-    net.until(() => node.engine.hasLeft)
-    net.kill(node)
-  }
-
-  pass(seconds: number): void {
-    for (let ms = 0; ms < seconds * 1000; ms += stepMs) {
-      this.net.pass(stepMs)
-      for (const [{ up, name, now }, feed] of this.feeds) {
-        const batch = up && feed.next(now.ms, this.hasMismatch)
-        if (!batch) continue
-        const status = this.isDown ? 0 : this.state.apply(JSON.parse(batch.body).events)
-        this.requests.push({ ...batch, from: name, ms: now.ms, status })
-        feed.settle(status, now.ms)
-      }
-    }
-  }
-
-  get users(): string {
-    return this.state.names.map((name) => name.replace('main user ', '')).join(' ')
-  }
-}
-
-/** Returns a cluster whose endpoint knows one user at each node. */
-const start = () => {
-  const cluster = new Cluster()
-  const [a, b, c] = cluster.nodes
-  const leave = { ann: enter(a, 'ann'), bo: enter(b, 'bo'), cy: enter(c, 'cy') }
-  cluster.pass(40)
-  cluster.state.events.length = 0
-  cluster.requests.length = 0
-  return { cluster, net: cluster.net, state: cluster.state, a, b, c, leave }
-}
+for (const { title, run } of Object.values(scenarios))
+  test(title, (t) => {
+    t.equal(run(), undefined)
+    t.end()
+  })
 
 test('one node sends the state of all tenants once clients could reconnect, and then only the changes', (t) => {
   const cluster = new Cluster()
@@ -203,6 +134,7 @@ test('after a partition, the sender undoes what the other side has sent, althoug
 
 test('a sender whose events are discarded as outdated sends the state again', (t) => {
   const { cluster, state, a } = start()
+  cluster.namesVersion = false
   state.apply([{ type: 'offline', tenant: 'main', user: 'ann', version: `${state.version.slice(0, 17)}9` }])
   enter(a, 'di')
   cluster.pass(10)

@@ -6,19 +6,25 @@ import type { OccupancyTracker } from './tracker.js'
 
 /**
  * The limits of webhook requests:
- * - `batchBytes`: a batch is sent once it reaches this size. Even with its last event, it stays below the 100 kB that
- *   Express accepts by default.
+ * - `batchBytes`: the maximum size of a body. It is below the 100 kB that Express accepts by default.
+ * - `smallerForMs`: how long bodies stay smaller after the endpoint has refused one. The refusal may have had another
+ *   cause than the size, and needlessly small batches are slow.
  * - `intervalMs`: the pause after all changes have been sent. It saves requests, which cost money on serverless
  *   platforms.
  * - `workPerTurn`: the maximum number of buckets and names that one call of `next` examines.
  * - `firstRetryMs`, `retryMaxMs`: the pause after a failed request, which doubles with each failure.
+ * - `retryAfterMaxMs`: the longest `Retry-After` that is heeded in full.
+ * - `versionLength`: the longest stored version that an endpoint may name.
  */
 export const webhookLimits = {
   batchBytes: 65_536,
+  smallerForMs: 30_000,
   intervalMs: 1000,
   workPerTurn: 5000,
   firstRetryMs: 1000,
   retryMaxMs: 30_000,
+  retryAfterMaxMs: 60_000,
+  versionLength: 256,
 }
 
 /** An event without its version. docs/guides/webhooks.md describes the types. */
@@ -27,22 +33,48 @@ type Change =
   | { readonly type: 'online' | 'offline'; readonly tenant: string; readonly user: string }
   | { readonly type: 'occupied' | 'vacated'; readonly tenant: string; readonly channel: string }
 
-/** One request. A retry has the same id and body. */
+/** One request. A retry has the same id and body, unless the batch was refused and is split. */
 export interface WebhookBatch {
   readonly id: string
   readonly body: string
+  /** The number of events in the body. */
+  readonly count: number
 }
+
+/** The outcome of a request. */
+export interface WebhookResponse {
+  /** The HTTP status, or 0 if there was no response. */
+  readonly status: number
+  /** The header `Retry-After`, in milliseconds. */
+  readonly retryAfterMs?: number | undefined
+  /** The header `Stored-Version`, in which a 409 names the endpoint's version. */
+  readonly storedVersion?: string | undefined
+}
+
+/** An event that the endpoint has not confirmed yet. */
+interface PendingEvent {
+  readonly sequence: number
+  readonly json: string
+  /** The size of `json` and of the comma after it. */
+  readonly bytes: number
+}
+
+const envelopeBytes = '{"events":[]}'.length
 
 /**
  * A period in which only this node sends webhooks. A term begins with a `reset` event and the complete state. It ends
  * when the endpoint needs the complete state again, for example because another node may have sent events.
  */
 interface Term {
-  /** The position in the log at which the term began. It is the first part of each version. */
+  /** The position in the log at which the term began. It is a part of each version. */
   readonly position: number
+  /** What precedes the position in each version, to lift it above the endpoint's version. It is usually empty. */
+  readonly prefix: string
+  /** True once the endpoint has confirmed a batch of this term. */
+  isAccepted: boolean
   readonly changes: Generator<Change | 'working' | 'done', never>
-  /** The JSON texts of the events for the next batch, and their size. */
-  readonly events: string[]
+  /** The unconfirmed events, oldest first, and their total size. */
+  readonly events: PendingEvent[]
   bytes: number
   /** The batch that the endpoint has not confirmed yet. */
   batch?: WebhookBatch | undefined
@@ -54,6 +86,9 @@ interface Term {
  */
 const conflict = 409
 
+/** The HTTP statuses with which servers and firewalls refuse a body for its size or its content. */
+const bodyRefusals = new Set([400, 403, 413])
+
 export class WebhookFeed {
   /** True if this is the oldest running node that can send webhooks. */
   isSender = false
@@ -61,6 +96,8 @@ export class WebhookFeed {
   isBehind = false
   /** The number of requests that have failed since the last success. */
   failures = 0
+  /** The last batch, if its body was refused although it has only one event. It blocks all later events. */
+  refusedBatch: WebhookBatch | undefined
   /** The nodes that could send webhooks at the last call of `next`. */
   #candidates: readonly string[] = []
   /** The value of `OccupancyTable.echoMs` at the last call of `next`. */
@@ -69,6 +106,10 @@ export class WebhookFeed {
   #sequence = 0
   #dueMs = 0
   #isPosting = false
+  /** The version that the endpoint has named last. */
+  #storedVersion = ''
+  /** The lower limit on the size of a body, which applies for a while after a refusal. */
+  #smaller = { bytes: 0, untilMs: Number.NEGATIVE_INFINITY }
 
   constructor(private readonly tracker: OccupancyTracker) {
     tracker.offerToSend()
@@ -79,32 +120,62 @@ export class WebhookFeed {
    * times a second, also during a request.
    */
   next(nowMs: number, hasTrackingMismatch = false): WebhookBatch | undefined {
-    const { table } = this.tracker
     this.isBehind = false
     const keepsTerm = this.#keepsTerm(nowMs)
     if (!keepsTerm || hasTrackingMismatch) this.#endTerm(nowMs)
     if (this.#isPosting || nowMs < this.#dueMs) return undefined
 
-    this.#term ??= { position: table.version, changes: watchAll(table), events: [], bytes: 0 }
+    this.#term ??= this.#beginTerm()
     this.#term.batch ??= this.#fillBatch(this.#term, nowMs)
     this.#isPosting = this.#term.batch !== undefined
     return this.#term.batch
   }
 
-  /** Records the outcome of the last request. `status` is the HTTP status, or 0 if there was no response. */
-  settle(status: number, nowMs: number): void {
-    const { firstRetryMs, retryMaxMs } = webhookLimits
+  /** Records the outcome of the last request. */
+  settle({ status, retryAfterMs = 0, storedVersion = '' }: WebhookResponse, nowMs: number): void {
+    const { firstRetryMs, retryMaxMs, retryAfterMaxMs, smallerForMs } = webhookLimits
+    const term = this.#term
     this.#isPosting = false
+    this.refusedBatch = undefined
     if (status >= 200 && status < 300) {
       this.failures = 0
-      if (this.#term) this.#term.batch = undefined
+      if (term) confirmBatch(term)
       return
     }
 
+    this.#dueMs = Math.max(this.#dueMs, nowMs + Math.min(retryAfterMs, retryAfterMaxMs))
+    if (term?.batch && bodyRefusals.has(status)) {
+      if (term.batch.count > 1) {
+        // Try half the size. That is not a failure yet, so it needs no backoff.
+        this.#smaller = { bytes: Buffer.byteLength(term.batch.body) / 2, untilMs: nowMs + smallerForMs }
+        term.batch = undefined
+        return
+      }
+      this.refusedBatch = term.batch
+    }
+
+    if (status === conflict) {
+      this.#endTerm(nowMs)
+      this.#noteStoredVersion(storedVersion)
+    }
     const backoffMs = Math.min(retryMaxMs, firstRetryMs * 2 ** this.failures)
     this.failures++
     this.#dueMs = Math.max(this.#dueMs, nowMs + backoffMs)
-    if (status === conflict) this.#endTerm(nowMs)
+  }
+
+  /** Remembers the version that a 409 has named. The next term will pass it, so the backoff starts again. */
+  #noteStoredVersion(version: string): void {
+    const isUsable = version !== '' && version.length <= webhookLimits.versionLength
+    if (!isUsable || version === this.#storedVersion) return
+    this.#storedVersion = version
+    this.failures = 0
+  }
+
+  #beginTerm(): Term {
+    const { table } = this.tracker
+    const position = table.version
+    const prefix = formatVersion(position) > this.#storedVersion ? '' : computePrefixAbove(this.#storedVersion)
+    return { position, prefix, isAccepted: false, changes: watchAll(table), events: [], bytes: 0 }
   }
 
   /**
@@ -140,8 +211,10 @@ export class WebhookFeed {
    */
   #fillBatch(term: Term, nowMs: number): WebhookBatch | undefined {
     const { table } = this.tracker
+    const bytesMax = this.#computeBytesMax(term, nowMs)
+    let isComplete = false
     table.work = 0
-    while (term.bytes < webhookLimits.batchBytes) {
+    while (term.bytes <= bytesMax) {
       this.isBehind = table.work >= webhookLimits.workPerTurn
       table.work++
       if (this.isBehind) return undefined
@@ -149,27 +222,70 @@ export class WebhookFeed {
       const { value } = term.changes.next()
       if (value === 'working') continue
       if (value === 'done') {
-        this.#dueMs = nowMs + webhookLimits.intervalMs
+        isComplete = true
         break
       }
 
       this.#sequence++
-      const event = JSON.stringify({ ...value, version: formatVersion(term.position, this.#sequence) })
-      term.events.push(event)
-      term.bytes += Buffer.byteLength(event) + 1
+      const json = JSON.stringify({ ...value, version: term.prefix + formatVersion(term.position, this.#sequence) })
+      const bytes = Buffer.byteLength(json) + 1
+      term.events.push({ sequence: this.#sequence, json, bytes })
+      term.bytes += bytes
     }
-    if (term.bytes === 0) return undefined
 
-    const id = `msg_${formatVersion(term.position, this.#sequence)}`
-    const body = `{"events":[${term.events.join(',')}]}`
-    term.events.length = 0
-    term.bytes = 0
-    return { id, body }
+    if (isComplete) this.#dueMs = nowMs + webhookLimits.intervalMs
+    return createBatch(term, bytesMax)
+  }
+
+  /** Returns the maximum total size of the events in the next batch. A batch always has room for one event. */
+  #computeBytesMax(term: Term, nowMs: number): number {
+    // A term with a prefix may outrank a later sender that has not seen it. So its `reset` goes alone, because a late
+    // `reset` changes no user or channel. Once the endpoint has stored the prefix, every later sender must exceed it.
+    if (term.prefix !== '' && !term.isAccepted) return 0
+    const bodyBytes = nowMs < this.#smaller.untilMs ? this.#smaller.bytes : webhookLimits.batchBytes
+    return bodyBytes - envelopeBytes
   }
 }
 
+/** Returns a batch of the oldest unconfirmed events, or undefined if there are none. */
+const createBatch = ({ events, position }: Term, bytesMax: number): WebhookBatch | undefined => {
+  const taken: PendingEvent[] = []
+  let bytes = 0
+  for (const event of events) {
+    bytes += event.bytes
+    if (bytes > bytesMax && taken.length > 0) break
+    taken.push(event)
+  }
+
+  const last = taken.at(-1)
+  if (!last) return undefined
+  const id = `msg_${formatVersion(position, last.sequence)}`
+  const body = `{"events":[${taken.map(({ json }) => json).join(',')}]}`
+  return { id, body, count: taken.length }
+}
+
+/** Forgets the batch that the endpoint has confirmed, and its events. */
+const confirmBatch = (term: Term): void => {
+  const confirmed = term.events.splice(0, term.batch?.count ?? 0)
+  for (const { bytes } of confirmed) term.bytes -= bytes
+  term.batch = undefined
+  term.isAccepted = true
+}
+
+/**
+ * Returns a prefix with which every version sorts above `stored`, and above all later versions of the same term. It
+ * increments the first 16-digit number, so that versions do not get longer with each failover. Any other text, such as
+ * one that an operator has stored, gets such a number appended.
+ */
+const computePrefixAbove = (stored: string): string => {
+  const [, start, digits] = /^(.*?)(?!9{16})(\d{16})/.exec(stored) ?? []
+  if (digits === undefined) return `${stored}-${formatVersion(0)}-`
+  return `${start}${formatVersion(BigInt(digits) + 1n)}-`
+}
+
 /** Joins numbers into a version. Each is padded to a fixed length, so that versions can be compared as strings. */
-const formatVersion = (...numbers: number[]): string => numbers.map((each) => `${each}`.padStart(16, '0')).join('-')
+const formatVersion = (...numbers: (number | bigint)[]): string =>
+  numbers.map((each) => `${each}`.padStart(16, '0')).join('-')
 
 /** What the endpoint has been told about one bucket of the table. */
 interface KnownBucket {

@@ -1,14 +1,15 @@
 // The requests of webhooks: their signatures, their configuration, and endpoints that misbehave.
 // test/simulation/webhooks.test.ts checks which events are sent.
+import dns from 'node:dns'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import type { ServerResponse } from 'node:http'
+import { createServer, type ServerResponse } from 'node:http'
 import tap, { type Test, test } from 'tap'
 import { examineCluster } from '../../../src/cli/doctor.js'
 import { connect } from '../../../src/client/index.js'
-import { webhookLimits } from '../../../src/core/occupancy/webhook-feed.js'
+import { WebhookFeed, webhookLimits } from '../../../src/core/occupancy/webhook-feed.js'
 import type { NodeRuntime } from '../../../src/node/node.js'
-import { postLimits } from '../../../src/node/webhooks.js'
+import { parseRetryAfter, postLimits } from '../../../src/node/webhooks.js'
 import type { Report } from '../../../src/shared/report.js'
 import { holdTimeouts } from '../../support/clock.js'
 import { freePort, host } from '../../support/free-port.js'
@@ -19,7 +20,7 @@ import { until } from '../../support/until.js'
 import { makeSecret, quickOccupancy, startEndpoint } from '../../support/webhooks.js'
 
 Object.assign(webhookLimits, { firstRetryMs: 20, retryMaxMs: 20, intervalMs: 20 })
-Object.assign(postLimits, { timeoutMs: 123_456 })
+Object.assign(postLimits, { timeoutMs: 123_456, connectionMs: 200 })
 
 const subscribe = (t: Test, { url }: NodeRuntime, channel: string): Promise<void> => {
   const bus = connect({ ...unhurried, servers: [url], discover: false, onError() {} })
@@ -101,6 +102,61 @@ test('failures show in the metrics, the log and the doctor, and no redirect is f
   t.match(reports, [{ event: 'webhook_failed', detail: { reason: 'status 307' } }, { event: 'webhook_delivered' }])
   t.equal(await metricsOf(node), 'sender 1,failing 0')
   t.strictSame([...endpoint.paths], ['/webhook?key=private'])
+})
+
+test('the sender passes a higher version, and names a batch that a firewall never lets pass', async (t) => {
+  const endpoint = await startEndpoint(t)
+  endpoint.state.version = '5000000000000000-0000000000000001'
+  endpoint.isBlocked = (body) => body.includes('../')
+  const node = await startNode(t, { ...endpoint.options, ...quickOccupancy })
+  const reports: Report[] = []
+  node.report = (report) => void reports.push(report)
+  await subscribe(t, node, 'feed:../secret')
+  await warns(node, /status 403/)
+  const findings = JSON.stringify(await examineCluster({ server: [node.url], tenant: 'main', timeout: 60 }))
+  const id = /the batch (msg_\S+) has only one event/.exec(findings)?.[1]
+  t.notMatch(findings, '../secret', 'a warning has no channel name')
+  t.match(JSON.stringify(reports), new RegExp(`"id":"${id}","body":[^}]*feed:../secret`))
+  endpoint.isBlocked = () => false
+  await endpoint.shows(['main channel feed:../secret'])
+})
+
+test('Retry-After is read as seconds or as a date', async (t) => {
+  const headers = ['7', new Date(9000).toUTCString(), new Date(0).toUTCString(), 'soon', undefined]
+  t.strictSame(
+    headers.map((header) => parseRetryAfter(header, 1000)),
+    [7000, 8000, 0, 0, 0],
+  )
+
+  const settled = t.capture(WebhookFeed.prototype, 'settle', WebhookFeed.prototype.settle)
+  const endpoint = await startEndpoint(t)
+  endpoint.misbehave = (response) => response.writeHead(429, { 'retry-after': '120' }).end()
+  await warns(await startNode(t, { ...endpoint.options, ...quickOccupancy }), /status 429/)
+  t.match(JSON.stringify(settled.args()), '"retryAfterMs":120000')
+})
+
+test('requests follow a change of DNS, although their connection is never idle', async (t) => {
+  const { options } = await startEndpoint(t)
+  const port = await freePort()
+  const otherHost = '127.0.0.2'
+  for (const [address, status] of [
+    [host, 500],
+    [otherHost, 502],
+  ] as const) {
+    const server = createServer((_, response) => response.writeHead(status).end()).listen(port, address)
+    t.teardown(() => void server.close().closeAllConnections())
+    await once(server, 'listening')
+  }
+  let address = host
+  const { lookup } = dns
+  t.capture(dns, 'lookup', (name: string, ...rest: unknown[]) =>
+    Reflect.apply(lookup, dns, [name === 'endpoint.test' ? address : name, ...rest]),
+  )
+
+  const node = await startNode(t, { ...options, ...quickOccupancy, webhookUrl: `http://endpoint.test:${port}/` })
+  await warns(node, /status 500/)
+  address = otherHost
+  await t.resolves(warns(node, /status 502/))
 })
 
 test('the warning names the error of the network, but not the URL', async (t) => {

@@ -54,6 +54,8 @@ test('the route handlers work beside a node with workers', async (t) => {
     t.equal(await post('02', [online('repeated')]), 204)
     t.equal(await post('01', [online('late')]), 409)
     t.strictSame(await route.readNames(), ['user stale'])
+    // The node below must get past this version, as after a migration.
+    t.equal(await post('5000000000000000-0000000000000001', [online('stale')]), 204)
   })
 
   const flags = ['--auth', 'jwt', '--config', route.config, '--workers', '1']

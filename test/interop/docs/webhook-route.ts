@@ -25,10 +25,13 @@ export const startWebhookRoute = async (t: Test) => {
   )
   t.teardown(() => db.end())
   await db.query(printed('CREATE TABLE'))
+  // Under logical replication, PostgreSQL refuses to update a table without a primary key.
+  await db.query('CREATE PUBLICATION everything FOR ALL TABLES')
   const { server, host } = await serve(t, async (request, response) => {
     try {
       const init = { method: 'POST', headers: request.headers as Record<string, string>, body: await text(request) }
-      response.writeHead((await POST(new Request(url, init))).status).end()
+      const { status, headers } = await POST(new Request(url, init))
+      response.writeHead(status, Object.fromEntries(headers)).end()
     } catch {
       response.writeHead(500).end()
     }
