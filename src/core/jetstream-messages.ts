@@ -254,6 +254,8 @@ type TenantEventDetails =
       readonly sure: boolean
       /** The error code for the client, present only if a retry cannot succeed. */
       readonly code?: Refusal['code']
+      /** The indexes of the batch's messages that NATS would refuse even alone. */
+      readonly oversized?: readonly number[]
     }
   | { readonly type: 'fetched'; readonly fetch: number; readonly page: JetStreamPage }
   | { readonly type: 'fetch_failed'; readonly fetch: number; readonly reason: string }

@@ -374,6 +374,17 @@ const checkUser = (identity: Identity, member: string): void => {
     throw new NodeError('forbidden', 'member must be the user of the token: its claim sub')
 }
 
+/** Throws NodeError unless a client may publish this message, or this update of a presence room's member. */
+export const checkMayPublish = (identity: Identity, { tenant, channel }: Publish['messages'][number]): void => {
+  if (kindOf(tenant) === 'leases') {
+    const [room, member] = splitPresenceName(channel)
+    checkUser(identity, member)
+    identity.checkPublish?.(room)
+  } else {
+    for (const name of namesIn(channel)) identity.checkPublish?.(name)
+  }
+}
+
 /**
  * Checks that a client may read these channels and join these rooms, and returns the channels to subscribe it to.
  * Throws NodeError if it may not.

@@ -69,8 +69,8 @@ export class JsonReader {
   #isWide = false
   /** True if any string so far has contained a non-ASCII character. */
   #isAnyWide = false
-  /** True if the whole text was checked to be valid UTF-8. */
-  #isUtf8 = false
+  /** Whether the whole text is valid UTF-8. Undefined until that has been checked. */
+  #isUtf8: boolean | undefined
 
   /** Creates a reader for the JSON text in `bytes` between the offsets `start` and `last`. */
   constructor(
@@ -136,7 +136,7 @@ export class JsonReader {
       return false
     }
     this.#valuesLeft--
-    if (this.#valuesLeft < 0) throw tooManyValues(this.limits)
+    if (this.#valuesLeft < 0) throw new TooManyValuesError(this.limits)
     if (!this.#isFirst) {
       if (this.#code(this.at) !== comma) this.#fail()
       this.at++
@@ -150,7 +150,7 @@ export class JsonReader {
     const from = this.from + 1
     const to = this.#to - 1
     if (!this.#isEscaped && !this.#isWide) return decodeName(this.bytes, from, to)
-    this.#checkUtf8()
+    this.checkUtf8(from, to)
     const text = this.bytes.toString('utf8', from, to)
     return this.#isEscaped ? JSON.parse(`"${text}"`) : text
   }
@@ -211,6 +211,30 @@ export class JsonReader {
   }
 
   /**
+   * Skips a value like `skip`, however deeply it is nested. This finds the end of a message that is too deep, so that
+   * only that message is refused. It uses no recursion, which could overflow the stack.
+   */
+  skipAnyDepth(): void {
+    const containers: ('object' | 'array')[] = []
+    do {
+      const { kind } = this
+      if (kind === 'object' || kind === 'array') {
+        containers.push(kind)
+        this.#depth++
+        this.at++
+        this.#isFirst = true
+      } else this.skip()
+
+      // Move to the next value, past the containers that end before it.
+      while (containers.length > 0) {
+        const hasNext = containers.at(-1) === 'object' ? this.nextMember() : this.nextItem()
+        if (hasNext) break
+        containers.pop()
+      }
+    } while (containers.length > 0)
+  }
+
+  /**
    * Reads the next JSON value with the function `read`. If `read` throws, the reader rewinds to the start of the value,
    * and calls `recover` to read it again.
    */
@@ -230,7 +254,7 @@ export class JsonReader {
   end(): void {
     this.#skipSpace()
     if (this.at < this.last) this.#fail()
-    if (this.#isAnyWide) this.#checkUtf8()
+    this.checkUtf8(this.start, this.last)
   }
 
   /** Skips a value of any type, and returns its source text as `own` does. */
@@ -294,7 +318,7 @@ export class JsonReader {
   /** Validates the escape sequence at the current backslash, and returns the offset after it. */
   #skipEscape(): number {
     this.#valuesLeft--
-    if (this.#valuesLeft < 0) throw tooManyValues(this.limits)
+    if (this.#valuesLeft < 0) throw new TooManyValuesError(this.limits)
     this.at++
     const letter = this.#code(this.at)
     this.#isEscaped = true
@@ -344,10 +368,12 @@ export class JsonReader {
     throw new NodeError('bad_json', `the body is not JSON: it ${what}`)
   }
 
-  #checkUtf8(): void {
-    if (this.#isUtf8) return
-    if (!isUtf8(this.bytes.subarray(this.start, this.last))) throw new NodeError('bad_json', 'the body is not UTF-8')
-    this.#isUtf8 = true
+  /** Throws unless this range of the bytes, which must have been read already, is valid UTF-8. */
+  checkUtf8(from: number, to: number): void {
+    if (!this.#isAnyWide) return
+    this.#isUtf8 ??= isUtf8(this.bytes.subarray(this.start, this.last))
+    const isValid = this.#isUtf8 || isUtf8(this.bytes.subarray(from, to))
+    if (!isValid) throw new NodeError('bad_json', 'the body is not UTF-8')
   }
 }
 
@@ -377,9 +403,11 @@ const spells = (bytes: Buffer, from: number, to: number, name: string): boolean 
   return at === to
 }
 
-const tooManyValues = ({ jsonValues }: JsonLimits): NodeError => {
-  const advice = 'send fewer messages at a time'
-  return new NodeError('too_large', `the body has more than ${jsonValues} values and escapes: ${advice}`)
+/** The error for a text that exceeds `jsonValues`. The value at which the reader has stopped need not be at fault. */
+export class TooManyValuesError extends NodeError {
+  constructor({ jsonValues }: JsonLimits) {
+    super('too_large', `the body has more than ${jsonValues} values and escapes: send fewer messages at a time`)
+  }
 }
 
 keepShapes(new JsonReader(Buffer.alloc(0), { jsonDepth: 0, jsonValues: 0 }))

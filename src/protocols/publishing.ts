@@ -54,16 +54,21 @@ export const readMessage = (reader: JsonReader, bytesMax: number): MessagePayloa
   let idRange: readonly [from: number, to: number] | undefined
   let fieldCount = 0
 
-  reader.open()
-  for (; reader.nextMember(); fieldCount++) {
-    if (!reader.keyIs('message_id')) {
-      reader.skip()
-      continue
+  try {
+    reader.open()
+    for (; reader.nextMember(); fieldCount++) {
+      if (!reader.keyIs('message_id')) {
+        reader.skip()
+        continue
+      }
+      if (idRange) refuse('message has message_id twice')
+      const { from } = reader
+      ownId = readOwnId(reader)
+      idRange = [from, reader.at]
     }
-    if (idRange) refuse('message has message_id twice')
-    const { from } = reader
-    ownId = readOwnId(reader)
-    idRange = [from, reader.at]
+  } catch (error) {
+    // A message that is too large may use up the body's limit on JSON values. Report the cause, and not that symptom.
+    if (reader.at - start <= bytesMax) throw error
   }
 
   const end = reader.at

@@ -302,12 +302,16 @@ export const store = async (
 ): Promise<TenantResult> => {
   const subject = formatSubject(prefix, tenant, channelOf(batch))
   const failed = (reason: string, sure = true) => ({ type: 'store_failed', ticket, reason, sure }) as const
-  const refused = (reason: string): TenantResult => ({ ...failed(reason), code: 'too_large' })
+  const refused = (reason: string) => ({ ...failed(reason), code: 'too_large' }) as const
 
   const data = encodeBatch(batch)
   const bytesMax = (connection.info?.max_payload ?? 2 ** 20) - headerBytes
-  if (data.length > bytesMax)
-    return refused(`NATS accepts ${bytesMax} bytes at a time (max_payload of NATS), and this is ${data.length}`)
+  if (data.length > bytesMax) {
+    const sizes = batch.messages.map((message) => encodeBatch({ ...batch, messages: [message] }).length)
+    const oversized = sizes.flatMap((size, index) => (size > bytesMax ? index : []))
+    const reason = `NATS accepts ${bytesMax} bytes at a time (max_payload of NATS), and this is ${data.length}`
+    return { ...refused(reason), oversized }
+  }
 
   const headers = nats.transport.headers()
   headers.set('Nats-Msg-Id', id)

@@ -652,13 +652,21 @@ class StoreRequests implements PublishLog {
    * Schedules a retry of a failed store request. `sure` means that this attempt has definitely stored nothing. The
    * publish is refused instead if the error is permanent (it has a `code`) and no attempt can have stored it.
    */
-  #onStoreFailed(stored: StoreRequest, { reason, sure, code }: Extract<TenantEvent, { type: 'store_failed' }>): void {
+  #onStoreFailed(stored: StoreRequest, event: Extract<TenantEvent, { type: 'store_failed' }>): void {
+    const { reason, sure, code, oversized = [] } = event
     stored.reason = reason
     this.reason = reason
     if (sure) stored.attempts--
     const isFinal = code !== undefined && stored.attempts === 0
-    if (isFinal) this.#settle(stored, { ok: false, code, reason, unknown: false })
-    else this.#retryAt(stored, this.tenant.context.results.nowMs + retryMs)
+    if (!isFinal) {
+      this.#retryAt(stored, this.tenant.context.results.nowMs + retryMs)
+      return
+    }
+
+    // The batch lacks the duplicates of the publish, so its indexes differ from those that the client knows.
+    const indexes = stored.publish.fresh.filter((_, i) => oversized.includes(i))
+    const errors = indexes.map((index) => ({ index, code, message: reason }))
+    this.#settle(stored, { ok: false, code, reason, unknown: false, ...(errors.length > 0 && { errors }) })
   }
 
   /** Sends again the store requests that have failed or got no response in time, once their retry is due. */

@@ -41,6 +41,13 @@ const optional =
 
 const readRaw = (reader: JsonReader): Buffer => Buffer.from(reader.raw(), 'latin1')
 
+/** Reads a payload of any depth. The publish checks the depth, so that a bad message does not close the connection. */
+const readPayload = (reader: JsonReader): Buffer => {
+  const from = reader.at
+  reader.skipAnyDepth()
+  return Buffer.from(reader.own(from, reader.at), 'latin1')
+}
+
 const text = (name: string) => optional((reader) => readString(reader, name))
 const integer = (name: string, max = 2 ** 32 - 1) => optional((reader) => readInteger(reader, name, { min: 0, max }))
 const boolean = (name: string) =>
@@ -52,7 +59,7 @@ const paramFields = new Fields({
   token: text('token'),
   channel: text('channel'),
   /** The payload of a publish. */
-  data: optional(readRaw),
+  data: optional(readPayload),
   recover: boolean('recover'),
   epoch: text('epoch'),
   offset: integer('offset', Number.MAX_SAFE_INTEGER),

@@ -2,11 +2,11 @@
 // a state update or a leave instead of a message: see ../member-updates.ts.
 
 import type { IncomingHttpHeaders } from 'node:http'
-import { kindOf, namesIn } from '../../core/channels/names.js'
+import { kindOf } from '../../core/channels/names.js'
 import type { NewMessage } from '../../core/log/record.js'
-import { type BaseRequest, countNames, type PublishFormat } from '../../http/base-request.js'
+import { type BaseRequest, checkMayPublish, countNames, type PublishFormat } from '../../http/base-request.js'
 import { Fields, readInteger, readList, readString, refuse } from '../../json/fields.js'
-import type { JsonReader } from '../../json/reader.js'
+import { type JsonReader, TooManyValuesError } from '../../json/reader.js'
 import { type MessageError, NodeError } from '../../shared/errors.js'
 import { type MemberFields, memberReaders, toMemberUpdate, withVersions } from '../member-updates.js'
 import {
@@ -44,21 +44,39 @@ const toMessage = (item: BatchItem, source: DedupKeySource, defaults: Defaults):
 
 /**
  * Parses the list `messages`. An invalid item becomes its error, so that all invalid items can be reported together.
+ * If the rest of the list cannot be read, as after a syntax error, the thrown error lists the invalid items so far.
  */
 const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchItem[] => {
   const { messagesPerRequest } = source.options
-  const read = (): BatchItem => nativeItemFields.read(reader, 'each of messages', source)
+  const errors: MessageError[] = []
+  let index = 0
+
+  const read = (): BatchItem => {
+    const from = reader.at
+    const item = nativeItemFields.read(reader, 'each of messages', source)
+    reader.checkUtf8(from, reader.at)
+    return item
+  }
   const skip = (error: unknown): BatchItem => {
-    if (!(error instanceof NodeError)) throw error
-    reader.skip()
+    if (!(error instanceof NodeError) || error instanceof TooManyValuesError) throw error
+    errors.push({ index, code: error.code, message: error.message })
+    const from = reader.at
+    reader.skipAnyDepth()
+    reader.checkUtf8(from, reader.at)
     return error
   }
-  const items = readList(reader, 'messages', (index) =>
-    index < messagesPerRequest
-      ? reader.attempt(read, skip)
-      : refuse(`at most ${messagesPerRequest} messages at a time`),
-  )
-  return items.length > 0 ? items : refuse('messages must hold at least one message')
+
+  try {
+    const items = readList(reader, 'messages', (position) => {
+      index = position
+      if (index >= messagesPerRequest) refuse(`at most ${messagesPerRequest} messages at a time`)
+      return reader.attempt(read, skip)
+    })
+    return items.length > 0 ? items : refuse('messages must hold at least one message')
+  } catch (error) {
+    if (error instanceof NodeError && errors.length > 0) error.errors = errors
+    throw error
+  }
 }
 
 /**
@@ -68,10 +86,7 @@ const readItems = (reader: JsonReader, source: DedupKeySource): readonly BatchIt
 const findErrors = (items: readonly BatchItem[], source: DedupKeySource, { identity }: BaseRequest): MessageError[] =>
   items.flatMap((item, index) => {
     try {
-      const { tenant, channel } = toMessage(item, source, {})
-      if (kindOf(tenant) !== 'leases') {
-        for (const name of namesIn(channel)) identity.checkPublish?.(name)
-      }
+      checkMayPublish(identity, toMessage(item, source, {}))
       return []
     } catch (error) {
       if (!(error instanceof NodeError)) throw error

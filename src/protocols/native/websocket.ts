@@ -12,7 +12,7 @@ import { encodeFrame, encodeFrameHead } from '../../http/websocket/frames.js'
 import { asksForWebSocket, checkUpgrade, formatUpgrade, upgrade } from '../../http/websocket/upgrade.js'
 import { Fields, readString, readStringOrInteger, refuse } from '../../json/fields.js'
 import { toByteString } from '../../json/latin1.js'
-import { JsonReader } from '../../json/reader.js'
+import { JsonReader, TooManyValuesError } from '../../json/reader.js'
 import { type Code, errorRowOf, errorTable } from '../../shared/errors.js'
 import { ClientSocket, createSocketContext, type SocketContext } from '../client-socket.js'
 import { authorize } from '../subscribing.js'
@@ -45,8 +45,20 @@ const readRequestType = (reader: JsonReader): (typeof types)[number] => {
   return types.find((type) => type === text) ?? refuse(`type must be one of ${types.join(', ')}`)
 }
 
-/** The fields that every request frame may have. Further fields depend on the request's type. */
-export const requestFields = new Fields({ id: readRequestId, type: readRequestType, subscription: readSubscriptionId })
+const skipPayload = (reader: JsonReader): void => reader.skipAnyDepth()
+
+/**
+ * The fields that every request frame may have. Further fields depend on the request's type. The payloads of a publish
+ * are checked later, so that a message that is nested too deeply is refused without closing the socket.
+ */
+export const requestFields = new Fields({
+  id: readRequestId,
+  type: readRequestType,
+  subscription: readSubscriptionId,
+  message: skipPayload,
+  messages: skipPayload,
+  state: skipPayload,
+})
 
 type FrameFields = Partial<ReturnType<typeof requestFields.readBody>>
 
@@ -150,9 +162,13 @@ class WebSocketProtocol extends ClientSocket<Subscriptions> implements Subscript
       const needed = type.endsWith('subscribe') ? 'subscription' : 'id'
       if (fields[needed] === undefined) refuse(`${type} needs ${needed}, a number that you choose`)
     } catch (error) {
-      // Close the socket on a malformed request, because such a client would only send more of them.
-      this.#endWith(this.request.toRefusal(error), fields.id, errorTable.bad_request.close)
-      return
+      // Close the socket on a malformed request, because such a client would only send more of them. A publish that is
+      // merely too large goes on, and is refused with the message that has caused it.
+      const isLargePublish = error instanceof TooManyValuesError && fields.type === 'publish' && fields.id !== undefined
+      if (!isLargePublish) {
+        this.#endWith(this.request.toRefusal(error), fields.id, errorTable.bad_request.close)
+        return
+      }
     }
 
     if (isLate && fields.type === 'publish') {

@@ -173,12 +173,22 @@ class _Sender:
             time.sleep(PAUSE)
 
     def _handle_refusal(self, batch: list[Message], error: carillon.CarillonError) -> None:
-        """Publish the messages of a refused batch one at a time, so that only the invalid messages are lost."""
+        """Publish a refused batch again without its invalid messages, or one at a time if the error names none."""
         if len(batch) == 1:
             logger.error('bus: a message is refused: %s', error)
             return
-        for message in batch:
-            self._deliver([message])
+        # A message that is only forbidden stays, because the token may be in the middle of a rotation.
+        invalid = {each['index']: each for each in error.errors if each['status'] in INVALID_MESSAGE_STATUSES}
+        if not invalid:
+            for message in batch:
+                self._deliver([message])
+            return
+
+        for refusal in invalid.values():
+            logger.error('bus: a message is refused: %s (status %s)', refusal['message'], refusal['status'])
+        rest = [message for index, message in enumerate(batch) if index not in invalid]
+        if rest:
+            self._deliver(rest)
 
 
 class _Outbox:  # noqa: PLW1641 - Mutable objects that all compare equal must not be hashable.

@@ -200,6 +200,20 @@ test('a batch above the max_payload of NATS is refused as a whole', async (t) =>
   const large = Array.from({ length: 3 }, (_, n) => ({ channel: 'a', text: `${n}`.repeat(500_000) }))
   t.match(await publishTo(node, 'main', large), { code: 'too_large', unknown: false })
   t.strictSame((await read(node, 'earliest')).texts, [], 'none of it is stored')
+
+  const small = { channel: 'a', message: {}, key: 'k' }
+  const post = async (...messages: object[]) => {
+    const request = { method: 'POST', headers: { 'content-type': 'application/json' } }
+    return (await fetch(`${node.url}/main/bus/publish`, { ...request, body: JSON.stringify({ messages }) })).json()
+  }
+  await post(small)
+  const refusal = await post(
+    small,
+    { ...small, key: 'l' },
+    { channel: 'a', message: { text: 'x'.repeat(2 ** 20 - 20) } },
+  )
+  const errors = { length: 1, 0: { index: 2, message: /max_payload/ } }
+  t.match(refusal, { error: { errors } }, 'a message that is too large by itself is named, also after a duplicate')
 })
 
 test('three nodes can create the same tenant concurrently on a NATS cluster', async (t) => {

@@ -142,3 +142,10 @@ test('publishes beyond the limit in flight wait, and keep their order', async (t
   await Promise.all(published)
   t.strictSame(await subscription.numbers(numbers.length), numbers)
 })
+
+test('a message that is nested too deeply fails alone', async (t) => {
+  const client = await PlainClient.connect(t, new NodeClient(t, await startNode(t)).url)
+  const deep = JSON.parse(`${'['.repeat(70)}${']'.repeat(70)}`)
+  t.match(await client.call({ publish: { channel: 'a', data: { deep } } }), { error: { message: /nested deeper/ } })
+  t.match(await client.call({ publish: { channel: 'a', data: {} } }), { publish: Object })
+})
