@@ -3,10 +3,13 @@
 import { hash, timingSafeEqual } from 'node:crypto'
 import { allTenants, type Revocations } from '../core/channels/revocations.js'
 import type { Authenticator, AuthRequest, Identity, Ticket } from '../http/access/authenticator.js'
+import { ErrorWithHeaders, hasExpired } from '../http/errors.js'
 import { refuseOption } from '../shared/errors.js'
 import { insufficient, invalidToken, readBearer, refusing } from './bearer.js'
 import { Permissions, type RawClaims, TokenPermissions } from './permissions.js'
 import type { Secrets } from './secrets.js'
+
+const createBanError = () => Object.assign(invalidToken('the user is banned'), { banned: true })
 
 const hashKey = (text: string): Buffer => Buffer.from(hash('sha256', text, 'base64'))
 
@@ -119,9 +122,30 @@ export class ApiKeyAuthenticator implements Authenticator {
 
   /** Authenticates a user with the second authenticator, and then checks the revocations. */
   #admitUser(caller: AuthRequest): Identity | Promise<Identity> {
-    const admitted = this.next.admit(caller)
-    if (admitted instanceof Promise) return admitted.then((identity) => this.#checkRevocations(identity, caller))
-    return this.#checkRevocations(admitted, caller)
+    try {
+      const admitted = this.next.admit(caller)
+      if (!(admitted instanceof Promise)) return this.#checkRevocations(admitted, caller)
+      return admitted.then(
+        (identity) => this.#checkRevocations(identity, caller),
+        (error) => this.#refuseUser(error, caller),
+      )
+    } catch (error) {
+      return this.#refuseUser(error, caller)
+    }
+  }
+
+  /**
+   * Throws `error`, but reports a ban in preference to the expiry of a token. A client that was offline during its ban
+   * may never get a new token, and could not learn of the ban otherwise.
+   */
+  #refuseUser(error: unknown, { tenant }: AuthRequest): never {
+    const isExpired = error instanceof ErrorWithHeaders && error.message === hasExpired
+    if (!isExpired) throw error
+    const { user = '', tenants } = error
+    const found = this.#revocations?.find(user, (name) => name === tenant, 0, Date.now())
+    // In a tenant that the token does not cover, the same user id may belong to someone else.
+    const isBanned = found?.kind === 'ban' && new Permissions({ tenants }).tenants.allow(tenant)
+    throw isBanned ? Object.assign(createBanError(), { user }) : error
   }
 
   /**
@@ -175,7 +199,7 @@ export class ApiKeyAuthenticator implements Authenticator {
     )
     if (!found) return identity
     if (found.kind !== 'ban') throw refusing(identity, invalidToken('the token was revoked'))
-    throw refusing(identity, Object.assign(invalidToken('the user is banned'), { banned: true }))
+    throw refusing(identity, createBanError())
   }
 
   isUnchanged(identity: Identity): boolean {

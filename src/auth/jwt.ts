@@ -86,10 +86,11 @@ const messageFor = ({ code = '', message }: NodeJS.ErrnoException): string => {
   return claim ? wrongClaim(claim) : (messages[code] ?? malformed)
 }
 
-/** Returns the `sub` claim of a token, without verifying the token. */
-const userOf = (token: string): string | undefined => {
-  const { sub } = library().createDecoder()(token)
-  return typeof sub === 'string' || typeof sub === 'number' ? String(sub) : undefined
+/** Returns the claims `sub` and `tenants` of a token, without verifying the token. */
+const readOwner = (token: string): { user: string | undefined; tenants: unknown } => {
+  const { sub, tenants } = library().createDecoder()(token)
+  const user = typeof sub === 'string' || typeof sub === 'number' ? String(sub) : undefined
+  return { user, tenants }
 }
 
 /** What a token must satisfy apart from its signature and its expiry. An empty or missing string turns a check off. */
@@ -131,8 +132,7 @@ export class Verifier {
         why = messageFor(error as Error)
         // fast-jwt validates the claims only after the signature, so after a claim error the token's `sub` is authentic
         // and can be logged.
-        if (why === hasExpired || why.startsWith('the claim'))
-          throw Object.assign(invalidToken(why), { user: userOf(token) })
+        if (why === hasExpired || why.startsWith('the claim')) throw Object.assign(invalidToken(why), readOwner(token))
         if (why !== wrongSignature) break
       }
     }

@@ -57,6 +57,8 @@ export class ErrorWithHeaders extends NodeError {
   identity: Identity | undefined
   /** The user id in a token that has a correct signature but was rejected, for example because it has expired. */
   user: string | undefined
+  /** The claim `tenants` of such a token. */
+  tenants: unknown
 
   constructor(
     code: Code,
