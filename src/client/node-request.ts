@@ -1,5 +1,6 @@
 // Sends publishes in Node.js straight to the global dispatcher of undici, the HTTP client behind `fetch`. That avoids
 // most of the CPU time of `fetch`, while the application's proxy, TLS settings and instrumentation still apply.
+// Revocations and purges go the same way, because only the dispatcher reveals whether a failed request was ever sent.
 import type { Socket } from 'node:net'
 import type { TLSSocket } from 'node:tls'
 import type { HttpReply } from './core/failure.js'
@@ -38,15 +39,15 @@ const fetchAtImport = globalThis.fetch
 export const isFetchReplaced = (): boolean => globalThis.fetch !== fetchAtImport || fetchAtImport?.name !== 'fetch'
 
 /**
- * Wraps `open`, the function that starts the client's network requests. The wrapper sends publishes to the dispatcher
- * where possible, and passes all other requests to `open`. Once a publish has been redirected, the wrapper passes all
+ * Wraps `open`, the function that starts the client's network requests. The wrapper sends writes to the dispatcher
+ * where possible, and passes all other requests to `open`. Once a write has been redirected, the wrapper passes all
  * requests to `open`, because only `open` follows redirects.
  */
 export const withDispatcher = (open: Open): Open => {
   let isRedirected = false
   return (effect, tell) => {
-    const isPublish = effect.type === 'fetch' && /\/publish(\?|$)/.test(effect.url)
-    if (!isPublish || isRedirected || isFetchReplaced()) return open(effect, tell)
+    const isWrite = effect.type === 'fetch' && /\/(publish|revoke|purge)(\?|$)/.test(effect.url)
+    if (!isWrite || isRedirected || isFetchReplaced()) return open(effect, tell)
     // Reading `Headers` makes Node.js load undici, which installs the dispatcher. Other runtimes have no dispatcher.
     const dispatcher = globalThis.Headers && dispatcherOf(1)
     if (!dispatcher) return open(effect, tell)
@@ -69,7 +70,8 @@ export const withDispatcher = (open: Open): Open => {
 const defaultHeaders = { accept: '*/*', 'user-agent': 'node', 'accept-encoding': 'identity' }
 
 /** Sends one request through undici's dispatcher, and reports its progress, response or failure to `tell`. */
-const dispatch = (dispatcher: Dispatcher, { io, url, method, headers, body }: FetchEffect, tell: Tell): Io => {
+const dispatch = (dispatcher: Dispatcher, effect: FetchEffect, tell: Tell): Io => {
+  const { io, url, method, headers, body } = effect
   const { origin, pathname, search } = new URL(url)
   const chunks: Buffer[] = []
   const bytes = Buffer.from(body ?? '')
@@ -96,11 +98,13 @@ const dispatch = (dispatcher: Dispatcher, { io, url, method, headers, body }: Fe
     if (socket) socket.destroy(new Error('the request was given up'))
     else cancel?.()
     closeIdleConnections(origin)
-    report({ type: 'failed', io, failure: describeNetworkError(url, error) })
+    const failure = describeNetworkError(url, error)
+    report({ type: 'failed', io, failure: effect.isUnsent ? { ...failure, inDoubt: false } : failure })
   }
 
   const handler: DispatchHandler = {
     onConnect: (abort) => {
+      effect.isUnsent = false
       cancel = abort
       if (isAborted) abort()
     },
@@ -136,6 +140,8 @@ const dispatch = (dispatcher: Dispatcher, { io, url, method, headers, body }: Fe
 
   const request = { origin, path: pathname + search, method, headers: { ...defaultHeaders, ...headers }, body: bytes }
   prepareConnections(origin)
+  // undici's own dispatcher calls `onConnect` before it writes a request. Another dispatcher might not.
+  effect.isUnsent = !hasCustomDispatcher()
   try {
     dispatcher.dispatch(request, handler)
   } catch (error) {

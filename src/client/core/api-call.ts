@@ -1,9 +1,9 @@
 // One call that consists of a single request, such as `revoke` or `occupancy`. The request is retried at other nodes
 // until a node responds.
 import { type CarillonError, ClosedError } from './errors.js'
-import { Failover } from './failover.js'
+import { computeAttemptMinMs, Failover } from './failover.js'
 import { type Failure, parseErrorReply, parseJson } from './failure.js'
-import type { Attempt, Exchange, Network } from './network.js'
+import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
 export interface ApiRequest {
@@ -64,6 +64,8 @@ export class ApiCall {
 
     const maySend = !this.#isWrite || this.#takeTurn(earlierBans)
     if (!maySend || this.#exchange) return
+    const isAboutToTimeOut = this.#endMs - this.network.now.ms < computeAttemptMinMs(this.request.timeoutMs)
+    if (this.#isWrite && isAboutToTimeOut && !this.#inDoubt) return
     const attempt = this.#failover.next()
     if (attempt) this.#send(attempt)
   }
@@ -118,8 +120,8 @@ export class ApiCall {
 
   /** Rejects the call with `error`, or with UnknownOutcomeError if a node may have executed a write. */
   cancel(error: CarillonError = new ClosedError()): void {
-    const mayHaveArrived = this.#inDoubt || this.#exchange !== undefined
-    const reason = this.#isWrite && mayHaveArrived ? this.#failover.timedOut(true) : error
+    const inDoubt = this.#inDoubt || (this.#exchange !== undefined && mayHaveArrived(this.#exchange))
+    const reason = this.#isWrite && inDoubt ? this.#failover.timedOut(true) : error
     this.#end(() => this.request.reject(reason))
   }
 

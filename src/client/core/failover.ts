@@ -5,7 +5,16 @@ import { type Attempt, type Network, retryBudget } from './network.js'
 import type { Tokens } from './tokens.js'
 
 /** If less time than this is left before a request's deadline, no further attempt is made. */
-const attemptMinMs = 50
+const retryMinMs = 50
+
+/** The time that an attempt needs to get a response from a distant or busy node. */
+const attemptMinMs = 250
+
+/**
+ * Returns how much of a write's `timeoutMs` must be left to start a retry. If the deadline interrupted the retry,
+ * a certain failure would become an unknown outcome. A short timeout still leaves time for a retry.
+ */
+export const computeAttemptMinMs = (timeoutMs: number): number => Math.min(attemptMinMs, timeoutMs / 4)
 
 /**
  * How many access denials the client tolerates before it fails a request, for each kind of denial. Retrying makes sense
@@ -111,7 +120,7 @@ export class Failover {
     }
     if (!network.isDue(this.retryMs)) return undefined
 
-    const token = this.tokens.get()
+    const token = this.tokens.getForAttempt()
     const awaitsNewerToken = this.tokens.settled < this.#awaitedCall
     if (token === undefined || awaitsNewerToken) return undefined
 
@@ -180,6 +189,11 @@ export class Failover {
     this.tokenRefusal = undefined
     this.#forgetFailures()
     this.#steadyFromMs = Math.min(this.#steadyFromMs, network.now.ms + steadyMs)
+  }
+
+  /** True if an attempt has failed since the last success. */
+  get isRetrying(): boolean {
+    return this.#failures.size > 0
   }
 
   get isSteady(): boolean {
@@ -282,7 +296,7 @@ export class Failover {
     // Wait at most half of the time left until the request's deadline, so that the next attempt can still finish. If
     // the deadline interrupted that attempt, the client would not know whether the request was executed.
     const leftMs = endMs - now.ms
-    const backoffEndMs = leftMs < attemptMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
+    const backoffEndMs = leftMs < retryMinMs ? endMs : now.ms + Math.min(waitMs, leftMs / 2)
 
     this.isOverloaded = code === 'overloaded' || isTimeout === true
     const budgetMs = this.isOverloaded ? network.reserveRetry() : 0

@@ -173,7 +173,7 @@ export class Feed {
       for (const entry of this.#entries.values()) entry.server = undefined
     }
 
-    const token = this.tokens.get()
+    const token = this.#connection?.isLive ? this.tokens.get() : this.tokens.getForAttempt()
     const hasTokenNews = token !== this.#token || this.tokens.settled !== this.#settledCall
     if (hasTokenNews) this.review()
     this.#token = token

@@ -20,6 +20,11 @@ export type ClientEffect =
        * state machine as they arrive, as inputs of type `frames`.
        */
       readonly isStream: boolean
+      /**
+       * The I/O layer sets this while it is certain that nothing was sent, and that an abort would keep it so. It is
+       * not an input, because inputs arrive asynchronously, and an outdated value would hide a stored message.
+       */
+      isUnsent?: boolean
     }
   | { readonly type: 'connect'; readonly io: number; readonly url: string; readonly token: string }
   | { readonly type: 'send'; readonly io: number; readonly text: string }
@@ -93,7 +98,12 @@ export interface Exchange {
   limitMs: number
   /** The size of the request's body, in characters. */
   readonly size: number
+  /** The effect that has started an HTTP request. */
+  effect?: { readonly isUnsent?: boolean }
 }
+
+/** True unless the request is known to be still waiting for its connection. Browsers do not reveal that. */
+export const mayHaveArrived = ({ effect }: Exchange): boolean => !effect?.isUnsent
 
 /**
  * The initial estimate of the client's upload speed, in characters per millisecond (400 kbit/s). The client cannot
@@ -224,7 +234,9 @@ export class Network {
       ...(body !== undefined && { 'content-type': 'application/json' }),
     }
     const isStream = listener.frames !== undefined
-    this.effects.push({ type: 'fetch', io: exchange.io, url: server + path, method, headers, body, isStream })
+    const effect: ClientEffect = { type: 'fetch', io: exchange.io, url: server + path, method, headers, body, isStream }
+    exchange.effect = effect
+    this.effects.push(effect)
     return exchange
   }
 
@@ -308,7 +320,7 @@ export class Network {
       }
       exchange.listener.failed({
         reason: `no response within ${exchange.limitMs / 1000} s`,
-        inDoubt: true,
+        inDoubt: mayHaveArrived(exchange),
         isTimeout: true,
       })
     }

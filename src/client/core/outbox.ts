@@ -2,9 +2,9 @@
 // other nodes until they are confirmed or time out. Retries never duplicate a message, because the client numbers its
 // messages like Kafka's idempotent producer (KIP-98). `ClientMachine` calls `Outbox` on each step.
 import { CarillonError, RefusedError, UnknownOutcomeError } from './errors.js'
-import { Failover } from './failover.js'
+import { computeAttemptMinMs, Failover } from './failover.js'
 import { type BatchError, type Failure, type HttpReply, messageOf, parseErrorReply, parseJson } from './failure.js'
-import type { Attempt, Exchange, Network } from './network.js'
+import { type Attempt, type Exchange, mayHaveArrived, type Network } from './network.js'
 import type { Tokens } from './tokens.js'
 
 export interface PublishOptions {
@@ -134,7 +134,10 @@ class QueuedMessage {
 const itemOverhead = 53
 
 export const outboxLimits = {
-  /** The maximum number of messages in one request, which is also the most that a node accepts. */
+  /**
+   * The maximum number of messages in one request, which is also the most that a node accepts. A message counts once
+   * for each of its channels.
+   */
   batchCount: 1000,
   /** The maximum size of one request, in characters. A larger message is sent in a request of its own. */
   batchSize: 2 ** 20,
@@ -175,6 +178,8 @@ interface PublishRequest {
   /** The messages of this request that have not been resolved or rejected yet. */
   readonly open: Set<QueuedMessage>
   readonly exchange: Exchange
+  /** For a pipelined request, the message that the node must store first. */
+  readonly follows: QueuedMessage | undefined
 }
 
 /** The HTTP statuses with which a node may refuse a whole batch because of a single invalid message. */
@@ -205,8 +210,8 @@ export class Outbox {
   #refusedBatch = new Set<QueuedMessage>()
   readonly #failover: Failover
   /**
-   * The current limit on messages per publish request. If a node refuses a batch without saying which message is
-   * invalid, the limit is halved repeatedly to isolate that message.
+   * The current limit on messages per publish request. If a batch is refused without naming a message, as by a proxy,
+   * the limit is halved until the batches pass, or until the invalid message is found.
    */
   #batchCount = outboxLimits.batchCount
   /** The earliest time at which the publish queue is next scanned for timed-out messages. */
@@ -304,11 +309,22 @@ export class Outbox {
     // This makes the state machine run again when the next message may time out.
     network.isDue(this.#firstEndMs)
 
-    if (this.#requests.length === 0 && !this.#lingers()) {
+    if (this.#maySendOldest() && !this.#lingers()) {
       const attempt = failover.next()
       if (attempt) this.#send(attempt, this.#nextBatch(0))
     }
     this.#pipelineSecondRequest()
+  }
+
+  /**
+   * True if no request is in flight, or only a request that was pipelined behind a refused batch. The node holds that
+   * request until the rest of the refused batch arrives, so the client must not wait for its response.
+   */
+  #maySendOldest(): boolean {
+    if (this.#requests.length === 0) return true
+    const [oldest] = this.#items.values()
+    if (!oldest || !this.#refusedBatch.has(oldest)) return false
+    return !this.#requests.some(({ open }) => open.has(oldest))
   }
 
   /** If one request is in flight and a full batch is waiting, sends that batch without waiting for the response. */
@@ -416,7 +432,7 @@ export class Outbox {
       else failed(parseErrorReply(path, reply))
     }
     const exchange = network.fetch(attempt, { path, body }, network.options.attemptTimeoutMs, { answered, failed })
-    const request: PublishRequest = { attempt, batch, open: new Set(batch), exchange }
+    const request: PublishRequest = { attempt, batch, open: new Set(batch), exchange, follows: previous?.batch.at(-1) }
     this.#requests.push(request)
   }
 
@@ -435,17 +451,19 @@ export class Outbox {
 
   /**
    * Returns the next batch of messages to send. `skip` is the number of queued messages that are already in flight.
-   * If the client is falling behind, messages that are about to time out are rejected rather than sent, because they
-   * would time out in flight with an unknown outcome. "About to time out" means that the time left is below both
-   * `attemptTimeoutMs` and half of the message's total timeout. A message that an earlier attempt may have stored is
-   * still sent, because its outcome is unknown already.
+   * If the client is retrying or falling behind, messages that are about to time out are rejected rather than sent,
+   * because they would time out in flight with an unknown outcome. A client that is behind gets slow responses, so a
+   * message then needs `attemptTimeoutMs` or half of its total timeout. A message that an earlier attempt may have
+   * stored is still sent, because its outcome is unknown already.
    */
   #nextBatch(skip: number): readonly QueuedMessage[] {
     const batch: QueuedMessage[] = []
     const { now, options } = this.network
     const sizeMax = this.#batchSize
     const isBehind = this.#failover.isOverloaded || this.#items.size > this.#batchCount || this.#size > sizeMax
+    const isInTrouble = isBehind || this.#failover.isRetrying
     let size = 0
+    let channelCount = 0
     let index = 0
     let expectedNumber: number | undefined
     for (const item of this.#items.values()) {
@@ -453,9 +471,9 @@ export class Outbox {
       if (index <= skip) continue
 
       const timeoutMs = item.publish.options.timeoutMs ?? options.publishTimeoutMs
-      const neededMs = Math.min(options.attemptTimeoutMs, timeoutMs / 2)
+      const neededMs = isBehind ? Math.min(options.attemptTimeoutMs, timeoutMs / 2) : computeAttemptMinMs(timeoutMs)
       const isAboutToTimeOut = item.endMs - now.ms < neededMs
-      if (isBehind && isAboutToTimeOut && !item.inDoubt) {
+      if (isInTrouble && isAboutToTimeOut && !item.inDoubt) {
         // Stop here if the message that is about to be rejected already has a sequence number, and another request is
         // in flight. Rejecting such a message makes the client switch to a new producer id, which is unsafe until that
         // request has finished.
@@ -467,8 +485,11 @@ export class Outbox {
       // The first message is always taken, however large it is.
       const [first] = batch
       size += item.text.length + item.publish.json.length + itemOverhead
+      const { channel } = item.publish
+      channelCount += Array.isArray(channel) ? channel.length : 1
       if (first) {
-        const exceedsLimit = batch.length >= this.#batchCount || size > sizeMax
+        const exceedsLimit =
+          batch.length >= this.#batchCount || channelCount > outboxLimits.batchCount || size > sizeMax
         if (exceedsLimit || item.terms !== first.terms) break
         // When resending messages from a refused batch, do not mix in newer messages. A newer message could be invalid
         // too and get the batch refused again, so the older messages might never be stored.
@@ -544,7 +565,23 @@ export class Outbox {
       this.#batchCount = Math.floor(batch.length / 2)
     } else {
       for (const item of batch) this.#refuseOne(item, refusal)
+      // The cause was not the size of the batches, so the other messages need no lower limit.
+      this.#batchCount = outboxLimits.batchCount
     }
+    if (refusal.code !== 'key_conflict') this.#endRequestBehind(batch)
+  }
+
+  /**
+   * Ends the request that is pipelined behind a refused batch, if the batch's last message will never be stored. The
+   * node would wait for that message in vain, and then refuse the request. Do not call this after a `key_conflict`,
+   * which may mean that the node has another message with that sequence number.
+   */
+  #endRequestBehind(batch: readonly QueuedMessage[]): void {
+    const [request] = this.#requests
+    const last = batch.at(-1)
+    if (!last || request?.follows !== last) return
+    const isNeverStored = !last.inDoubt && !this.#items.has(last.publish)
+    if (isNeverStored) this.#end(request, false)
   }
 
   /** Handles the messages of a batch that a node has listed in `errors`, each with its own error. */
@@ -580,9 +617,8 @@ export class Outbox {
     this.#requests = this.#requests.filter((each) => each !== request)
     this.#failover.worked(attempt.server)
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
-    // Turn off pipelining after a node has refused a batch, because more invalid messages may follow. If the first of
-    // two pipelined requests is refused, the node holds the second for a full second, waiting for messages that never
-    // come.
+    // Turn off pipelining after a node has refused a batch, because more invalid messages may follow. A request that is
+    // pipelined behind a refused batch only waits at the node.
     this.#mayOverlap = this.#batchCount === outboxLimits.batchCount && this.#refusedBatch.size === 0
 
     // Remove each stored message from the queue, and note which promises to resolve. Two kinds of message are skipped:
@@ -622,11 +658,23 @@ export class Outbox {
     const request = this.#requests.find(({ open }) => open.has(item))
     request?.open.delete(item)
 
-    const inDoubt = item.inDoubt || request !== undefined
+    if (request && mayHaveArrived(request.exchange)) item.inDoubt = true
+    else if (request) this.#withdraw(request, reason === undefined)
+    const { inDoubt } = item
     let error = reason ?? this.#failover.timedOut(inDoubt, key)
     if (reason !== undefined && inDoubt) error = new UnknownOutcomeError(messageOf(reason), key, { cause: reason })
     if (request?.open.size === 0) this.#end(request, true)
     this.network.notify(() => publish.reject(error))
+  }
+
+  /**
+   * Aborts a request that is still waiting for its connection, because it would otherwise deliver a message that was
+   * reported as not stored. The other messages of the request are sent again.
+   */
+  #withdraw(request: PublishRequest, hasTimedOut: boolean): void {
+    this.#end(request, false)
+    // Try another node next. Otherwise a steady flow of timeouts could keep the client at an unreachable node.
+    if (hasTimedOut) this.#failover.failed(request.attempt, { reason: 'no connection in time' })
   }
 
   /**

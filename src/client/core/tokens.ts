@@ -113,6 +113,16 @@ export class Tokens {
     return network.isDue(this.#expiresMs) ? undefined : this.#token
   }
 
+  /**
+   * Returns the token for a new request or connection. Unlike `get`, it returns an expired token if the token function
+   * has failed, until a node has refused that token. The application may be refusing a user who was banned while
+   * offline, and only a node's response tells that from an outage.
+   */
+  getForAttempt(): string | undefined {
+    const token = this.get()
+    return this.#failures > 0 ? this.#token : token
+  }
+
   /** True if the given token is the client's current token and has not expired. */
   isLive(token: string): boolean {
     return token === this.#token && this.network.now.ms < this.#expiresMs

@@ -294,11 +294,17 @@ class Call:
             failure.reason += ', through the proxy in HTTP_PROXY or HTTPS_PROXY (NO_PROXY can exempt this server)'
 
         may_renew_token = self._tokens.can_renew and not self._has_renewed_token
-        if failure.code in ('unauthorized', 'forbidden') and may_renew_token:
+        if failure.banned:
+            # A ban is final, because the application may never issue another token to this user. The next call fetches
+            # a new token, and falls back to this token if that fails.
+            self._tokens.renew(self._token, is_invalid=False)
+            self._has_given_up = True
+            self._refusal = (self.url, failure)
+        elif failure.code in ('unauthorized', 'forbidden') and may_renew_token:
             self._renew_token(failure)
-        elif failure.code in _DENIALS and not failure.banned:
+        elif failure.code in _DENIALS:
             self._record_denial(failure)
-        elif failure.banned or failure.code in _REFUSALS or self._is_rejected_everywhere():
+        elif failure.code in _REFUSALS or self._is_rejected_everywhere():
             self._has_given_up = True
             self._refusal = (self.url, failure)
         else:

@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import contextvars
+import logging
 import threading
 import time
+from http import HTTPStatus
 from typing import Callable, List, Optional, Tuple, Union
 
 from ._base import BatchItem, Names
 from ._json import Dumps, Encoded, encode
+from ._types import CarillonError, PartialBatchError, RefusedError
+
+logger = logging.getLogger('carillon')
 
 # The limits of the batch that waits. They keep a request below the 1 MiB that many proxies accept by default. A message
 # counts once for each of its channels, as it does in a node's limit for a batch.
 _QUEUED_MESSAGES = 100
 _QUEUED_BYTES = 256 * 1024
 _LINGER_MAX = 60
+# The HTTP statuses with which a node or a proxy may refuse a batch because of one message, without naming it.
+_CAUSED_BY_ONE = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
 
 Queued = Tuple[Union[str, List[str]], Encoded, Optional[str]]
 
@@ -81,16 +88,58 @@ class Batch:
         return items
 
 
+class Refusals:
+    """Decides how a queue continues after a refused batch, so that a bad message fails alone."""
+
+    def __init__(self) -> None:
+        self._first: CarillonError | None = None
+
+    def sort_out(self, items: list[BatchItem], error: CarillonError) -> list[list[BatchItem]]:
+        """Return the batches to send in place of the refused `items`. Raises `error` if no message has caused it."""
+        # A `forbidden` is final only as the error of the whole batch, because only then was a newer token tried.
+        reasons = {
+            each['index']: each['message']
+            for each in error.errors
+            if each['code'] != 'forbidden' or error.code == 'forbidden'
+        }
+        if not reasons:
+            # A node lists no errors if a batch has only one message, and that message exceeds a quota.
+            is_over_quota = len(items) == 1 and error.code == 'quota_exceeded'
+            if error.status not in _CAUSED_BY_ONE and not is_over_quota:
+                raise error
+            if len(items) > 1:
+                middle = len(items) // 2
+                return [items[:middle], items[middle:]]
+            reasons = {0: str(error)}
+
+        self._first = self._first or error
+        for index, reason in reasons.items():
+            logger.warning('a queued message for %.200r was refused: %s', items[index][0], reason)
+        if isinstance(error, PartialBatchError):
+            return []  # The other messages are stored.
+        rest = [item for index, item in enumerate(items) if index not in reasons]
+        return [rest] if rest else []
+
+    def raise_first(self) -> None:
+        """Raise the first refusal since the previous call, if there was one."""
+        error = self._first
+        self._first = None
+        if error:
+            raise error
+
+
 class PublishQueue:
     """Publishes messages in order, from a background thread. Leaving a `with` block calls flush().
 
-    After the first failed request, the queue sends nothing more, and every call raises that request's error.
+    A message that is refused fails alone: it is logged, and the next flush() raises its error. After any other failed
+    request, the queue sends nothing more, and every call raises that request's error.
     """
 
     def __init__(self, publish_batch: Callable[[list[BatchItem]], object], dumps: Dumps, linger: float) -> None:
         self._publish_batch = publish_batch
         self._dumps = dumps
         self._batch = Batch(linger)
+        self._refusals = Refusals()
         self._changed = threading.Condition()
         # True while the background thread runs. The thread ends whenever the queue is empty.
         self._is_sending = False
@@ -101,7 +150,7 @@ class PublishQueue:
     def publish(self, channel: Names, message: object, key: str | None = None) -> None:
         """Queue a copy of a message. Blocks only while 100 messages or 256 KiB are waiting.
 
-        A message counts once for each of its channels. Raises the error of an earlier message, or TypeError or
+        A message counts once for each of its channels. Raises the error that has stopped the queue, or TypeError or
         ValueError if this one is not a JSON object.
         """
         item = copy_item(channel, message, key, self._dumps)
@@ -113,9 +162,10 @@ class PublishQueue:
             self._batch.add(item)
 
     def flush(self) -> None:
-        """Wait until all queued messages are stored. Raises the first error, which is one of Client.publish_batch()."""
+        """Wait until all queued messages are sent. Raises the first error, which is one of Client.publish_batch()."""
         with self._changed:
             self._wait_for(lambda: not self._is_sending)
+            self._refusals.raise_first()
 
     def _wait_for(self, is_ready: Callable[[], bool]) -> None:
         """Wait until `is_ready()` is true, and raise the queue's error if any. The caller must hold `_changed`."""
@@ -141,9 +191,19 @@ class PublishQueue:
                 if not self._is_sending:
                     return
             try:
-                context.run(self._publish_batch, items)
+                context.run(self._publish_valid, items)
             except BaseException as error:
                 self._error = error
+
+    def _publish_valid(self, items: list[BatchItem]) -> None:
+        """Publish messages in order, except those that are refused."""
+        batches = [items]
+        while batches:
+            batch = batches.pop(0)
+            try:
+                self._publish_batch(batch)
+            except (RefusedError, PartialBatchError) as error:
+                batches = self._refusals.sort_out(batch, error) + batches
 
     def __enter__(self) -> PublishQueue:
         return self

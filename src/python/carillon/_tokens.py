@@ -63,7 +63,8 @@ class Tokens:
         self.can_renew = callable(source)
         self.current = ''
         self._renew_at = 0 if source else math.inf
-        self._valid_until = 0.0
+        # True if there is a current token, and no node has refused it as invalid.
+        self._is_usable = False
         # True once a node has accepted this client's token. Reset when the nodes refuse the token as invalid and no
         # retry is left.
         self.was_accepted = False
@@ -82,12 +83,13 @@ class Tokens:
         """Make `token` the current token, and schedule its renewal shortly before it expires."""
         if not isinstance(token, str) or not re.fullmatch(r'[!-~]+', token.strip(_SPACES)):
             raise ValueError('a token must be a str of ASCII characters without spaces')
-        self._valid_until = read_expiry(token)
+        valid_until = read_expiry(token)
+        self._is_usable = True
         self.current = token.strip(_SPACES)
 
-        lifetime = self._valid_until - time.time()
+        lifetime = valid_until - time.time()
         if lifetime > 0:
-            self._renew_at = self._valid_until - min(_RENEWAL_LEAD_SECONDS, lifetime / 4)
+            self._renew_at = valid_until - min(_RENEWAL_LEAD_SECONDS, lifetime / 4)
         else:
             # The token seems to have expired, but the local clock may be wrong. Keep the token until a node refuses it.
             self._renew_at = math.inf
@@ -95,10 +97,11 @@ class Tokens:
     def fall_back(self, error: Exception) -> None:
         """Handle a failure of the token function.
 
-        If the current token is still valid, it stays in use, and the function is called again in a second. Otherwise
-        this raises `error`.
+        Raises `error` if there is no token, or if a node has refused it. Otherwise the token stays in use, and the
+        function is called again in a second. That includes an expired token: the application may be refusing a user who
+        was banned while offline, and only a node's response tells that from an outage.
         """
-        if time.time() >= self._valid_until:
+        if not self._is_usable:
             raise error
         logger.warning('the token function failed, so the previous token stays in use: %r', error)
         self._renew_at = time.time() + 1
@@ -112,7 +115,7 @@ class Tokens:
             return  # Another call has replaced the token already.
         self._renew_at = 0
         if is_invalid:
-            self._valid_until = 0
+            self._is_usable = False
 
 
 def read_expiry(token: str) -> float:

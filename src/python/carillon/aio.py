@@ -15,12 +15,23 @@ from ._base import PAGE_MESSAGES, Ban, BaseClient, BatchItem, Names, Users, desc
 from ._blocking import Client
 from ._failover import Call
 from ._json import Dumps, JsonObject, encode
-from ._queue import Batch, copy_item
+from ._queue import Batch, Refusals, copy_item
 from ._readers import LEAVE_SECONDS, Event, EventReader, Item, OccupancyReader, Reader, RoomReader, read_history
 from ._stream_reader import StreamReader
 from ._stream_writer import CANCEL_PREFIX, CANCELLATION_SECONDS, StreamWriter
 from ._tokens import Tokens
-from ._types import CarillonError, Change, History, Occupancy, OccupancyEvent, Published, Purged, Revoked
+from ._types import (
+    CarillonError,
+    Change,
+    History,
+    Occupancy,
+    OccupancyEvent,
+    PartialBatchError,
+    Published,
+    Purged,
+    RefusedError,
+    Revoked,
+)
 
 __all__ = [
     'AsyncClient',
@@ -274,6 +285,7 @@ class AsyncPublishQueue:
         self._publish_batch = publish_batch
         self._dumps = dumps
         self._batch = Batch(linger)
+        self._refusals = Refusals()
         # Set while a call waits for the queue. The batch is then sent without lingering.
         self._is_awaited = asyncio.Event()
         # The lock is fair, so calls that wait for a full queue keep their order.
@@ -282,7 +294,7 @@ class AsyncPublishQueue:
         self._sender = asyncio.create_task(self._send())
 
     async def publish(self, channel: Names, message: object, key: str | None = None) -> None:
-        """Queue a copy of a message. Waits only while the queue is full, and raises the error of an earlier message."""
+        """Queue a copy of a message. Waits only while the queue is full, and raises the error that has stopped it."""
         item = copy_item(channel, message, key, self._dumps)
         async with self._lock:
             # If the sending task has ended, _drain() does not wait, but raises the task's error if there is one.
@@ -293,9 +305,10 @@ class AsyncPublishQueue:
                 self._sender = asyncio.create_task(self._send())
 
     async def flush(self) -> None:
-        """Wait until all queued messages are stored. Raises the first error."""
+        """Wait until all queued messages are sent. Raises the first error."""
         async with self._lock:
             await self._drain()
+            self._refusals.raise_first()
 
     async def _drain(self) -> None:
         """Wait until the sending task has emptied the queue. Cancelling the caller does not cancel that task."""
@@ -317,9 +330,19 @@ class AsyncPublishQueue:
             # A task inherits the context variables of the code that creates it, so create it in the batch's context.
             await self._batch.context.run(self._start_publish, items)
 
-    def _start_publish(self, items: list[BatchItem]) -> asyncio.Future[object]:
+    def _start_publish(self, items: list[BatchItem]) -> asyncio.Future[None]:
         """Publish a batch in a new task."""
-        return asyncio.ensure_future(self._publish_batch(items))
+        return asyncio.ensure_future(self._publish_valid(items))
+
+    async def _publish_valid(self, items: list[BatchItem]) -> None:
+        """Publish messages in order, except those that are refused."""
+        batches = [items]
+        while batches:
+            batch = batches.pop(0)
+            try:
+                await self._publish_batch(batch)
+            except (RefusedError, PartialBatchError) as error:
+                batches = self._refusals.sort_out(batch, error) + batches
 
     async def __aenter__(self) -> AsyncPublishQueue:
         """Return the queue, which is flushed at the end of the `async with` block."""

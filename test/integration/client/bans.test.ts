@@ -89,3 +89,34 @@ for (const transport of ['ws', 'sse', 'poll'] as const)
     await t.rejects(subscription.done, banned)
     await t.resolves(bus.publish('news', {}))
   })
+
+for (const transport of ['ws', 'sse', 'poll'] as const)
+  test(`${transport}: a ban is reported although the token has expired, and the application issues no other`, async (t) => {
+    const servers = (await startNodes(t, 1, { ...options, jwtLeeway: 0 })).map(({ url }) => url)
+    const claims = { sub: 'eve', ...permissions }
+    let issued = ''
+    let isRefusing = false
+    const token = async () => {
+      if (isRefusing) throw new Error('status 401')
+      issued = await signToken(claims, jwtSecret, { expiresIn: 2 })
+      return issued
+    }
+    const bus = connect({ ...unhurried, servers, transport, token, discover: false, onError: ignore })
+    const admin = connect({ ...unhurried, servers, token: await signToken(permissions, jwtSecret) })
+    t.teardown(() => Promise.all([bus.close(), admin.close()]))
+    const ofOtherTenant = await signToken({ ...claims, tenants: ['other'] }, jwtSecret, { expiresIn: 1 })
+    const ask = async (token: string) => {
+      const headers = { authorization: `Bearer ${token}` }
+      return (await fetch(`${servers[0]}/main/bus/publish`, { method: 'POST', headers })).text()
+    }
+
+    await bus.publish('news', {})
+    isRefusing = true
+    const expiredMs = performance.now() + 2000
+    await until('the token has expired', async () => performance.now() > expiredMs && /expired/.test(await ask(issued)))
+    await admin.revoke('eve')
+    t.match(await ask(issued), 'expired', 'a revocation is not a ban')
+    await admin.revoke('eve', { ban: 'forever' })
+    await t.rejects(bus.subscribe('news', ignore).done, banned)
+    t.match(await ask(ofOtherTenant), 'expired', 'a ban is not revealed to another tenant')
+  })

@@ -129,5 +129,6 @@ test('in a burst with bad messages, only one request waits at the node for a ref
   t.teardown(() => bus.close())
   const outcomes = await Promise.all(numbers(12_000).map((n) => outcomeOf(bus.publish(n % 3000 ? 'a' : '', { n }))))
   t.equal(outcomes.filter((outcome) => outcome === 'stored').length, 11_996)
-  t.equal(node.http.server.context.counters.limits.get('publish_queue'), 1)
+  // That request is refused only if the rest of its predecessor takes more than a second to arrive.
+  t.ok((node.http.server.context.counters.limits.get('publish_queue') ?? 0) <= 1)
 })

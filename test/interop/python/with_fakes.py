@@ -501,6 +501,19 @@ class Queues(unittest.TestCase):
         queue.flush()
         self.assertEqual(count_when(3), [1, 100, 2])
 
+    def test_a_batch_is_split_if_its_refusal_names_no_message(self):
+        refusal = error(413, 'too_large')
+        server = Server(STORED, refusal, refusal, STORED)
+        queue = connect(server, attempt_timeout=60).publish_queue(linger=60)
+        with mock.patch('time.time', return_value=600.0):
+            queue.publish('a', {})
+            queue.flush()
+            for channel in 'bcd':
+                queue.publish(channel, {})
+            self.assertRaises(carillon.RefusedError, queue.flush)
+        sent = [''.join(message['channel'] for message in each['messages']) for each in server.requests]
+        self.assertEqual(sent, ['a', 'bcd', 'b', 'cd'])
+
     def test_a_lingering_batch_leaves_at_the_next_multiple_on_the_wall_clock(self):
         batch = carillon._queue.Batch(20)
         with mock.patch('time.time', return_value=105.0), mock.patch('time.monotonic', return_value=7.0):
@@ -510,8 +523,8 @@ class Queues(unittest.TestCase):
                 batch.take()
         self.assertRaises(ValueError, carillon._queue.Batch, 61)
 
-    def test_nothing_is_sent_after_the_first_error(self):
-        queue = self.hold_first_request(*error(400, 'bad_channel'))
+    def test_nothing_is_sent_after_the_first_error_that_no_message_has_caused(self):
+        queue = self.hold_first_request(*error(404, 'not_found'))
         for _ in range(100):
             queue.publish('a', {})
         threading.Timer(0.1, self.release.set).start()

@@ -64,6 +64,12 @@ class Revoke(unittest.TestCase):
         admin.lift_ban(666)
         user.publish('revoke', {})
 
+    def test_a_ban_is_reported_although_the_token_has_expired_and_the_application_issues_no_other(self):
+        Client(SERVERS, token=sign(revoke=True)).revoke('offline', ban='forever')
+        user = Client(SERVERS, token=[sign(sub='offline', expires_in=-3600)].pop)
+        for _ in range(2):
+            self.assertRaisesRegex(carillon.RefusedError, 'banned', user.publish, 'revoke', {})
+
     def test_every_call_tells_a_banned_user_so(self):
         def flush(bus):
             queue = bus.publish_queue()
@@ -283,6 +289,15 @@ class Queues(unittest.TestCase):
             queue.publish(channel, message)
         queue.flush()
         self.assertEqual(numbers(client.history(channels).messages, 301), list(range(300)))
+
+    def test_a_bad_message_fails_alone(self):
+        queue, channels = client.publish_queue(), [f'mixed:{n}' for n in range(300)]
+        deep = json.loads('[' * 70 + ']' * 70)
+        for n, channel in enumerate(channels):
+            queue.publish(channel, {'n': n if n % 50 else deep})
+        self.assertRaisesRegex(carillon.RefusedError, 'nested deeper', queue.flush)
+        queue.flush()
+        self.assertEqual(numbers(client.history(channels).messages, 301), [n for n in range(300) if n % 50])
 
     def test_messages_with_many_channels_do_not_exceed_the_limit_of_a_batch(self):
         queue, channels = client.publish_queue(), [f'fanned:{n}' for n in range(400)]

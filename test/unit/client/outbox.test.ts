@@ -95,13 +95,13 @@ test('a retry keeps its numbers, and takes new messages only if theirs follow wi
   t.end()
 })
 
-test('after a search for a bad message, requests grow step by step, and overlap again after an empty queue', (t) => {
+test('after a search for a bad message, requests have their full size, and overlap again after an empty queue', (t) => {
   setLimits(t, { batchCount: 4 })
   const script = new Script()
   publishAll(script, 'ab')
   for (const _ of [1, 2]) script.last.reply(errorReply(400, 'bad_request'))
   publishAll(script, 'cdefghijklmno')
-  for (const letters of ['b', 'cd', 'efg', 'hijk', 'lmno']) {
+  for (const letters of ['b', 'cdef', 'ghij', 'klmn', 'o']) {
     t.strictSame(inFlight(script), [letters])
     script.last.confirm()
   }
@@ -115,10 +115,11 @@ test('after a search for a bad message, requests grow step by step, and overlap 
 test('requests do not overlap while they are still growing', (t) => {
   const script = new Script()
   publishAll(script, 'ab')
-  for (const _ of [1, 2, 3]) script.last.reply(errorReply(400, 'bad_request'))
-  publishAll(script, 'cdefg')
+  script.last.reply(errorReply(413, 'too_large'))
+  for (const _ of 'ab') script.last.confirm()
+  publishAll(script, 'cdefghijklmnopq')
   script.last.confirm()
-  t.strictSame(inFlight(script), ['de'])
+  t.strictSame(inFlight(script), ['fghij'])
   t.end()
 })
 
@@ -384,5 +385,53 @@ test('a retry does not linger', (t) => {
   script.publish('a')
   script.last.fail(notSent)
   t.equal(script.awaitRetry(), pauseMs)
+  t.end()
+})
+
+test('a refused batch does not wait for the request that the node holds behind it', (t) => {
+  setLimits(t, { batchCount: 2 })
+  const refuse = (index: number, code: string) => {
+    const script = new Script()
+    publishAll(script, 'abcd')
+    oldest(script).reply(batchErrorReply(code, { [index]: code }))
+    script.step({ type: 'tick' })
+    return inFlight(script)
+  }
+  t.strictSame(refuse(0, 'bad_json'), ['cd', 'b'])
+  t.strictSame(refuse(1, 'bad_json'), ['a'], 'the node would wait for b in vain')
+  t.end()
+})
+
+test('a message counts once for each of its channels', (t) => {
+  setLimits(t, { batchCount: 3 })
+  const script = new Script()
+  script.together(() => [1, 2].map(() => script.publish('', {}, { channel: ['a', 'b'] })))
+  t.equal(oldest(script).body.messages.length, 1)
+  t.end()
+})
+
+test('in an outage, no retry starts so late that the deadline leaves its outcome unknown', (t) => {
+  const script = new Script()
+  const results = [3000, 3100, 3200, 3300].flatMap((timeoutMs) => [
+    script.publish('a', { timeoutMs }),
+    script.revoke(timeoutMs),
+  ])
+  for (let i = 0; i < 40; i++) {
+    const { openCalls } = script
+    script.run(110)
+    for (const call of openCalls) call.fail(notSent)
+  }
+  t.strictSame(new Set(results.map(({ error }) => error?.code)), new Set(['unreachable']))
+  t.end()
+})
+
+test('a message that times out before it has a connection is never sent, and the others try another node', (t) => {
+  const script = new Script()
+  const [hasty] = script.together(() => [script.publish('a', { timeoutMs: 1000 }), script.publish('b')])
+  Object.assign(script.last.effect, { isUnsent: true })
+  script.run(1000 + pauseMs)
+  t.equal(hasty?.error?.code, 'unreachable')
+  t.strictSame(inFlight(script), ['b'])
+  t.not(script.last.server, a)
   t.end()
 })

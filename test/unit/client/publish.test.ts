@@ -80,8 +80,11 @@ test('timeoutMs counts from the call, also behind another publish or while the t
     for (const server of servers) world.set(server, 'dead')
     const [slow, quick] = [15_000, 500].map((timeoutMs, n) => world.publish('a', n, { timeoutMs }))
     world.run(20_000)
-    t.match(quick, { endMs: 500, error: { code: 'unreachable' } })
-    t.match(slow, { endMs: 15_000, error: { message: tokenFunction === 'hangs' ? /token function/ : /refused/ } })
+    t.match(quick, { error: { code: 'unreachable' } })
+    // A publish ends early if too little time is left for its next retry.
+    t.ok(quick?.endMs && quick.endMs > 375 && quick.endMs <= 500)
+    t.ok(slow?.endMs && slow.endMs > 14_750 && slow.endMs <= 15_000)
+    t.match(slow, { error: { message: tokenFunction === 'hangs' ? /token function/ : /refused/ } })
     t.equal(world.troubles.length, tokenFunction === 'hangs' ? 0 : 1)
   }
   t.end()

@@ -228,3 +228,18 @@ test('a client without a token is told how to give one', (t) => {
   }
   t.end()
 })
+
+test('while the token function fails, an expired token is sent only until a node has refused it', (t) => {
+  const script = new Script({ token: () => '' })
+  script.publish()
+  script.giveToken(lasting(40))
+  script.last.confirm()
+  script.run(60_000)
+  script.publish()
+  t.equal(script.calls.length, 1)
+  script.failToken()
+  script.last.reply(errorReply(401, 'unauthorized'))
+  script.run(60_000)
+  t.equal(script.calls.length, 2)
+  t.end()
+})
