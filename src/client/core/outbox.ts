@@ -750,14 +750,34 @@ const isPlain = (value: unknown, depth: number): boolean => {
   return Object.values(value).every((each) => isPlain(each, depth - 1))
 }
 
+/** How deeply a message may be nested. A node accepts 64 levels, of which the batch around the message takes three. */
+const depthMax = 61
+
+const isDeeperThan = (value: unknown, levels: number): boolean => {
+  if (typeof value !== 'object' || value === null) return false
+  return levels === 0 || Object.values(value).some((each) => isDeeperThan(each, levels - 1))
+}
+
+/** Throws if a node would refuse this JSON text for its depth, which would cost its whole batch a round trip. */
+const checkDepth = (json: string): void => {
+  // Most messages have too few brackets to be too deep, and need not be parsed.
+  const bracketCount = json.split(/[[{]/, depthMax + 2).length - 1
+  const isTooDeep = bracketCount > depthMax && isDeeperThan(parseJson(json), depthMax)
+  if (isTooDeep) throw new RefusedError('bad_json', `the message is nested deeper than ${depthMax} levels`, 0, '')
+}
+
 /**
- * Serializes a message to JSON. Throws RefusedError if the message is not an object, or contains values that JSON
- * cannot carry.
+ * Serializes a message to JSON. Throws RefusedError if the message is not an object, is nested too deeply, or contains
+ * values that JSON cannot carry.
  */
 export const encodeMessage = (message: unknown): string => {
   let json: string | undefined
   try {
-    json = isPlain(message, plainDepthMax) ? JSON.stringify(message) : JSON.stringify(message, refuseLossyValue)
+    if (isPlain(message, plainDepthMax)) json = JSON.stringify(message)
+    else {
+      json = JSON.stringify(message, refuseLossyValue)
+      if (json) checkDepth(json)
+    }
   } catch (error) {
     throw error instanceof RefusedError ? error : notJson(`cannot be written as JSON: ${messageOf(error)}`)
   }
@@ -774,6 +794,7 @@ export const checkJson = (json: unknown): string => {
   if (!isObject) throw notJson('is not the JSON text of an object')
   // Refuse a lone surrogate, because encoding it as UTF-8 would silently replace it.
   if (/\p{Cs}/u.test(json)) throw notJson('is not valid Unicode')
+  checkDepth(json)
   return json
 }
 

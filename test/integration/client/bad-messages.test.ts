@@ -62,12 +62,12 @@ test('a forbidden update of a member is named', async (t) => {
 })
 
 test('the client stores the other messages in order, after one refusal', async (t) => {
-  const { url } = await startNode(t)
+  const { url } = await startNode(t, { limits: { http: { jsonDepth: 10 } } })
   const bus = connect({ ...unhurried, servers: [url] })
   t.teardown(() => bus.close())
   const all = Array.from({ length: 50 }, (_, n) => n)
   const isBad = (n: number): boolean => n % 10 === 3
-  const results = await Promise.allSettled(all.map((n) => bus.publishText('a', `{"n":${isBad(n) ? nest(35) : n}}`)))
+  const results = await Promise.allSettled(all.map((n) => bus.publishText('a', `{"n":${isBad(n) ? nest(5) : n}}`)))
   t.strictSame(
     results.map(({ status }) => status === 'rejected'),
     all.map(isBad),
@@ -78,4 +78,16 @@ test('the client stores the other messages in order, after one refusal', async (
     all.filter((n) => !isBad(n)),
   )
   t.match((await ask(url, 'GET', '/metrics')).text, /refused_total\{code="bad_json"\} 1\n/)
+})
+
+test('the client does not send a message that a node would refuse for its depth', async (t) => {
+  const { url } = await startNode(t)
+  const bus = connect({ ...unhurried, servers: [url] })
+  t.teardown(() => bus.close())
+  const lists = (levels: number): string => '['.repeat(levels) + ']'.repeat(levels)
+  const tooDeep = `{"v":${lists(61)}}`
+  await t.resolves(bus.publishText('a', `{"v":${lists(60)},"text":"[["}`))
+  await t.rejects(bus.publishText('a', tooDeep), { code: 'bad_json', status: 0 })
+  await t.rejects(bus.publish('a', JSON.parse(tooDeep)), { code: 'bad_json', status: 0 })
+  t.strictSame(await post(url, batch(lists(61))), ['0 bad_json'])
 })
