@@ -302,7 +302,7 @@ const servesDemo = ({ authenticator, options }: Admin['context']): boolean => !a
 
 /** A `JSON.stringify` replacer that leaves out the fields that only peers may see, such as the digests of settings. */
 const withoutPeerFields = (name: string, value: unknown): unknown =>
-  name === 'settings' || name === 'removed' ? undefined : value
+  ['settings', 'removed', 'absent_observers'].includes(name) ? undefined : value
 
 /** Explains why an observer is not ready: how far it is behind, and which node it follows. */
 const observerReason = ({ source, behind_ms: behindMs }: ObserverStatus): string => {

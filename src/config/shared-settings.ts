@@ -40,6 +40,12 @@ const readEntries = ({ files }: Secrets, file: string, variable = ''): readonly 
 
 export const trackingSettings = '--track-channels or --track-users'
 
+/**
+ * The one setting that may differ between nodes, and is sent as a number instead of a digest. It tells members for how
+ * long an observer serves clients after it has lost its link.
+ */
+const observerLag = '--max-observer-lag'
+
 interface SharedSetting {
   /** The name of the setting in warnings. */
   readonly name: string
@@ -106,6 +112,7 @@ const sharedSettings: readonly SharedSetting[] = [
     name: '--jetstream-retention-seconds',
     read: ({ jetstream, jetstreamRetentionSeconds }) => (jetstream === '' ? undefined : jetstreamRetentionSeconds),
   },
+  { name: observerLag, read: () => undefined },
 ]
 
 /**
@@ -119,6 +126,7 @@ export const digestSettings = (options: Options, secrets: Secrets, checksAccess:
     const value = isApplied ? setting.read(options, secrets) : undefined
     digests.set(setting.name, value === undefined ? irrelevant : digest(value))
   }
+  digests.set(observerLag, Math.ceil(options.maxObserverLag))
   return digests
 }
 
@@ -143,7 +151,8 @@ export const compareSettings = (
   const nodesByDifference = new Map<string, readonly string[]>()
   for (const { name, settings = [] } of others) {
     const differing = [...own].filter(([, ownDigest], i) => ownDigest && settings[i] && ownDigest !== settings[i])
-    const difference = differing.map(([setting]) => setting).join(', ')
+    const names = differing.map(([setting]) => setting)
+    const difference = names.filter((setting) => setting !== observerLag).join(', ')
     if (difference !== '') nodesByDifference.set(difference, [...(nodesByDifference.get(difference) ?? []), name])
   }
   return [...nodesByDifference].map(

@@ -297,3 +297,9 @@ export const hasHoles = ({ first, last, messages }: JetStreamDescription): boole
  * idempotency key. If the node had read the whole stream, the result is this message's own `seq`.
  */
 export const unseenFrom = ({ seq, batch }: JetStreamMessage): number => (batch ? batch.seen + 1 : seq)
+
+/** NATS may delete a message this long after the message has reached the JetStream stream's maximum age. */
+const expiryLagMs = 60_000
+
+/** Returns how long the marker of a purge must last, so that no purged message of this stream becomes readable again. */
+export const markerAgeMsOf = (stream: JetStreamDescription | undefined): number => (stream?.maxAgeMs ?? 0) + expiryLagMs

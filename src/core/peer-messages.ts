@@ -97,7 +97,10 @@ export interface NodeInfo {
   readonly catch_up: string
   /** A short digest of each setting that must be equal on all nodes. See `config/shared-settings.ts`. */
   readonly settings: readonly number[]
-  /** The crashed nodes that an operator has recently removed at this node, so that all other nodes forget them too. */
+  /**
+   * The crashed nodes that an operator has recently removed at this node, so that all other nodes forget them too. An
+   * observer that stops lists itself.
+   */
   readonly removed: readonly NodeId[]
 }
 

@@ -42,6 +42,8 @@ export interface Status {
   readonly log: LogStatus
   /** All observers of the cluster. If this node is an observer, it comes first. */
   readonly observers?: readonly (Omit<ObserverState, 'info'> & Partial<NodeInfo>)[]
+  /** The observers that this member has recently lost sight of. Surveys use them, and `/cluster` leaves them out. */
+  readonly absent_observers?: readonly AbsentObserver[]
   /** Present if this node is an observer: which node it follows, and how far behind it is. */
   readonly observer?: ObserverStatus
   /** The processes that serve the clients of this node (`--workers`). */
@@ -52,6 +54,11 @@ export interface Status {
   readonly feeds?: readonly FeedStatus[]
   /** True if client connections use undocumented functions of Node.js; see `--standard-sockets`. */
   readonly node_internals?: boolean
+}
+
+export interface AbsentObserver extends Pick<Status, 'id' | 'name'> {
+  /** True if the observer has said that it stops. Otherwise it may still be serving clients. */
+  readonly hasLeft: boolean
 }
 
 export interface WorkerStatus extends Pick<Status, 'id' | 'name' | 'ready'> {

@@ -230,3 +230,43 @@ export const purgedValuesDuringHistoryRead = scenario(
     return expectAll([describe([node.deliveries.get(subscriber)]), 'purged other other'])
   },
 )
+
+export const markerFollowsStreamAge = scenario(
+  'a purged message stays hidden when the age of its JetStream stream is raised, and its marker still expires',
+  () => {
+    const { site, node, send, publish, purge } = begin({ jetStreamRetentionMs: 0 })
+    publish('first')
+    send([message('u', 'secret'), message('other', 'kept')])
+    purge('u')
+    // The saved expiry decides for how long NATS must keep the marker, or else fail the purge.
+    const untilMs = site.log.saved[0]?.value.message.lastValue?.untilMs ?? 0
+    const isSavedForLong = untilMs > node.now.wall + site.log.maxAgeMs
+    site.kill(node)
+    site.log.maxAgeMs = 1_500_000
+    site.pass(900_000, 10_000)
+    const start = () => site.start('node', { retentionMs, jetStreamRetentionMs: 1_200_000 })
+    const late = start()
+    read(late, ['other'], { last: 9 })
+    site.pass(10_000, 1000)
+    const texts = read(late, ['u', 'other'], { last: 9 })
+    site.pass(700_000, 10_000)
+    read(late, ['other'], { last: 9 })
+    site.pass(10_000, 1000)
+    return expectAll([isSavedForLong, true], [texts, 'kept'], [site.log.saved.length, 0])
+  },
+)
+
+export const eraseCoversUnloadedValues = scenario(
+  'a purge on JetStream erases a saved value whose rule has been removed, even if messages expire sooner',
+  () => {
+    const { site, stream, node, send, isStored } = begin({ channelRetention: ['v:*=newest:30d'] })
+    send([message('v:1', 'secret'), message('v:2', 'kept')])
+    site.kill(node)
+    stream.purge(Number.POSITIVE_INFINITY)
+    site.log.maxAgeMs = 30_000
+    const next = site.start('node', { retentionMs })
+    for (const markers of toPublishes({ tenant: 'main', channels: ['v:1'] })) send(markers, next)
+    site.pass(40_000, 1000)
+    return expectAll([isStored('secret'), false], [isStored('kept'), true])
+  },
+)

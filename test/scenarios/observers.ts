@@ -1,9 +1,11 @@
 // Scenarios of observers, and of the members that they follow.
 
+import { observerLagSetting, rememberedObserversMax } from '../../src/core/mesh/absent-observers.js'
 import { coreDefaults } from '../../src/core/options.js'
 import { noInfo } from '../../src/core/status.js'
 import { SimulatedNetwork, type SimulatedNode } from '../support/simulated-network.js'
 import { message } from '../support/single-node.js'
+import { expectAll } from './support/purge-cluster.js'
 import { scenario } from './support/scenario.js'
 import { read, tipOf } from './views.js'
 
@@ -282,4 +284,81 @@ export const sourceFallsSilent = scenario('an observer leaves a source that answ
   source?.publish(message('a', 'later'))
   net.pass(2 * coreDefaults.suspectTimeoutMs)
   return observer.texts().join() === 'later' ? undefined : 'the observer stays with its silent source'
+})
+
+const absentAt = ({ status }: SimulatedNode): string =>
+  (status.absent_observers ?? []).map(({ name, hasLeft }) => (hasLeft ? `${name} left` : name)).join()
+
+/** Starts the members a and b, and an observer of b that may lag by this many seconds. */
+const observeSecond = (lagSeconds: number) => {
+  const net = new SimulatedNetwork()
+  const [a, b] = net.start(['a', 'b']) as Three
+  const observer = net.observe('o', [b], { maxObserverLagMs: 1000 * lagSeconds })
+  const settings = Array(observerLagSetting + 1).fill(lagSeconds)
+  net.step(observer, { type: 'info', info: { ...noInfo, settings } })
+  net.pass(2000)
+  return { net, a, b, observer }
+}
+
+export const lostObserverIsNamed = scenario(
+  'all members name an observer without a link for as long as its own limit lets it serve, and then forget it',
+  () => {
+    const { net, a, b, observer } = observeSecond(20)
+    const before = absentAt(a)
+    net.reject(observer, b)
+    net.until(() => !observer.engine.ready)
+    const atEnd = [a, b].map(absentAt).join()
+    net.pass(suspectTimeoutMs + 2000)
+    return expectAll([before, ''], [atEnd, 'o,o'], [absentAt(a) + absentAt(b), ''])
+  },
+)
+
+export const observerOfMissingMember = scenario(
+  'an observer is named for as long as a member that it may follow is missing',
+  () => {
+    const { net, a, b, observer } = observeSecond(1)
+    net.offer(observer, a)
+    net.reject(observer, b)
+    net.pass(2000)
+    // The observer loses a, and finds b on the other side of a partition that a has not noticed yet.
+    net.cut(a, b)
+    net.reject(observer, a)
+    net.offer(observer, b)
+    net.pass(10_000)
+    const during = `${observer.engine.ready} ${absentAt(a)}`
+    net.kill(b)
+    net.link(a, net.add('b', { founder: false }))
+    net.pass(6000)
+    return expectAll([during, 'true o'], [absentAt(a), ''])
+  },
+)
+
+export const stoppedObserverHasLeft = scenario(
+  'the source of an observer knows that it has stopped for as long as another member names it',
+  () => {
+    const { net, a, b, observer } = observeSecond(1)
+    net.step(observer, { type: 'leave' })
+    net.kill(observer)
+    net.delay = () => 300
+    net.pass(2000)
+    net.until(() => absentAt(a) === '')
+    return expectAll([absentAt(b), 'o left'])
+  },
+)
+
+export const restartedObserverIsPresent = scenario('a restarted observer replaces its former process', () => {
+  const { net, a, b, observer } = observeSecond(10)
+  net.kill(observer)
+  net.observe('o', [b])
+  net.pass(2000)
+  return expectAll([absentAt(a), ''])
+})
+
+export const absentObserversAreBounded = scenario('a member remembers a limited number of observers', () => {
+  const { net, b, observer } = observeSecond(10)
+  const state = { id: observer.id, url: '', ready: true, info: noInfo }
+  const observers = Array.from({ length: rememberedObserversMax }, (_, n) => ({ ...state, name: `o${n}` }))
+  net.step(b, { type: 'received', from: observer.id, message: { type: 'observers', observers } })
+  net.step(b, { type: 'unlinked', peer: observer.id })
+  return expectAll([b.status.absent_observers?.length, rememberedObserversMax])
 })

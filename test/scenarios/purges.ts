@@ -2,6 +2,7 @@
 
 import { joinNames, markerName } from '../../src/core/channels/names.js'
 import { purgeLimits, toPublishes } from '../../src/core/channels/purges.js'
+import { sliceValues } from '../../src/core/mesh/durable-state.js'
 import type { CoreOptions } from '../../src/core/options.js'
 import { purgeRewriteMs } from '../../src/node/state-journal.js'
 import { MemoryDisk } from '../support/memory-disk.js'
@@ -325,5 +326,134 @@ export const markersAreSearchedOnce = scenario(
       return visits
     }
     return expectAll([countVisits('u*a*', 'u*b*', 'us*'), 2], [countVisits('r'), 1])
+  },
+)
+
+export const markerCoversUnseenValue = scenario(
+  'a marker lasts for the age that the rules give to its values, even if no running node holds one',
+  () => {
+    const { cluster, net, a } = begin('a', { retentionMs: 1000 })
+    publish(a, 'v:1', 'v:2')
+    const stale = fileOf(a)
+    net.kill(a)
+    const b = startFrom(cluster, 'b', undefined)
+    awaitReady(cluster)
+    purge(b, ['v:1'])
+    net.pass(3000)
+    startFrom(cluster, 'c', stale)
+    awaitReady(cluster)
+    return expectAll([read(b, ['v:*'], { last: 1 }), 'v:2'])
+  },
+)
+
+/** Without a rule, a marker lasts for one second. */
+const withoutRules = { channelRetention: [], retentionMs: 1000 }
+
+/** Returns a stopped cluster whose rule for last values has been removed, and a file with `v:1` and `v:2`. */
+const removeRule = (age = '30d') => {
+  const { cluster, net, a } = begin('a', { channelRetention: [`v:*=newest:${age}`] })
+  publish(a, 'v:1', 'v:2')
+  const stale = fileOf(a)
+  net.kill(a)
+  const start = (name: string, file?: Buffer): SimulatedNode => {
+    const node = startFrom(cluster, name, file, withoutRules)
+    awaitReady(cluster)
+    return node
+  }
+  return { net, stale, start }
+}
+
+const valuesAt = (node: SimulatedNode): string => read(node, ['v:*'], { last: 1 })
+
+export const markerOutlivesFormerRule = scenario(
+  'a marker lasts as long as the value that it has purged, and no longer, although their rule is gone',
+  () => {
+    const { net, stale, start } = removeRule('20s')
+    const b = start('b', stale)
+    purge(b, ['v:1', 'u'])
+    net.pass(3000)
+    const fresh = fileOf(b)
+    net.kill(b)
+    net.pass(3000)
+    const c = start('c', fresh)
+    const markers = c.engine.purgesOf('main')?.count
+    start('d', stale)
+    const values = valuesAt(c)
+    net.pass(20_000)
+    return expectAll([markers, 1], [values, 'v:2'], [c.engine.purgesOf('main')?.timeOf('main', 'v:1'), 0])
+  },
+)
+
+export const extendedMarkerSpreads = scenario(
+  'a member that finds a purged value in its file extends the marker at all nodes, once',
+  () => {
+    const { net, stale, start } = removeRule()
+    const b = start('b')
+    purge(b, ['v:*'])
+    const c = start('c', stale)
+    net.pass(5000)
+    const committed = b.status.counters['committed']
+    net.kill(c)
+    start('d', stale)
+    return expectAll([valuesAt(b), ''], [committed, 3])
+  },
+)
+
+export const extendedMarkerIsSaved = scenario('a marker that is extended after it was saved is saved again', () => {
+  const { a } = begin('a')
+  purge(a, ['u'])
+  a.engine.durable?.changes()
+  const untilMs = a.now.wall + 3_600_000
+  a.engine.channels[0]?.lastValues.extendMarker({ tenant: 'main', channel: 'u' }, 0, untilMs)
+  const [saved] = [...(a.engine.durable?.changes() ?? [])].flat()
+  return expectAll([saved?.lastValue.untilMs, untilMs])
+})
+
+export const markerFollowsLongestRule = scenario(
+  'a marker lasts for the longest rule of any member, and its extension causes no gap',
+  () => {
+    const { cluster, net, a } = begin('a', { channelRetention: [], retentionMs: 6000 })
+    const longer = { channelRetention: ['long=9:1h'] }
+    const b = startFrom(cluster, 'b', undefined, longer)
+    awaitReady(cluster)
+    const start = now(b)
+    send(b, [message(joinNames(['brief', 'long']), 'shared')])
+    purge(a, ['brief'])
+    net.pass(8000)
+    const other = read(b, ['long'], start)
+    net.kill(a)
+    const late = startFrom(cluster, 'c', undefined, longer)
+    awaitReady(cluster)
+    return expectAll([read(late, ['brief'], { last: 1 }), ''], [other, 'shared'])
+  },
+)
+
+/** The first node's clock may be so far ahead that the marker seems to have expired until it is restored. */
+export const fileAppliesOwnMarkers = scenario(
+  'a file that holds a value and its marker never shows that value to the subscribers of another node',
+  () => {
+    const results = [0, 7_200_000].map((aheadMs) => {
+      const { cluster, net, a } = begin('a', { channelRetention: ['*=newest:1h'] })
+      const disk = new MemoryDisk()
+      const journal = journalOf(a, disk)
+      // Other values put `v:1` into a later slice than the first, and its marker into a still later one.
+      const others = (prefix: string) => Array.from({ length: sliceValues }, (_, n) => prefix + n)
+      publish(a, ...others('w'), 'v:1', ...others('x'), 'v:2')
+      Array.from(journal.save())
+      purge(a, ['v:1'])
+      Array.from(journal.save())
+      net.kill(a)
+
+      const first = startFrom(cluster, 'b', undefined, { founder: true }, aheadMs)
+      net.delay = () => 200
+      const second = startFrom(cluster, 'c', disk.content)
+      const seen = new Set<string>()
+      net.until(() => {
+        seen.add(valuesAt(first))
+        return second.engine.ready
+      })
+      return [[...seen].join(''), 'v:2'] as const
+    })
+    return expectAll(...results)
   },
 )

@@ -1183,11 +1183,129 @@ export const mutants = {
   /** A marker lasts as long as the values that it purges. */
   markerOutlivesValues: {
     edits: [['(rule) => rule.lastsMs ?? 0)', '() => 0)']],
-    caughtBy: 'purgeOutlastsStaleFile',
+    caughtBy: 'markerCoversUnseenValue',
+  },
+  /** A marker lasts as long as each value that it removes. */
+  markerOutlivesRemoved: {
+    edits: [['if (entry.lastValue && count < 0)', 'if (false)']],
+    caughtBy: 'markerOutlivesFormerRule',
+  },
+  /** A marker is restored even if its file is older than the current rules allow for values. */
+  markerNeverTooOld: {
+    edits: [['!isMarker && lastsMs', 'lastsMs']],
+    caughtBy: 'markerOutlivesFormerRule',
+  },
+  /** A marker lasts as long as each value that it keeps from being restored. */
+  markerOutlivesFiles: {
+    edits: [['!this.#applyPurge(value) && isWanted(value)', 'isWanted(value)']],
+    caughtBy: 'extendedMarkerSpreads',
+  },
+  /** A member replicates a marker that it has extended. */
+  markerExtensionSpreads: {
+    edits: [['this.#purges.extended.add(marker)', '']],
+    caughtBy: 'extendedMarkerSpreads',
+  },
+  /** It does so only once. */
+  markerExtensionEnds: {
+    edits: [['this.#purges.extended.delete(marker)', '']],
+    caughtBy: 'extendedMarkerSpreads',
+  },
+  /** It also saves that marker. */
+  markerExtensionSaved: {
+    edits: [['this.changed?.add(record.channelRef as Channel)', '']],
+    caughtBy: 'extendedMarkerIsSaved',
+  },
+  /** The copy of a marker gives no subscriber a gap. */
+  markerCopiedQuietly: {
+    edits: [['isReplacedByCopy && !isMarkerName(channel.name)', 'isReplacedByCopy']],
+    caughtBy: 'markerFollowsLongestRule',
+  },
+  /** Each node applies its own rules to a marker. */
+  markerByOwnRules: {
+    edits: [['Math.ceil(marker.time / ticksPerMs) + lastsMs', '0']],
+    caughtBy: 'markerFollowsLongestRule',
+  },
+  /** The markers of a file apply before any of its values is restored. */
+  fileMarkersFirst: {
+    edits: [['if (isMarker) store', 'if (false) store']],
+    caughtBy: 'fileAppliesOwnMarkers',
+  },
+  /** They apply while the file is loaded, before a jump of the clock can expire them. */
+  fileMarkersAtLoad: {
+    edits: [['.filter((value) => !this.#applyPurge(value)).reverse()', '.reverse()']],
+    caughtBy: 'fileAppliesOwnMarkers',
+  },
+  /** A marker lasts for the current age of its JetStream stream. */
+  streamMarkerRaised: {
+    edits: [['storedMs + markerAgeMsOf(this.reader.stream)', '0']],
+    caughtBy: 'markerFollowsStreamAge',
+  },
+  /** Saved values are erased before their marker expires. */
+  eraseBeforeExpiry: {
+    edits: [['Math.min(windowMs, reader.stream?.maxAgeMs ?? 0)', 'windowMs']],
+    caughtBy: 'eraseCoversUnloadedValues',
+  },
+  /** Every member remembers the observers of the others. */
+  absentRemembered: {
+    edits: [['this.see(allObservers)', '']],
+    caughtBy: 'lostObserverIsNamed',
+  },
+  /** An observer is remembered for its own `--max-observer-lag`. */
+  absentOwnLag: {
+    edits: [['lagSeconds ? 1000 * lagSeconds : options', 'options']],
+    caughtBy: 'lostObserverIsNamed',
+  },
+  /** Then it is forgotten. */
+  absentForgotten: {
+    edits: [['now.ms > sighting.followedMs + rememberedMs', 'false']],
+    caughtBy: 'lostObserverIsNamed',
+  },
+  /** It is not forgotten while a member is missing. */
+  absentWithMember: {
+    edits: [['if (mayFollowMissingMember)', 'if (false)']],
+    caughtBy: 'observerOfMissingMember',
+  },
+  /** Nor is it forgotten before that member is suspected. */
+  absentUntilSuspected: {
+    edits: [['servingMs = lagMs + options.suspectTimeoutMs', 'servingMs = lagMs']],
+    caughtBy: 'observerOfMissingMember',
+  },
+  /** A member that has restarted is not missing. */
+  absentAfterRestart: {
+    edits: [['!superseded && !detector.isGone(id, now.ms)', 'true']],
+    caughtBy: 'observerOfMissingMember',
+  },
+  /** An observer says that it stops. */
+  observerSaysGoodbye: {
+    edits: [['removed: [this.self]', 'removed: []']],
+    caughtBy: 'stoppedObserverHasLeft',
+  },
+  /** Its source notes that immediately. */
+  goodbyeNoted: {
+    edits: [['this.#absentObservers.see(input.message.observers)', '{}']],
+    caughtBy: 'stoppedObserverHasLeft',
+  },
+  /** Its source remembers that for longer than the other members remember the observer. */
+  goodbyeRemembered: {
+    edits: [['2 * servingMs', 'servingMs']],
+    caughtBy: 'stoppedObserverHasLeft',
+  },
+  /** A restarted observer replaces its former process. */
+  absentReplaced: {
+    edits: [['{observer.url}', '{observer.id}']],
+    caughtBy: 'restartedObserverIsPresent',
+  },
+  /** The number of remembered observers is limited. */
+  absentBounded: {
+    edits: [['this.#sightings.size <= rememberedObserversMax', 'true']],
+    caughtBy: 'absentObserversAreBounded',
   },
   /** A purged value is not restored from a file. */
   purgedNotRestored: {
-    edits: [['if (this.#purges.covering(tenant, channel, position.time)) return false', '']],
+    edits: [
+      ['if (this.#purges.covering(tenant, channel, position.time)) return false', ''],
+      ['!this.#applyPurge(value) && isWanted(value)', 'isWanted(value)'],
+    ],
     caughtBy: 'purgeOutlastsStaleFile',
   },
   /** A marker from a file gives other channels no gap. */
@@ -1338,7 +1456,7 @@ export const mutants = {
   /** A marker lasts for the age of its stream. */
   streamMarkerAge: {
     edits: [['replacedMs, hiddenMs)', 'replacedMs)']],
-    caughtBy: 'markerHidesHistory',
+    caughtBy: 'markerFollowsStreamAge',
   },
   /** NATS deletes purged messages only after the deduplication window. */
   eraseAfterRetries: {

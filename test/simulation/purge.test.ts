@@ -3,9 +3,9 @@ import { test } from 'tap'
 import { seed } from '../support/seed.js'
 import { simulatePurges } from './purge.js'
 
-const count = Number(process.env['CARILLON_PURGE_SEEDS'] ?? 30)
+const count = Number(process.env['CARILLON_PURGE_SEEDS'] ?? 40)
 
-test('purged messages never come back, and all others stay, through crashes, partitions and stale files', (t) => {
+test('purged messages never come back, and all others stay, through crashes, partitions, stale files and changes of retention', (t) => {
   const failures = Array.from({ length: count }, (_, i) => simulatePurges(seed + i) ?? []).flat()
   t.strictSame(failures, [], `${count} seeds`)
   t.end()

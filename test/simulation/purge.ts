@@ -1,7 +1,8 @@
-// Purges in a cluster of three members and an observer, with crashes, partitions and stale state files. It is apart
-// from the main simulator, whose checks expect that a message is lost only by eviction.
+// Purges in a cluster of three members and an observer, with crashes, partitions, stale state files and changes of
+// retention. It is apart from the main simulator, whose checks expect that a message is lost only by eviction.
 import { joinNames } from '../../src/core/channels/names.js'
 import type { NewMessage } from '../../src/core/log/record.js'
+import type { CoreOptions } from '../../src/core/options.js'
 import type { From } from '../../src/core/step.js'
 import { purgeRewriteMs } from '../../src/node/state-journal.js'
 import { journalOf } from '../scenarios/state-file.js'
@@ -12,7 +13,13 @@ import type { SimulatedNode } from '../support/simulated-network.js'
 import { message, textsOf } from '../support/single-node.js'
 
 const channels = ['u:1', 'u:2', 'u:20', 'v:1', 'v:2', 'other']
+const destinations = [...channels.map((name) => [name]), ['u:1', 'other'], ['u:2', 'u:20']]
 const targets = ['u:1', 'u:2', 'u:2*', 'u:*', 'v:1', 'v:*']
+
+/** In runs that change the retention, it is so short that markers expire, unless a rule or a value needs them. */
+const briefMs = 2000
+const valueRules = [['v:*=newest:30d'], ['v:*=newest:1h'], [], [], [], []]
+const messageRules = [['other=1000:1h'], ['u:*=1000:8s'], [], [], [], [], [], []]
 
 const matches = (target: string, channel: string): boolean =>
   target.endsWith('*') ? channel.startsWith(target.slice(0, -1)) : target === channel
@@ -25,6 +32,8 @@ interface Sent {
   readonly turn: number
   readonly isConfirmed: boolean
   readonly isReplicated: boolean
+  /** True if it was sent to a member with a rule for last values. */
+  readonly hasValueRule: boolean
 }
 
 interface Purge {
@@ -34,6 +43,17 @@ interface Purge {
   readonly time: number
   /** The nodes that have had its marker at any time. */
   readonly knownTo: Set<SimulatedNode>
+  readonly startMs: number
+  /** The last values that the purging member served just before. They stay purged under any rules. */
+  readonly values: ReadonlySet<unknown>
+  /** The nodes that have had this very marker and not only a later one, or have started with the file of such a node. */
+  readonly witnesses: Set<SimulatedNode>
+}
+
+interface Backup {
+  readonly content: Buffer | undefined
+  /** The purges of which the file's writer was a witness. */
+  readonly purges: readonly Purge[]
 }
 
 class PurgeRun {
@@ -42,7 +62,11 @@ class PurgeRun {
   readonly #observer: SimulatedNode
   readonly #files = new Map<SimulatedNode, { disk: MemoryDisk; journal: ReturnType<typeof journalOf> }>()
   /** Every state of a file so far. A node may start with any of them. */
-  readonly #backups: (Buffer | undefined)[] = [undefined]
+  readonly #backups: Backup[] = [{ content: undefined, purges: [] }]
+  readonly #changesRules: boolean
+  readonly #withValueRule: Set<SimulatedNode>
+  /** The retention with which members start from now on. */
+  #rules: Partial<CoreOptions> = {}
   readonly #sent: Sent[] = []
   readonly #purges: Purge[] = []
   /** A subscriber for each of some channels, which moves between the nodes. */
@@ -50,19 +74,23 @@ class PurgeRun {
   #isolated: number | undefined
   #turn = 0
   /** The latest turn in which confirmed messages or dedup keys may have been lost, or been out of reach. */
-  #lossTurn = 0
+  #lossTurn = -1
   #partitionTurn = 0
   #state: number
 
   constructor(seed: number) {
     this.#state = Math.imul(seed, 0x9e3779b1)
-    this.#cluster = new LastValueCluster('abc', { retentionMs: 600_000, stepWorkMax: this.#pick([20, 10_000]) })
+    this.#changesRules = seed % 2 === 0
+    const retentionMs = this.#changesRules ? briefMs : 600_000
+    this.#cluster = new LastValueCluster('abc', { retentionMs, stepWorkMax: this.#pick([20, 10_000]) })
     const { net, options } = this.#cluster
     const delayMs = this.#pick([0, 0, 5])
     net.delay = () => delayMs
     this.#members = [...net.nodes]
+    this.#withValueRule = new Set(this.#members)
     for (const node of this.#members) this.#attachFile(node, undefined)
-    this.#observer = net.observe('o', this.#members, options)
+    const observerRules = this.#changesRules ? this.#pickRules() : {}
+    this.#observer = net.observe('o', this.#members, { ...options, ...observerRules })
     net.until(() => this.#observer.engine.ready)
     const from = now(this.#observer)
     this.#readers = ['u:1', 'u:20', 'other'].map((channel) => ({ channel, from, got: new Set(), gapTurn: 0 }))
@@ -84,8 +112,13 @@ class PurgeRun {
     const { net } = this.#cluster
     const often = [this.#publish, this.#publish, this.#publish, this.#purge, this.#follow, this.#save]
     const faults = this.#pick([[], [this.#crash], [this.#partition], [this.#crash, this.#partition, this.#stopAll]])
+    const changes = this.#changesRules ? [this.#changeRules, this.#outwaitMarkers, this.#crash] : []
+    if (this.#changesRules) {
+      for (const channel of ['v:1', 'v:2']) this.#publish([channel], this.#members[0])
+      this.#changeRules()
+    }
     for (this.#turn = 1; this.#turn <= 40; this.#turn++) {
-      this.#pick([...often, ...often, this.#retry, ...faults, ...faults]).call(this)
+      this.#pick([...often, ...often, this.#retry, ...faults, ...faults, ...changes]).call(this)
       if (this.#isolated !== undefined) this.#partitionTurn = this.#turn
       this.#checkPurged()
       net.pass(this.#pick([0, 0, 3, 30, 300]))
@@ -101,20 +134,37 @@ class PurgeRun {
     this.#checkEnd(checksFiles)
   }
 
-  #publish(): void {
-    const names = this.#pick([...channels.map((name) => [name]), ['u:1', 'other'], ['u:2', 'u:20']])
+  #pickRules(): Partial<CoreOptions> {
+    const channelRetention = [...this.#pick(valueRules), ...this.#pick(messageRules)]
+    return { channelRetention, retentionMs: this.#pick([briefMs, briefMs, 2 * briefMs]) }
+  }
+
+  /** Restarts some or all members with other rules, one after the other. */
+  #changeRules(): void {
+    this.#save()
+    this.#rules = this.#pickRules()
+    for (const index of [0, 1, 2].slice(this.#pick([0, 0, 0, 1, 2]))) this.#crash(index)
+  }
+
+  #outwaitMarkers(): void {
+    this.#cluster.net.pass(2 * briefMs + 500)
+  }
+
+  #publish(names = this.#pick(destinations), node = this.#pick(this.#nodes)): void {
     const batch = Array.from({ length: this.#pick([1, 1, 1, 25]) }, (_, i) => {
-      const text = `<${this.#turn}.${i}>`
+      const text = `<${this.#turn}.${this.#sent.length + i}>`
       return { text, message: message(joinNames(names), text, i === 0 ? { key: text } : {}) }
     })
     const ack = this.#pick(['all', 'all', 'local'] as const)
     const messages = batch.map((each) => each.message)
-    const { ok } = send(this.#pick(this.#nodes), messages, { ack })
-    const outcome = { isConfirmed: ok, isReplicated: ok && ack === 'all' }
+    const { ok } = send(node, messages, { ack })
+    const outcome = { isConfirmed: ok, isReplicated: ok && ack === 'all', hasValueRule: this.#withValueRule.has(node) }
     this.#sent.push(...batch.map((each) => ({ ...each, channels: names, turn: this.#turn, ...outcome })))
   }
 
   #retry(): void {
+    // With a brief retention, a retry may come after its dedup key has expired, and is then a new message.
+    if (this.#changesRules) return
     const sinceTurn = Math.max(this.#lossTurn, this.#partitionTurn)
     const known = this.#sent.filter((each) => each.isReplicated && each.message.dedupKey && each.turn > sinceTurn)
     if (known.length > 0) send(this.#pick(this.#nodes), [this.#pick(known).message])
@@ -125,8 +175,12 @@ class PurgeRun {
     // Across a partition, only the clocks order a purge and a message, and they differ by the delay of a link.
     const marginMs = this.#partitionTurn > 0 ? 50 : 0
     node.net.pass(marginMs)
+    const startMs = node.net.ms
+    const covered = channels.filter((name) => name.startsWith('v:') && matches(target, name))
+    const served = node === this.#observer ? [] : covered.flatMap((name) => [...this.#read(node, name)])
+    const values = new Set(served.filter((text) => this.#sent.some((each) => each.text === text && each.hasValueRule)))
     const time = purge(node, [target]) ? this.#timeOf(node, target) : Number.POSITIVE_INFINITY
-    this.#purges.push({ target, turn: this.#turn, time, knownTo: new Set() })
+    this.#purges.push({ target, turn: this.#turn, time, knownTo: new Set(), startMs, values, witnesses: new Set() })
     node.net.pass(marginMs)
   }
 
@@ -135,7 +189,7 @@ class PurgeRun {
   }
 
   #follow(node = this.#pick(this.#nodes)): void {
-    const isCalm = this.#lossTurn + this.#partitionTurn === 0
+    const isCalm = this.#lossTurn < 0 && this.#partitionTurn === 0 && !this.#changesRules
     for (const reader of this.#readers)
       for (const page of pagesOf(node, [reader.channel], reader.from)) {
         const { reason } = page.gap ?? {}
@@ -159,14 +213,20 @@ class PurgeRun {
     for (const node of this.#members) {
       const { journal, disk } = this.#files.get(node) ?? {}
       Array.from(journal?.save() ?? [])
-      this.#backups.push(disk?.content)
+      const isSaved = node.engine.durable?.isComplete
+      const purges = this.#purges.filter(({ witnesses }) => isSaved && witnesses.has(node))
+      this.#backups.push({ content: disk?.content, purges })
     }
   }
 
   #start(index: number): void {
     const { net, options } = this.#cluster
-    const node = net.add('abc'.charAt(index), { ...options, founder: false })
-    this.#attachFile(node, this.#pick(this.#backups))
+    const own = { ...options, ...this.#rules, founder: false }
+    const node = net.add('abc'.charAt(index), own)
+    if (own.channelRetention?.some((rule) => rule.startsWith('v:'))) this.#withValueRule.add(node)
+    const { content, purges } = this.#pick(this.#backups)
+    this.#attachFile(node, content)
+    for (const { witnesses } of purges) witnesses.add(node)
     this.#members[index] = node
     for (const [i, other] of this.#members.entries())
       if (i !== index && [i, index].includes(this.#isolated ?? -1)) net.cut(node, other)
@@ -174,9 +234,8 @@ class PurgeRun {
     net.offer(this.#observer, node)
   }
 
-  #crash(): void {
+  #crash(index = this.#pick([0, 1, 2])): void {
     const { net } = this.#cluster
-    const index = this.#pick([0, 1, 2])
     const node = this.#members[index] as SimulatedNode
     if (this.#partitionTurn > 0 || this.#members.some(({ engine }) => !engine.ready)) this.#lossTurn = this.#turn
     net.kill(node)
@@ -216,16 +275,34 @@ class PurgeRun {
     return new Set(pagesOf(node, [channel]).flatMap(textsOf))
   }
 
-  /** The messages of a channel that were confirmed before a purge of which this node knows. */
+  /**
+   * The messages of a channel that were confirmed before a purge of which this node knows. If the rules change, a marker
+   * may expire before a last value that the purging member did not hold, because nobody could tell it that value's age.
+   */
   #purgedAt(node: SimulatedNode, channel: string): Sent[] {
+    const mayOutliveMarker = ({ startMs }: Purge): boolean =>
+      this.#changesRules && channel.startsWith('v:') && node.net.ms >= startMs + briefMs
     const known = this.#purges.filter(({ target, knownTo }) => knownTo.has(node) && matches(target, channel))
-    const turn = known.at(-1)?.turn ?? 0
-    return this.#sent.filter((each) => each.isConfirmed && each.turn < turn && each.channels.includes(channel))
+    const turn = known.findLast((each) => !mayOutliveMarker(each))?.turn ?? 0
+    const witnessed = this.#purges.filter(({ witnesses }) => witnesses.has(node))
+    const isPurged = (sent: Sent): boolean => sent.turn < turn || witnessed.some(({ values }) => values.has(sent.text))
+    return this.#sent.filter((each) => each.isConfirmed && each.channels.includes(channel) && isPurged(each))
+  }
+
+  /** True unless the message may have expired, or have been replaced by a message that has expired. */
+  #outlastsRun(sent: Sent, channel: string): boolean {
+    if (!this.#changesRules) return true
+    const rivals = this.#sent.filter(
+      (each) => each.channels.includes(channel) && (each.turn >= sent.turn || !each.isReplicated),
+    )
+    return channel.startsWith('v:') && rivals.every(({ hasValueRule }) => hasValueRule)
   }
 
   #checkPurged(): void {
     for (const node of this.#nodes) {
       for (const { target, time, knownTo } of this.#purges) if (this.#timeOf(node, target) >= time) knownTo.add(node)
+      for (const { target, time, witnesses } of this.#purges)
+        if (this.#timeOf(node, target) === time) witnesses.add(node)
       const channel = this.#pick(channels)
       for (const each of this.#turn > 40 ? channels : [channel]) {
         const texts = this.#read(node, each)
@@ -248,15 +325,18 @@ class PurgeRun {
       const missed = this.#purges.find(
         (each) => each.turn > this.#lossTurn && each.time < Number.POSITIVE_INFINITY && !each.knownTo.has(node),
       )
-      if (missed) throw new Error(`${node.name} has not learned of the purge of turn ${missed.turn}`)
+      // A node that has started after a marker's expiry never learns of it.
+      if (missed && !this.#changesRules)
+        throw new Error(`${node.name} has not learned of the purge of turn ${missed.turn}`)
       for (const channel of channels) {
         const saved = this.#purgedAt(node, channel).find(({ text }) =>
           this.#files.get(node)?.disk.content?.includes(text),
         )
         if (saved && checksFiles) throw new Error(`the file of ${node.name} has ${saved.text}`)
-        const turn = this.#purges.findLast(({ target }) => matches(target, channel))?.turn ?? 0
+        const turn = this.#purges.findLast(({ target }) => matches(target, channel))?.turn ?? -1
         const texts = this.#read(node, channel)
-        const later = safe.filter((each) => each.turn > turn && each.channels.includes(channel))
+        const unpurged = safe.filter((each) => each.turn > turn && each.channels.includes(channel))
+        const later = unpurged.filter((each) => this.#outlastsRun(each, channel))
         const lost = later.find(({ text }) => (channel.startsWith('v:') ? texts.size === 0 : !texts.has(text)))
         if (lost) throw new Error(`${node.name} lacks ${lost.text} of ${channel}, which no purge covers`)
       }

@@ -32,7 +32,8 @@ export class TcpProxy {
     return proxy
   }
 
-  lay(port: number): void {
+  /** Forwards new connections to this port, or closes them if it is undefined. */
+  lay(port: number | undefined): void {
     this.#to = port
   }
 

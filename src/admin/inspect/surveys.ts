@@ -46,6 +46,8 @@ interface Reply {
   readonly id: NodeId
   readonly name: string
   readonly known: readonly KnownNode[]
+  /** The observers that have told the sender that they stop. Other processes may still list them in `known`. */
+  readonly left?: readonly NodeId[]
   /** The result of the query. Absent if the process failed to compute a result. */
   readonly value?: unknown
 }
@@ -191,15 +193,17 @@ export class Surveys {
   /** Returns a reply without a value: this process's id and name, and all processes that it knows. */
   #describeSelf(): Reply {
     const { id, name } = this.ports.self
-    const { name: node, members, observers = [], workers = [] } = this.ports.status()
+    const { name: node, members, observers = [], absent_observers: absent = [], workers = [] } = this.ports.status()
     const present = members.filter(({ state }) => state !== 'left')
     const known = [
       { id, name, isRunning: true },
       ...present.map(({ id, name, state }) => ({ id, name, isRunning: state === 'alive' || state === 'partitioned' })),
       ...observers.map(({ id, name }) => ({ id, name, isRunning: true })),
+      ...absent.map(({ id, name }) => ({ id, name, isRunning: false })),
       ...workers.map(({ id, name }) => ({ id, name: `${node} ${name}`, isRunning: true })),
     ]
-    return { id, name, known }
+    const left = absent.filter(({ hasLeft }) => hasLeft).map(({ id }) => id)
+    return { id, name, known, left }
   }
 }
 
@@ -207,9 +211,10 @@ const keyOf = ({ asker, number }: Survey): string => `${asker} ${number}`
 
 /**
  * Finds the processes that have not answered a cluster-wide query. Each reply lists the processes that its sender
- * knows; this returns those that are listed in `replies` but have no reply in `present`.
+ * knows; this returns those that are listed in `replies` but have no reply in `present`, and have not left.
  */
 const findMissing = (replies: readonly Reply[], present: readonly Reply[]): readonly KnownNode[] => {
-  const ids = new Set(present.map(({ id }) => id))
+  const left = replies.flatMap((reply) => reply.left ?? [])
+  const ids = new Set([...present.map(({ id }) => id), ...left])
   return replies.flatMap(({ known }) => known.filter(({ id }) => !ids.has(id)))
 }

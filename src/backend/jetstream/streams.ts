@@ -20,6 +20,7 @@ import {
   type JetStreamBatch,
   type JetStreamDescription,
   type LogRequest,
+  markerAgeMsOf,
   type TenantEvent,
 } from '../../core/jetstream-messages.js'
 import { makeJetStreamId, type NodeId } from '../../core/log/node-id.js'
@@ -136,7 +137,8 @@ export const openStream = async (
   const isUnlimited = !age
   const max_age = isUnlimited ? age : Math.max(age, ageMsOf(options, tenant) * nanosPerMs)
   const isOutdated = description !== info.config.description || max_age > age
-  if (isOutdated && !access.denied?.has('$JS.API.STREAM.UPDATE.*')) {
+  const mayUpdate = !access.denied?.has('$JS.API.STREAM.UPDATE.*')
+  if (isOutdated && mayUpdate) {
     const updated = access.manager.streams.update(name, { description, max_age }).catch(() => {})
     if (info.state.last_seq === 0) await updated
   }
@@ -150,7 +152,22 @@ export const openStream = async (
   }
   // If another node has just created the JetStream stream, `create` returns it without markers, and this node reads
   // them itself.
-  return { ...stream, lacksLast, hasMarkers: info.state.subjects?.[markers] !== undefined }
+  const hasMarkers = info.state.subjects?.[markers] !== undefined
+  // The saved markers must outlast the messages that they hide, whoever has raised the age of those. The next call
+  // retries a failure.
+  if (hasMarkers && mayUpdate) {
+    const values = formatStreamName(options.jetstreamPrefix, valueTenantOf(tenant))
+    const raised = streamFrom({ ...info, config: { ...info.config, max_age } })
+    raiseAge(access, values, markerAgeMsOf(raised)).catch(() => {})
+  }
+  return { ...stream, lacksLast, hasMarkers }
+}
+
+/** Raises the maximum age of a JetStream stream to `ageMs`, unless it is higher or unlimited. */
+const raiseAge = async ({ manager }: NatsAccess, name: string, ageMs: number): Promise<void> => {
+  const { config } = await manager.streams.info(name)
+  const max_age = Math.ceil(ageMs) * nanosPerMs
+  if (config.max_age > 0 && config.max_age < max_age) await manager.streams.update(name, { max_age })
 }
 
 /** Returns for how long a tenant's JetStream stream must retain messages. */

@@ -42,7 +42,8 @@ export const saveValues = async (
     if (!saved) return
     const hasExpired = (saved.message.lastValue?.untilMs ?? 0) <= serverMs
     const isPurged = saved.offset < (purgedBefore[index] ?? 0)
-    if (hasExpired || isPurged) await manager.streams.deleteMessage(name, seq, false)
+    // The last argument makes NATS overwrite the value on disk, which is slower.
+    if (hasExpired || isPurged) await manager.streams.deleteMessage(name, seq, isPurged)
   }
 
   // A compare-and-set, which is repeated until `untilMs` if another node writes the subject in between.

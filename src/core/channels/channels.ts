@@ -13,7 +13,7 @@ import { Channel, channelsOf, retentionOf, SharedChannels } from './channel.js'
 import { ChannelRegistry, removalWork } from './channel-registry.js'
 import { DedupKeys, type Repeat } from './dedup-keys.js'
 import { LastValues } from './last-values.js'
-import { isJoined, kindOf, namesIn } from './names.js'
+import { isJoined, isMarkerName, kindOf, namesIn } from './names.js'
 import { type Marker, Purges } from './purges.js'
 import { Usage } from './usage.js'
 
@@ -301,10 +301,10 @@ export class Channels extends ChannelRegistry {
     for (const entry of entries) {
       // A last value is republished as a copy when the node that accepted it has died. If the copy replaces the
       // original here, a subscriber that has not received the original may skip the copy too. So mark the original's
-      // sequence number as evicted, which gives that subscriber a gap event.
+      // sequence number as evicted, which gives that subscriber a gap event. Nobody subscribes to purge markers.
       const { origin, seq } = entry
       const isReplacedByCopy = compareOrderPositions(entry, orderPositionOf(latest)) === 0
-      if (isReplacedByCopy) origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
+      if (isReplacedByCopy && !isMarkerName(channel.name)) origin.evictedUpTo = Math.max(origin.evictedUpTo, seq)
       this.#evictFrom(channel, entry)
     }
   }
@@ -392,6 +392,8 @@ export class Channels extends ChannelRegistry {
   #charge(entries: readonly Entry[], count: 1 | -1): void {
     for (const entry of entries) {
       if (entry.lastValue) this.lastValues.charge(entry, count)
+      if (entry.lastValue && count < 0)
+        this.lastValues.extendMarker(entry, orderPositionOf(entry).time, this.orderedLog.expiryOf(entry))
       if (kindOf(entry.tenant) === 'revocations') this.usage.revocations.update(entry, count)
       if (entry.isPinned) this.addHeap(entry.channelRef as Channel, count * entry.size)
       else this.count += count

@@ -17,7 +17,7 @@ import type { Channel } from './channel.js'
 import type { ChannelMap } from './channel-map.js'
 import { NameIndex } from './name-index.js'
 import { isJoined, isMarkerName, kindOf, namesIn } from './names.js'
-import type { Purges } from './purges.js'
+import type { Marker, Purges } from './purges.js'
 import { longestAgeMs } from './retention.js'
 import { costs, type Usage } from './usage.js'
 
@@ -175,7 +175,7 @@ export class LastValues {
     if (count > 0) this.changed?.add(channel)
 
     // Purges and revocations have quotas of their own.
-    if (isMarkerName(channel.name)) this.#purges.update(entry, count)
+    if (isMarkerName(channel.name)) this.#chargeMarker(entry, count)
     else if (kindOf(entry.tenant) !== 'revocations')
       this.#quota.add(entry.tenant, count * costOf(entry), principalOf(entry))
 
@@ -188,6 +188,53 @@ export class LastValues {
     const copy = { name: keyOf(original.time, original.origin.id), channel }
     if (count > 0) this.#copies.add(copy)
     else this.#copies.delete(copy)
+  }
+
+  /** Indexes a marker's record. The node that has accepted the marker may have had shorter rules than this node. */
+  #chargeMarker(entry: Entry, count: 1 | -1): void {
+    const marker = this.#purges.update(entry, count)
+    if (count < 0) return
+    const { lastsMs = 0 } = (entry.channelRef as Channel).retention
+    this.#purges.extended.delete(marker)
+    this.#extend(marker, Math.ceil(marker.time / ticksPerMs) + lastsMs, entry)
+  }
+
+  /**
+   * If a purge covers the value with this Lamport time, makes its marker last until the value would have expired, and
+   * returns true. A value keeps the age of the rule under which it was accepted, so a stopped or partitioned node may
+   * hold it for much longer than the current rules suggest.
+   */
+  extendMarker({ tenant, channel }: Pick<NewMessage, 'tenant' | 'channel'>, time: number, untilMs: number): boolean {
+    const marker = this.#purges.covering(tenant, channel, time)
+    if (marker) this.#extend(marker, untilMs, this.#recordOf(marker))
+    return marker !== undefined
+  }
+
+  /** Postpones the expiry of a marker, and of its record if there is one, to at least `untilMs`. */
+  #extend(marker: Marker, untilMs: number, record: Entry | undefined): void {
+    marker.untilMs = Math.max(marker.untilMs, untilMs)
+    if (!record?.lastValue || record.lastValue.untilMs >= marker.untilMs) return
+    record.lastValue = { ...record.lastValue, untilMs: marker.untilMs }
+    this.changed?.add(record.channelRef as Channel)
+    this.#purges.extended.add(marker)
+  }
+
+  #recordOf({ tenant, channel }: Marker): Entry | undefined {
+    return this.#channels.find(tenant, channel)?.value
+  }
+
+  /**
+   * Yields the records that a member must append again as copies: the markers that it has extended, so that all nodes
+   * keep them for as long, and the values in these dead nodes' logs, so that they survive when those logs are discarded.
+   */
+  *toCarry(origins: readonly OriginLog[]): Generator<Entry> {
+    for (const marker of this.#purges.extended) {
+      const record = this.#recordOf(marker)
+      if (record) yield record
+    }
+    for (const origin of origins) {
+      for (const seq of origin.lastValueSeqs) yield origin.at(seq) as Entry
+    }
   }
 
   /**
@@ -221,15 +268,6 @@ export class LastValues {
   *copiesAfter(time: number, origin = '~'): Generator<Entry, undefined> {
     for (const { channel } of this.#copies.from(`${keyOf(time, origin)}\0`)) yield channel.value as Entry
   }
-}
-
-/**
- * Yields a copy of each last value in these dead nodes' logs. A live member appends the copies to its own log, so that
- * the values survive when those logs are discarded.
- */
-export function* copyValues(origins: readonly OriginLog[], log: OrderedLog, nowMs: number): Generator<NewMessage> {
-  for (const origin of origins)
-    for (const seq of origin.lastValueSeqs) yield copyOf(origin.at(seq) as Entry, log, nowMs)
 }
 
 /** A copy of a last value. It names the order position of its original, and its `ttlMs` is the time that remains. */

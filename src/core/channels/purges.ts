@@ -55,6 +55,8 @@ export interface Marker {
   /** The key under which `Purges` indexes this marker. See `keyOf`. */
   readonly name: string
   readonly tenant: string
+  /** The internal channel whose last value is this marker. */
+  readonly channel: string
   readonly prefix: string
   readonly isPattern: boolean
   /** Messages before this Lamport time are purged. */
@@ -64,7 +66,7 @@ export interface Marker {
    * `time`. It is later if a purged message arrived, or was removed, after the marker was committed.
    */
   missedBefore: number
-  /** When the marker expires, in milliseconds on the cluster's clock. */
+  /** When the marker expires, in milliseconds on the cluster's clock. It only grows. */
   untilMs: number
   /** How many stored records hold this marker. */
   records: number
@@ -96,6 +98,8 @@ export class Purges {
   version = 0
   /** The purges whose messages are still being removed, each with the name of the channel at which to continue. */
   readonly pending = new Map<Marker, string>()
+  /** The markers that last longer at this node than the other nodes know. See `LastValues.extendMarker`. */
+  readonly extended = new Set<Marker>()
   readonly #byKey = new Map<string, Marker>()
   readonly #sorted = new NameIndex<Marker>()
   /**
@@ -104,7 +108,7 @@ export class Purges {
    */
   readonly #lengths = new Set<number>()
   /**
-   * The markers whose records are no longer stored. They stay in force until they expire. An observer drops all its
+   * The markers whose records are not stored. They stay in force until they expire. An observer drops all its
    * records when it switches to the other side of a partition, and that side may still hold the purged messages.
    * Without the markers, the observer would deliver those messages again.
    */
@@ -121,34 +125,42 @@ export class Purges {
   }
 
   /** Updates the index for a marker's record: `count` is 1 when the record is stored, and -1 when it is removed. */
-  update(entry: Entry, count: 1 | -1): void {
-    const marker = this.#findOrAddMarker(entry.tenant, targetOf(entry.channel))
-    const { time } = orderPositionOf(entry)
+  update(entry: Entry, count: 1 | -1): Marker {
+    const marker = this.learn(entry, orderPositionOf(entry).time)
     this.quota.add(ownerOf(entry), count)
     this.count += count
     marker.records += count
-    marker.untilMs = Math.max(marker.untilMs, entry.lastValue?.untilMs ?? 0)
     if (marker.records === 0) this.#orphans.add(marker)
     else this.#orphans.delete(marker)
+    return marker
+  }
+
+  /** Puts the purge with this Lamport time into force, whether or not its record is stored. */
+  learn({ tenant, channel, lastValue }: Pick<Entry, 'tenant' | 'channel' | 'lastValue'>, time: number): Marker {
+    const marker = this.#findOrAddMarker(tenant, channel)
+    marker.untilMs = Math.max(marker.untilMs, lastValue?.untilMs ?? 0)
+    if (marker.records === 0) this.#orphans.add(marker)
 
     // Only a purge that is later than the known one has further messages to remove.
-    if (time <= marker.time) return
+    if (time <= marker.time) return marker
     marker.time = time
     marker.missedBefore = Math.max(marker.missedBefore, time)
     this.latest = Math.max(this.latest, time)
     this.version++
     this.pending.set(marker, marker.prefix)
+    return marker
   }
 
-  /** Returns the marker for a channel or pattern, and creates one with the time 0 if there is none. */
-  #findOrAddMarker(tenant: string, target: string): Marker {
+  /** Returns the marker with this internal channel, and creates one with the time 0 if there is none. */
+  #findOrAddMarker(tenant: string, channel: string): Marker {
+    const target = targetOf(channel)
     const prefix = prefixOf(target)
     const isPattern = isPatternName(target)
     const name = keyOf(tenant, prefix, isPattern)
     const existing = this.#byKey.get(name)
     if (existing) return existing
 
-    const marker = { name, tenant, prefix, isPattern, time: 0, missedBefore: 0, untilMs: 0, records: 0 }
+    const marker = { name, tenant, channel, prefix, isPattern, time: 0, missedBefore: 0, untilMs: 0, records: 0 }
     this.#byKey.set(name, marker)
     this.#sorted.add(marker)
     if (isPattern) this.#lengths.add(prefix.length)
@@ -167,6 +179,7 @@ export class Purges {
       const isInFuture = marker.time > clockMs * ticksPerMs
       if (!hasExpired && !isInFuture) continue
       this.#orphans.delete(marker)
+      this.extended.delete(marker)
       this.#byKey.delete(marker.name)
       this.#sorted.delete(marker)
     }

@@ -31,9 +31,9 @@ export class Eraser {
   /** Notes a marker that the JetStream stream has stored under the sequence number `seq`, `ageMs` ago. */
   committed(channel: string, seq: number, ageMs: number): void {
     const { context, reader } = this.tenant
-    const delayMs = context.options.retentionMs + eraseLimits.graceMs
-    const expiresSooner = (reader.stream?.maxAgeMs ?? 0) <= delayMs
-    if (expiresSooner) return
+    // The request is needed even if the messages expire sooner, because it also deletes the saved last values.
+    const windowMs = context.options.retentionMs + eraseLimits.graceMs
+    const delayMs = Math.min(windowMs, reader.stream?.maxAgeMs ?? 0)
     // Delete the entry first, so that it moves to the end of the map.
     this.pending.delete(channel)
     this.pending.set(channel, { seq, dueMs: context.results.nowMs - ageMs + delayMs })
@@ -41,16 +41,14 @@ export class Eraser {
 
   /** Asks NATS to delete the messages of the purges that are due, unless a request is in flight or has just failed. */
   tick(): void {
-    const { name: tenant, context, reader, log } = this.tenant
+    const { name: tenant, context, log } = this.tenant
     const { nowMs } = context.results
     if (this.pending.size === 0 || nowMs < this.#nextMs) return
 
     const markers: (readonly [string, number])[] = []
     for (const [channel, { seq, dueMs }] of this.pending) {
       if (dueMs > nowMs || markers.length === eraseLimits.count) break
-      const hasEarlierMessages = seq > (reader.stream?.first ?? 0)
-      if (hasEarlierMessages) markers.push([channel, seq])
-      else this.pending.delete(channel)
+      markers.push([channel, seq])
     }
     if (markers.length === 0) return
 

@@ -13,9 +13,16 @@ import {
   occupancyTenant,
   publicTenantOf,
 } from '../channels/names.js'
-import type { JetStreamBatch, JetStreamMessage, LogRequest, TenantEvent } from '../jetstream-messages.js'
+import {
+  type JetStreamBatch,
+  type JetStreamMessage,
+  type LogRequest,
+  markerAgeMsOf,
+  type TenantEvent,
+} from '../jetstream-messages.js'
 import { detachBlock, sizeOfAll, splitAll } from '../log/block.js'
 import type { Block } from '../log/record.js'
+import type { Entry } from '../log/record-store.js'
 import type { LogContext } from '../replicated-log.js'
 import { OwnPublisher } from '../results.js'
 import type { JetStreamStatus } from '../status.js'
@@ -402,7 +409,16 @@ export class JetStreamTenant {
   #createLog(): TenantLog {
     const log = new TenantLog(this.context, () => this.reader.serverMs)
     log.store.channels.lastValues.onExpired = (channel) => this.saver.committed(channel, 0)
+    log.store.orderedLog.expiryOf = (entry) => this.#expiryOf(entry)
     return log
+  }
+
+  /** Returns when a last value expires. A purge marker lasts longer if the JetStream stream's age has been raised. */
+  #expiryOf({ channel, lastValue, acceptedAtMs }: Entry): number {
+    const untilMs = lastValue?.untilMs ?? 0
+    if (!isMarkerName(channel)) return untilMs
+    const storedMs = this.reader.serverMs - (this.context.results.nowMs - acceptedAtMs)
+    return Math.max(untilMs, storedMs + markerAgeMsOf(this.reader.stream))
   }
 
   /**
@@ -458,12 +474,6 @@ const retryMs = 200
  * Otherwise a silent consumer would keep the node from writing that lease again.
  */
 const unreadMs = 1000
-
-/**
- * NATS may delete a message this long after the message has reached the JetStream stream's maximum age. The marker of a
- * purge must last until then, or the purged message would become readable again.
- */
-const expiryLagMs = 60_000
 
 /** A request to store one publish in the JetStream stream. */
 interface StoreRequest {
@@ -538,7 +548,7 @@ class StoreRequests implements PublishLog {
     // Store the messages individually rather than as blocks, because a read of old messages must be able to select
     // single messages.
     const messages = splitAll(blocks).map(detachBlock)
-    const jetStreamAgeMs = (reader.stream?.maxAgeMs ?? 0) + expiryLagMs
+    const jetStreamAgeMs = markerAgeMsOf(reader.stream)
     const marked = hasValues
       ? messages.map((message) => lastValues.mark(message, reader.serverMs, jetStreamAgeMs))
       : messages

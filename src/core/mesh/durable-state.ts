@@ -9,6 +9,7 @@
 import { NodeError, type Refusal } from '../../shared/errors.js'
 import type { Channel } from '../channels/channel.js'
 import { copyOf, costOf } from '../channels/last-values.js'
+import { isMarkerName } from '../channels/names.js'
 import type { SavedState, SavedValue, SaveTime, Slices } from '../channels/saved-state.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { orderPositionOf, ticksPerMs } from '../log/lamport-order.js'
@@ -122,11 +123,15 @@ export class DurableState implements SavedState {
       // New values must be ordered after the restored ones, even if the wall clock has gone back.
       lamport.witness(lastValue.original.time)
 
+      // A purge applies before anything is restored, because the file holds the purged values until it is rewritten.
+      const isMarker = isMarkerName(channel)
+      if (isMarker) store.channels.purges.learn(value, lastValue.original.time)
+
       // The value may have been deleted just after the last save. The cluster remembers a deletion only for `lastsMs`,
       // so after a longer stop, restoring the value could undo its deletion. Normally the value has expired by then,
-      // too. It has not if it was accepted under a rule with a longer age.
+      // too. It has not if it was accepted under a rule with a longer age. Markers are never deleted.
       const { lastsMs = Number.POSITIVE_INFINITY } = store.channels.rules.of(tenant, channel)
-      const isTooOld = lastsMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs
+      const isTooOld = !isMarker && lastsMs < stoppedMs && saved.clockMs + stoppedMs < lastValue.untilMs
       if (isTooOld && !hasSameOptions) throw new NodeError('bad_option', tooOld(channel))
 
       // A file can have far more expired values than fit into memory, so skip those that had expired by the last save.
@@ -146,9 +151,15 @@ export class DurableState implements SavedState {
     }
 
     lamport.advanceClock(Math.floor(lamport.time / ticksPerMs), now.ms)
-    this.#pending = [...latest.values()].reverse()
+    this.#pending = [...latest.values()].filter((value) => !this.#applyPurge(value)).reverse()
     this.#saved = saved
     this.#hasServed = false
+  }
+
+  /** Returns true if a value of the file is purged. Its marker is then extended, because other files may hold it too. */
+  #applyPurge(value: SavedValue): boolean {
+    const { original, untilMs } = value.lastValue
+    return this.mesh.store.channels.lastValues.extendMarker(value, original.time, untilMs)
   }
 
   /**
@@ -164,7 +175,8 @@ export class DurableState implements SavedState {
     const clockMs = orderedLog.clockMs() - jumpMs
     const isWanted = (value: SavedValue): boolean =>
       value.lastValue.untilMs > clockMs && store.channels.lastValues.lacks(value, value.lastValue.original)
-    const wanted = this.#pending.splice(-sliceValues).filter(isWanted)
+    const slice = this.#pending.splice(-sliceValues)
+    const wanted = slice.filter((value) => !this.#applyPurge(value) && isWanted(value))
     this.#pending.push(...wanted)
 
     let bytes = 0

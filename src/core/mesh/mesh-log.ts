@@ -37,6 +37,7 @@ import type { LeaseSource, LogContext, LogState, ReplicatedLog } from '../replic
 import { ForwardedPublisher } from '../results.js'
 import { byName, flattenInfo, type MemberStatus, ownStatus } from '../status.js'
 import type { Publish } from '../step.js'
+import { AbsentObservers } from './absent-observers.js'
 import { CatchUp, type Decision } from './catch-up.js'
 import { DurableState } from './durable-state.js'
 import { Clocks, Gossip } from './gossip.js'
@@ -82,6 +83,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
   readonly catchUp: CatchUp
   readonly gossip: Gossip
   readonly durable: DurableState = new DurableState(this)
+  readonly #absentObservers: AbsentObservers = new AbsentObservers(this)
   readonly #startedMs: number
   #checkedMs = Number.NEGATIVE_INFINITY
   #heartbeatCounters = 0
@@ -257,6 +259,8 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const { ms } = this.now
     switch (input.type) {
       case 'received':
+        // The last report of an observer may be withdrawn before the next periodic check.
+        if (input.message.type === 'observers') this.#absentObservers.see(input.message.observers)
         if (isOfObserver(input.message)) this.followers.receive(input.from, input.message)
         else this.#dispatch(input.from, input.message)
         this.followers.flush(ms)
@@ -436,6 +440,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     for (const id of detector.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
     detector.noteOtherViews(viewChange.view.members, nowMs)
     this.#checkDepartures(nowMs)
+    this.#absentObservers.check()
     this.tombstones.findLaterRecords(nowMs)
 
     // Find the members that are slow to acknowledge records.
@@ -586,6 +591,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const { refusals } = this.readiness.dialled
     const { aheadSeconds } = this.clocks
     const { id, members } = viewChange.view
+    const absent = this.#absentObservers.all
     return {
       state: this.#state,
       view: { id: viewText(id), members: members.map((member) => this.#nameOf(member)) },
@@ -595,6 +601,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
       ...(!this.serves && { catch_up: this.receiver.describe() }),
       log: { kind: 'mesh' },
       ...(allObservers.length > 0 && { observers: allObservers.map(flattenInfo) }),
+      ...(absent.length > 0 && { absent_observers: absent }),
       counters: { views: viewChange.installs },
       gauges: {
         subscribers: this.store.subscribers.waiting,

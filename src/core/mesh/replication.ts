@@ -9,7 +9,7 @@ import { missing } from '../../shared/missing.js'
 import { type PendingPublish, PendingPublishes, type PublishLog } from '../admission.js'
 import { Channel } from '../channels/channel.js'
 import { completeDedupKeys, type Repeat } from '../channels/dedup-keys.js'
-import { copyValues } from '../channels/last-values.js'
+import { copyOf } from '../channels/last-values.js'
 import type { MemberContext } from '../cluster/cluster-log.js'
 import { blocksAfter, countOf, lastSeqOf, lastTimeOf } from '../log/block.js'
 import { formatPosition } from '../log/cursor.js'
@@ -95,7 +95,7 @@ export class OwnLog implements PublishLog {
   /**
    * If it is this member's turn, copies the last values of dead origins into this log, so that the logs of those
    * origins can be discarded. Only one frame of copies is uncommitted at a time, so that client publishes are not
-   * delayed behind many copies.
+   * delayed behind many copies. Purge markers that this member has extended are copied in the same way.
    */
   carryValues(): void {
     const { origin, viewChange, tombstones, detector, lamport, options, store, now } = this.mesh
@@ -107,8 +107,8 @@ export class OwnLog implements PublishLog {
 
     const dueLogs = tombstones.due(detector, members, members, now.ms)
     let bytes = 0
-    for (const copy of copyValues(dueLogs, store.orderedLog, now.ms)) {
-      bytes += this.appendCopy(copy)
+    for (const entry of store.channels.lastValues.toCarry(dueLogs)) {
+      bytes += this.appendCopy(copyOf(entry, store.orderedLog, now.ms))
       this.#carriedSeq = origin.received
       if (bytes >= options.frameBytes) return
     }

@@ -474,6 +474,9 @@ export class ObserverLog extends ClusterLog implements ReplicatedLog, LeaseSourc
 
   protected leave(): void {
     this.forwards.expire(Number.POSITIVE_INFINITY)
+    // Otherwise the members would assume that this observer has only lost its link, and still serves clients.
+    this.info = { ...this.info, removed: [this.self] }
+    this.#reportAndPing()
   }
 
   get #state(): LogState['state'] {

@@ -5,10 +5,13 @@ import { type Test, test } from 'tap'
 import { readApiKey } from '../../../src/auth/api-keys.js'
 import { connect } from '../../../src/client/index.js'
 import { purgeLimits } from '../../../src/core/channels/purges.js'
+import { observerLagSetting } from '../../../src/core/mesh/absent-observers.js'
 import { signToken, type TokenClaims } from '../../../src/index.js'
 import { run } from '../../support/cli.js'
-import { embed, startNode, startNodes } from '../../support/test-nodes.js'
+import { TcpProxy } from '../../support/tcp-proxy.js'
+import { embed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
+import { until } from '../../support/until.js'
 
 const jwtSecret = 'k'.repeat(32)
 
@@ -52,7 +55,7 @@ test('bad input gets an error that says what to do', async (t) => {
   const many = Array.from({ length: purgeLimits.names + 1 }, (_, n) => `u:${n}`)
   for (const channels of [[], many]) await t.rejects(bus.purge({ channels }), /needs 1 to 100 channels or patterns/)
   for (const patterns of ['u', '*:u', 'u:*:*']) await t.rejects(bus.purge({ patterns }), /must end in its only \*/)
-  await t.rejects(bus.purge({ channels: 'u:*' }), /pass it as a pattern/)
+  for (const channels of ['u:*', 'u:*:inbox']) await t.rejects(bus.purge({ channels }), /pass it as a pattern/)
   await t.rejects(bus.purge({ channels: 'presence:a' }), /revoke the user/)
   await t.rejects(bus.purge({ channels: '\u0007a' }), { code: 'bad_channel' })
   await t.resolves(bus.purge({ channels: many.slice(1) }))
@@ -84,4 +87,33 @@ test("the command purges at all nodes, and an operator's tools show neither mess
   t.match(top, /kept/)
   t.notMatch(top, /u:1|r:1/)
   t.match(await run(['purge', '--server', a.url]), { code: 2, stderr: /specify --channel or --pattern/ })
+  const everywhere = await run(['purge', '--tenant', '*', '--channel', 'kept', '--server', a.url])
+  t.match(everywhere, { code: 1, stdout: /^$/, stderr: /repeat it for each tenant/ })
+})
+
+test('a purge and a revocation name an observer that has lost its link, but not one that has stopped', async (t) => {
+  const access = { auth: 'jwt', jwtSecret, secret } as const
+  const [a, b] = await startNodes(t, 2, access)
+  if (!a || !b) return
+  const proxy = await TcpProxy.open(t)
+  proxy.lay(Number(b.address.split(':')[1]))
+  const observe = (name: string, address: string) =>
+    startNode(t, { ...access, name, observe: [address], maxObserverLag: 3600 })
+  const lost = await observe('lost', `127.0.0.1:${proxy.port}`)
+  const stopped = await observe('stopped', b.address)
+  const observersAt = (node: typeof a) => node.status().observers ?? []
+  const isKnown = ({ ready, settings }: ReturnType<typeof observersAt>[number]) =>
+    ready && settings?.[observerLagSetting] === 3600
+  await until('the limits of both are known', () => observersAt(a).filter(isKnown).length === 2)
+  const bus = await clientOf(t, a, { purge: true, revoke: true, publish: '*' })
+
+  await stopped.close()
+  proxy.lay(undefined)
+  proxy.cut()
+  await until('no observer is linked', () => [a, b].flatMap(observersAt).length === 0)
+  const result = { answered: [a.name, b.name], missing: ['lost'] }
+  t.strictSame(await bus.purge({ channels: 'u:1' }), result)
+  t.strictSame(await bus.revoke('eve'), result)
+  t.ok(lost.ready, 'it still serves')
+  t.notMatch(`${lost.status().warnings}`, /max-observer-lag/, 'its limit may differ from that of the members')
 })

@@ -18,4 +18,16 @@ test("the guide's example deletes the messages of one user, and of no other", as
     messages.map(({ channel }) => channel),
     channelsOf(421),
   )
+
+  for (const method of ['revoke', 'purge'] as const) {
+    for (const list of ['missing', 'unsaved']) {
+      const { restore } = t.capture(bus, method, async () => ({ answered: [], missing: [], [list]: ['b'] }))
+      await t.rejects(
+        erase(bus, cancelStream, () => {}),
+        /by b$/,
+        `it throws if ${method} lists a node in ${list}`,
+      )
+      restore()
+    }
+  }
 })

@@ -1,5 +1,5 @@
 // Starts real NATS servers, and connects to them as an administrator.
-import { type ChildProcess, spawn } from 'node:child_process'
+import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { connect as connectTcp } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -100,6 +100,12 @@ export class NatsServer {
       rmSync(store, { recursive: true })
       cpSync(copy, store, { recursive: true })
     }
+  }
+
+  /** True if a message block of any stream has this text. The logs of Raft are not searched. */
+  hasOnDisk(text: string): boolean {
+    const store = join(this.#folder, 'store', 'jetstream', '$G')
+    return spawnSync('grep', ['-rqF', '--include=*.blk', text, store]).status === 0
   }
 
   /** Resolves when all threads have stopped. Until then the server may still respond. */

@@ -71,3 +71,51 @@ for (const [jetstreamReplicas, channelRetention] of [
     const { gap, messages } = await bus.history('user:new', { from: 'earliest' })
     t.strictSame([gap, messages.length], [undefined, 1], 'a new channel of a purged pattern has no gap')
   })
+
+test('NATS overwrites purged messages and values, also after their rule is removed, and markers follow a raised age', async (t) => {
+  const servers = await startNats(t)
+  const { streams } = await manage(t, servers)
+  const isOnDisk = (text: string): boolean => servers.some((server) => server.hasOnDisk(text))
+  const start = async (name: string, channelRetention: string[]) => {
+    const storage = { jetstream: urlsOf(servers), retentionSeconds: 1, jetstreamRetentionSeconds: 3600 }
+    const node = await startNode(t, { ...storage, name, auth: 'jwt', jwtSecret, channelRetention })
+    await until(`${name} is ready`, () => node.ready)
+    return { node, bus: clientAt(t, { name, url: node.url, transport: 'ws' }, { publish: '*', purge: true }) }
+  }
+  const main = formatStreamName('carillon', 'main')
+  const first = await start('first', ['value:*=newest:2h'])
+  await first.bus.publish('value:kept', { text: 'kept-value' })
+  for (const name of ['value:1', `value:2:${'long'.repeat(50)}`])
+    await first.bus.publish(name, { text: 'secret-value' })
+  await first.bus.close().then(() => first.node.close())
+  // The values are now only saved, as if their messages had expired.
+  await streams.purge(main)
+
+  const { bus } = await start('second', [])
+  await bus.publish('other', { text: 'kept-message' })
+  for (let i = 0; i < 2; i++) await bus.publish('user:1', { text: 'secret-message' })
+  await until('all are on disk', () => isOnDisk('secret-value') && isOnDisk('secret-message'))
+  await bus.purge({ channels: ['user:1', 'value:1'], patterns: 'value:2:*' })
+  await until('they are overwritten', () => !isOnDisk('secret-'))
+  t.ok(isOnDisk('kept-value') && isOnDisk('kept-message'))
+
+  const max_age = 86_400e9
+  await streams.update(main, { max_age })
+  const values = formatStreamName('carillon', valueTenantOf('main'))
+  await until('the markers outlast the messages', async () => (await streams.info(values)).config.max_age > max_age)
+})
+
+test('NATS overwrites a purged value that a node holds without waiting for the deduplication window', async (t) => {
+  const servers = await startNats(t)
+  const options = { jetstream: urlsOf(servers), channelRetention: ['value:*=newest:2h'] }
+  const node = await startNode(t, { ...options, auth: 'jwt', jwtSecret })
+  await until('it is ready', () => node.ready)
+  const bus = clientAt(t, { name: node.name, url: node.url, transport: 'ws' }, { publish: '*', purge: true })
+  await bus.publish('value:kept', {})
+  await bus.publish('value:1', { text: 'secret-value' })
+  const { streams } = await manage(t, servers)
+  await streams.purge(formatStreamName('carillon', 'main'))
+  await until('it is on disk', () => servers[0]?.hasOnDisk('secret-value'))
+  await bus.purge({ channels: 'value:1' })
+  await t.resolves(until('it is overwritten', () => !servers[0]?.hasOnDisk('secret-value')))
+})

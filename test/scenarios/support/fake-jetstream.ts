@@ -1,5 +1,6 @@
 import { Glob } from '../../../src/core/channels/glob.js'
 import { isMarkerName, isPatternName, namesIn, plainName, targetOf } from '../../../src/core/channels/names.js'
+import { endOf } from '../../../src/core/jetstream/tenant-log.js'
 import {
   type Announcement,
   type JetStreamMessage,
@@ -188,13 +189,18 @@ export class FakeLog {
     const failure = this.refusals.erase.get(tenant)
     if (failure !== undefined) return { type: 'erased', tenant, failure }
     const stream = this.stream(tenant)
-    for (const [marker, before] of markers)
+    for (const [marker, before] of markers) {
+      const target = targetOf(marker)
+      const matches = (name: string): boolean =>
+        !isMarkerName(name) && (isPatternName(target) ? new Glob(plainName(target)).matches(name) : name === target)
       for (const { seq, message } of stream.messages) {
-        const target = targetOf(marker)
         const [name = '', ...others] = new Set(message.batch?.messages.flatMap(({ channel }) => namesIn(channel)))
-        const matches = isPatternName(target) ? new Glob(plainName(target)).matches(name) : name === target
-        if (seq < before && matches && others.length === 0 && !isMarkerName(name)) stream.remove(seq)
+        if (seq < before && matches(name) && others.length === 0) stream.remove(seq)
       }
+      const isPurged = ({ message, offset }: SavedValue): boolean =>
+        message.tenant === tenant && matches(message.channel) && offset <= endOf(before)
+      this.saved = this.saved.filter(({ value }) => !isPurged(value))
+    }
     return { type: 'erased', tenant }
   }
 

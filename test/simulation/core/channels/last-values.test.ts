@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { copyValues } from '../../../../src/core/channels/last-values.js'
+import { copyOf } from '../../../../src/core/channels/last-values.js'
 import { joinNames } from '../../../../src/core/channels/names.js'
 import { parseRetentionRule } from '../../../../src/core/channels/retention.js'
 import * as scenarios from '../../../scenarios/last-values.js'
@@ -132,7 +132,9 @@ test('the copy of a value has its attributes, and what is left of its time to li
   const attributes = ',"traceparent":"1"'
   for (const [i, more] of [{ attributes }, { ttlMs: 500 }, { ttlMs: 100 }].entries())
     store.add(message(`v:${i}`, i, { lastValue, ...more }))
-  const replicas = [...copyValues([store.origin], store.orderedLog, 200)]
+  const replicas = [...store.channels.lastValues.toCarry([store.origin])].map((each) =>
+    copyOf(each, store.orderedLog, 200),
+  )
   t.strictSame(
     replicas.map((copy) => [copy.attributes, copy.ttlMs]),
     [
