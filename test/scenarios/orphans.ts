@@ -390,3 +390,26 @@ export const unsentRecordIsNoLoss = scenario(
     return hasReportedLoss(net) ? 'a loss is reported, although nothing was acknowledged' : undefined
   },
 )
+
+export const lossIsAnnouncedOnce = scenario(
+  'the loss of another view causes one gap, even if the link to its dead member stays open',
+  () => {
+    const net = new SimulatedNetwork()
+    const [a, b, c] = net.start(['a', 'b', 'c']) as Three
+    const cursor = tipOf(a)
+    for (const other of [a, b]) net.cut(c, other)
+    net.pass(5000)
+    c.publish(message('a', 'only here'))
+    net.lose = (from, to, { type }) => [from, to].includes(c) && type !== 'heartbeat'
+    net.heal(c, a)
+    net.pass(300)
+    net.cut(c, a)
+    net.kill(c)
+    net.pass(5000)
+    net.link(a, net.add('c', { founder: false }))
+    net.pass(3000)
+    const losses = a.reports.filter(({ event }) => event === 'memory_lost').length
+    // Both a and b know of the loss, and each may announce it.
+    return losses <= 2 ? expectOneGap([a, b], [cursor]) : `the loss is announced ${losses} times`
+  },
+)

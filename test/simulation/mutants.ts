@@ -156,6 +156,11 @@ export const mutants = {
     edits: [['if (this.catchUp.detectLoss())', 'if (false)']],
     caughtBy: 'laggingMemberSurvives',
   },
+  /** It reports that gap only once. */
+  lossOnce: {
+    edits: [['this.#announced.add(peer.state)', '']],
+    caughtBy: 'lossIsAnnouncedOnce',
+  },
   /** Promise 2: a page that announces more records is evidence of them, like a heartbeat. */
   unfinishedCopy: {
     edits: [['id === this.#unfinished || ', '']],

@@ -84,6 +84,11 @@ export class CatchUp {
    * The nodes that have served clients without this node, and whose view has not merged with this node's view since.
    */
   readonly #apart = new Set<PeerState>()
+  /**
+   * The last states of the peers whose loss has been announced. The link to such a peer may look open for a while, and
+   * each further announcement would restart the view change.
+   */
+  readonly #announced = new WeakSet<MemberState>()
   /** The sender of the latest page, if that page said that more records would follow. */
   #unfinished: NodeId | undefined
 
@@ -118,7 +123,7 @@ export class CatchUp {
     if (isCaughtUp) {
       for (const peer of detector.all()) {
         const servesSeparately = peer.linked && peer.state.ready && !isMate(peer, viewChange.view, self)
-        if (servesSeparately) this.#apart.add(peer)
+        if (servesSeparately && !this.#announced.has(peer.state)) this.#apart.add(peer)
       }
     }
 
@@ -169,7 +174,10 @@ export class CatchUp {
       if (state.members.some(survives)) return false
       return id === this.#unfinished || !state.have.every(isHeld)
     })
-    for (const peer of lost) this.#apart.delete(peer)
+    for (const peer of lost) {
+      this.#apart.delete(peer)
+      this.#announced.add(peer.state)
+    }
     return lost.length > 0
   }
 
