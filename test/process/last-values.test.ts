@@ -94,13 +94,13 @@ test('a full quota refuses only the values that do not fit, and the doctor warns
     )
   const sensorsFrom = (first: number, length: number) => Array.from({ length }, (_, i) => `sensor:${first + i}`)
   t.notMatch(await examine(), /quota/)
-  t.strictSame(new Set(await publishAll(sensorsFrom(0, 300))), new Set(['ok']))
+  t.strictSame(new Set(await publishAll(sensorsFrom(0, 320))), new Set(['ok']))
   t.match(await examine(), /"warning"[^}]*uses 8\d% of its quota for last values/)
   t.match(
     await (await fetch(`${member.url}/metrics`)).text(),
     /^carillon_quota_usage_ratio\{quota="last_values"\} 0\.8/m,
   )
-  await publishAll(sensorsFrom(300, 100))
+  await publishAll(sensorsFrom(320, 100))
 
   // There are enough messages for two batches in flight. The first message is sent alone.
   const isValue = (n: number): boolean => [0, 5, 6, 1500, 2199].includes(n)

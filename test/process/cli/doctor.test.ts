@@ -38,7 +38,7 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   const node = await startNode(t, { name: 'a', secret })
   const healthy = await run(['doctor', '--server', node.url])
   t.match(healthy, { code: 0, stderr: '' })
-  t.match(healthy.stdout, /^ok .*\nok +Version \d\S+ is running on a\.\nwarning .*only one.*\nok .*SSE/)
+  t.match(healthy.stdout, /^ok .*\nok +Version \d\S+ is running on a\.\nok +Capacity.*\nwarning .*only one.*\nok .*SSE/)
 
   const report: DoctorReport = JSON.parse(await (await fetch(`${node.url}/cluster`)).text())
   const [member] = report.members
@@ -98,9 +98,9 @@ test('the doctor sees all nodes through one admin port, with or without a token'
   await agreed([first, second, third].filter((node) => node !== undefined))
   const doctor = (env: NodeJS.ProcessEnv) => run(['doctor', '--server', `http://${options.adminListen}`], '', env)
   const anonymous = await doctor({})
-  t.match(anonymous, { code: 0, stdout: /^ok .*\nok +Version .* on node-1, node-2, node-3\.\n$/ })
+  t.match(anonymous, { code: 0, stdout: /^ok .*\nok +Version .* on node-1, node-2, node-3\.\nok +Capacity.*\n$/ })
   const admin = await doctor({ CARILLON_TOKEN: key('admins') })
-  t.match(admin, { code: 0, stdout: /^ok .*3.*\nok +Version .* node-1, node-2, node-3\.\n$/ })
+  t.match(admin, { code: 0, stdout: /^ok .*3.*\nok +Version .* node-1, node-2, node-3\.\nok +Capacity.*\n$/ })
   const user = await doctor({ CARILLON_TOKEN: await mint({ subscribe: ['*'] }) })
   t.equal(user.stdout, anonymous.stdout)
 })

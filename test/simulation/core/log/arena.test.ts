@@ -1,5 +1,5 @@
 import { test } from 'tap'
-import { longMost } from '../../../../src/core/log/arena.js'
+import { freeUnusedMemory, longMost } from '../../../../src/core/log/arena.js'
 import { OriginLog, RecordStore, type Slab } from '../../../../src/core/log/record-store.js'
 import { compare } from '../../../support/compare.js'
 import { fc } from '../../../support/seed.js'
@@ -39,6 +39,7 @@ class Store {
   /** The end of a step. */
   forget(): void {
     this.#slabs.endStep()
+    freeUnusedMemory()
   }
 }
 
