@@ -25,6 +25,8 @@ export class StateFile {
   #content: Buffer | undefined
   #running: Promise<unknown> = Promise.resolve()
   /** The save that starts when the running one has ended. All callers share it, as in a group commit. */
+  /** True once a stopping node has found that its file may still hold purged values. */
+  #mustRewrite = false
   #queued: Promise<boolean> | undefined
   #timer: NodeJS.Timeout | undefined
   #unlock: (() => Promise<void>) | undefined
@@ -103,9 +105,16 @@ export class StateFile {
   async close(isIntact: boolean): Promise<void> {
     clearInterval(this.#timer)
     if (isIntact) await this.#save()
+    if (isIntact && this.#journal?.mayHoldPurged) await this.#rewrite()
     this.#journal = undefined
     await this.#running
     await this.#unlock?.()
+  }
+
+  /** Rewrites the whole file in one save, after the saves that are running or queued. */
+  #rewrite(): Promise<boolean> {
+    this.#mustRewrite = true
+    return this.#save()
   }
 
   /**
@@ -129,6 +138,7 @@ export class StateFile {
     if (!journal) return false
     try {
       await this.#lock()
+      if (this.#mustRewrite) journal.reset()
       const operations = journal.save()
       let step = operations.next()
       while (!step.done) {

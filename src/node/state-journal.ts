@@ -139,6 +139,11 @@ export class StateJournal<Result> {
     return true
   }
 
+  /** True from a purge until the file has been rewritten. A rewrite in progress may be the one for a purge. */
+  get mayHoldPurged(): boolean {
+    return this.state.purgeVersion !== this.#rewritten.purgeVersion || this.isRewriting
+  }
+
   /** True if the file may still hold purged values, and the previous rewrite is long enough ago to start another. */
   get #mustDropPurged(): boolean {
     const { clockMs, purgeVersion } = this.#rewritten

@@ -8,6 +8,7 @@ import { purgeLimits } from '../../../src/core/channels/purges.js'
 import { observerLagSetting } from '../../../src/core/mesh/absent-observers.js'
 import { signToken, type TokenClaims } from '../../../src/index.js'
 import { run } from '../../support/cli.js'
+import { scratchFolder } from '../../support/scratch-folder.js'
 import { TcpProxy } from '../../support/tcp-proxy.js'
 import { embed, secret, startNode, startNodes } from '../../support/test-nodes.js'
 import { unhurried } from '../../support/unhurried.js'
@@ -116,4 +117,16 @@ test('a purge and a revocation name an observer that has lost its link, but not 
   t.strictSame(await bus.revoke('eve'), result)
   t.ok(lost.ready, 'it still serves')
   t.notMatch(`${lost.status().warnings}`, /max-observer-lag/, 'its limit may differ from that of the members')
+})
+
+test('a node that stops just after a purge leaves no purged value in its state file', async (t) => {
+  const stateFile = join(scratchFolder(), 'state')
+  const node = await startNode(t, { stateFile, channelRetention: ['*=newest:1d'] })
+  const bus = await clientOf(t, node)
+  await bus.publish('a', { text: 'purged value' })
+  await bus.publish('b', { text: 'other value' })
+  await until('the values are saved', () => node.stateFile?.flush())
+  await bus.purge({ channels: 'a' })
+  await node.close()
+  t.strictSame(readFileSync(stateFile, 'latin1').match(/\w+ value/g), ['other value'])
 })
