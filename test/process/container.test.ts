@@ -1,16 +1,19 @@
 // What a node does with the memory limit of its container. `test/soak/container.test.ts` checks the peak memory.
-import type { Socket } from 'node:net'
+import { once } from 'node:events'
+import { connect, type Socket } from 'node:net'
 import { test } from 'tap'
 import { createNode } from '../../src/index.js'
 import type { NodeStatus } from '../../src/node/node.js'
 import { processBytesMin, workerCount } from '../../src/node/workers.js'
+import { missing } from '../../src/shared/missing.js'
 import { Cli } from '../support/cli.js'
 import { compare } from '../support/compare.js'
 import { ContainerNode, containerEnv, inLanes } from '../support/container-node.js'
 import { freePort, host } from '../support/free-port.js'
 import { startProcess } from '../support/node-processes.js'
+import { frame } from '../support/raw-socket.js'
 import { ask, expectStatus } from '../support/request.js'
-import { secret } from '../support/test-nodes.js'
+import { secret, startNode } from '../support/test-nodes.js'
 import { until } from '../support/until.js'
 
 const mib = 2 ** 20
@@ -86,6 +89,24 @@ test('messages yield to users with a gap, but not to one heavy user or to anonym
   t.equal(users.filter((socket) => socket?.destroyed === false).length, 100)
 })
 
+test('a large broadcast over TLS that waits behind other writes is not copied for each subscriber', async (t) => {
+  const node = await ContainerNode.start(t, { mib: 1024, hasTls: true, nodeOptions: '--max-old-space-size=80' })
+  const text = 'x'.repeat(900_000)
+  const users: Socket[] = []
+  await inLanes(150, 4, async (n) => {
+    const socket = (await node.subscribe(`${n}`, ['0'])) ?? missing()
+    users.push(socket)
+    for (const subscription of [1, 2])
+      socket.write(frame(1, JSON.stringify({ type: 'subscribe', subscription, channels: [`${subscription}`] })))
+  })
+  await until('all have subscribed', async () => (await node.status()).gauges['subscriptions'] === 3 * users.length)
+
+  const messages = [{}, {}, { text }].map((message, n) => ({ channel: `${n}`, message }))
+  await expectStatus(node.post('backend', 'publish', { messages }))
+  await until('all have read it', () => users.every((socket) => socket.destroyed || socket.bytesRead > text.length))
+  t.equal(users.filter((socket) => socket.destroyed).length, 0)
+})
+
 test('stalled heads count with their size', async (t) => {
   const limits = { http: { ...patient, connectionReserveBytes: mib } }
   const node = await ContainerNode.start(t, { mib: 1024, hasTls: false, limits })
@@ -104,4 +125,18 @@ test('a node that is full of users refuses new connections, and serves the open 
   t.equal((await publish()).status, 200)
   ann?.destroy()
   await until('there is room again', () => node.subscribe('bo', ['a']))
+})
+
+test('without access control, a node that is full of users also refuses new connections', async (t) => {
+  const node = await startNode(t, { limits: { http: { maxUserConnections: 2 } } })
+  const statuses: number[] = []
+  for (let n = 0; n < 3; n++) {
+    const socket = connect(node.http.port, host)
+    t.teardown(() => void socket.destroy())
+    const body = JSON.stringify({ channels: ['a'], timeout: 0 })
+    const headers = `Host: ${host}\r\nContent-Type: application/json\r\nContent-Length: ${body.length}`
+    socket.write(`POST /main/bus/poll HTTP/1.1\r\n${headers}\r\n\r\n${body}`)
+    statuses.push(Number(String(await once(socket, 'data')).split(' ')[1]))
+  }
+  t.strictSame(statuses, [200, 200, 503])
 })

@@ -548,7 +548,9 @@ export class Connections {
   open(socket: Socket, address: string, createProtocol: (connection: Connection) => ConnectionHandler): Connection {
     const { error, end, drain, close } = this.#listeners
     const connection = new Connection(socket, address, this, createProtocol)
-    connection.allocation = this.memory.allocate(connection)
+    // The health port shares the memory of the client port, but never has TLS.
+    const socketBytes = 'encrypted' in socket ? this.memory.costs.anonymous : connectionCosts.plain
+    connection.allocation = this.memory.allocate(connection, socketBytes)
     this.#all.set(socket, connection)
     socket.on('error', error).on('end', end).on('drain', drain).on('close', close)
     readFrom(socket, connection)

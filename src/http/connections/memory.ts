@@ -110,9 +110,13 @@ export class ConnectionMemory {
     process.nextTick(() => this.#reclaim())
   }
 
-  /** Records that a user has authenticated on a connection. A proxy's connection changes its user with each request. */
+  /**
+   * Records that a user has authenticated on a connection. A proxy's connection changes its user with each request.
+   * While no further user connection fits, a new connection stays in the reserve, and `Connection.limit` refuses it.
+   */
   assign(allocation: Allocation, user: string): void {
     if (allocation.user === user || !this.#allocations.has(allocation)) return
+    if (allocation.user === undefined && this.userCapacity <= 0) return
     this.#countUser(allocation.user, -1)
     allocation.user = user
     this.#countUser(user, 1)

@@ -3,6 +3,8 @@ import { once } from 'node:events'
 import { connect } from 'node:net'
 import { type Test, test } from 'tap'
 import { anonymousAccount } from '../../../src/http/connections/charges.js'
+import { connectionCosts } from '../../../src/http/connections/memory.js'
+import { Authority } from '../../support/certificates.js'
 import { freePort } from '../../support/free-port.js'
 import { testDefaults } from '../../support/limits.js'
 import { startNode } from '../../support/test-nodes.js'
@@ -41,4 +43,12 @@ test('both ports count against one connection limit, beyond which a probe still 
   const { memory } = node.http.server.connections
   t.strictSame([memory.bytes > 0, memory.userBytes], [true, 0], 'their memory counts as that of anonymous clients')
   for (const each of [port, node.http.port]) t.match(await probe(t, each, hostile), /^HTTP.1.1 200.*Connection: close/s)
+})
+
+test('a connection to the health port counts as plain TCP, also if the client port has TLS', async (t) => {
+  const port = await freePort()
+  const { cert, key } = new Authority(t.testdir(), 'ca').issue('node')
+  const node = await startNode(t, { healthListen: `127.0.0.1:${port}`, tlsCert: cert, tlsKey: key })
+  await probe(t, port, hostile)
+  t.equal(node.http.server.connections.memory.bytes, connectionCosts.plain)
 })
