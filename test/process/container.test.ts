@@ -140,3 +140,20 @@ test('without access control, a node that is full of users also refuses new conn
   }
   t.strictSame(statuses, [200, 200, 503])
 })
+
+test('a paused socket counts with what it has really read ahead', async (t) => {
+  const node = await startNode(t, { standardSockets: true })
+  const { connections } = node.http.server
+  const socket = connect(node.http.port, host).on('error', () => {})
+  t.teardown(() => void socket.destroy())
+  const connection = await until('it is accepted', () => [...connections][0])
+  connection.pause()
+
+  socket.write('x'.repeat(5000))
+  await until('the socket is paused', () => connection.socket.isPaused())
+  t.equal(connection.allocation?.inputBytes, 5000, 'or a short delay would close the connections of hundreds of users')
+  socket.write('x'.repeat(1000))
+  await until('it has read ahead', () => connection.socket.readableLength === 1000)
+  t.equal(connection.allocation?.inputBytes, 7000)
+  connection.destroy()
+})

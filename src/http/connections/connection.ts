@@ -4,6 +4,7 @@
 // or WebSocket) one request or frame at a time, and applies backpressure in both directions. So a client can make the
 // node buffer little more than one read, and cannot block the event loop while other clients wait.
 import type { Socket } from 'node:net'
+import { Readable } from 'node:stream'
 import { type Output, plain } from '../../runtime/rope.js'
 import { BufferedSocket, readFrom } from '../../runtime/socket-internals.js'
 import type { Sheddable, WorkQueue } from '../../runtime/work-queue.js'
@@ -136,8 +137,23 @@ export class Connection implements Sheddable {
     })
     // A throttled client that sends one byte at a time must not make the node read thousands of times while it waits.
     const keepsSendingWhileThrottled = held !== undefined && this.#isThrottled
-    if (this.#heldBytes >= heldMax || keepsSendingWhileThrottled) this.socket.pause()
+    if (this.#heldBytes >= heldMax || keepsSendingWhileThrottled) this.#pauseSocket()
     this.#countInput()
+  }
+
+  /**
+   * Pauses the socket. Unless it uses the shared read buffer, Node.js still reads ahead until the stream's buffer is
+   * full. No event reports that input, so it is counted when it is pushed into the stream.
+   */
+  #pauseSocket(): void {
+    const { socket } = this
+    socket.pause()
+    if (socket instanceof BufferedSocket) return
+    socket.push = (chunk, encoding) => {
+      const hasRoom = Readable.prototype.push.call(socket, chunk, encoding)
+      this.#countInput()
+      return hasRoom
+    }
   }
 
   /** Records the memory of the input that waits in the connection, in its handler and in its socket. */
@@ -148,8 +164,8 @@ export class Connection implements Sheddable {
     // A user's request head is charged with its subscription, so only what exceeds the largest head counts here.
     const headBytes = allocation.user === undefined ? 0 : this.all.options.maxHeaderBytes
     bytes += Math.max(0, this.#heapBytes - headBytes)
-    const readsAhead = this.hasInput && !(socket instanceof BufferedSocket) && socket.isPaused()
-    if (readsAhead) bytes += connectionCosts.readAhead
+    // A TLS socket holds what it has read ahead twice: encrypted and decrypted.
+    bytes += 2 * socket.readableLength
     this.all.memory.resize(allocation, allocation.socketBytes, bytes)
   }
 

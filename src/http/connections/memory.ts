@@ -20,8 +20,6 @@ export const connectionCosts = {
   anonymousTls: 160 * kib,
   /** Added while node:http parses a request. */
   parser: 16 * kib,
-  /** Added while a socket is paused, unless it uses the shared read buffer. Node.js then reads ahead by this much. */
-  readAhead: 128 * kib,
 } as const
 
 /** How many connections of one user count as user connections. That is enough for several tabs on several devices. */
