@@ -44,7 +44,7 @@ export interface PortContext {
   readonly cors: Cors
   readonly trustedProxies: TrustedProxies
   readonly publishRate: PublishRate
-  readonly connections: Pick<Connections, 'isClosing' | 'isBacklogged' | 'unsent'>
+  readonly connections: Pick<Connections, 'isClosing' | 'isBacklogged' | 'unsent' | 'unsentCopyBytes'>
   readonly inbound: Inbound
   readonly responses: Responses
   readonly writeBatch: WriteBatch

@@ -10,7 +10,7 @@ import { JsonReader } from '../json/reader.js'
 import { type Output, plain } from '../runtime/rope.js'
 import type { Sheddable } from '../runtime/work-queue.js'
 import type { PendingWrite } from '../runtime/write-batch.js'
-import { NodeError } from '../shared/errors.js'
+import { type Limit, NodeError } from '../shared/errors.js'
 import { anonymous, type Identity, type Permission } from './access/authenticator.js'
 import { type Authorized, BaseRequest, type PortContext, type PublishCommand } from './base-request.js'
 import { RequestBody } from './connections/body.js'
@@ -186,7 +186,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
       this.tenant = tenant
 
       // A connection above a limit may still use the routes of the node itself, such as health checks.
-      if (limit && tenant !== '') throw new NodeError('overloaded', 'too many connections', { limit })
+      const isOverLimit = limit !== undefined && tenant !== ''
+      if (isOverLimit && limit !== 'connection_memory') throw tooManyConnections(limit)
       if (!hasCapacity) this.refuse(requestMemoryFull)
       else if (this.priority === 'shed') this.shed()
       else if (this.expiry) this.refuse(this.expiry)
@@ -195,6 +196,8 @@ export class HttpRequest extends BaseRequest implements PendingWrite, Sheddable 
 
       // Authenticate before the body is checked, so that errors about the body reveal nothing to anonymous clients.
       if (route.permission) this.#admit(route.permission, target, previousIdentity)
+      // A node that is full of users still serves API keys, so that the backend can reach those users.
+      if (isOverLimit && !this.identity.isServer) throw tooManyConnections(limit)
       this.assignConnection()
 
       const bodyLimit = this.#bodyLimit
@@ -592,6 +595,8 @@ const checkPayload = ({ headers, length }: RequestHead, maxBytes: number): void 
   if (Number.isFinite(length) && length > maxBytes)
     throw new NodeError('too_large', `the body is larger than ${maxBytes} bytes`)
 }
+
+const tooManyConnections = (limit: Limit): NodeError => new NodeError('overloaded', 'too many connections', { limit })
 
 /**
  * Returns by how many bytes the request line and headers exceed 2 KiB. Only this excess counts against the memory quota

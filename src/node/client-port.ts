@@ -138,7 +138,11 @@ export class ClientPort {
   /** Returns the memory that the client port holds. */
   measureMemory(): PortMemory {
     const { connections, context } = this.server
-    return { userBytes: connections.memory.userBytes, transitBytes: context.inbound.bytes + connections.unsent.used }
+    // `unsent` can exceed its limit, because it counts the shared buffer of a broadcast once for each subscriber.
+    return {
+      userBytes: connections.memory.userBytes,
+      transitBytes: context.inbound.bytes + Math.min(connections.unsent.used, context.options.outboundTotalBytes),
+    }
   }
 
   /** Returns the counters of the port, of its push connections and of the authenticator, for the node's status. */

@@ -27,6 +27,11 @@ export class Rope {
     this.length = parts.reduce((length, part) => length + part.length, 0)
   }
 
+  /** True once the buffer exists, so that sending the body to a further socket takes no more memory. */
+  get isBuilt(): boolean {
+    return this.#whole !== undefined
+  }
+
   /** Returns the whole body as one buffer, which is built at the first call. */
   whole(): Buffer {
     if (this.#whole) return this.#whole

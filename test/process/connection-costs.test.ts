@@ -19,7 +19,7 @@ const subscribe: Open = (node, n) => node.subscribe(`${n}`, [`user:${n}`])
 const largeText = 'x'.repeat(200_000)
 
 const receiveLargeMessage: Open = async (node, n) => {
-  const socket = await node.subscribe(`${n}`, ['large'], 'earliest')
+  const socket = await node.subscribe(`${n}`, ['large'], { from: 'earliest' })
   await until('the message has arrived', () => Number(socket?.bytesRead) > largeText.length)
 }
 

@@ -8,7 +8,7 @@ import { processBytesMin, workerCount } from '../../src/node/workers.js'
 import { missing } from '../../src/shared/missing.js'
 import { Cli } from '../support/cli.js'
 import { compare } from '../support/compare.js'
-import { ContainerNode, containerEnv, inLanes } from '../support/container-node.js'
+import { apiKey, ContainerNode, containerEnv, inLanes } from '../support/container-node.js'
 import { freePort, host } from '../support/free-port.js'
 import { startProcess } from '../support/node-processes.js'
 import { frame } from '../support/raw-socket.js'
@@ -123,6 +123,7 @@ test('a node that is full of users refuses new connections, and serves the open 
   t.equal(await node.subscribe('bo', ['a']), undefined)
   t.equal((await node.status()).counters['limit_connection_memory'], 1)
   t.equal((await publish()).status, 200)
+  t.equal((await node.process.tryPublish(apiKey)).status, 200, 'an API key may still connect')
   ann?.destroy()
   await until('there is room again', () => node.subscribe('bo', ['a']))
 })
@@ -156,4 +157,17 @@ test('a paused socket counts with what it has really read ahead', async (t) => {
   await until('it has read ahead', () => connection.socket.readableLength === 1000)
   t.equal(connection.allocation?.inputBytes, 7000)
   connection.destroy()
+})
+
+test('a large broadcast whose frames all differ reaches everybody, without a copy for each at one time', async (t) => {
+  const limits = { http: { slowMs: 600_000 } }
+  const node = await ContainerNode.start(t, { mib: 1024, hasTls: true, limits })
+  const users: (Socket | undefined)[] = []
+  await inLanes(400, 8, async (n) => users.push(await node.subscribe(`${n}`, ['all'], { subscription: n })))
+  const before = node.peakMib
+  const text = 'x'.repeat(1_000_000)
+  await expectStatus(node.post('backend', 'publish', { channel: 'all', message: { text } }))
+  await until('all have the message', () => users.every((socket) => Number(socket?.bytesRead) > text.length))
+  t.comment(`${node.peakMib - before} MiB`)
+  compare(t, node.peakMib - before, '<', 300)
 })

@@ -36,6 +36,7 @@ interface Setup {
 }
 
 const secret = 'a secret for tokens that only the tests know'
+export const apiKey = 'an-api-key-that-only-the-tests-know'
 const tokenOf = (sub: string): string => sign({ sub, subscribe: '*', publish: '*', exp: 4e9 }, Buffer.from(secret), {})
 
 /** Resolves when the socket has emitted this event, or has closed. */
@@ -72,7 +73,12 @@ export class ContainerNode {
     const authority = hasTls ? new Authority(t.testdir(), 'ca') : undefined
     const files = authority?.issue('node')
     const tlsFlags = files ? ['--tls-cert', files.cert, '--tls-key', files.key] : []
-    const env = { ...containerEnv(mib, nodeOptions), ...limitsEnv(limits), CARILLON_JWT_SECRET: secret }
+    const env = {
+      ...containerEnv(mib, nodeOptions),
+      ...limitsEnv(limits),
+      CARILLON_JWT_SECRET: secret,
+      CARILLON_API_KEY: apiKey,
+    }
     const started = await startProcess(t, ['--auth', 'jwt', ...tlsFlags, ...flags], env)
     await until('the node is ready', () => started.joined(1))
 
@@ -145,7 +151,11 @@ export class ContainerNode {
   }
 
   /** Subscribes over a new WebSocket. Resolves with the socket, or with undefined if the node refuses. */
-  async subscribe(user: string, channels: readonly string[], from = 'now'): Promise<Socket | undefined> {
+  async subscribe(
+    user: string,
+    channels: readonly string[],
+    { from = 'now', subscription = 0 } = {},
+  ): Promise<Socket | undefined> {
     const head = [
       'GET /main/bus/socket HTTP/1.1',
       `Host: ${host}`,
@@ -158,7 +168,7 @@ export class ContainerNode {
     const socket = await this.send(`${head.join('\r\n')}\r\n\r\n`)
     if (socket.destroyed) return undefined
     return await new Promise((resolve) => {
-      const request = JSON.stringify({ type: 'subscribe', subscription: 0, channels, from })
+      const request = JSON.stringify({ type: 'subscribe', subscription, channels, from })
       socket.once('close', () => resolve(undefined))
       socket.on('data', (text: string) => {
         if (text.includes('"error"')) socket.destroy()

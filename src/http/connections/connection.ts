@@ -91,6 +91,8 @@ export class Connection implements Sheddable {
   #isInputEnded = false
   #isScheduled = false
   #unsent: { readonly principal: string; readonly bytes: number } | undefined
+  /** This connection's part of `Connections.unsentCopyBytes`. */
+  #copyBytes = 0
   #heapBytes = 0
   /** The deadline by which the client must have read the pending response. Undefined if no response is pending. */
   #readByMs: number | undefined
@@ -341,9 +343,13 @@ export class Connection implements Sheddable {
 
   /**
    * Records how many bytes of output this connection's client has not read yet. They count against the limit on unread
-   * responses.
+   * responses. `newCopyBytes` is the size of the buffer that was built for the latest write, if any.
    */
-  countUnsent(bytes: number): void {
+  countUnsent(bytes: number, newCopyBytes = 0): void {
+    const change = bytes > 0 ? newCopyBytes : -this.#copyBytes
+    this.#copyBytes += change
+    this.all.unsentCopyBytes += change
+
     const { principal } = this.charges
     if (this.#unsent) this.all.unsent.add(this.#unsent.principal, -this.#unsent.bytes)
     this.#unsent = bytes > 0 ? { principal, bytes } : undefined
@@ -452,7 +458,7 @@ const addressShare = 0.8
  * A client with at most this many bytes of unread responses is never throttled or disconnected for exceeding its share
  * of the memory.
  */
-const smallUnsentBytes = 2 ** 14
+export const smallUnsentBytes = 2 ** 14
 
 const ignore = (): void => {}
 
@@ -460,6 +466,8 @@ const ignore = (): void => {}
 export class Connections {
   /** The bytes of responses that clients have not read yet, by client. */
   readonly unsent: SharedLimit
+  /** The memory of the unread deliveries to push connections. A buffer that many subscribers share counts once. */
+  unsentCopyBytes = 0
   /** True once the server has begun to close, and accepts no further connections. */
   isClosing = false
   readonly requestMemory: Quota<Charges>

@@ -50,8 +50,11 @@ export interface Allocation {
 interface Candidate {
   readonly allocation: Allocation
   readonly bytes: number
-  /** How much of the reserve its client uses with this connection and all newer ones. */
-  readonly clientBytes: number
+  /**
+   * What its client holds with this connection and all newer ones: bytes for a user, and connections for an address. In
+   * bytes, a new client that is sending its token would outweigh an idle one, and be closed first.
+   */
+  readonly weight: number
 }
 
 export class ConnectionMemory {
@@ -174,9 +177,10 @@ export class ConnectionMemory {
       client.count++
       const bytes = isUserConnection(user, client.count) ? inputBytes : socketBytes + inputBytes
       client.bytes += bytes
-      if (bytes > 0) candidates.push({ allocation, bytes, clientBytes: client.bytes })
+      const weight = user === undefined ? client.count : client.bytes
+      if (bytes > 0) candidates.push({ allocation, bytes, weight })
     }
-    return candidates.sort((a, b) => a.clientBytes - b.clientBytes)
+    return candidates.sort((a, b) => a.weight - b.weight)
   }
 }
 

@@ -1,11 +1,13 @@
 // All push connections of a port and their subscriptions: their quota, and the periodic check that sends heartbeats and
 // ends the clients that read too slowly or have lost access.
+
+import type { Delivery } from '../../core/step.js'
 import { sliceFairly } from '../../runtime/fair-slices.js'
 import { displaced, NodeError, shareHint } from '../../shared/errors.js'
 import { Quota } from '../../shared/quota.js'
 import type { Identity } from '../access/authenticator.js'
 import type { PortContext } from '../base-request.js'
-import { readingMs } from '../connections/connection.js'
+import { readingMs, smallUnsentBytes } from '../connections/connection.js'
 import { createErrorResponse, toErrorResponse } from '../errors.js'
 import type { HttpOptions } from '../limits.js'
 import { isUnready, type NodeHandle } from '../node-handle.js'
@@ -63,7 +65,7 @@ export class PushRegistry {
   readonly #resuming = new Set<PushSubscription>()
   /**
    * The subscriptions that must wait before they fetch more stored messages, because their user or IP address has too
-   * much unread data on its connections.
+   * much unread data on its connections, or because the memory for unread deliveries is full.
    */
   readonly #postponed = new Set<PushSubscription>()
   /**
@@ -191,6 +193,19 @@ export class PushRegistry {
   isBacklogged(client: { readonly request: HttpRequest }): boolean {
     const { connections } = this.context
     return connections.unsent.used > 0 && connections.isBacklogged(client.request.principal)
+  }
+
+  /**
+   * Makes a large delivery wait until the next periodic check, and returns true, if the memory for unread deliveries is
+   * full. Subscribers with different subscription numbers get different frames, so one broadcast could otherwise take a
+   * buffer for each of them. Small deliveries never wait, so that slow readers cannot stall the other clients.
+   */
+  postponeIfFull(subscription: PushSubscription, { messages }: Delivery): boolean {
+    if (this.context.connections.unsentCopyBytes < this.options.outboundTotalBytes) return false
+    const bytes = messages.reduce((sum, { head, tail }) => sum + head.length + tail.length, 0)
+    if (bytes <= smallUnsentBytes) return false
+    this.#postponed.add(subscription)
+    return true
   }
 
   /**

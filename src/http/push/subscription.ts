@@ -57,6 +57,7 @@ export interface SubscriptionScheduler {
   readonly options: HttpOptions
   readonly nowMs: number
   isBacklogged(subscription: PushSubscription): boolean
+  postponeIfFull(subscription: PushSubscription, delivery: Delivery): boolean
   resumeSoon(subscription: PushSubscription): void
 }
 
@@ -230,8 +231,13 @@ export class PushSubscription implements ResultHandler {
         this.#scheduler.resumeSoon(this)
         break
       case 'page':
-        this.#takePage(effect.delivery)
-        this.#scheduler.resumeSoon(this)
+        if (this.#scheduler.postponeIfFull(this, effect.delivery)) {
+          this.#tellStarted()
+          this.#flow = 'blocked'
+        } else {
+          this.#takePage(effect.delivery)
+          this.#scheduler.resumeSoon(this)
+        }
         break
       case 'push':
         if (this.socket.writableNeedDrain) {
@@ -239,6 +245,8 @@ export class PushSubscription implements ResultHandler {
         } else if (this.#scheduler.isBacklogged(this)) {
           this.#skip(effect.delivery)
           this.#scheduler.resumeSoon(this)
+        } else if (this.#scheduler.postponeIfFull(this, effect.delivery)) {
+          this.#flow = 'blocked'
         } else if (this.#flow !== 'blocked') {
           this.#deliver(effect.delivery)
         }
@@ -384,7 +392,8 @@ export class PushSubscription implements ResultHandler {
     const { socket } = this
     if (this.isClosed) return
     this.writtenMs = this.#scheduler.nowMs
+    const copyBytes = typeof body === 'string' || body.isBuilt ? 0 : body.length
     if (body.length > 0) socket.write(plain(body), 'latin1')
-    if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength)
+    if (socket.writableNeedDrain) this.request.connection.countUnsent(socket.writableLength, copyBytes)
   }
 }

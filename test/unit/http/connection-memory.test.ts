@@ -33,8 +33,9 @@ test('the heaviest address loses its oldest connections, and users keep theirs',
 })
 
 test('among equal addresses the oldest connections are closed, so a flood cannot lock out new clients', async (t) => {
-  const { open, evicted } = setUp()
-  for (let n = 0; n < 17; n++) open(1, `${n}`)
+  const { memory, open, evicted } = setUp()
+  for (let n = 0; n < 15; n++) open(1, `${n}`)
+  for (const each of open(1, 'new')) memory.resize(each, plain, 500)
   await nextTurn()
   t.strictSame(evicted, ['0 0', '1 0', '2 0'])
 })
