@@ -64,11 +64,17 @@ export const wordsFor = (server: string, error: unknown): string => {
   return description
 }
 
+/** True if an established connection has failed. It can do so with the code of a failed connect, such as EHOSTUNREACH. */
+const wasConnected = (error: unknown): boolean => {
+  const { syscall } = (causeOf(error) ?? {}) as { syscall?: string }
+  return syscall === 'read' || syscall === 'write'
+}
+
 /**
  * Converts an error of `fetch`, `ws` or a socket to a `Failure`. Unlike browsers, Node.js reports why a connection has
  * failed.
  */
 export const describeNetworkError = (url: string, error: unknown): Failure => ({
   reason: wordsFor(url, error),
-  inDoubt: !notSent.has(codeOf(error)),
+  inDoubt: wasConnected(error) || !notSent.has(codeOf(error)),
 })

@@ -1,4 +1,5 @@
 // If no attempt can have reached a node, the error says that nothing was stored.
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
 import { type AddressInfo, createServer, type Socket } from 'node:net'
 import { test } from 'tap'
@@ -26,3 +27,26 @@ for (const fault of ['hangs', 'is reset'])
       await Promise.all(writes.map((write) => t.rejects(write, { name: 'UnreachableError' })))
     }
   })
+
+test('a write is in doubt if its host becomes unreachable after it was sent', async (t) => {
+  let clientSocket: Socket | undefined
+  const onSent = (message: unknown): void => {
+    clientSocket = (message as { socket: Socket }).socket
+  }
+  subscribe('undici:client:sendHeaders', onSent)
+  t.teardown(() => unsubscribe('undici:client:sendHeaders', onSent))
+
+  // Loopback never loses its route, so raise the error with which the kernel gives up an established connection.
+  const error = Object.assign(new Error('read EHOSTUNREACH'), { code: 'EHOSTUNREACH', syscall: 'read' })
+  const server = createServer((socket) => {
+    server.close()
+    socket.on('error', () => {}).once('data', () => clientSocket?.destroy(error))
+  })
+  await once(server.listen(0, host), 'listening')
+  const { port } = server.address() as AddressInfo
+  const bus = connect({ servers: [`http://${host}:${port}`], discover: false })
+  const rejected = t.rejects(bus.publish('a', {}), { name: 'UnknownOutcomeError' })
+  await once(server, 'close')
+  await bus.close()
+  await rejected
+})
