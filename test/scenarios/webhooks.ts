@@ -146,3 +146,40 @@ export const webhookRetryAfter = scenario('Retry-After is heeded up to a minute'
   const firstMs = cluster.requests[0]?.ms ?? 0
   return expect('seconds', `${cluster.requests.map(({ ms }) => (ms - firstMs) / 1000)}`, '0,20,80')
 })
+
+export const webhookLimitWithRetryAfter = scenario('a refused batch is still smaller after a long Retry-After', () => {
+  const { cluster, state, a } = start()
+  cluster.intercept = ({ body }) => (body.length > 8192 ? { status: 413, retryAfterMs: 60_000 } : undefined)
+  enterMany(a, 800)
+  cluster.pass(70)
+  return expect('users', state.names.length, 803)
+})
+
+export const webhookLongVersionFailover = scenario('a successor passes the longest version of a former sender', () => {
+  const { cluster, state, a } = start()
+  state.version = 'z'.repeat(webhookLimits.versionLength)
+  enter(a, 'di')
+  cluster.pass(8)
+  cluster.add('with an earlier clock', a, -100_000)
+  enter(a, 'ed')
+  cluster.pass(30)
+  return expect('users', cluster.users, 'ann bo cy di ed')
+})
+
+export const webhookLateAfterMigration = scenario('a late first batch of a former cluster changes no user', () => {
+  const former = start()
+  former.cluster.pass(60)
+  former.cluster.add('d', former.a)
+  former.cluster.pass(20)
+  former.cluster.add('e', former.a)
+  const late = holdNextBatch(former.cluster)
+
+  // The new cluster has lower positions.
+  const { cluster, state, a } = start()
+  state.version = former.state.version
+  enter(a, 'di')
+  cluster.pass(8)
+  const before = cluster.users
+  cluster.deliver(late)
+  return expect('users', before, 'ann bo cy di') ?? expect('users after the late batch', cluster.users, before)
+})

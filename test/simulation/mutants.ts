@@ -1516,7 +1516,7 @@ export const mutants = {
   },
   /** A stored version has a maximum length. */
   webhookVersionLength: {
-    edits: [['version.length <= webhookLimits.versionLength', 'true']],
+    edits: [['foreignPart.length <= webhookLimits.versionLength', 'true']],
     caughtBy: 'webhookIgnoresLongVersion',
   },
   /** A newly named version ends the backoff. */
@@ -1541,10 +1541,25 @@ export const mutants = {
     edits: [['if (digits === undefined) return `', 'if (true) return `']],
     caughtBy: 'webhookFormerSender',
   },
-  /** A term with a prefix sends its `reset` alone. */
+  /** A term sends its `reset` alone. */
   webhookLoneReset: {
-    edits: [["term.prefix !== '' && !term.isAccepted", 'false']],
-    caughtBy: 'webhookLateFirstBatch',
+    edits: [['!term.isAccepted', 'false']],
+    caughtBy: 'webhookLateAfterMigration',
+  },
+  /** The numbers that senders append do not count towards the length of a version. */
+  webhookOwnNumbers: {
+    edits: [['foreignPart.length', 'version.length']],
+    caughtBy: 'webhookLongVersionFailover',
+  },
+  /** The time of smaller batches begins after `Retry-After`. */
+  webhookSmallerAfterDelay: {
+    edits: [['this.#dueMs + smallerForMs', 'nowMs + smallerForMs']],
+    caughtBy: 'webhookLimitWithRetryAfter',
+  },
+  /** The first refusal reduces a batch to 8 KiB. */
+  webhookSmallerBytes: {
+    edits: [['Math.min(smallerBytes,', 'Math.min(Infinity,']],
+    caughtBy: 'webhookLimitWithRetryAfter',
   },
   /** A refused body is halved. */
   webhookSplit: {
@@ -1558,7 +1573,7 @@ export const mutants = {
   },
   /** Batches return to their full size. */
   webhookFullSize: {
-    edits: [['untilMs: nowMs + smallerForMs', 'untilMs: Infinity']],
+    edits: [['untilMs: this.#dueMs + smallerForMs', 'untilMs: Infinity']],
     caughtBy: 'webhookRefusedAlone',
   },
   /** `Retry-After` delays the next request. */

@@ -30,7 +30,7 @@ test('one node sends the state of all tenants once clients could reconnect, and 
   t.strictSame(state.events.sort(), ['offline bö', 'vacated feed:1'])
   t.strictSame(
     cluster.requests.map(({ from }) => from),
-    ['a', 'a'],
+    ['a', 'a', 'a'],
   )
   t.end()
 })

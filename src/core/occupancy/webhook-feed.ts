@@ -7,6 +7,7 @@ import type { OccupancyTracker } from './tracker.js'
 /**
  * The limits of webhook requests:
  * - `batchBytes`: the maximum size of a body. It is below the 100 kB that Express accepts by default.
+ * - `smallerBytes`: that maximum after the endpoint has refused a body. It is a common limit of firewalls.
  * - `smallerForMs`: how long bodies stay smaller after the endpoint has refused one. The refusal may have had another
  *   cause than the size, and needlessly small batches are slow.
  * - `intervalMs`: the pause after all changes have been sent. It saves requests, which cost money on serverless
@@ -14,10 +15,11 @@ import type { OccupancyTracker } from './tracker.js'
  * - `workPerTurn`: the maximum number of buckets and names that one call of `next` examines.
  * - `firstRetryMs`, `retryMaxMs`: the pause after a failed request, which doubles with each failure.
  * - `retryAfterMaxMs`: the longest `Retry-After` that is heeded in full.
- * - `versionLength`: the longest stored version that an endpoint may name.
+ * - `versionLength`: the longest stored version that an endpoint may name, without the numbers that senders append.
  */
 export const webhookLimits = {
   batchBytes: 65_536,
+  smallerBytes: 8192,
   smallerForMs: 30_000,
   intervalMs: 1000,
   workPerTurn: 5000,
@@ -133,7 +135,7 @@ export class WebhookFeed {
 
   /** Records the outcome of the last request. */
   settle({ status, retryAfterMs = 0, storedVersion = '' }: WebhookResponse, nowMs: number): void {
-    const { firstRetryMs, retryMaxMs, retryAfterMaxMs, smallerForMs } = webhookLimits
+    const { firstRetryMs, retryMaxMs, retryAfterMaxMs, smallerBytes, smallerForMs } = webhookLimits
     const term = this.#term
     this.#isPosting = false
     this.refusedBatch = undefined
@@ -146,8 +148,9 @@ export class WebhookFeed {
     this.#dueMs = Math.max(this.#dueMs, nowMs + Math.min(retryAfterMs, retryAfterMaxMs))
     if (term?.batch && bodyRefusals.has(status)) {
       if (term.batch.count > 1) {
-        // Try half the size. That is not a failure yet, so it needs no backoff.
-        this.#smaller = { bytes: Buffer.byteLength(term.batch.body) / 2, untilMs: nowMs + smallerForMs }
+        // Try at most half the size. That is not a failure yet, so it needs no backoff.
+        const bytes = Math.min(smallerBytes, Buffer.byteLength(term.batch.body) / 2)
+        this.#smaller = { bytes, untilMs: this.#dueMs + smallerForMs }
         term.batch = undefined
         return
       }
@@ -165,7 +168,8 @@ export class WebhookFeed {
 
   /** Remembers the version that a 409 has named. The next term will pass it, so the backoff starts again. */
   #noteStoredVersion(version: string): void {
-    const isUsable = version !== '' && version.length <= webhookLimits.versionLength
+    const foreignPart = version.replace(/(-\d{16}){1,4}$/, '')
+    const isUsable = version !== '' && foreignPart.length <= webhookLimits.versionLength
     if (!isUsable || version === this.#storedVersion) return
     this.#storedVersion = version
     this.failures = 0
@@ -239,9 +243,9 @@ export class WebhookFeed {
 
   /** Returns the maximum total size of the events in the next batch. A batch always has room for one event. */
   #computeBytesMax(term: Term, nowMs: number): number {
-    // A term with a prefix may outrank a later sender that has not seen it. So its `reset` goes alone, because a late
-    // `reset` changes no user or channel. Once the endpoint has stored the prefix, every later sender must exceed it.
-    if (term.prefix !== '' && !term.isAccepted) return 0
+    // A term may outrank a later sender that has not seen it. So its `reset` goes alone, because a late `reset` changes
+    // no user or channel. Once the endpoint has stored its version, every later sender must exceed the whole term.
+    if (!term.isAccepted) return 0
     const bodyBytes = nowMs < this.#smaller.untilMs ? this.#smaller.bytes : webhookLimits.batchBytes
     return bodyBytes - envelopeBytes
   }
