@@ -369,7 +369,9 @@ export const markerOutlivesFormerRule = scenario(
   'a marker lasts as long as the value that it has purged, and no longer, although their rule is gone',
   () => {
     const { net, stale, start } = removeRule('20s')
-    const b = start('b', stale)
+    const restorer = start('r', stale)
+    const b = start('b')
+    net.kill(restorer)
     purge(b, ['v:1', 'u'])
     net.pass(3000)
     const fresh = fileOf(b)
@@ -383,6 +385,45 @@ export const markerOutlivesFormerRule = scenario(
     return expectAll([markers, 1], [values, 'v:2'], [c.engine.purgesOf('main')?.timeOf('main', 'v:1'), 0])
   },
 )
+
+export const fileRevealsFormerRule = scenario(
+  'a marker outlasts a value that no running node has seen, if a file holds another value of its former rule',
+  () => {
+    const { cluster, net, a } = begin('a', { channelRetention: ['v:*=newest:20s'] })
+    publish(a, 'v:1')
+    const early = fileOf(a)
+    net.pass(15_000)
+    publish(a, 'v:2', 'v:3')
+    const late = fileOf(a)
+    net.kill(a)
+    const b = startFrom(cluster, 'b', early, withoutRules)
+    awaitReady(cluster)
+    purge(b, ['v:2'])
+    net.pass(8000)
+    const c = startFrom(cluster, 'c', late, withoutRules)
+    awaitReady(cluster)
+    const values = valuesAt(b)
+    net.kill(c)
+    net.pass(20_000)
+    purge(b, ['u'])
+    net.pass(3000)
+    return expectAll([values, 'v:3'], [b.engine.purgesOf('main')?.count, 0])
+  },
+)
+
+export const sameRulesProlongNoMarker = scenario('a restart with the same rules prolongs no marker', () => {
+  const { cluster, net, a } = begin('a', { retentionMs: 1000 })
+  publish(a, 'v:1')
+  purge(a, ['extended'])
+  a.engine.channels[0]?.lastValues.extendMarker({ tenant: 'main', channel: 'extended' }, 0, a.now.wall + 3_600_000)
+  const file = fileOf(a)
+  net.kill(a)
+  const b = startFrom(cluster, 'b', file)
+  awaitReady(cluster)
+  purge(b, ['u'])
+  net.pass(3000)
+  return expectAll([b.engine.purgesOf('main')?.timeOf('main', 'u'), 0])
+})
 
 export const extendedMarkerSpreads = scenario(
   'a member that finds a purged value in its file extends the marker at all nodes, once',

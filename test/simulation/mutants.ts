@@ -1202,7 +1202,7 @@ export const mutants = {
   },
   /** A marker lasts as long as each value that it keeps from being restored. */
   markerOutlivesFiles: {
-    edits: [['!this.#applyPurge(value) && isWanted(value)', 'isWanted(value)']],
+    edits: [['this.#formerRule.untilMs)', '0)']],
     caughtBy: 'extendedMarkerSpreads',
   },
   /** A member replicates a marker that it has extended. */
@@ -1227,8 +1227,28 @@ export const mutants = {
   },
   /** Each node applies its own rules to a marker. */
   markerByOwnRules: {
-    edits: [['Math.ceil(marker.time / ticksPerMs) + lastsMs', '0']],
+    edits: [['purgedMs + lastsMs', '0']],
     caughtBy: 'markerFollowsLongestRule',
+  },
+  /** A marker lasts for the age of a former rule that a state file reveals. */
+  markerByFormerRule: {
+    edits: [['this.#formerRule.ageMs = ageMs', '']],
+    caughtBy: 'fileRevealsFormerRule',
+  },
+  /** That rule is forgotten when all its values have expired. */
+  formerRuleForgotten: {
+    edits: [['Math.ceil(clockMs) + ageMs', 'Infinity']],
+    caughtBy: 'fileRevealsFormerRule',
+  },
+  /** A rule that is still in force does not prolong the markers of other channels. */
+  currentRuleIsNotFormer: {
+    edits: [['Math.max(lastsMs, this.#formerRule.ageMs)', 'this.#formerRule.ageMs']],
+    caughtBy: 'sameRulesProlongNoMarker',
+  },
+  /** Nor does a marker that was extended. */
+  markerIsNoFormerRule: {
+    edits: [['if (isMarkerName(channel) || kindOf', 'if (kindOf']],
+    caughtBy: 'sameRulesProlongNoMarker',
   },
   /** The markers of a file apply before any of its values is restored. */
   fileMarkersFirst: {
@@ -1307,10 +1327,7 @@ export const mutants = {
   },
   /** A purged value is not restored from a file. */
   purgedNotRestored: {
-    edits: [
-      ['if (this.#purges.covering(tenant, channel, position.time)) return false', ''],
-      ['!this.#applyPurge(value) && isWanted(value)', 'isWanted(value)'],
-    ],
+    edits: [['if (this.#purges.covering(tenant, channel, position.time)) return false', '']],
     caughtBy: 'purgeOutlastsStaleFile',
   },
   /** A marker from a file gives other channels no gap. */

@@ -44,7 +44,7 @@ interface Purge {
   /** The nodes that have had its marker at any time. */
   readonly knownTo: Set<SimulatedNode>
   readonly startMs: number
-  /** The last values that the purging member served just before. They stay purged under any rules. */
+  /** The last values whose age the purging member could know. They stay purged under any rules. */
   readonly values: ReadonlySet<unknown>
   /** The nodes that have had this very marker and not only a later one, or have started with the file of such a node. */
   readonly witnesses: Set<SimulatedNode>
@@ -65,6 +65,8 @@ class PurgeRun {
   readonly #backups: Backup[] = [{ content: undefined, purges: [] }]
   readonly #changesRules: boolean
   readonly #withValueRule: Set<SimulatedNode>
+  /** The members that have started with a last value in their file. */
+  readonly #withSavedValue = new Set<SimulatedNode>()
   /** The retention with which members start from now on. */
   #rules: Partial<CoreOptions> = {}
   readonly #sent: Sent[] = []
@@ -179,6 +181,9 @@ class PurgeRun {
     const covered = channels.filter((name) => name.startsWith('v:') && matches(target, name))
     const served = node === this.#observer ? [] : covered.flatMap((name) => [...this.#read(node, name)])
     const values = new Set(served.filter((text) => this.#sent.some((each) => each.text === text && each.hasValueRule)))
+    const knowsAge = this.#withValueRule.has(node) || this.#withSavedValue.has(node)
+    for (const { text, channels } of knowsAge ? this.#sent : [])
+      if (channels.some((name) => covered.includes(name))) values.add(text)
     const time = purge(node, [target]) ? this.#timeOf(node, target) : Number.POSITIVE_INFINITY
     this.#purges.push({ target, turn: this.#turn, time, knownTo: new Set(), startMs, values, witnesses: new Set() })
     node.net.pass(marginMs)
@@ -226,6 +231,8 @@ class PurgeRun {
     if (own.channelRetention?.some((rule) => rule.startsWith('v:'))) this.#withValueRule.add(node)
     const { content, purges } = this.#pick(this.#backups)
     this.#attachFile(node, content)
+    if (this.#sent.some(({ text, hasValueRule }) => hasValueRule && content?.includes(text)))
+      this.#withSavedValue.add(node)
     for (const { witnesses } of purges) witnesses.add(node)
     this.#members[index] = node
     for (const [i, other] of this.#members.entries())
@@ -277,7 +284,7 @@ class PurgeRun {
 
   /**
    * The messages of a channel that were confirmed before a purge of which this node knows. If the rules change, a marker
-   * may expire before a last value that the purging member did not hold, because nobody could tell it that value's age.
+   * may expire before a last value whose age the purging member could not know from its rules, its file or its memory.
    */
   #purgedAt(node: SimulatedNode, channel: string): Sent[] {
     const mayOutliveMarker = ({ startMs }: Purge): boolean =>

@@ -55,6 +55,8 @@ export class LastValues {
   readonly #purges: Purges
   readonly #hasRules: boolean
   readonly #quota: Quota<never>
+  /** The longest age of a rule that has been shortened or removed, and when the last value of that rule expires. */
+  readonly #formerRule = { ageMs: 0, untilMs: 0 }
   readonly #reservations = new Set<Reservation>()
   /**
    * The last values that were copied out of dead nodes' logs, sorted by the positions of the original messages in the
@@ -195,8 +197,23 @@ export class LastValues {
     const marker = this.#purges.update(entry, count)
     if (count < 0) return
     const { lastsMs = 0 } = (entry.channelRef as Channel).retention
+    const purgedMs = Math.ceil(marker.time / ticksPerMs)
+    const formerUntilMs = Math.min(purgedMs + this.#formerRule.ageMs, this.#formerRule.untilMs)
     this.#purges.extended.delete(marker)
-    this.#extend(marker, Math.ceil(marker.time / ticksPerMs) + lastsMs, entry)
+    this.#extend(marker, Math.max(purgedMs + lastsMs, formerUntilMs), entry)
+  }
+
+  /**
+   * Makes all markers last for the age of a saved value, if the current rules give it a shorter age. Its rule may have
+   * been in force until `clockMs`, so a stopped node may hold other values of that rule, which this node never had.
+   */
+  noteFormerRule({ tenant, channel, lastValue }: ValueCopy, clockMs: number): void {
+    if (isMarkerName(channel) || kindOf(tenant) === 'revocations') return
+    const ageMs = lastValue.untilMs - Math.ceil(lastValue.original.time / ticksPerMs)
+    const { lastsMs = 0 } = this.#channels.rules.of(tenant, channel)
+    if (ageMs <= Math.max(lastsMs, this.#formerRule.ageMs)) return
+    this.#formerRule.ageMs = ageMs
+    this.#formerRule.untilMs = Math.ceil(clockMs) + ageMs
   }
 
   /**

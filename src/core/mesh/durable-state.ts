@@ -126,6 +126,7 @@ export class DurableState implements SavedState {
       // A purge applies before anything is restored, because the file holds the purged values until it is rewritten.
       const isMarker = isMarkerName(channel)
       if (isMarker) store.channels.purges.learn(value, lastValue.original.time)
+      store.channels.lastValues.noteFormerRule(value, saved.clockMs + Math.max(0, stoppedMs))
 
       // The value may have been deleted just after the last save. The cluster remembers a deletion only for `lastsMs`,
       // so after a longer stop, restoring the value could undo its deletion. Normally the value has expired by then,
@@ -175,8 +176,7 @@ export class DurableState implements SavedState {
     const clockMs = orderedLog.clockMs() - jumpMs
     const isWanted = (value: SavedValue): boolean =>
       value.lastValue.untilMs > clockMs && store.channels.lastValues.lacks(value, value.lastValue.original)
-    const slice = this.#pending.splice(-sliceValues)
-    const wanted = slice.filter((value) => !this.#applyPurge(value) && isWanted(value))
+    const wanted = this.#pending.splice(-sliceValues).filter(isWanted)
     this.#pending.push(...wanted)
 
     let bytes = 0
