@@ -122,6 +122,7 @@ const bundleExecutable = async () => {
 const withoutPresenceAndWatchers = {
   name: 'without-presence-and-watchers',
   setup(plugin) {
+    plugin.initialOptions.logOverride = { 'import-is-undefined': 'silent' }
     plugin.onLoad({ filter: /src[\\/]client[\\/](presence|occupancy)\.ts$/ }, () => ({ contents: '', loader: 'empty' }))
   },
 }
