@@ -225,8 +225,6 @@ export class Accounts {
       for (; i < entries.length; i++) {
         const entry = entries[i] as Entry
         if (!isAlike(entry)) break
-        // Keep one copy of the publisher's name for all its messages, instead of one for each request.
-        entry.publisher = account.publisher
         if (count > 0) messages.push(entry)
         else messages.remove(entry)
         bytes += entry.size
