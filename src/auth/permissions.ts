@@ -1,9 +1,11 @@
 // What a user token, an API key or a session permits: the channels to publish and subscribe to, and the tenants.
+
 import { hash } from 'node:crypto'
 import { Glob } from '../core/channels/glob.js'
 import { plainName } from '../core/channels/names.js'
 import type { AuthRequest, Identity, Permission } from '../http/access/authenticator.js'
 import { fits, userBytes } from '../http/names.js'
+import { reservedPublisher } from '../shared/publishers.js'
 import { insufficient, invalidToken, refusing } from './bearer.js'
 import type { RevocableClaims } from './revoked-tokens.js'
 
@@ -71,7 +73,7 @@ export const checkUserSub = (claims: RawClaims): void => {
   const user = readIdClaim(claims, 'sub')
   if (user !== undefined && !fits(user, userBytes))
     throw invalidToken(`the claim sub must have 1 to ${userBytes} bytes without control characters`)
-  if (/^(api-key(:|$)|no-sub:)/.test(user ?? ''))
+  if (reservedPublisher.test(user ?? ''))
     throw invalidToken('this sub is reserved for API keys and for tokens without sub')
 }
 

@@ -192,6 +192,7 @@ export class Engine {
         break
       case 'retain':
         this.#usage.eviction.limitTo(input.bytes)
+        this.#usage.heavyPublisher.reclaim(input.reclaimedBytes ?? 0)
         break
       case 'drain':
         // This is the last chance to write the heartbeat `stopped`, because a draining log refuses all publishes.
@@ -325,11 +326,12 @@ export class Engine {
    * Removes expired data, and then evicts data that exceeds the memory limits, as far as the step's work budget allows.
    */
   #sweep(nowMs: number, isNew: boolean): void {
-    const { eviction } = this.#usage
+    const { eviction, heavyPublisher } = this.#usage
     eviction.isBehind = false
     for (const store of this.#log.stores) store.sweep(nowMs, isNew)
     eviction.fitMessages()
     eviction.fitChannels()
+    heavyPublisher.shrink(this.#results)
     eviction.report(this.#results)
   }
 
@@ -357,7 +359,7 @@ export class Engine {
 
   /** Returns the memory that the core holds, from which the node computes the input `retain`. */
   measureMemory(): CoreMemory {
-    const { memory, eviction, budgets } = this.#usage
+    const { memory, eviction, budgets, heavySubscriberBytes, heavyPublisher } = this.#usage
     const { stores, staging } = this.#log
     const recordStores = stores.map(({ orderedLog }) => orderedLog.records).concat(staging?.records ?? [])
     const messages = stores.reduce((sum, { channels }) => sum + channels.count, 0)
@@ -368,7 +370,8 @@ export class Engine {
       tableBytes: recordStores.reduce((sum, { tableBytes }) => sum + tableBytes, 0),
       contentBytes: recordStores.reduce((sum, { arena }) => sum + arena.residentBytes, extraHeapBytes),
       clientBytes: memory.used + (budgets.keys.used + budgets.producers.used) * costs.keyHeap,
-      heavyUserBytes: Math.min(memory.used, memory.heldByHeavyUsers),
+      heavySubscriberBytes,
+      heavyPublisherBytes: heavyPublisher.measure(),
     }
   }
 

@@ -97,8 +97,12 @@ export const coreDefaults = {
   queueMax: 10_000,
   /** The heap memory that channels and subscribers may use before new ones are refused. 0 means no limit. */
   maxMemory: 0,
-  /** A user who is charged this much of `maxMemory` may not subscribe to more. */
+  /** The most messages that the node retains, however small they are. `maxMemory` may allow fewer. */
+  messagesMax: Number.POSITIVE_INFINITY,
+  /** A user whose subscriptions are charged this much of `maxMemory` may not subscribe to more. */
   userMemoryMax: Number.POSITIVE_INFINITY,
+  /** How many bytes of channels and dedup keys one user may keep while the memory for messages is full. */
+  publisherMemoryMax: Number.POSITIVE_INFINITY,
   subscribersMax: 100_000,
   /** The maximum number of subscriptions, where each waiting subscriber counts once for each of its channels. */
   subscriptionsMax: 10_000_000,

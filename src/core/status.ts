@@ -208,6 +208,8 @@ export interface CoreMemory {
   readonly contentBytes: number
   /** Subscribers, channels and dedup keys. */
   readonly clientBytes: number
-  /** The part of `clientBytes` that heavy users are charged. */
-  readonly heavyUserBytes: number
+  /** The part of `clientBytes` that the subscriptions of heavy users are charged. */
+  readonly heavySubscriberBytes: number
+  /** The channels and dedup keys of one user that must not displace messages. See `HeavyPublisher.measure`. */
+  readonly heavyPublisherBytes: number
 }

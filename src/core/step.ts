@@ -174,8 +174,11 @@ export type Input =
    * does no harm.
    */
   | { readonly type: 'tick' }
-  /** Sets how many bytes of messages fit into the free memory. See `Eviction.limitTo`. */
-  | { readonly type: 'retain'; readonly bytes: number }
+  /**
+   * Sets how many `bytes` of messages fit into the free memory (see `Eviction.limitTo`), and how much of
+   * `CoreMemory.heavyPublisherBytes` must be freed for them.
+   */
+  | { readonly type: 'retain'; readonly bytes: number; readonly reclaimedBytes?: number }
   /**
    * The node is stopping: it accepts no new requests, finishes pending publishes, and ends the fraction `share` of its
    * polls and push subscriptions (default: all).

@@ -4,7 +4,9 @@
 // memory*. Users, channels and dedup keys take what they need of it, and retained messages get the rest.
 import type { Limits } from '../config/limits.js'
 import { costs, messageShare } from '../core/channels/usage.js'
+import { wasteShare } from '../core/log/arena.js'
 import { recordOverhead } from '../core/log/block.js'
+import { typicalRowBytes } from '../core/log/record-store.js'
 import type { CoreOptions } from '../core/options.js'
 import type { CoreMemory } from '../core/status.js'
 import { connectionCosts } from '../http/connections/memory.js'
@@ -28,14 +30,16 @@ const runtime = { bytes: 192 * mib, share: 0.6 }
  * - `inbound`: request bodies that are still arriving.
  * - `outbound`: responses that clients have not read.
  * - `unacknowledged`: published messages that the cluster or JetStream has not accepted yet.
- * - `heavyUser`: the subscriptions of one user.
+ * - `heavySubscriber`: the subscriptions of one user.
+ * - `heavyPublisher`: the channels and dedup keys of one user, while the memory for messages is full.
  * - `connections`, `tlsConnections`: the reserve of `ConnectionMemory`.
  */
 const fixedShares = {
   inbound: 0.04,
   outbound: 0.04,
   unacknowledged: 0.04,
-  heavyUser: 0.08,
+  heavySubscriber: 0.07,
+  heavyPublisher: 0.03,
   connections: 0.1,
   tlsConnections: 0.14,
 }
@@ -49,8 +53,11 @@ const heapShares = { memory: 0.6, outbound: 0.15, unacknowledged: 0.15, connecti
 /** The retention that does not yield to users: 256 MiB, or this share of a smaller container. */
 const protectedRetention = { bytes: 256 * mib, share: 0.25 }
 
-/** With TLS, users get at least this fraction of the shared memory, however small the container is. */
-const leastUserShare = 0.4
+/**
+ * With TLS, users get up to `share` of the memory that the protected retention leaves. They get at least `leastShare`
+ * of the shared memory, however small the container is.
+ */
+const tlsUsers = { share: 0.65, leastShare: 0.4 }
 
 /**
  * When the total connection limit is lowered, the limit per client address is lowered with it, but not below this
@@ -58,8 +65,11 @@ const leastUserShare = 0.4
  */
 const addressShare = 0.25
 
-/** The user and the message for which `Capacity` is given. A user has one connection and a private channel. */
-const typical = { userBytes: costs.subscriber + costs.channel + 500, payloadBytes: 200, channelBytes: 10 }
+/**
+ * The user and the message for which `Capacity` is given. A user has one connection and a private channel. A message
+ * has a payload of 200 bytes, and a channel name of 10.
+ */
+const typical = { userBytes: costs.subscriber + costs.channel + 500, messageBytes: 200 + 10 + recordOverhead }
 
 export interface BudgetOptions extends ProcessMemory {
   readonly hasTls?: boolean
@@ -75,6 +85,12 @@ export interface PortMemory {
   readonly userBytes: number
   /** The request bodies that are still arriving, and the responses that clients have not read. */
   readonly transitBytes: number
+}
+
+/** The fields of the engine's input `retain`. */
+export interface RetentionBudget {
+  readonly bytes: number
+  readonly reclaimedBytes: number
 }
 
 /** How much fits into a node. Each `raise_` field names the setting that limits the figure before it. */
@@ -121,9 +137,10 @@ export class MemoryBudget {
     const fixedBytes = Object.values({ ...fixed.core, ...fixed.http }).reduce((sum, bytes) => sum + bytes)
     this.#sharedBytes = Math.max(given.http.maxBatchBytes, this.#availableBytes - fixedBytes)
 
-    const core = { ...given.core, ...fixed.core, ...this.#fitCore() }
+    const { users, messagesMax } = this.#fitUsersAndTables(fixed.http.connectionReserveBytes)
+    const core = { ...given.core, ...fixed.core, ...this.#fitCore(), messagesMax }
     const requestMemoryBytes = Math.max(given.http.requestMemoryBytes, core.maxMemory / 4)
-    const http = { ...given.http, ...fixed.http, ...this.#fitConnections(), requestMemoryBytes }
+    const http = { ...given.http, ...fixed.http, ...this.#fitConnections(users), requestMemoryBytes }
     this.limits = { ...given, core, http }
   }
 
@@ -132,17 +149,23 @@ export class MemoryBudget {
    * count as full, so nothing that happens within them evicts a message. Below `protectedRetention`, messages are
    * evicted only if the container would overflow, so only the connections' reserve counts as full there.
    */
-  retentionLimit(core: CoreMemory, port: PortMemory): number {
-    const { retentionBytes, userMemoryMax } = this.limits.core
+  fitRetention(core: CoreMemory, port: PortMemory): RetentionBudget {
+    const { retentionBytes, userMemoryMax, publisherMemoryMax } = this.limits.core
     // Record tables count at their peak, because malloc does not return their memory to the operating system.
     this.#peakTableBytes = Math.max(this.#peakTableBytes, core.tableBytes)
     const unchargedBytes = Math.max(0, this.#peakTableBytes + core.contentBytes - core.retainedBytes)
     const usedBytes = unchargedBytes + core.clientBytes + port.userBytes
 
-    const freeSharedBytes = this.#sharedBytes - usedBytes + Math.min(core.heavyUserBytes, userMemoryMax)
+    const heavyUserBytes = Math.min(core.heavySubscriberBytes, userMemoryMax) + core.heavyPublisherBytes
+    const freeSharedBytes = this.#sharedBytes - usedBytes + heavyUserBytes
     const freeBytes = this.#availableBytes - usedBytes - this.limits.http.connectionReserveBytes - port.transitBytes
     const fitting = Math.min(freeBytes, Math.max(freeSharedBytes, this.#protectedBytes))
-    return Math.floor(Math.min(retentionBytes, Math.max(this.limits.http.maxBatchBytes, fitting)))
+    const bytes = Math.floor(Math.min(retentionBytes, Math.max(this.limits.http.maxBatchBytes, fitting)))
+
+    // Beyond its fixed share, a heavy publisher may use only the shared memory that messages leave free.
+    const spareBytes = Math.max(0, freeSharedBytes - core.retainedBytes)
+    const reclaimedBytes = Math.max(0, core.heavyPublisherBytes - publisherMemoryMax - spareBytes)
+    return { bytes, reclaimedBytes }
   }
 
   /** How many users and messages fit, and which setting raises each number. */
@@ -161,11 +184,12 @@ export class MemoryBudget {
       [(core.maxMemory * (1 - messageShare) * tenantShare) / typical.userBytes, ofMaxMemory],
     ])
 
-    const messageBytes = typical.payloadBytes + typical.channelBytes + recordOverhead
+    const { messageBytes } = typical
     const isAsGiven = !options.retainsAll && core.retentionBytes === given.core.retentionBytes
     const [messages, raiseMessages] = lowestOf([
       [core.retentionBytes / messageBytes, isAsGiven ? '--retention-bytes' : settings.memory],
       [(core.maxMemory * messageShare) / costs.message, ofMaxMemory],
+      [core.messagesMax, settings.memory],
     ])
 
     const usersBytes = users * this.#userBytes
@@ -203,7 +227,8 @@ export class MemoryBudget {
     return {
       core: {
         unacknowledgedBytes: this.#fit('unacknowledgedBytes', core.unacknowledgedBytes, unacknowledged),
-        userMemoryMax: Math.min(core.userMemoryMax, share('heavyUser')),
+        userMemoryMax: Math.min(core.userMemoryMax, share('heavySubscriber')),
+        publisherMemoryMax: Math.min(core.publisherMemoryMax, share('heavyPublisher')),
       },
       http: {
         inboundBytes: this.#fit('inboundBytes', http.inboundBytes, share('inbound')),
@@ -224,17 +249,30 @@ export class MemoryBudget {
     }
   }
 
-  #fitConnections(): Pick<HttpOptions, `max${'' | 'User' | 'Streaming'}Connections` | 'maxConnectionsPerAddress'> {
+  /**
+   * Divides the memory that the protected retention leaves between users and record tables, because neither ever gives
+   * its memory back to messages. That retention may consist of large messages, with holes between them.
+   */
+  #fitUsersAndTables(connectionReserveBytes: number): { users: number; messagesMax: number } {
     const { core, http } = this.given
+    const protectedBytes = Math.min(this.#protectedBytes, core.retentionBytes)
+    const leftBytes = this.#availableBytes - connectionReserveBytes - protectedBytes * (1 + wasteShare)
+
+    // Most of a TLS connection lies outside the heap, so the heap's limit does not cover it.
+    const forUsers = Math.max(leftBytes * tlsUsers.share, this.#sharedBytes * tlsUsers.leastShare)
+    const users = this.options.hasTls ? Math.floor(forUsers / this.#userBytes) : Number.POSITIVE_INFINITY
+
+    const forTables = leftBytes - Math.min(users, http.maxStreamingConnections) * this.#userBytes
+    const messages = Math.max(forTables / typicalRowBytes, this.#protectedBytes / typical.messageBytes)
+    return { users, messagesMax: Math.min(core.messagesMax, Math.floor(messages)) }
+  }
+
+  #fitConnections(users: number): Pick<HttpOptions, ConnectionLimit> {
+    const { http } = this.given
     const inHeap = Math.floor((this.#heapBytes * heapShares.connections) / costs.subscriber)
     const maxConnections = this.#lower('maxConnections', http.maxConnections, inHeap)
     const perAddressShare = Math.max(addressShare, http.maxConnectionsPerAddress / http.maxConnections)
     const perAddress = Math.ceil(maxConnections * perAddressShare)
-
-    // Most of a TLS connection lies outside the heap, so the heap's limit does not cover it.
-    const besideMessages = this.#sharedBytes - Math.min(this.#protectedBytes, core.retentionBytes)
-    const forUsers = Math.max(besideMessages, this.#sharedBytes * leastUserShare)
-    const users = this.options.hasTls ? Math.floor(forUsers / this.#userBytes) : Number.POSITIVE_INFINITY
     return {
       maxConnections,
       maxConnectionsPerAddress: this.#lower('maxConnectionsPerAddress', http.maxConnectionsPerAddress, perAddress),
@@ -254,6 +292,8 @@ export class MemoryBudget {
     return given > 0 ? Math.min(given, most) : most
   }
 }
+
+type ConnectionLimit = `max${'' | 'User' | 'Streaming'}Connections` | 'maxConnectionsPerAddress'
 
 type Bound = readonly [count: number, setting: string]
 

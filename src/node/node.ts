@@ -450,8 +450,8 @@ export class NodeRuntime implements NodeHandle {
 
   /** Gives retained messages the memory that nothing else uses. */
   #fitRetention(engine: Engine): void {
-    const bytes = this.#budget.retentionLimit(engine.measureMemory(), this.http.measureMemory())
-    if (bytes !== engine.retentionLimit) this.step({ type: 'retain', bytes })
+    const { bytes, reclaimedBytes } = this.#budget.fitRetention(engine.measureMemory(), this.http.measureMemory())
+    if (bytes !== engine.retentionLimit || reclaimedBytes > 0) this.step({ type: 'retain', bytes, reclaimedBytes })
   }
 
   /** Tells the other parts of the node about new revocations, and about a change of readiness. */

@@ -204,9 +204,9 @@ export class Quota<Item> extends SharedLimit {
     this.#column = holdings.addColumn()
   }
 
-  /** The total usage of the principals that are not light users. */
-  get heldByHeavyUsers(): number {
-    return [...this.#large.keys()].reduce((sum, principal) => sum + this.heldBy(principal), 0)
+  /** The principals that are not light users. */
+  get heavyUsers(): readonly string[] {
+    return [...this.#large.keys()]
   }
 
   heldBy(principal: string | undefined): number {

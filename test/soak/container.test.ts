@@ -7,7 +7,7 @@ import { type Test, test } from 'tap'
 import { httpDefaults } from '../../src/http/limits.js'
 import { Prng } from '../../src/verify/prng.js'
 import { compare } from '../support/compare.js'
-import { ContainerNode, inLanes } from '../support/container-node.js'
+import { apiKey, ContainerNode, inLanes } from '../support/container-node.js'
 import { expectStatus } from '../support/request.js'
 import { seed } from '../support/seed.js'
 import { until } from '../support/until.js'
@@ -18,6 +18,7 @@ const connectionsMax = Math.min(httpDefaults.maxConnections, openFiles - 1000)
 const channelCount = httpDefaults.maxStreamingConnections
 /** Messages of different ages lie side by side, so their expiry leaves holes in the node's memory. */
 const rules = 'user:*=100000:24h,brief:*=100000:5s,rare:*=100000:24h'
+const protectedBytes = 256 * 2 ** 20
 const filler = 'x'.repeat(600_000)
 
 /** A subscriber that is offline, and has received all messages of its channel that are numbered below `next`. */
@@ -81,7 +82,7 @@ class Load {
   /** Repeats a request that the node has shed, and has therefore not stored. */
   async #post(action: 'publish' | 'poll', body: object) {
     const reply = await until(`a ${action} is accepted`, async () => {
-      const each = await this.node.post('backend', action, body)
+      const each = await this.node.post(apiKey, action, body)
       return (each.status !== 503 || each.text.includes('"outcome"')) && each
     })
     return JSON.parse((await expectStatus(reply)).text)
@@ -115,6 +116,8 @@ const fill = async (t: Test, mib: number, hasTls: boolean): Promise<void> => {
     const retained = `${gauges['retained_messages']} messages of ${Math.round(Number(gauges['retained_bytes']) / 2 ** 20)} MiB`
     t.comment(`${phase}: peak ${node.peakMib} MiB, ${retained}, ${counters['http_connections']} connections`)
     compare(t, node.peakMib, '<', 0.9 * mib, `the peak with ${phase}`)
+    // A smaller container cannot hold that much beside all its users.
+    if (mib >= 1024) compare(t, Number(gauges['max_retained_bytes']), '>=', protectedBytes, 'the protected retention')
   }
 
   // Small messages fill the record tables, and larger ones then leave those tables partly empty.
@@ -168,3 +171,23 @@ for (const mib of sizes) {
   for (const hasTls of [false, true])
     test(`a node stays within ${mib} MiB ${hasTls ? 'with' : 'without'} TLS`, (t) => fill(t, mib, hasTls))
 }
+
+test("one user's channels and idempotency keys evict none of a backend's messages", async (t) => {
+  const node = await ContainerNode.start(t, { mib: 1024, hasTls: false, flags: ['--channel-retention', rules] })
+  const limitMib = async (): Promise<number> => Number((await node.status()).gauges['max_retained_bytes']) / 2 ** 20
+  await new Load(node).publish(700, 5000)
+  await sleep(1000)
+  const beforeMib = await limitMib()
+
+  // The messages expire immediately, so that only their channels and keys remain.
+  let lowestMib = beforeMib
+  for (let batch = 0; batch < 400; batch++) {
+    const names = Array.from({ length: 1000 }, (_, n) => `eve:${batch}:${n}`)
+    const messages = names.map((name) => ({ channel: name, key: name, message: {}, ttl: 0.001 }))
+    await node.post('eve', 'publish', { messages })
+    if (batch % 10 === 0) lowestMib = Math.min(lowestMib, await limitMib())
+  }
+  t.comment(`the retention limit was ${Math.round(beforeMib)} MiB, and at least ${Math.round(lowestMib)} MiB`)
+  compare(t, lowestMib, '>', beforeMib * 0.98, 'the retention limit stays')
+  compare(t, node.peakMib, '<', 0.9 * 1024, 'the peak')
+})

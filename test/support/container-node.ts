@@ -101,8 +101,10 @@ export class ContainerNode {
     )
   }
 
+  /** Sends a request with a token of this user, or with the API key if `user` is `apiKey`. */
   post(user: string, action: 'publish' | 'poll', body: object): Promise<Reply> {
-    const headers = { 'Content-Type': 'application/json', Authorization: `Bearer ${tokenOf(user)}` }
+    const credential = user === apiKey ? apiKey : tokenOf(user)
+    const headers = { 'Content-Type': 'application/json', Authorization: `Bearer ${credential}` }
     const options = { host, port: this.process.port, agent: this.#agent, method: 'POST', path: `/main/bus/${action}` }
     return new Promise((resolve, reject) => {
       const request = (this.secureContext ? https : http).request({ ...options, headers }, async (response) => {

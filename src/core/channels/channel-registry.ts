@@ -116,16 +116,16 @@ export abstract class ChannelRegistry extends ChannelMap {
 
   /** Charges a channel to `principal` instead of its previous principal. */
   #chargeTo(principal: string | undefined, channel: Channel, needsMaintenance = false): void {
-    const { memory, channels, maintenance, holdings } = this.usage
+    const { channels, maintenance, holdings } = this.usage
     const { tenant, heapBytes, principal: previous } = channel
     maintenance.release(previous, channel)
     holdings.release(previous, channel)
     // The tenant's usage stays the same (the amount 0). Only the user's charge moves.
-    memory.add(tenant, 0, previous, -heapBytes)
+    this.usage.chargeChannel(channel, -heapBytes)
     channels.add(tenant, 0, previous, -1)
 
     channel.principal = principal
-    memory.add(tenant, 0, principal, heapBytes)
+    this.usage.chargeChannel(channel, heapBytes)
     channels.add(tenant, 0, principal, 1)
     if (needsMaintenance) maintenance.hold(principal, channel)
     if (channel instanceof Pattern) holdings.hold(principal, channel)
@@ -159,7 +159,8 @@ export abstract class ChannelRegistry extends ChannelMap {
 
   protected addHeap(channel: Channel, bytes: number): void {
     channel.heapBytes += bytes
-    this.usage.memory.add(channel.tenant, bytes, channel.principal)
+    this.usage.memory.add(channel.tenant, bytes)
+    this.usage.chargeChannel(channel, bytes)
   }
 
   /**

@@ -364,7 +364,15 @@ export class DedupKeys {
     const { budgets } = this.context
     const budget = digest === undefined ? budgets.producers : budgets.keys
     const name = `${tenant}\0${user}`
-    const account = budget.accounts.get(name) ?? { name, user, budget, store: this, dedupKeys: new Map(), size: 0 }
+    const account = budget.accounts.get(name) ?? {
+      name,
+      tenant,
+      user,
+      budget,
+      store: this,
+      dedupKeys: new Map(),
+      size: 0,
+    }
     this.#recent = { dedupKey, account }
     return account
   }

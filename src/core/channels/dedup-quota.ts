@@ -18,6 +18,7 @@ export type DedupRecords = number | number[]
 export interface DedupAccount {
   /** The key of this account in its budget: the tenant, a null character and the user. */
   readonly name: string
+  readonly tenant: string
   readonly user: string
   readonly budget: DedupQuota
   readonly store: { releaseAll(dedupRecords: DedupRecords): void }
@@ -42,6 +43,8 @@ export const accountCost = 1.25
 const freedShare = 0.01
 /** While a deduplication budget stays full, the node logs the evictions at most once in this many milliseconds. */
 const reportMs = 60_000
+
+type Reporter = Pick<Results, 'nowMs' | 'report'>
 
 export class DedupQuota {
   readonly accounts = new Map<string, DedupAccount>()
@@ -72,11 +75,32 @@ export class DedupQuota {
     if (account.size === 0) this.accounts.delete(account.name)
   }
 
+  /** Returns the accounts that have more than `least` dedup records. */
+  accountsAbove(least: number): DedupAccount[] {
+    const accounts: DedupAccount[] = []
+    if (this.dedupRecords <= least) return accounts
+    for (const account of this.accounts.values()) {
+      if (account.size > least) accounts.push(account)
+    }
+    return accounts
+  }
+
+  /** Forgets up to `count` of an account's keys or producers, the least recently used first. */
+  evictOldest(account: DedupAccount, count: number, results: Reporter): void {
+    const evictedAtEnd = this.evicted + count
+    for (const dedupRecords of account.dedupKeys.values()) {
+      if (this.evicted === evictedAtEnd) break
+      account.store.releaseAll(dedupRecords)
+      this.evicted++
+    }
+    this.#report(account, results)
+  }
+
   /** If the budget is exceeded, forgets the least recently used keys or producers of the users who have the most. */
-  enforce(results: Pick<Results, 'nowMs' | 'report'>): void {
+  enforce(results: Reporter): void {
     if (this.used <= this.max) return
     const largestFirst = [...this.accounts.values()].sort((a, b) => b.size - a.size)
-    const [tenant, user] = largestFirst[0]?.name.split('\0') ?? []
+    const largest = largestFirst[0] ?? missing()
 
     // Keep one Map iterator for each user throughout the loop. A new iterator would have to skip over all the entries
     // that were just deleted.
@@ -84,7 +108,7 @@ export class DedupQuota {
     const target = Math.ceil(this.max * (1 - freedShare))
     // Level the largest accounts down together. Each round evicts one key from every account that has at least `level`
     // dedup records, and then lowers the level by one.
-    for (let level = largestFirst[0]?.size ?? missing(); level > 0 && this.used > target; level--) {
+    for (let level = largest.size; level > 0 && this.used > target; level--) {
       for (let i = 0; this.used > target; i++) {
         const account = largestFirst[i]
         if (!account || account.size < level) break
@@ -93,7 +117,10 @@ export class DedupQuota {
         this.evicted++
       }
     }
+    this.#report(largest, results)
+  }
 
+  #report({ tenant, user }: DedupAccount, results: Reporter): void {
     if (results.nowMs < this.#reportedMs + reportMs) return
     this.#reportedMs = results.nowMs
     results.report(`${this.kind}_evicted`, { tenant, user, total: this.evicted, limit: this.max })

@@ -220,10 +220,23 @@ export class Eviction implements Retained {
       const mustEvictMessages =
         this.#isCrowded(name, channelShares.withMessages) ||
         this.#isCrowded(name, lastResort.own, account.shares.channels, lastResort.free)
-      if (!mustEvictMessages || !account.evictOldest()) return
-      this.#lastEvictedAccount = account
-      this.work++
+      if (!mustEvictMessages || !this.#evictOldest(account)) return
     }
+  }
+
+  /**
+   * Removes a publisher's empty channels while `isNeeded` returns true. If it has none, evicts its oldest message, which
+   * may empty a channel. Returns false if the publisher has nothing left to evict.
+   */
+  evictChannels(account: Evictable, isNeeded: () => boolean): boolean {
+    return account.dropDead(() => isNeeded() && this.mayContinue()) || this.#evictOldest(account)
+  }
+
+  #evictOldest(account: Evictable): boolean {
+    if (!account.evictOldest()) return false
+    this.#lastEvictedAccount = account
+    this.work++
+    return true
   }
 
   /**

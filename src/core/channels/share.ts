@@ -26,6 +26,21 @@ export class Share<Owner> {
     return this.owner ?? this.#parts[0]?.largest
   }
 
+  /** Returns the owners whose amount exceeds `least`. Shares that are too small to contain one are not visited. */
+  ownersAbove(least: number): Owner[] {
+    if (this.amount <= least) return []
+    return this.owner ? [this.owner] : this.#ownersAboveFrom(0, least)
+  }
+
+  /** Searches the child share at this index of the heap, and the smaller ones below it. */
+  #ownersAboveFrom(index: number, least: number): Owner[] {
+    const part = this.#parts[index]
+    if (!part || part.amount <= least) return []
+    const left = this.#ownersAboveFrom(2 * index + 1, least)
+    const right = this.#ownersAboveFrom(2 * index + 2, least)
+    return [...part.ownersAbove(least), ...left, ...right]
+  }
+
   /**
    * Adds a non-zero integer amount, which is negative for a release. The running time is logarithmic in the number of
    * owners.

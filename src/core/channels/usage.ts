@@ -5,9 +5,10 @@ import { overQuota, overUserQuota, type Refusal } from '../../shared/errors.js'
 import { Headroom, Holdings, Quota, SharedLimit, shareLimits } from '../../shared/quota.js'
 import type { CoreOptions } from '../options.js'
 import type { Subscriber } from '../step.js'
-import type { Channel, Pattern, WaitingSubscription } from './channel.js'
+import { type Channel, Pattern, type WaitingSubscription } from './channel.js'
 import { DedupQuota } from './dedup-quota.js'
 import { Eviction } from './eviction.js'
+import { HeavyPublisher } from './heavy-publisher.js'
 import { purgeLimits } from './purges.js'
 import { Revocations } from './revocations.js'
 
@@ -80,6 +81,7 @@ export class Usage {
   /** The heap memory of channels and subscribers, in bytes. */
   readonly memory: Quota<Holding>
   readonly eviction: Eviction
+  readonly heavyPublisher: HeavyPublisher
   readonly revocations: Revocations
   /** Limits the number of purge markers, and shares that limit between the callers that request purges. */
   readonly markers: SharedLimit
@@ -94,6 +96,8 @@ export class Usage {
   /** Shares the byte limit for unacknowledged messages fairly between users. */
   readonly unconfirmed: Headroom
   readonly #userMemoryMax: number
+  /** The column of `holdings` with the part of each user's `memory` that is for the channels that it has created. */
+  readonly #createdColumn = this.holdings.addColumn()
 
   /** Derives all of the node's quotas and memory budgets from its options. A `maxMemory` of 0 means no limit. */
   constructor(options: CoreOptions) {
@@ -110,10 +114,17 @@ export class Usage {
     this.revocations = new Revocations(maxMemory, options.maxTenantShare)
     const markersMax = Math.min(purgeLimits.count, Math.floor(maxMemory * purgeLimits.perByte))
     this.markers = new SharedLimit(markersMax, options.maxTenantShare / 100)
-    this.eviction = new Eviction(options, maxMemory * messageShare, [
+    const messageHeapMax = Math.min(maxMemory * messageShare, options.messagesMax * costs.message)
+    this.eviction = new Eviction(options, messageHeapMax, [
       { limit: this.memory, unitBytes: 1, free: keptFree.memory },
       { limit: this.channels, unitBytes: costs.channel, free: keptFree.channels },
     ])
+    this.heavyPublisher = new HeavyPublisher({
+      eviction: this.eviction,
+      budgets: Object.values(this.budgets),
+      keyBytes: costs.key,
+      publisherMemoryMax: options.publisherMemoryMax,
+    })
   }
 
   /** An estimate of how many more subscribers of any tenant fit into the memory, for load balancing. */
@@ -121,6 +132,25 @@ export class Usage {
     const { memory } = this
     const bytes = Number.isFinite(memory.max) ? memory.leastCapacity - memory.max * capacityMargin : memory.max
     return Math.floor(bytes / (costs.subscriber + costs.channel))
+  }
+
+  /** The memory that the subscriptions and patterns of heavy users are charged, in bytes. */
+  get heavySubscriberBytes(): number {
+    const bytes = this.memory.heavyUsers.reduce((sum, principal) => sum + this.#subscriberBytesOf(principal), 0)
+    // Users are also charged for channels that they share, so the charges can exceed the memory in use.
+    return Math.min(bytes, this.memory.used)
+  }
+
+  #subscriberBytesOf(principal: string): number {
+    return this.memory.heldBy(principal) - this.holdings.amountOf(principal, this.#createdColumn)
+  }
+
+  /** Charges a channel's principal for `bytes` more of that channel's memory. A negative amount releases memory. */
+  chargeChannel(channel: Channel, bytes: number): void {
+    const { tenant, principal } = channel
+    this.memory.add(tenant, 0, principal, bytes)
+    if (principal !== undefined && !(channel instanceof Pattern))
+      this.holdings.add(principal, this.#createdColumn, bytes)
   }
 
   /**
@@ -177,9 +207,9 @@ export class Usage {
     return this.#checkUserMemory(principal, sharedBytes) ?? this.check('memory', tenant, 1, principal, 1 + sharedBytes)
   }
 
-  /** Returns a refusal if `bytes` more would take a user beyond the memory that the node reserves for one user. */
+  /** Returns a refusal if `bytes` more would take a user beyond the memory that is reserved for its subscriptions. */
   #checkUserMemory(principal: string | undefined, bytes: number): Refusal | undefined {
-    if (principal === undefined || this.memory.heldBy(principal) + bytes <= this.#userMemoryMax) return undefined
+    if (principal === undefined || this.#subscriberBytesOf(principal) + bytes <= this.#userMemoryMax) return undefined
     return overUserQuota("this user's subscriptions take too much memory: use fewer channels, and give each user a sub")
   }
 

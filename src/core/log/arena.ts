@@ -107,7 +107,7 @@ const regionBytes = 2 ** 20
  * The unused space that an arena tolerates, as a fraction of its payloads. It cannot be lower, because four payloads
  * may leave a fifth of a region unused.
  */
-const wasteShare = 0.25
+export const wasteShare = 0.25
 /**
  * The number of empty regions that are kept for reuse. An arena also tolerates this much unused space before it
  * compacts.

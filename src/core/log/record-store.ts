@@ -41,6 +41,8 @@ const pointerBytes = 8
  * - 20 bytes for the garbage that V8 tolerates in proportion to those pointers.
  */
 const rowBytes = 68 + 4 * pointerBytes + 40 + 20
+/** The memory of a row together with its position, in a cluster of three nodes that all accept messages. */
+export const typicalRowBytes = rowBytes + 2 + 3 * 4
 
 /**
  * Templates for the initial contents of a slab's columns. Copying a template is several times faster than filling a new

@@ -3,7 +3,11 @@ import { test } from 'tap'
 import { parse } from 'yaml'
 import { limitsFor } from '../../../src/config/limits.js'
 import { defaults, type Options } from '../../../src/config/options.js'
+import { costs } from '../../../src/core/channels/usage.js'
+import { wasteShare } from '../../../src/core/log/arena.js'
+import { typicalRowBytes } from '../../../src/core/log/record-store.js'
 import type { CoreMemory } from '../../../src/core/status.js'
+import { connectionCosts } from '../../../src/http/connections/memory.js'
 import { type BudgetOptions, MemoryBudget, type PortMemory } from '../../../src/node/memory-budget.js'
 import { compare } from '../../support/compare.js'
 
@@ -14,19 +18,60 @@ const budgetOf = (gib: number, options: Partial<Options> = {}, more: Partial<Bud
   return new MemoryBudget(limitsFor({ ...defaults, ...options }), { ...memory, ...more })
 }
 
-const empty = { retainedBytes: 0, tableBytes: 0, contentBytes: 0, clientBytes: 0, heavyUserBytes: 0 }
-
-/** Returns the retention limit of a node with this use of memory. All numbers are MiB. */
-const limitWith = (used: Partial<CoreMemory & PortMemory>, budget = budgetOf(1)): number => {
-  const bytes = Object.fromEntries(Object.entries(used).map(([name, count]) => [name, count * mib]))
-  return Math.floor(budget.retentionLimit({ ...empty, ...bytes }, { userBytes: 0, transitBytes: 0, ...bytes }) / mib)
+const empty = {
+  retainedBytes: 0,
+  tableBytes: 0,
+  contentBytes: 0,
+  clientBytes: 0,
+  heavySubscriberBytes: 0,
+  heavyPublisherBytes: 0,
 }
+
+type Used = Partial<CoreMemory & PortMemory>
+
+/** Returns the retention budget of a node with this use of memory. All numbers are MiB. */
+const fitWith = (used: Used, budget = budgetOf(1)): { limit: number; reclaimed: number } => {
+  const given = Object.fromEntries(Object.entries(used).map(([name, count]) => [name, count * mib]))
+  const port = { userBytes: 0, transitBytes: 0, ...given }
+  const { bytes, reclaimedBytes } = budget.fitRetention({ ...empty, ...given }, port)
+  return { limit: Math.floor(bytes / mib), reclaimed: Math.round(reclaimedBytes / mib) }
+}
+
+const limitWith = (used: Used, budget?: MemoryBudget): number => fitWith(used, budget).limit
 
 test('retention yields to users and channels, but not to requests in transit or one heavy user', (t) => {
   const all = limitWith({})
   t.equal(limitWith({ userBytes: 60, clientBytes: 40 }), all - 100)
-  t.equal(limitWith({ transitBytes: 60, clientBytes: 50, heavyUserBytes: 50 }), all)
-  compare(t, limitWith({ clientBytes: 150, heavyUserBytes: 150 }), '<', all, 'several heavy users count')
+  t.equal(limitWith({ transitBytes: 60, clientBytes: 50, heavySubscriberBytes: 50 }), all)
+  compare(t, limitWith({ clientBytes: 150, heavySubscriberBytes: 150 }), '<', all, 'several heavy users count')
+  t.end()
+})
+
+test('beyond its fixed share, a heavy publisher keeps only the memory that messages leave free', (t) => {
+  const all = limitWith({})
+  const eve = { clientBytes: 100, heavyPublisherBytes: 100 }
+  const beside = (retainedBytes: number) => fitWith({ ...eve, retainedBytes, contentBytes: retainedBytes })
+  t.strictSame(beside(all - 200), { limit: all, reclaimed: 0 })
+  t.strictSame(beside(all - 30), { limit: all, reclaimed: 48 })
+  t.strictSame(beside(all + 30), { limit: all, reclaimed: 78 }, 'it keeps its share of 22 MiB')
+  t.end()
+})
+
+test('all users and the largest record tables leave room for 256 MiB of messages', (t) => {
+  for (const hasTls of [false, true]) {
+    for (const gib of [1, 1.5, 2, 3, 4]) {
+      const budget = budgetOf(gib, {}, { hasTls })
+      const { core, http } = budget.limits
+      const used = {
+        userBytes: (http.maxStreamingConnections * connectionCosts[hasTls ? 'tls' : 'plain']) / mib,
+        clientBytes: (http.maxStreamingConnections * (costs.subscriber + costs.channel)) / mib,
+        tableBytes: (core.messagesMax * typicalRowBytes) / mib,
+        retainedBytes: 256,
+        contentBytes: 256 * (1 + wasteShare),
+      }
+      compare(t, limitWith(used, budget), '>=', 256, `${gib} GiB ${hasTls ? 'with' : 'without'} TLS`)
+    }
+  }
   t.end()
 })
 

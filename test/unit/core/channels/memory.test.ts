@@ -303,7 +303,10 @@ test('one user cannot subscribe beyond the memory that is reserved for it, by na
     return node.effects.some(({ type }) => type === 'refuse')
   }
   t.notOk(isRefused('ann', names.slice(0, 16)))
-  t.equal(node.engine.measureMemory().heavyUserBytes, costs.subscriber + 16 * (costs.subscription + costs.channel))
+  t.equal(
+    node.engine.measureMemory().heavySubscriberBytes,
+    costs.subscriber + 16 * (costs.subscription + costs.channel),
+  )
   t.ok(isRefused('ann', ['b']), 'by name')
   t.notOk(isRefused(undefined, names.slice(0, 30)))
   t.ok(isRefused('bo', [patternName('a*')]))
@@ -320,5 +323,21 @@ test('an evicted payload stays readable for the effects of its step, and is free
   t.ok(node.engine.measureMemory().contentBytes < 1000)
   node.step({ type: 'tick' })
   t.equal(tail.bytes.length, 0)
+  t.end()
+})
+
+test('the channels that a backend has published to do not count as its subscriptions', (t) => {
+  const node = new SingleNode({ userMemoryMax: 20_000, maxMemory: 2 ** 22 })
+  for (const n of range(100)) node.publish(message(`a${n}`, 1), { principal: 'backend' })
+  t.equal(node.engine.measureMemory().heavySubscriberBytes, 0)
+  node.poll('now', ['cancel'], { subscriber: { principal: 'backend' } })
+  t.notOk(node.effects.some(({ type }) => type === 'refuse'))
+  t.end()
+})
+
+test('a node retains at most `messagesMax` messages', (t) => {
+  const node = new SingleNode({ messagesMax: 100 })
+  for (const n of range(200)) node.publish(message('a', n))
+  t.equal(node.gauge('retained_messages'), 100 - Math.ceil(costs.account / costs.message))
   t.end()
 })
