@@ -231,9 +231,8 @@ export class Failover {
     const { reason, code = 'refused', status = 0, hintMs = 0, isFromNode } = failure
     if (failure.banned) {
       // A ban is final immediately, because every node knows the ban. The application may also never issue another
-      // token to a banned user, so waiting for a new token would hide the error. Discard the token anyway, because the
-      // next call may be made for another user.
-      tokens.refuse(token)
+      // token to a banned user, so waiting for a new token would hide the error.
+      tokens.refuse(token, true)
       return new RefusedError(code, reason, status, server, true)
     }
 

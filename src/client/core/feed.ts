@@ -466,7 +466,9 @@ export class Feed {
     // Do not tell the subscriptions' `onStatus` callbacks about a refusal while the client is still retrying it at
     // another node or with a newer token.
     const isRefusalRetried = !refusal && failure.isRefusal && failure.isFromNode
-    if (isRefusalRetried) return
+    // An expired token was sent only to learn of a ban. The subscriptions know that they wait for the token function.
+    const awaitsTokenFunction = tokens.reason !== '' && !tokens.isLive(token)
+    if (isRefusalRetried || (awaitsTokenFunction && !refusal)) return
 
     if (refusal) failover.retryRefusedToken(refusal, token)
     const ms = Math.max(0, failover.retryMs - network.now.ms)

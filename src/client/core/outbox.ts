@@ -158,6 +158,12 @@ export const outboxLimits = {
   scanRate: 1000,
   /** A client that has published nothing for this many milliseconds switches to a new producer id. See `add`. */
   pauseMs: 1000,
+  /**
+   * A forbidden message is retried at a second node and with a newer token, while later messages wait. If that was in
+   * vain, forbidden messages fail without a retry for this many times as long. So the others wait at most a fifth of
+   * the time.
+   */
+  noRetryFactor: 4,
 }
 
 interface PublishResponse {
@@ -216,6 +222,10 @@ export class Outbox {
   #batchCount = outboxLimits.batchCount
   /** The earliest time at which the publish queue is next scanned for timed-out messages. */
   #firstEndMs = Number.POSITIVE_INFINITY
+  /** When a node first refused the oldest batch as forbidden. Infinity if none has. */
+  #forbiddenMs = Number.POSITIVE_INFINITY
+  /** Until this time, a forbidden message fails without a retry. See `outboxLimits.noRetryFactor`. */
+  #noRetryUntilMs = 0
   /** True once the application's `onPublishRetry` has been called for the current outage. */
   #hasReported = false
   /**
@@ -304,6 +314,7 @@ export class Outbox {
       failover.reset()
       if (this.#refusedBatch.size > 0) this.#refusedBatch.clear()
       this.#firstEndMs = Number.POSITIVE_INFINITY
+      this.#forbiddenMs = Number.POSITIVE_INFINITY
       return
     }
     // This makes the state machine run again when the next message may time out.
@@ -534,11 +545,23 @@ export class Outbox {
     if (!oldest || !request.open.has(oldest)) return
 
     if (failure.isRefusal) this.#refusedBatch = request.open
+    const nowMs = this.network.now.ms
+    const { code, reason, errors } = failure
+    const namesForbidden = code === 'forbidden' && errors !== undefined
+    if (namesForbidden && nowMs < this.#noRetryUntilMs) {
+      this.#refused(batch, new RefusedError(code, reason, 403, attempt.server), failure)
+      return
+    }
+    if (namesForbidden) this.#forbiddenMs = Math.min(this.#forbiddenMs, nowMs)
+
     const firstEndMs = Math.min(...batch.map(({ endMs }) => endMs))
     const refusal = failover.failed(attempt, failure, firstEndMs)
     if (refusal) {
-      const isRetried = failover.retriesWithNewerToken(refusal, batch)
-      if (!isRetried) this.#refused(batch, refusal, failure)
+      if (failover.retriesWithNewerToken(refusal, batch)) return
+      this.#refused(batch, refusal, failure)
+      const haveOthersWaited = namesForbidden && !this.isEmpty
+      if (haveOthersWaited) this.#noRetryUntilMs = nowMs + outboxLimits.noRetryFactor * (nowMs - this.#forbiddenMs)
+      this.#forbiddenMs = Number.POSITIVE_INFINITY
       return
     }
 
@@ -616,6 +639,7 @@ export class Outbox {
     const repeated = new Set(duplicates)
     this.#requests = this.#requests.filter((each) => each !== request)
     this.#failover.worked(attempt.server)
+    this.#forbiddenMs = Number.POSITIVE_INFINITY
     this.#batchCount = Math.min(outboxLimits.batchCount, Math.ceil(this.#batchCount * 1.5))
     // Turn off pipelining after a node has refused a batch, because more invalid messages may follow. A request that is
     // pipelined behind a refused batch only waits at the node.

@@ -72,6 +72,8 @@ export class Tokens {
   /** True once a node has accepted this client's token. Reset when the nodes refuse the token and no retry is left. */
   wasAccepted = false
   #token: string | undefined
+  /** The token that a node has refused last. It is used again, as an expired one, when the token function fails. */
+  #discarded: string | undefined
   #refreshMs = Number.POSITIVE_INFINITY
   #expiresMs = Number.POSITIVE_INFINITY
   #isRefused = false
@@ -114,9 +116,9 @@ export class Tokens {
   }
 
   /**
-   * Returns the token for a new request or connection. Unlike `get`, it returns an expired token if the token function
-   * has failed, until a node has refused that token. The application may be refusing a user who was banned while
-   * offline, and only a node's response tells that from an outage.
+   * Returns the token for a new request or connection. Unlike `get`, it returns an expired token after each failure of
+   * the token function, until a node has refused that token. The application may be refusing a user who was banned
+   * while offline, and only a node's response tells that from an outage.
    */
   getForAttempt(): string | undefined {
     const token = this.get()
@@ -130,10 +132,13 @@ export class Tokens {
 
   /**
    * Discards a token that a node has refused. If several requests used the same token, only the first refusal has an
-   * effect.
+   * effect. The token of a banned user is never used again, because the next call may be made for another user.
    */
-  refuse(token: string): void {
+  refuse(token: string, isBanned?: boolean): void {
     if (!this.canRenew || token !== this.#token) return
+    this.#discarded = isBanned ? undefined : token
+    this.#expiresMs = 0
+    this.#refreshMs = 0
     this.#token = undefined
     this.#isRefused = true
   }
@@ -210,6 +215,7 @@ export class Tokens {
     if (call !== this.calls || this.#returnByMs === undefined) return
     this.#returnByMs = undefined
     this.settled = call
+    this.#token ??= this.#discarded
     this.reason = `the token function failed: ${messageOf(cause)}`
     if (this.#failures === 0)
       network.effects.push({ type: 'report', error: new CarillonError('token_failed', this.reason, { cause }) })

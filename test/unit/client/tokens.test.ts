@@ -229,17 +229,60 @@ test('a client without a token is told how to give one', (t) => {
   t.end()
 })
 
-test('while the token function fails, an expired token is sent only until a node has refused it', (t) => {
-  const script = new Script({ token: () => '' })
-  script.publish()
+test('a refused token is sent once more after each failure of the token function, and so reveals a later ban', (t) => {
+  const { script, news } = subscribe({ transport: 'poll' })
   script.giveToken(lasting(40))
-  script.last.confirm()
-  script.run(60_000)
-  script.publish()
-  t.equal(script.calls.length, 1)
+  script.last.reply(unauthorized)
+  for (const count of [1, 2, 3]) {
+    script.runUntil(() => script.tokenCalls.length > count)
+    t.equal(script.calls.length, count)
+    script.failToken()
+    t.equal(script.calls.length, count + 1)
+    const error = { code: 'unauthorized', message: 'no', ...(count === 3 && { banned: true }) }
+    script.last.reply(errorReply(401, 'unauthorized', { error }))
+  }
+  t.match(news.statuses.at(-1), { type: 'ended', error: { banned: true } })
+
+  script.subscribe()
+  script.runUntil(() => script.tokenCalls.length > 4)
   script.failToken()
-  script.last.reply(errorReply(401, 'unauthorized'))
-  script.run(60_000)
-  t.equal(script.calls.length, 2)
+  t.equal(script.calls.length, 4, 'the token of a banned user is not sent again')
+  t.end()
+})
+
+const forbidFirst = (script: Script): void => {
+  const errors = [{ index: 0, code: 'forbidden', message: 'no', status: 403 }]
+  script.last.reply(errorReply(403, 'forbidden', { error: { code: 'forbidden', message: 'no', errors } }))
+}
+
+/** Publishes a forbidden message, which fails after two nodes and a token function that takes 100 ms. */
+const retryInVain = (script: Script, hasOthers: boolean): void => {
+  const refused = script.publish('secret')
+  if (hasOthers) script.publish()
+  forbidFirst(script)
+  forbidFirst(script)
+  script.run(100)
+  script.giveToken(`token${script.tokenCalls.length}`)
+  forbidFirst(script)
+  if (refused.error?.code !== 'forbidden') throw new Error('the message has not failed')
+  if (hasOthers) script.last.confirm()
+}
+
+test('after a retry has delayed other messages in vain, forbidden messages fail without one for a while', (t) => {
+  for (const hasOthers of [true, false]) {
+    const script = new Script({ token: () => '' })
+    script.publish()
+    script.giveToken('first')
+    script.last.confirm()
+    retryInVain(script, hasOthers)
+
+    script.run(399)
+    const second = script.publish('secret')
+    forbidFirst(script)
+    t.equal(second.error?.code, hasOthers ? 'forbidden' : undefined)
+    if (!hasOthers) continue
+    script.run(1)
+    t.doesNotThrow(() => retryInVain(script, true))
+  }
   t.end()
 })
