@@ -151,10 +151,15 @@ test('the package, as it would be published', async (t) => {
     t.end()
   })
 
-  await t.test('a stack trace of the executable names the source files', (t) => {
-    const fault = 'data:text/javascript,process.stdout.write=()=>{throw%20new%20Error("planted")}'
-    const args = ['--import', fault, join(checkout, 'dist/bin/carillon.js'), 'completion', 'bash']
-    t.match(spawnSync(process.execPath, args, { encoding: 'utf8' }).stderr, /src\/cli\/completion\.ts:\d+/)
+  await t.test('a stack trace of the executable names the source files, except for a failed system call', (t) => {
+    const printStack = (fields: string): string => {
+      const fault = `process.stdout.write=()=>console.error(Object.assign(new Error("planted"),${fields}).stack)`
+      const preload = ['--import', `data:text/javascript,${encodeURIComponent(fault)}`]
+      const args = [...preload, join(checkout, 'dist/bin/carillon.js'), 'completion', 'bash']
+      return spawnSync(process.execPath, args, { encoding: 'utf8' }).stderr
+    }
+    t.match(printStack('{}'), /src\/cli\/completion\.ts:\d+/)
+    t.equal(printStack('{syscall:"write"}'), 'Error: planted\n')
     t.end()
   })
 
