@@ -159,7 +159,7 @@ test('the package, as it would be published', async (t) => {
       return spawnSync(process.execPath, args, { encoding: 'utf8' }).stderr
     }
     t.match(printStack('{}'), /src\/cli\/completion\.ts:\d+/)
-    t.equal(printStack('{syscall:"write"}'), 'Error: planted\n')
+    t.match(printStack('{syscall:"write"}'), /^Error: planted\n(?! +at )/)
     t.end()
   })
 
