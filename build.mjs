@@ -153,6 +153,7 @@ const removePrivateTypes = () => {
     'client/opentelemetry',
     'socket-io/index',
     'streams/index',
+    'react/index',
     'ai-sdk/index',
     'ai-sdk/react',
   ]
@@ -178,16 +179,42 @@ const documentOptions = async () => {
   replace(path, readFileSync(path, 'utf8').replace(/^( +)(?:readonly )?(\w+): \{$/gm, document))
 }
 
+/** Makes the React hooks of the package `carillon-client` import that package's own client. */
+const withBundledClient = {
+  name: 'with-bundled-client',
+  setup(plugin) {
+    plugin.onResolve({ filter: /^carillon\/client$/ }, () => ({ path: './carillon.js', external: true }))
+  },
+}
+
 /** Makes dist/client a package of its own, for pages that need no server. */
-const packageClient = () => {
+const packageClient = async () => {
   const { version, license, author, engines } = JSON.parse(readFileSync('package.json', 'utf8'))
-  const exports = { '.': { types: './types/browser.d.ts', default: './carillon.js' } }
-  const description = 'Client of Carillon for browsers and Node.js, without dependencies'
-  const manifest = { name: 'carillon-client', version, description, license, author, type: 'module', engines, exports }
+  const manifest = {
+    name: 'carillon-client',
+    version,
+    description: 'Client of Carillon for browsers and Node.js, with React hooks and without dependencies',
+    license,
+    author,
+    type: 'module',
+    sideEffects: false,
+    engines,
+    exports: {
+      '.': { types: './types/client/browser.d.ts', default: './carillon.js' },
+      './react': { types: './types/react/index.d.ts', default: './react.js' },
+    },
+    peerDependencies: { react: '*' },
+    peerDependenciesMeta: { react: { optional: true } },
+  }
   replace('dist/client/package.json', `${JSON.stringify(manifest, null, 2)}\n`)
+
+  const hooks = { entryPoints: ['src/react/index.ts'], outfile: 'dist/client/react.js', external: ['react'] }
+  await emit({ ...hooks, bundle: true, format: 'esm', target: 'es2022', plugins: [withBundledClient] })
+
   rmSync('dist/client/types', { recursive: true, force: true })
-  const types = join('dist', 'src', 'client')
-  for (const path of filesIn(types).filter((each) => each.endsWith('.d.ts')))
+  const types = join('dist', 'src')
+  const paths = ['client', 'react'].flatMap((folder) => filesIn(join(types, folder)))
+  for (const path of paths.filter((each) => each.endsWith('.d.ts')))
     replace(join('dist/client/types', path.slice(types.length)), readFileSync(path, 'utf8'))
 }
 
@@ -199,7 +226,7 @@ const buildAll = async () => {
   declareTypes()
   removePrivateTypes()
   await documentOptions()
-  packageClient()
+  await packageClient()
 }
 
 export const buildForTests = async () => {

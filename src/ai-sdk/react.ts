@@ -2,17 +2,21 @@
 
 // The entry point `carillon/ai-sdk/react`: the AI SDK's `useChat`, connected to a route of `createChatRoute`.
 import { Chat, type UIMessage, type UseChatHelpers, useChat } from '@ai-sdk/react'
-import { useLayoutEffect, useMemo } from 'react'
+import { useContext, useLayoutEffect, useMemo } from 'react'
+import type { Bus } from '../client/public.js'
+import { CarillonContext } from '../react/context.js'
 import { CarillonChatTransport, type ChatTransportOptions } from './tab/transport.js'
 
 /** The options of a chat. They come from `@ai-sdk/react`, which may have another version of `ai` than the application. */
 type ChatInit<Message extends UIMessage> = ConstructorParameters<typeof Chat<Message>>[0]
 
 export interface UseCarillonChatOptions<Message extends UIMessage = UIMessage>
-  extends ChatTransportOptions<Message>,
+  extends Omit<ChatTransportOptions<Message>, 'bus'>,
     Omit<ChatInit<Message>, 'id' | 'transport' | 'experimental_queue'> {
   /** The id of the chat. */
   readonly id: string
+  /** A client whose token may subscribe to `response:<user>:*`. Default: the client of `CarillonProvider`. */
+  readonly bus?: Bus | undefined
   /** The least time between two renderings of a running response, in milliseconds. Default: none. */
   readonly throttle?: number | undefined
 }
@@ -40,10 +44,12 @@ export type UseCarillonChatResult<Message extends UIMessage = UIMessage> = Pick<
 export const useCarillonChat = <Message extends UIMessage = UIMessage>(
   options: UseCarillonChatOptions<Message>,
 ): UseCarillonChatResult<Message> => {
-  const { id, bus, api, throttle } = options
+  const provided = useContext(CarillonContext)
+  const { id, bus = provided?.bus, api, throttle } = options
+  if (!bus) throw new TypeError('useCarillonChat needs a CarillonProvider above it, or a client as its option bus')
 
   // biome-ignore lint/correctness/useExhaustiveDependencies: only another chat, client or route needs a new chat object
-  const { chat, transport, latest } = useMemo(() => createChat(options), [id, bus, api])
+  const { chat, transport, latest } = useMemo(() => createChat(bus, options), [id, bus, api])
   useLayoutEffect(() => {
     latest.current = options
   })
@@ -58,8 +64,8 @@ export const useCarillonChat = <Message extends UIMessage = UIMessage>(
  * Creates a chat that calls the callbacks in `latest`. Each chat has its own `latest`, because a chat may still be
  * finishing its turn when the component already shows another one.
  */
-const createChat = <Message extends UIMessage>(options: UseCarillonChatOptions<Message>) => {
-  const { bus, api, fetch: _fetch, onUnsent: _onUnsent, throttle: _throttle, ...init } = options
+const createChat = <Message extends UIMessage>(bus: Bus, options: UseCarillonChatOptions<Message>) => {
+  const { bus: _bus, api, fetch: _fetch, onUnsent: _onUnsent, throttle: _throttle, ...init } = options
   const latest = { current: options }
   const transport = new CarillonChatTransport<Message>({
     bus,

@@ -4,6 +4,7 @@
 // one timer and the functions of io.ts. Applications create a client with `connect`; a node embedded in an application
 // uses the same class over an in-process transport.
 
+import { type ConnectionStatus, StatusTracker } from './connection-status.js'
 import type { ApiRequest } from './core/api-call.js'
 import { CarillonError, ClosedError } from './core/errors.js'
 import type { BusEvent, Content, Gap, Message } from './core/event.js'
@@ -156,7 +157,12 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   readonly #closed = new AbortController()
   /** The functions that start the `history` calls that wait for their turn, oldest first. */
   readonly #waitingLookups = new Set<() => void>()
+  readonly #statusListeners = new Set<(status: ConnectionStatus) => void>()
+  readonly #status = new StatusTracker((status) => {
+    for (const listener of this.#statusListeners) listener(status)
+  })
   #runningLookups = 0
+  #isUsed = false
   #timer: ReturnType<typeof setTimeout> | undefined
   #timerAt = Number.POSITIVE_INFINITY
   #isTickQueued = false
@@ -195,10 +201,10 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
           this.#report(new CarillonError('handler_failed', `${name} failed: ${messageOf(cause)}`, { cause }), onError)
         }
       },
+      trackStatus: () => this.#status.add(),
       closeMs: Math.min(timerMaxMs, options.attemptTimeoutMs),
     }
 
-    watchPage(this.#closed.signal, (input) => this.#step(input))
     given.signal?.addEventListener('abort', this.#abort)
     if (given.signal?.aborted) this.#abort()
   }
@@ -220,6 +226,22 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   /** URLs of the nodes that the client may use. */
   get servers(): readonly string[] {
     return this.#machine.servers
+  }
+
+  /** The status of the connection that the subscriptions share. It is the same object until the status changes. */
+  get status(): ConnectionStatus {
+    return this.#status.current
+  }
+
+  /** Calls the listener after each change of `status`. Returns a function that removes the listener. */
+  onStatus(listener: (status: ConnectionStatus) => unknown): () => void {
+    if (typeof listener !== 'function') throw new TypeError('the listener must be a function')
+    const listeners = this.#statusListeners
+    // The listener runs in a microtask, so that it cannot interrupt `subscribe` or `close`.
+    const callSoon = (status: ConnectionStatus): void =>
+      queueMicrotask(() => listeners.has(callSoon) && this.#owner.call('onStatus', () => listener(status), undefined))
+    listeners.add(callSoon)
+    return () => void listeners.delete(callSoon)
   }
 
   /**
@@ -257,7 +279,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     let cancel = (): void => {}
     const published = new Promise<Published>((resolve, reject) => {
       if (this.#state === 'closed') throw new ClosedError()
-      this.#checkPage()
+      this.#beginUse()
       signal?.throwIfAborted()
       checkOptions('publish', options, knownOptions.publish)
       const publish = new PublishCall(channel, json(), options, resolve, reject, presence)
@@ -494,7 +516,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   #call<Result>(request: Omit<ApiRequest, 'timeoutMs' | 'resolve' | 'reject'>, timeoutMs = callMs): Promise<Result> {
     return new Promise((resolve, reject) => {
       if (this.#state === 'closed') throw new ClosedError()
-      this.#checkPage()
+      this.#beginUse()
       this.#step({ type: 'call', request: { ...request, timeoutMs, resolve, reject } })
     })
   }
@@ -532,7 +554,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     options: SubscribeOptions,
   ): Subscription<Events> {
     if (this.#state !== 'open') throw new ClosedError()
-    this.#checkPage()
+    this.#beginUse()
     if (typeof (options.from ?? '') !== 'string')
       throw new TypeError("from must be 'now', 'earliest', 'last', 'last:N' or a cursor")
     return this.#track(() => new Subscription(this.#owner, interest, options, handler))
@@ -557,6 +579,7 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
   async close(): Promise<void> {
     this.#options.signal?.removeEventListener('abort', this.#abort)
     if (this.#state === 'open') this.#state = 'closing'
+    this.#status.set({ type: 'closed' })
     await Promise.all([...this.#subscriptions].map((subscription) => subscription.close()))
     this.#closed.abort()
     this.#state = 'closed'
@@ -567,9 +590,15 @@ export class Client<Channels extends object = AnyChannels> implements AsyncDispo
     return this.close()
   }
 
-  #checkPage(): void {
+  /**
+   * Checks that the client can be used here, and starts to watch the page. An unused client has no listeners, so it
+   * needs no `close`: React discards the clients of renderings that it abandons, and of server rendering.
+   */
+  #beginUse(): void {
     if (this.#lacksPage)
       throw new TypeError('only in a browser can a server be a path: use a URL like http://127.0.0.1:7400')
+    if (!this.#isUsed) watchPage(this.#closed.signal, (input) => this.#step(input))
+    this.#isUsed = true
   }
 
   /** Passes an input to the state machine, performs the resulting effects, and sets the timer for the next step. */

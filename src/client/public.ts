@@ -13,6 +13,7 @@ export {
   type RevokeOptions,
   type Selection,
 } from './client.js'
+export type { ConnectionStatus } from './connection-status.js'
 export * from './core/errors.js'
 export type { BusEvent, Content, Gap, Message } from './core/event.js'
 export type { SubscriptionStatus } from './core/feed-entry.js'

@@ -75,6 +75,8 @@ export interface Owner {
   report(error: CarillonError, onError: SubscribeOptions['onError'], isHandled?: boolean): void
   /** Calls and awaits a listener of the application, and reports its failure. Never rejects. */
   call(name: string, listener: () => unknown, onError: SubscribeOptions['onError']): Promise<void>
+  /** Returns the function through which a new subscription contributes to the client's connection status. */
+  trackStatus(): (status: SubscriptionStatus) => void
   /** How many milliseconds `close` waits for the application to finish processing its current event. */
   readonly closeMs: number
 }
@@ -89,6 +91,7 @@ export interface Owner {
 export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, AsyncDisposable {
   readonly #owner: Owner
   readonly #options: SubscribeOptions
+  readonly #trackStatus: (status: SubscriptionStatus) => void
   readonly #ready = deferred()
   readonly #done = deferred()
   #backlog: Backlog
@@ -119,6 +122,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   constructor(owner: Owner, interest: SubscriptionInterest, options: SubscribeOptions, handler?: Handler<Events>) {
     this.#owner = owner
     this.#options = options
+    this.#trackStatus = owner.trackStatus()
     this.#backlog = this.#backlogFrom(options.from ?? 'now')
     options.signal?.addEventListener('abort', this.#abort)
     if (options.signal?.aborted) this.#abort()
@@ -314,6 +318,7 @@ export class Subscription<Events = BusEvent> implements AsyncIterable<Events>, A
   }
 
   #tell(status: SubscriptionStatus): void {
+    this.#trackStatus(status)
     void this.#owner.call('onStatus', () => this.#options.onStatus?.(status), this.#options.onError)
   }
 

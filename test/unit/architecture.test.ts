@@ -42,7 +42,7 @@ const layers = [
   ['src/verify/'],
   ['src/index.ts', 'src/socket-io/'],
   ['src/ai-sdk/'],
-  ['src/node/', 'src/streams/'],
+  ['src/node/', 'src/streams/', 'src/react/'],
   ['src/config/'],
   [...frontEnds, 'src/admin/'],
   ['src/protocols/', 'src/auth/'],

@@ -1,4 +1,4 @@
-import { cpSync, mkdirSync, readdirSync, symlinkSync } from 'node:fs'
+import { cpSync, mkdirSync, readdirSync, symlinkSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Test } from 'tap'
 import { fromRoot } from '../../support/paths.js'
@@ -20,6 +20,19 @@ export const projectWith = (t: Test, files: { readonly [name: string]: string })
   return folder
 }
 
+/**
+ * Like `projectWith`, with a copy of the library. Through a link, the hooks would import the repository's React 18
+ * instead of the project's React 19.
+ */
+export const reactProjectWith = (t: Test, files: { readonly [name: string]: string }): string => {
+  const folder = projectWith(t, files)
+  const dist = join(folder, 'node_modules/carillon/dist')
+  unlinkSync(dist)
+  for (const name of ['src', 'client']) cpSync(fromRoot('dist', name), join(dist, name), { recursive: true })
+  for (const name of ['bin', 'page']) symlinkSync(fromRoot('dist', name), join(dist, name))
+  return folder
+}
+
 const example = fromRoot('docs/examples')
 
 /** The files of the application in docs/examples, without what an installation adds. */
@@ -31,7 +44,7 @@ export const exampleFiles: readonly string[] = ['.', 'server', 'web'].flatMap((f
 
 /** Makes a project with a copy of that application. */
 export const exampleProject = (t: Test): string => {
-  const folder = projectWith(t, {})
+  const folder = reactProjectWith(t, {})
   for (const file of exampleFiles) cpSync(join(example, file), join(folder, file))
   return folder
 }

@@ -53,6 +53,7 @@ const findNeededModules = (checkout: string): readonly string[] => {
     'src/auth/web-token',
     'src/socket-io/index',
     'src/streams/index',
+    'src/react/index',
     'src/ai-sdk/index',
     'src/ai-sdk/react',
     'bench/generator',

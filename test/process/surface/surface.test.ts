@@ -49,6 +49,7 @@ test('routes, commands, options, error codes, metrics and Python names are as li
 const entries = {
   carillon: 'index',
   client: 'client/index',
+  react: 'react/index',
   'socket-io': 'socket-io/index',
   token: 'auth/web-token',
   streams: 'streams/index',

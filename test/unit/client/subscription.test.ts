@@ -210,13 +210,13 @@ test('in a page, a path names its host, and the client follows the life of the p
   const globals = { location: { href: 'https://site/shop' }, addEventListener: page.addEventListener.bind(page) }
   Object.assign(globalThis, globals)
   const { bus, sockets, sent } = openOffline(t, { servers: ['/push'] })
+  bus.presence('room', { member: 'ann' })
   for (const name in globals) Reflect.deleteProperty(globalThis, name)
   const fire = async (type: string): Promise<string> => {
     page.dispatchEvent(new Event(type))
     await nextTurn()
     return sockets.size > 0 ? sent.at(-1).type : 'disconnected'
   }
-  bus.presence('room', { member: 'ann' })
   t.strictSame(bus.servers, ['https://site/push'])
   t.equal(await fire('pageshow'), 'subscribe')
   t.equal(await fire('freeze'), 'unsubscribe')

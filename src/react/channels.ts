@@ -1,0 +1,47 @@
+// The types by which the hooks know an application's channels and their messages.
+import type { AnyChannels, Message } from '../client/public.js'
+
+/**
+ * Declare the message type of each channel here, once, and all hooks check their channel names and messages:
+ *
+ * ```ts
+ * declare module 'carillon/react' {
+ *   interface Register {
+ *     channels: { orders: Order; [user: `user:${string}`]: Notification }
+ *   }
+ * }
+ * ```
+ */
+// biome-ignore lint/suspicious/noEmptyInterface: applications add to this interface
+export interface Register {}
+
+/** The application's map from channel names to message types. By default, any channel carries any JSON object. */
+export type Channels = Register extends { channels: infer Declared extends object } ? Declared : AnyChannels
+
+export type ChannelName = keyof Channels & string
+
+/** What a hook subscribes to: a channel, a list of channels, or channels and patterns. Nothing if null or undefined. */
+export type Target<Name extends string = string, Pattern extends string = string> =
+  | Name
+  | readonly Name[]
+  | {
+      readonly channels?: Name | readonly Name[] | undefined
+      readonly patterns?: Pattern | readonly Pattern[] | undefined
+    }
+  | null
+  | undefined
+
+/** The strings that a pattern matches. For example, `metric:*` gives `metric:${string}`. */
+type Matches<Pattern extends string> = Pattern extends `${infer Start}*${infer Rest}`
+  ? `${Start}${string}${Matches<Rest>}`
+  : Pattern
+
+/** The declared channels that a pattern can match. Either of the two may be the more general one. */
+type NamesMatching<Pattern extends string> =
+  | Extract<ChannelName, Matches<Pattern>>
+  | Extract<Matches<Pattern>, ChannelName>
+
+type MessageOn<Name> = Name extends ChannelName ? Message<Channels[Name], Name> : never
+
+/** The message events of these channels and patterns. Checking `channel` narrows the type of `message`. */
+export type MessageOf<Name extends string, Pattern extends string> = MessageOn<Name | NamesMatching<Pattern>>

@@ -1,0 +1,40 @@
+// The context through which `CarillonProvider` passes its client to the hooks, and the hooks that only read it.
+import { createContext, useCallback, useContext, useSyncExternalStore } from 'react'
+import type { Bus, CarillonError, ConnectionStatus } from '../client/public.js'
+import type { Channels } from './channels.js'
+
+export interface Provided {
+  readonly bus: Bus
+  /** The id of the signed-in user. */
+  readonly user: string | undefined
+  /** Passes a background error to the application. */
+  readonly report: (error: CarillonError) => void
+}
+
+export const CarillonContext = createContext<Provided | undefined>(undefined)
+
+/** Returns what the nearest provider provides. Throws TypeError if there is none. */
+export const useProvided = (): Provided => {
+  const provided = useContext(CarillonContext)
+  if (!provided) throw new TypeError("Carillon's hooks need a <CarillonProvider> above the component that calls them")
+  return provided
+}
+
+/** Returns the provider's client, for example to publish. It is the same object until the user changes. */
+export const useBus = (): Bus<Channels> => useProvided().bus as Bus<Channels>
+
+const idle: ConnectionStatus = { type: 'idle' }
+
+/**
+ * Returns the status of the connection that all hooks share. It is `idle` during server rendering, and while nothing is
+ * subscribed. It is `closed` after the user's session has ended.
+ */
+export const useConnectionStatus = (): ConnectionStatus => {
+  const { bus } = useProvided()
+  const listen = useCallback((listener: () => void) => bus.onStatus(listener), [bus])
+  return useSyncExternalStore(
+    listen,
+    () => bus.status,
+    () => idle,
+  )
+}

@@ -1,0 +1,59 @@
+// `MessageList`: the messages that `useSubscription` shows. It has no clock, and is given the time in milliseconds.
+import type { Message } from '../client/public.js'
+
+export interface ListOptions {
+  /** How many messages the list holds. Beyond that, it drops those that arrived first. Default: 1,000. */
+  readonly limit?: number | undefined
+  /**
+   * Keeps only the newest message of each `channel`, as for metrics, or of each `sender`, as for cursors. A message
+   * takes the place of the one that it replaces. Messages have a sender if the publisher's token has `"sender": true`.
+   */
+  readonly latestBy?: 'channel' | 'sender' | undefined
+  /** Drops a message this many milliseconds after it has arrived. Default: never. */
+  readonly maxAgeMs?: number | undefined
+}
+
+const defaultLimit = 1000
+
+export class MessageList {
+  /** The messages by their key, in the order in which they are shown. */
+  readonly #messages = new Map<unknown, Message>()
+  /** The time at which each key's message has arrived, oldest first. */
+  readonly #arrivals = new Map<unknown, number>()
+
+  constructor(private readonly options: ListOptions) {}
+
+  /** When the next message expires. Infinity if none does. */
+  get expiresAt(): number {
+    const [oldestMs = Number.POSITIVE_INFINITY] = this.#arrivals.values()
+    return oldestMs + (this.options.maxAgeMs ?? Number.POSITIVE_INFINITY)
+  }
+
+  toArray(): readonly Message[] {
+    return [...this.#messages.values()]
+  }
+
+  add(message: Message, nowMs: number): void {
+    const { latestBy = 'id', limit = defaultLimit } = this.options
+    const key = message[latestBy]
+    this.#messages.set(key, message)
+    this.#arrivals.delete(key)
+    this.#arrivals.set(key, nowMs)
+    if (this.#messages.size > limit) this.#dropOldest()
+  }
+
+  expire(nowMs: number): void {
+    while (this.expiresAt <= nowMs) this.#dropOldest()
+  }
+
+  clear(): void {
+    this.#messages.clear()
+    this.#arrivals.clear()
+  }
+
+  #dropOldest(): void {
+    const [key] = this.#arrivals.keys()
+    this.#messages.delete(key)
+    this.#arrivals.delete(key)
+  }
+}

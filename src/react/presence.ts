@@ -1,0 +1,76 @@
+// `usePresence`, which keeps the user in a room while a component is mounted, and returns the room's members.
+import { ClosedError } from 'carillon/client'
+import { useMemo } from 'react'
+import { checkOptions } from '../client/core/options.js'
+import type { Bus, CarillonError, Content, Presence, PresenceOptions, Room } from '../client/public.js'
+import { useProvided } from './context.js'
+import { Source, useSource } from './source.js'
+
+export interface UsePresenceOptions<Info = Content> extends Pick<PresenceOptions<Info>, 'info'> {
+  /** False to watch the room without joining it. A provider without a user always only watches. Default: true. */
+  readonly join?: boolean | undefined
+}
+
+export interface PresenceResult<Info = Content> extends Room<Info> {
+  /** True until the first member list arrives. */
+  readonly isLoading: boolean
+  /** Why the room is no longer followed, such as a missing permission or a ban. The list is then empty. */
+  readonly error: CarillonError | undefined
+  /** Replaces the user's `state` in the room, like `Presence.update`. It is the same function until the room changes. */
+  readonly update: (state: object) => Promise<void>
+}
+
+/**
+ * Joins a room as the provider's user, and returns its members. With null, it joins nothing. The user leaves when the
+ * last component that has joined the room unmounts. Throws TypeError for invalid options.
+ */
+export const usePresence = <Info extends object = Content>(
+  room: string | null | undefined,
+  options: UsePresenceOptions<Info> = {},
+): PresenceResult<Info> => {
+  const { bus, user } = useProvided()
+  checkOptions('usePresence', options, ['join', 'info'])
+  const { join = true, info } = options
+  const membership = join && user !== undefined ? { member: user, info } : {}
+
+  const identity = JSON.stringify([room, membership])
+  // biome-ignore lint/correctness/useExhaustiveDependencies: `identity` compares the arguments by value
+  const source = useMemo(() => new PresenceSource<Info>(bus, room, membership), [bus, identity])
+  return useSource(source, {})
+}
+
+const emptyRoom = { members: [], count: 0 }
+
+class PresenceSource<Info extends object> extends Source<PresenceResult<Info>> {
+  #presence: Presence<Info> | undefined
+
+  constructor(
+    bus: Bus,
+    private readonly room: string | null | undefined,
+    private readonly membership: Pick<PresenceOptions<Info>, 'member' | 'info'>,
+  ) {
+    const update = (state: object): Promise<void> => this.#update(state)
+    super(bus, { ...emptyRoom, isLoading: Boolean(room), error: undefined, update })
+  }
+
+  protected subscribe(signal: AbortSignal): void {
+    if (!this.room) return
+    this.#presence = this.bus.presence(this.room, {
+      ...this.membership,
+      signal,
+      onChange: (room) => this.set({ ...room, isLoading: false, error: undefined }),
+      onStatus: (status) => this.checkEnd(status, signal),
+    })
+  }
+
+  protected end(error: CarillonError): void {
+    this.set({ ...emptyRoom, isLoading: false, error })
+  }
+
+  async #update(state: object): Promise<void> {
+    // The effects of a child run before the effect that joins the room, so let all effects finish first.
+    await Promise.resolve()
+    if (!this.#presence) throw new ClosedError('the component is in no room')
+    await this.#presence.update(state)
+  }
+}

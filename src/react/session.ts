@@ -1,0 +1,121 @@
+// `Session`: the client of one signed-in user. It fetches that user's tokens, and closes when there are no more.
+
+// The package's own name lets a bundler choose the browser's build, which the application's own imports then share.
+import { connect } from 'carillon/client'
+import type { Bus, CarillonError, ConnectOptions } from '../client/public.js'
+
+type TokenResult = string | null | undefined
+
+export interface SessionOptions extends Omit<ConnectOptions, 'token' | 'signal'> {
+  /**
+   * The URL of your route that returns a token for the signed-in user, as text or as `{ "token": "…" }`. The client
+   * sends a GET request with the page's cookies, and repeats it before each token expires. Status 401 or 403, or a
+   * redirect to an HTML page, means that the user is signed out. Other failures are retried.
+   */
+  readonly tokenUrl?: string | undefined
+  /** Replaces `tokenUrl`, and works as in `connect`. A function returns null if the user is signed out. */
+  readonly token?: string | ((isRefused: boolean) => TokenResult | PromiseLike<TokenResult>) | undefined
+  /**
+   * Called if `user` gets no more tokens, because the session has expired or another tab has changed the user. The
+   * client is closed by then.
+   */
+  readonly onSignedOut?: (() => unknown) | undefined
+}
+
+/** A token request that hangs is aborted after this time, so that it does not use up the browser's connections. */
+const tokenRequestMs = 30_000
+
+export class Session {
+  readonly bus: Bus
+  readonly report = (error: CarillonError): void => (this.options.onError ?? logError)(error)
+  #isOver = false
+
+  /** Returns a text that changes with each option that needs a new client. A session reads the others when it uses them. */
+  static identify({ token, tokenUrl, ...others }: SessionOptions): string {
+    return JSON.stringify([others, (token ?? tokenUrl) === undefined])
+  }
+
+  constructor(
+    private readonly user: string | undefined,
+    /** The provider's latest props. */
+    public options: SessionOptions,
+  ) {
+    const { token, tokenUrl, onSignedOut: _, ...others } = options
+    const hasTokens = (token ?? tokenUrl) !== undefined
+    this.bus = connect({
+      ...others,
+      token: hasTokens ? (isRefused) => this.#getToken(isRefused) : undefined,
+      onError: this.report,
+      onPublishRetry: (reason) => this.options.onPublishRetry?.(reason),
+    })
+  }
+
+  close(): void {
+    this.#isOver = true
+    // React allows no update of state during the insertion effect that calls this.
+    queueMicrotask(() => this.bus.close())
+  }
+
+  /**
+   * Returns the user's next token. A closing client still sends requests, such as its leaves and its pending publishes.
+   * It gets no further token for them, because that token could be the next user's.
+   */
+  async #getToken(isRefused: boolean): Promise<string> {
+    const token = this.#isOver ? undefined : await this.#requestToken(isRefused)
+    if (this.#isOver) return never()
+    if (token === null || token === undefined) {
+      this.#signOut()
+      return never()
+    }
+
+    const subject = readSubject(token)
+    const isOtherUser = this.user !== undefined && subject !== undefined && subject !== this.user
+    if (!isOtherUser) return token
+    this.#signOut()
+    throw new Error(`the token's sub is "${subject}", but the user of CarillonProvider is "${this.user}"`)
+  }
+
+  #requestToken(isRefused: boolean): TokenResult | PromiseLike<TokenResult> {
+    const { token, tokenUrl = '' } = this.options
+    if (typeof token === 'function') return token(isRefused)
+    return token ?? fetchToken(tokenUrl)
+  }
+
+  #signOut(): void {
+    this.close()
+    // A visitor has no session that could end. Otherwise a login page would redirect to itself.
+    if (this.user !== undefined) queueMicrotask(() => this.options.onSignedOut?.())
+  }
+}
+
+const never = (): Promise<never> => new Promise(() => {})
+
+export const logError = (error: unknown): void => console.error('carillon:', error)
+
+/** Requests a token from the application's route. Returns null if the user is signed out. */
+const fetchToken = async (url: string): Promise<string | null> => {
+  const request = { cache: 'no-store', signal: AbortSignal.timeout(tokenRequestMs) } as const
+  const response = await fetch(url, request)
+  const type = response.headers.get('content-type') ?? ''
+  const isLoginPage = response.ok && response.redirected && type.includes('html')
+  if (isLoginPage || response.status === 401 || response.status === 403) return null
+  if (!response.ok) throw new Error(`${url} responded with status ${response.status}`)
+
+  const text = await response.text()
+  if (!/^\s*[{"]/.test(text)) return text
+  const body = JSON.parse(text)
+  const token: unknown = body.token ?? body
+  if (typeof token !== 'string') throw new Error(`${url} must respond with a token, as text or as {"token":"…"}`)
+  return token
+}
+
+/** Returns the `sub` claim of a JSON Web Token, without verifying it. Returns undefined for any other kind of token. */
+const readSubject = (token: string): string | undefined => {
+  try {
+    const base64 = (token.split('.')[1] ?? '').replace(/-/g, '+').replace(/_/g, '/')
+    const bytes = Uint8Array.from(atob(base64), (character) => character.charCodeAt(0))
+    return JSON.parse(new TextDecoder().decode(bytes)).sub?.toString()
+  } catch {
+    return undefined
+  }
+}

@@ -1,0 +1,91 @@
+// `useThrottledPublish`, which publishes values of which only the newest matters, such as the position of a cursor.
+import { RefusedError } from 'carillon/client'
+import { useInsertionEffect, useMemo } from 'react'
+import { checkOptions } from '../client/core/options.js'
+import type { AnyChannels, Bus } from '../client/public.js'
+import type { ChannelName, Channels } from './channels.js'
+import { useProvided } from './context.js'
+import { checkPositive } from './source.js'
+
+export interface ThrottledPublishOptions {
+  /** The least time between two messages, in milliseconds. Default: 100. */
+  readonly intervalMs?: number | undefined
+  /** The time to live of each message, and how long its publish is retried, in milliseconds. Default: 5 s. */
+  readonly ttlMs?: number | undefined
+}
+
+/**
+ * Returns a function that publishes to a channel, and may be called for every mouse move or keystroke. The first message
+ * is sent immediately. Of those that follow within the interval, only the newest is sent. A message that cannot be sent
+ * in time is dropped, and a refusal goes to the provider's `onError`. With null, the function does nothing.
+ */
+export const useThrottledPublish = <Name extends ChannelName>(
+  channel: Name | null | undefined,
+  options: ThrottledPublishOptions = {},
+): ((message: AnyChannels extends Channels ? object : Channels[Name]) => void) => {
+  const { bus, report } = useProvided()
+  checkOptions('useThrottledPublish', options, ['intervalMs', 'ttlMs'])
+  checkPositive('ttlMs', options.ttlMs)
+  const { intervalMs = 100, ttlMs = 5000 } = options
+
+  const throttle = useMemo(
+    () => new Throttle(bus, channel, { intervalMs, ttlMs, report }),
+    [bus, channel, intervalMs, ttlMs, report],
+  )
+  useInsertionEffect(() => () => throttle.stop(), [throttle])
+  return throttle.publish
+}
+
+interface ThrottleOptions {
+  readonly intervalMs: number
+  readonly ttlMs: number
+  readonly report: (error: RefusedError) => void
+}
+
+/** Has at most one publish in progress, so that old positions do not pile up on a slow link or during an outage. */
+class Throttle {
+  #newest: object | undefined
+  #isSending = false
+  #isStopped = false
+  #isRefused = false
+
+  constructor(
+    private readonly bus: Bus,
+    private readonly channel: string | null | undefined,
+    private readonly options: ThrottleOptions,
+  ) {}
+
+  readonly publish = (message: object): void => {
+    this.#newest = message
+    if (this.channel && !this.#isSending) void this.#sendAll(this.channel)
+  }
+
+  stop(): void {
+    this.#isStopped = true
+  }
+
+  async #sendAll(channel: string): Promise<void> {
+    this.#isSending = true
+    while (this.#newest && !this.#isStopped) {
+      const message = this.#newest
+      this.#newest = undefined
+      const interval = new Promise((resolve) => setTimeout(resolve, this.options.intervalMs))
+      await this.#send(channel, message)
+      await interval
+    }
+    this.#isSending = false
+  }
+
+  /** Reports only the first refusal in a row, because a missing permission would refuse every message. */
+  async #send(channel: string, message: object): Promise<void> {
+    const { ttlMs, report } = this.options
+    try {
+      await this.bus.publish(channel, message, { ttlMs, timeoutMs: ttlMs })
+      this.#isRefused = false
+    } catch (error) {
+      if (!(error instanceof RefusedError) || this.#isRefused) return
+      this.#isRefused = true
+      report(error)
+    }
+  }
+}

@@ -1,0 +1,227 @@
+// The React hooks in Chromium, with React 18 and 19. Every page is rendered on the server, runs in StrictMode, and uses
+// tokens that expire after three seconds.
+import tap, { type Test } from 'tap'
+import { connect } from '../../../src/client/index.js'
+import { apiKey, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
+import { suspectFlags } from '../../support/limits.js'
+import { TestProcesses } from '../../support/node-processes.js'
+import { startNode } from '../../support/test-nodes.js'
+import { unhurried } from '../../support/unhurried.js'
+import { until } from '../../support/until.js'
+import { launch } from '../browser/view.js'
+import { type Bundles, bundle, openSite } from './site.js'
+
+const browser = await launch(tap)
+const allBundles = { 18: await bundle(18), 19: await bundle(19) }
+const noErrors = [null, null, null]
+
+const openBackend = async (t: Test, bundles: Bundles, servers: readonly string[]) => {
+  const bus = connect({ ...unhurried, servers, token: apiKey })
+  t.teardown(() => bus.close())
+  return { bus, ...(await openSite(t, browser, bundles, servers)) }
+}
+
+/** A member that does not leave by itself stays for an hour, so a test sees whether a hook has left its room. */
+const withOneNode = async (t: Test, bundles: Bundles) => {
+  const presence = { presenceGrace: 1800, presenceTimeout: 3600 }
+  const { url } = await startNode(t, { auth: 'jwt', jwtSecret, jwtLeeway: 0, apiKey, corsOrigin: ['*'], ...presence })
+  return await openBackend(t, bundles, [url])
+}
+
+for (const version of [18, 19] as const) {
+  const bundles = allBundles[version]
+  const test = (title: string, run: (t: Test) => Promise<void> | void) => tap.test(`React ${version}: ${title}`, run)
+
+  test('server rendering connects to nothing, even with a path as the server', (t) => {
+    const before = process.getActiveResourcesInfo()
+    t.match(bundles.renderOnServer({ user: 'ann', board: 'b1', servers: ['/push'] }), /<output>idle/)
+    t.strictSame(process.getActiveResourcesInfo(), before)
+    t.end()
+  })
+
+  test('each message is shown once, while tokens expire, each node is killed, and all restart', async (t) => {
+    const flags = ['--auth', 'jwt', '--jwt-leeway', '0', '--cors-origin', '*', ...suspectFlags]
+    const cluster = await TestProcesses.launch(3, flags, [], secrets)
+    t.teardown(() => cluster.stop())
+    const { bus, backend, openTab } = await openBackend(t, bundles, cluster.urls)
+    const posts: string[] = []
+    const post = (): Promise<unknown> => bus.publish('posts:b1', { text: `${posts.push(`${posts.length + 1}`)}` })
+    await post()
+    await bus.publish('metric:old', { text: 'old' })
+
+    const ann = await openTab('ann')
+    const bo = await openTab('bö')
+    t.match(await ann.page.evaluate('version'), new RegExp(`^${version}\\.`))
+    await ann.shows({ isLoading: false, posts, metrics: ['old'], members: ['ann fine', 'bö fine'] })
+
+    for (const [x, node] of cluster.nodes.entries()) {
+      await Promise.all([post(), node.kill(), post()])
+      const tokens = backend.tokens + 2
+      await until('tokens are renewed', async () => (await post()) && backend.tokens >= tokens)
+      await until('the cursor moves', async () => {
+        await bo.page.evaluate(`move({ x: ${x} })`)
+        return await ann.page.evaluate<boolean>(`shown.cursors.join() === 'bö ${x}'`)
+      })
+      node.start()
+      await cluster.joined()
+    }
+    for (const tab of [ann, bo]) await tab.shows({ posts, hasGap: false, status: 'connected', errors: noErrors })
+    const handled = await ann.page.evaluate<unknown[]>('handled')
+    t.equal(handled.length, posts.length - 1, 'the handler has got each new message once')
+
+    await cluster.stop()
+    await ann.shows({ status: 'waiting', errors: noErrors })
+    backend.inbox = 'never published'
+    for (const node of cluster.nodes) node.start()
+    await cluster.joined()
+    await post()
+    await bus.publish('metric:new', { text: 'new' })
+    await ann.shows({ status: 'connected', posts, hasGap: true, metrics: ['new'], inbox: 'never published for ann' })
+    await ann.shows({ members: ['ann fine', 'bö fine'] })
+    t.strictSame([ann.errors, await ann.reports()], [[], []])
+  })
+
+  test('no rendering and no handler gets anything of the previous channel', async (t) => {
+    const { bus, openTab } = await withOneNode(t, bundles)
+    const ann = await openTab('ann')
+    const bo = await openTab('bo')
+    await ann.shows({ isLoading: false, members: ['ann fine', 'bo fine'] })
+    await bo.page.evaluate('move({ x: 1 })')
+    await ann.shows({ cursors: ['bo 1'] })
+    await ann.page.evaluate('renders.length = 0')
+
+    let isBusy = true
+    const publishing = until('the board has changed', async () => {
+      await Promise.all(['b1', 'b2'].map((board) => bus.publish(`posts:${board}`, { text: board })))
+      return !isBusy
+    })
+    for (const board of ['b2', 'b1', 'b2', 'b1', 'b2']) {
+      await ann.show({ board })
+      await ann.shows({ board, isLoading: false })
+    }
+    isBusy = false
+    await publishing
+
+    await ann.shows({ members: ['ann fine'] })
+    await bo.shows({ members: ['bo fine'] })
+    const renders = await ann.renders()
+    const isMixed = ({ board, posts, cursors, members }: (typeof renders)[number]): boolean =>
+      posts.some((text) => text !== board) || (board === 'b2' && /bo/.test(`${cursors} ${members}`))
+    t.strictSame(renders.filter(isMixed), [])
+    const handled = await ann.page.evaluate<string[][]>('handled')
+    t.notSame(handled, [])
+    t.strictSame(
+      handled.filter(([board, channel]) => channel !== `posts:${board}`),
+      [],
+    )
+    t.strictSame([...new Set(renders.map(({ status }) => status))], ['connected'], 'the connection stays open')
+
+    await ann.show({ board: null })
+    await ann.shows({ status: 'idle', isLoading: false, posts: [], members: [], inbox: null })
+    t.strictSame([ann.errors, await ann.reports()], [[], []])
+  })
+
+  test('a new user sees nothing of the previous user, who leaves the room', async (t) => {
+    const { bus, openTab } = await withOneNode(t, bundles)
+    const tab = await openTab('ann')
+    const watcher = await openTab('cy')
+    await tab.shows({ isLoading: false, inbox: 'empty for ann', members: ['ann fine', 'cy fine'] })
+    await bus.publish('user:ann', { text: 'only for ann' })
+    await tab.shows({ copied: ['only for ann'] })
+    await tab.page.evaluate('void (globalThis.previous = { bus, move })')
+
+    await tab.setSession('bo')
+    await tab.show({ user: 'bo' })
+    await tab.shows({ user: 'bo', isLoading: false, inbox: 'empty for bo', members: ['bo fine', 'cy fine'] })
+    await tab.page.evaluate('previous.move({ x: 1 })')
+    await tab.page.evaluate('move({ x: 2 })')
+    await watcher.shows({ cursors: ['bo 2'] })
+
+    const renders = (await tab.renders()).filter(({ user }) => user === 'bo')
+    t.match(renders[0], { status: 'idle', isLoading: true })
+    t.strictSame(renders[0]?.members, [])
+    t.notMatch(JSON.stringify(renders), 'for ann')
+    t.equal(await tab.page.evaluate('previous.bus.status.type'), 'closed')
+
+    await tab.show({ isGone: true })
+    await watcher.shows({ members: ['cy fine'] })
+    t.equal(await tab.page.evaluate('bus.status.type'), 'closed', 'unmounting closes the client')
+    t.strictSame(tab.errors, [])
+  })
+
+  test('a session ends if the token route refuses, redirects to a login page, or serves another user', async (t) => {
+    const { backend, openTab } = await withOneNode(t, bundles)
+    for (const [signedOut, nextUser] of [['status'], ['redirect'], ['status', 'bo']] as const) {
+      backend.signedOut = signedOut
+      const tab = await openTab('ann')
+      await tab.shows({ isLoading: false, inbox: 'empty for ann' })
+      await tab.setSession(nextUser)
+      await tab.shows({ status: 'closed', members: [], errors: ['closed', 'closed', 'closed'] })
+      await tab.show({ board: 'b2' })
+      await tab.shows({ board: 'b2', isLoading: false, errors: ['closed', 'closed', 'closed'] })
+      t.strictSame([tab.errors, await tab.reports()], [[], ['ann is signed out']])
+
+      await tab.show({ user: null })
+      await tab.setSession(undefined)
+      await tab.shows({ status: 'closed' })
+      t.strictSame(await tab.reports(), ['ann is signed out'], 'a visitor is not signed out')
+      await tab.setSession('bo')
+      await tab.show({ user: 'bo' })
+      await tab.shows({ status: 'connected', inbox: 'empty for bo', errors: noErrors })
+    }
+  })
+
+  test('a missing permission and a ban are shown, and a failed load is repeated', async (t) => {
+    const { bus, backend, openTab } = await withOneNode(t, bundles)
+    const tab = await openTab('ann', { board: 'secret' })
+    await tab.shows({ errors: ['forbidden', 'forbidden', null], status: 'connected' })
+    await tab.page.evaluate('reports.length = 0')
+    await tab.page.evaluate('move({ x: 1 })')
+    await until('the refusal is reported', async () => (await tab.reports()).includes('forbidden'))
+
+    await tab.show({ board: 'b1' })
+    await tab.shows({ isLoading: false, inbox: 'empty for ann', errors: noErrors })
+    Object.assign(backend, { isDown: true, inbox: 'news' })
+    await bus.publish('user:ann', { text: 'news' })
+    await tab.shows({ inbox: 'empty for ann', errors: [null, null, '/api/inbox?board=b1 responded with status 500'] })
+    backend.isDown = false
+    await tab.shows({ inbox: 'news for ann', errors: noErrors })
+
+    await bus.revoke('ann', { ban: 'forever' })
+    await tab.shows({ status: 'idle', members: [], errors: ['unauthorized', 'unauthorized', 'unauthorized'] })
+    t.equal(await tab.page.evaluate('bus.status.error.banned'), true)
+    t.strictSame(tab.errors, [])
+  })
+
+  test('of many moves only the first and the last are published, and a resting cursor disappears', async (t) => {
+    const { bus, openTab } = await withOneNode(t, bundles)
+    const tab = await openTab('ann')
+    await tab.shows({ isLoading: false })
+    const published: unknown[] = []
+    await bus.subscribe('cursors:b1', ({ message }) => published.push(message?.['x'])).ready
+    await tab.page.evaluate('for (let x = 1; x <= 500; x++) move({ x })')
+    await tab.shows({ cursors: ['ann 500'] })
+    await until('the backend has the last move', () => published.includes(500))
+    t.strictSame(published, [1, 500])
+    await tab.page.clock.fastForward(60_000)
+    await tab.shows({ cursors: [] })
+  })
+
+  if (version === 19)
+    test('a hidden Activity leaves its room, and resumes its subscriptions when it is shown', async (t) => {
+      const { bus, openTab } = await withOneNode(t, bundles)
+      const ann = await openTab('ann')
+      const bo = await openTab('bo')
+      await ann.shows({ isLoading: false, members: ['ann fine', 'bo fine'] })
+      await bus.publish('posts:b1', { text: 'before' })
+      await ann.shows({ posts: ['before'] })
+      await ann.show({ isHidden: true })
+      await bo.shows({ members: ['bo fine'] })
+      await bus.publish('posts:b1', { text: 'meanwhile' })
+      await ann.show({ isHidden: false })
+      await ann.shows({ posts: ['before', 'meanwhile'], errors: noErrors })
+      await bo.shows({ members: ['ann fine', 'bo fine'] })
+      t.equal((await ann.page.evaluate<unknown[]>('handled')).length, 2)
+      t.strictSame(ann.errors, [])
+    })
+}
