@@ -11,3 +11,10 @@ export type Status = { status: string }
 
 /** Published to `metric:NAME`. The last element of `values` is the current value. */
 export type Metric = { label: string; values: number[] }
+
+export interface Channels {
+  chat: Post
+  typing: Typing
+  [user: `user:${string}`]: Post
+  [metric: `metric:${string}`]: Metric
+}

@@ -1,5 +1,5 @@
 // The types by which the hooks know an application's channels and their messages.
-import type { AnyChannels, Message } from '../client/public.js'
+import type { AnyChannels, Message, Selection } from '../client/public.js'
 
 /**
  * Declare the message type of each channel here, once, and all hooks check their channel names and messages:
@@ -21,15 +21,7 @@ export type Channels = Register extends { channels: infer Declared extends objec
 export type ChannelName = keyof Channels & string
 
 /** What a hook subscribes to: a channel, a list of channels, or channels and patterns. Nothing if null or undefined. */
-export type Target<Name extends string = string, Pattern extends string = string> =
-  | Name
-  | readonly Name[]
-  | {
-      readonly channels?: Name | readonly Name[] | undefined
-      readonly patterns?: Pattern | readonly Pattern[] | undefined
-    }
-  | null
-  | undefined
+export type Target = ChannelName | readonly ChannelName[] | Selection<ChannelName> | null | undefined
 
 /** The strings that a pattern matches. For example, `metric:*` gives `metric:${string}`. */
 type Matches<Pattern extends string> = Pattern extends `${infer Start}*${infer Rest}`
@@ -37,11 +29,17 @@ type Matches<Pattern extends string> = Pattern extends `${infer Start}*${infer R
   : Pattern
 
 /** The declared channels that a pattern can match. Either of the two may be the more general one. */
-type NamesMatching<Pattern extends string> =
-  | Extract<ChannelName, Matches<Pattern>>
-  | Extract<Matches<Pattern>, ChannelName>
+type NamesMatching<Pattern> = Pattern extends string
+  ? Extract<ChannelName, Matches<Pattern>> | Extract<Matches<Pattern>, ChannelName>
+  : never
+
+type Each<OneOrList> = OneOrList extends readonly (infer Item)[] ? Item : OneOrList
+
+type NamesOf<Given> = Given extends string | readonly string[]
+  ? Each<Given>
+  : Each<Given['channels' & keyof Given]> | NamesMatching<Each<Given['patterns' & keyof Given]>>
 
 type MessageOn<Name> = Name extends ChannelName ? Message<Channels[Name], Name> : never
 
-/** The message events of these channels and patterns. Checking `channel` narrows the type of `message`. */
-export type MessageOf<Name extends string, Pattern extends string> = MessageOn<Name | NamesMatching<Pattern>>
+/** The message events of a target. Checking `channel` narrows the type of `message`. */
+export type MessageOf<Given extends Target> = MessageOn<NamesOf<NonNullable<Given>>>

@@ -27,7 +27,7 @@ const idle: ConnectionStatus = { type: 'idle' }
 
 /**
  * Returns the status of the connection that all hooks share. It is `idle` during server rendering, and while nothing is
- * subscribed. It is `closed` after the user's session has ended.
+ * subscribed.
  */
 export const useConnectionStatus = (): ConnectionStatus => {
   const { bus } = useProvided()

@@ -2,7 +2,7 @@
 import { useMemo } from 'react'
 import { checkOptions } from '../client/core/options.js'
 import type { Bus, CarillonError } from '../client/public.js'
-import type { ChannelName, Target } from './channels.js'
+import type { Target } from './channels.js'
 import { useProvided } from './context.js'
 import { Source, useSource } from './source.js'
 
@@ -34,7 +34,7 @@ export const loadLimits = {
  * failed. With null as the target, the hook loads nothing.
  */
 export const useLiveData = <Data = unknown>(
-  target: Target<ChannelName>,
+  target: Target,
   url: string,
   options: LiveDataOptions = {},
 ): LiveDataResult<Data> => {
@@ -92,8 +92,7 @@ class LiveDataSource<Data> extends Source<LiveDataResult<Data>, LiveDataOptions>
       isLoading = true
       const result = await this.#request()
       isLoading = false
-      // The cookie of a closed client's page may already be another user's.
-      if (signal.aborted || this.bus.status.type === 'closed') return
+      if (signal.aborted) return
 
       this.set({ ...result, error: this.#endedBy ?? result.error })
       if (isStale) void load()

@@ -1,4 +1,4 @@
-// `Session`: the client of one signed-in user. It fetches that user's tokens, and closes when there are no more.
+// `Session`: the client of one signed-in user. It fetches that user's tokens, and uses nobody else's.
 
 // The package's own name lets a bundler choose the browser's build, which the application's own imports then share.
 import { connect } from 'carillon/client'
@@ -17,7 +17,7 @@ export interface SessionOptions extends Omit<ConnectOptions, 'token' | 'signal'>
   readonly token?: string | ((isRefused: boolean) => TokenResult | PromiseLike<TokenResult>) | undefined
   /**
    * Called if `user` gets no more tokens, because the session has expired or another tab has changed the user. The
-   * client is closed by then.
+   * client disconnects when its token expires, and resumes if the same user signs in again.
    */
   readonly onSignedOut?: (() => unknown) | undefined
 }
@@ -28,7 +28,8 @@ const tokenRequestMs = 30_000
 export class Session {
   readonly bus: Bus
   readonly report = (error: CarillonError): void => (this.options.onError ?? logError)(error)
-  #isOver = false
+  #isClosed = false
+  #isSignedOut = false
 
   /** Returns a text that changes with each option that needs a new client. A session reads the others when it uses them. */
   static identify({ token, tokenUrl, ...others }: SessionOptions): string {
@@ -51,28 +52,26 @@ export class Session {
   }
 
   close(): void {
-    this.#isOver = true
+    this.#isClosed = true
     // React allows no update of state during the insertion effect that calls this.
     queueMicrotask(() => this.bus.close())
   }
 
   /**
-   * Returns the user's next token. A closing client still sends requests, such as its leaves and its pending publishes.
-   * It gets no further token for them, because that token could be the next user's.
+   * Returns the user's next token, and throws if the user is signed out. The client then keeps asking, so it recovers if
+   * the user signs in again, also in another tab.
    */
   async #getToken(isRefused: boolean): Promise<string> {
-    const token = this.#isOver ? undefined : await this.#requestToken(isRefused)
-    if (this.#isOver) return never()
-    if (token === null || token === undefined) {
-      this.#signOut()
-      return never()
-    }
+    const token = this.#isClosed ? undefined : await this.#requestToken(isRefused)
+    // A closing client still sends its leaves and pending publishes. It must not send them with the next user's token.
+    if (this.#isClosed) return new Promise(() => {})
+    if (token === null || token === undefined) throw this.#signOut('the user is signed out')
 
     const subject = readSubject(token)
     const isOtherUser = this.user !== undefined && subject !== undefined && subject !== this.user
-    if (!isOtherUser) return token
-    this.#signOut()
-    throw new Error(`the token's sub is "${subject}", but the user of CarillonProvider is "${this.user}"`)
+    if (isOtherUser) throw this.#signOut(`the token's sub is "${subject}", but the provider's user is "${this.user}"`)
+    this.#isSignedOut = false
+    return token
   }
 
   #requestToken(isRefused: boolean): TokenResult | PromiseLike<TokenResult> {
@@ -81,14 +80,15 @@ export class Session {
     return token ?? fetchToken(tokenUrl)
   }
 
-  #signOut(): void {
-    this.close()
+  /** Tells the application once that the user is signed out, and returns an error with this reason. */
+  #signOut(reason: string): Error {
     // A visitor has no session that could end. Otherwise a login page would redirect to itself.
-    if (this.user !== undefined) queueMicrotask(() => this.options.onSignedOut?.())
+    const isNews = this.user !== undefined && !this.#isSignedOut
+    if (isNews) queueMicrotask(() => this.options.onSignedOut?.())
+    this.#isSignedOut = true
+    return new Error(reason)
   }
 }
-
-const never = (): Promise<never> => new Promise(() => {})
 
 export const logError = (error: unknown): void => console.error('carillon:', error)
 

@@ -11,7 +11,7 @@ import type {
   SubscribeOptions,
   Subscription,
 } from '../client/public.js'
-import type { ChannelName, MessageOf, Target } from './channels.js'
+import type { MessageOf, Target } from './channels.js'
 import { useProvided } from './context.js'
 import { type ListOptions, MessageList } from './message-list.js'
 import { checkPositive, Source, useSource } from './source.js'
@@ -43,17 +43,17 @@ const timerMaxMs = 2 ** 31 - 1
  * `{ channels, patterns }`, or null for no subscription. A change of the target or of an option starts again with an
  * empty list. Arguments are compared by value, so they need no `useMemo`. Throws TypeError for invalid options.
  */
-export function useSubscription<Name extends ChannelName = never, Pattern extends string = never>(
-  target: Target<Name, Pattern>,
+export function useSubscription<const Given extends Target>(
+  target: Given,
   options?: UseSubscriptionOptions,
-): SubscriptionResult<MessageOf<Name, Pattern>>
+): SubscriptionResult<MessageOf<Given>>
 /**
  * Passes each message and gap to the handler of the latest rendering, and keeps no list. So a message renders nothing
  * unless the handler sets state.
  */
-export function useSubscription<Name extends ChannelName = never, Pattern extends string = never>(
-  target: Target<Name, Pattern>,
-  handler: Handler<MessageOf<Name, Pattern> | Gap>,
+export function useSubscription<const Given extends Target>(
+  target: Given,
+  handler: Handler<MessageOf<Given> | Gap>,
   options?: Omit<UseSubscriptionOptions, keyof ListOptions>,
 ): Omit<SubscriptionResult, 'messages'>
 export function useSubscription(

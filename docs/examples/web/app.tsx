@@ -1,13 +1,15 @@
-import type { Bus } from 'carillon/client'
+import { useBus, useConnectionStatus, usePresence, useSubscription } from 'carillon/react'
 import type { SubmitEvent } from 'react'
-import type { Post, Status, User } from '../messages.js'
+import type { Status, User } from '../messages.js'
 import { Avatar, Chat } from './chat.js'
 import { Dashboard } from './dashboard.js'
-import { useRecent, useRoom } from './hooks.js'
 
-export function App({ bus, user }: { bus: Bus; user: User }) {
-  const { members, server, update } = useRoom(bus, 'chat', user.id)
-  const mentions = useRecent<Post>(bus, `user:${user.id}`, 5)
+export function App({ user }: { user: User }) {
+  const bus = useBus()
+  const connection = useConnectionStatus()
+  const { members, update } = usePresence('chat')
+  const mentions = useSubscription(`user:${user.id}`, { from: 'last:5', limit: 5 })
+  const server = connection.type === 'connected' ? connection.server : undefined
   const ownStatus = members.find(({ id }) => id === user.id)?.state?.status ?? 'available'
 
   /** Leaves the room immediately. Otherwise the user would stay listed for the grace period of 10 seconds. */
@@ -27,8 +29,8 @@ export function App({ bus, user }: { bus: Bus; user: User }) {
           <button type="submit">Log out</button>
         </form>
       </header>
-      <Dashboard bus={bus} />
-      <Chat bus={bus} user={user} members={members} />
+      <Dashboard />
+      <Chat user={user} members={members} />
       <aside>
         <section className="card members">
           <h2>Online</h2>
@@ -44,7 +46,7 @@ export function App({ bus, user }: { bus: Bus; user: User }) {
             aria-label="Your status"
             key={ownStatus}
             defaultValue={ownStatus}
-            onChange={(event) => update({ status: event.target.value } satisfies Status)}
+            onChange={(event) => update({ status: event.target.value } satisfies Status).catch(console.error)}
           >
             <option>available</option>
             <option>busy</option>
@@ -53,12 +55,13 @@ export function App({ bus, user }: { bus: Bus; user: User }) {
         </section>
         <section className="card notifications">
           <h2>For you</h2>
-          {mentions.length === 0 && <p className="hint">Messages with @{user.id} appear here.</p>}
+          {mentions.gap && <p className="hint">Some notifications are missing.</p>}
+          {mentions.messages.length === 0 && <p className="hint">Messages with @{user.id} appear here.</p>}
           <ul aria-live="polite">
-            {mentions.toReversed().map(({ id, message }) => (
+            {mentions.messages.toReversed().map(({ id, message }) => (
               <li key={id}>
-                <b>{message?.author.name}</b>
-                <p>{message?.text ?? 'Some notifications are missing.'}</p>
+                <b>{message.author.name}</b>
+                <p>{message.text}</p>
               </li>
             ))}
           </ul>

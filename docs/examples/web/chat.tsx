@@ -1,49 +1,43 @@
-import type { Bus, Room } from 'carillon/client'
+import type { Room } from 'carillon/client'
+import { useSubscription, useThrottledPublish } from 'carillon/react'
 import { type SubmitEvent, useRef, useState } from 'react'
-import type { Post, Typing, User } from '../messages.js'
-import { useRecent, useSignals } from './hooks.js'
+import type { Post, User } from '../messages.js'
 
 const typingMs = 4000
 
-export function Chat({ bus, user, members }: { bus: Bus; user: User; members: Room['members'] }) {
-  const posts = useRecent<Post>(bus, 'chat', 50)
-  const typists = useSignals<Typing>(bus, 'typing', typingMs)
+export function Chat({ user, members }: { user: User; members: Room['members'] }) {
+  const { messages, gap, isLoading } = useSubscription('chat', { from: 'last:50', limit: 50 })
+  const typing = useSubscription('typing', { latestBy: 'sender', maxAgeMs: typingMs })
+  const typists = typing.messages
     .filter(({ sender, message }) => message.isTyping && sender !== user.id)
     .map(({ sender }) => members.find(({ id }) => id === sender)?.info?.name ?? sender)
   return (
     <section className="card chat">
       <h2>Chat</h2>
       <div className="posts" role="log" tabIndex={0}>
-        {posts.length === 0 && <p className="hint">No messages yet. Say hello.</p>}
+        {!isLoading && messages.length === 0 && <p className="hint">No messages yet. Say hello.</p>}
         <ol>
-          {posts.map(({ id, message }) => (
-            <li key={id}>{message ? <Entry {...message} /> : <p className="hint">Some messages are missing.</p>}</li>
+          {messages.map(({ id, message }) => (
+            <Entry key={id} {...message} />
           ))}
         </ol>
+        {gap && <p className="hint">Some messages are missing.</p>}
       </div>
       <p className="hint typing">{typists.map((name) => `${name} is typing…`).join(' ')}</p>
-      <Composer bus={bus} />
+      <Composer />
     </section>
   )
 }
 
-function Composer({ bus }: { bus: Bus }) {
+function Composer() {
   const [text, setText] = useState('')
   const [hasFailed, setFailed] = useState(false)
-  const signalledAt = useRef(0)
   const unconfirmed = useRef<{ text: string; key: string }>(undefined)
-
-  function signal(isTyping: boolean) {
-    if (isTyping && Date.now() < signalledAt.current + typingMs / 2) return
-    signalledAt.current = isTyping ? Date.now() : 0
-    const typing: Typing = { isTyping }
-    // A lost typing indicator is harmless.
-    bus.publish('typing', typing, { ttlMs: typingMs, timeoutMs: typingMs }).catch(() => {})
-  }
+  const signal = useThrottledPublish('typing', { intervalMs: 1000, ttlMs: typingMs })
 
   function edit(value: string) {
     setText(value)
-    signal(value !== '')
+    signal({ isTyping: value !== '' })
   }
 
   async function send(event: SubmitEvent) {
@@ -77,13 +71,13 @@ function Composer({ bus }: { bus: Bus }) {
 
 function Entry({ author, text, sentAt }: Post) {
   return (
-    <>
+    <li>
       <Avatar id={author.id} />
       <div>
         <b>{author.name}</b> <time>{new Date(sentAt).toLocaleTimeString([], { timeStyle: 'short' })}</time>
         <p>{text}</p>
       </div>
-    </>
+    </li>
   )
 }
 

@@ -1,9 +1,8 @@
-import type { Bus } from 'carillon/client'
-import type { Metric } from '../messages.js'
-import { useLatest } from './hooks.js'
+import { useSubscription } from 'carillon/react'
 
-export function Dashboard({ bus }: { bus: Bus }) {
-  const metrics = useLatest<Metric>(bus, 'metric:*')
+export function Dashboard() {
+  const { messages } = useSubscription({ patterns: 'metric:*' }, { from: 'last', latestBy: 'channel' })
+  const metrics = messages.map(({ message }) => message).sort((a, b) => a.label.localeCompare(b.label))
   return (
     <div className="dashboard">
       {metrics.map(({ label, values }) => (

@@ -1,19 +1,27 @@
-import { connect } from 'carillon/client'
+import { CarillonProvider } from 'carillon/react'
 import { StrictMode } from 'react'
 import { createRoot } from 'react-dom/client'
+import type { Channels, User } from '../messages.js'
 import { App, Login } from './app.js'
 
-/** The client calls this again before the token expires. */
-async function token() {
-  const response = await fetch('/api/token', { signal: AbortSignal.timeout(5000) })
-  // The session has ended, so reload to show the login form.
-  if (response.status === 401) location.reload()
-  if (!response.ok) throw new Error(`token request failed with status ${response.status}`)
-  return response.text()
+// This gives all hooks the types of the channels.
+declare module 'carillon/react' {
+  interface Register {
+    channels: Channels
+  }
+}
+
+function Session({ user, servers }: { user: User; servers: string[] }) {
+  // When the session has expired, a reload shows the login form.
+  const reload = () => location.reload()
+  return (
+    <CarillonProvider servers={servers} user={user.id} tokenUrl="/api/token" onSignedOut={reload}>
+      <App user={user} />
+    </CarillonProvider>
+  )
 }
 
 const response = await fetch('/api/session')
-const session = response.ok ? await response.json() : undefined
-const page = session ? <App bus={connect({ servers: session.servers, token })} user={session.user} /> : <Login />
+const page = response.ok ? <Session {...(await response.json())} /> : <Login />
 
 createRoot(document.getElementById('root') as HTMLElement).render(<StrictMode>{page}</StrictMode>)

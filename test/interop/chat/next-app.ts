@@ -23,7 +23,8 @@ const printedFiles = {
   'clear.ts': guide('function clearChat'),
   'app/chat.tsx': guide('useCarillonChat({'),
   'app/api/chat/route.ts': guide('waitUntil: after'),
-  'app/bus.js': serverlessGuide('export const bus'),
+  'app/realtime.tsx': serverlessGuide('<CarillonProvider'),
+  'app/layout.tsx': serverlessGuide('function Layout'),
   'app/api/token/route.js': serverlessGuide('signToken').replace("SECRET ?? ''", '$&, { expiresIn: 10 }'),
 }
 
@@ -48,7 +49,6 @@ const ownFiles = {
       await response.text()
       return 'refunded'
     }`,
-  'app/layout.js': 'export default ({ children }) => <html lang="en"><body>{children}</body></html>',
   'app/chats/[id]/page.js': `
     import { Chat } from '../../chat'
     export default async ({ params }) => <main><Chat id={(await params).id} /></main>`,
@@ -95,7 +95,9 @@ const bundleStrictMode = async (resolveDir: string, env: NodeJS.ProcessEnv): Pro
     import { StrictMode } from 'react'
     import { createRoot } from 'react-dom/client'
     import { Chat } from './app/chat.tsx'
-    createRoot(document.querySelector('main')).render(<StrictMode><Chat id={location.hash.slice(1)} /></StrictMode>)`
+    import { Realtime } from './app/realtime.tsx'
+    const chat = <Realtime user="ann"><Chat id={location.hash.slice(1)} /></Realtime>
+    createRoot(document.querySelector('main')).render(<StrictMode>{chat}</StrictMode>)`
   const define = {
     'process.env.NODE_ENV': '"development"',
     'process.env.NEXT_PUBLIC_CARILLON_SERVER': JSON.stringify(env['NEXT_PUBLIC_CARILLON_SERVER']),

@@ -2,7 +2,7 @@
 // nodes are killed, and through an outage from which the nodes return empty.
 import { build } from 'esbuild'
 import type { Page } from 'playwright-core'
-import { test } from 'tap'
+import { type Test, test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { suspectFlags } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'
@@ -11,19 +11,24 @@ import { serve } from '../../support/serve.js'
 import { until, waitLimitMs } from '../../support/until.js'
 import { launch } from '../browser/view.js'
 import { blockWith, read } from './markdown.js'
-import { exampleProject } from './project.js'
+import { reactProjectWith } from './project.js'
 
 const document = 'docs/guides/recipes.md'
 const recipe = (text: string): string => blockWith(document, text)
 
-/** Bundles the hook of the guide to React, and the tutorial's hook for last values. */
-const bundleHooks = async (resolveDir: string): Promise<string> => {
-  const contents = `${blockWith('docs/integrations/frameworks.md', 'useLiveData').replace(/import { bus }.*/, '')}
+const components = ['Room', 'Metrics', 'Notifications', 'Wave', 'Cursors', 'OfflineBanner']
+
+/** Bundles the components of the guide to React. They use the page's client. */
+const bundleHooks = async (t: Test): Promise<string> => {
+  const files = components.map((name) => [`${name}.tsx`, blockWith('docs/guides/react.md', `function ${name}(`)])
+  const contents = `${components.map((name) => `import { ${name} } from './${name}.tsx'`).join('\n')}
+    import { CarillonProvider } from 'carillon/react'
     import { createRoot } from 'react-dom/client'
-    import { useLatest } from './web/hooks.ts'
-    const Values = () => <p>{useLatest(bus, 'metric:*').map(({ value }) => value).join()}</p>
-    createRoot(document.querySelector('main')).render(<><Notifications userId="17" /><Values /></>)`
-  const stdin = { contents, loader: 'tsx', resolveDir } as const
+    createRoot(document.querySelector('main')).render(
+      <CarillonProvider bus={bus} user="ann">
+        <Cursors board="1" userId="ann" /><Notifications userId="17" /><Metrics /><Room id="2" /><Wave id="2" /><OfflineBanner />
+      </CarillonProvider>)`
+  const stdin = { contents, loader: 'tsx', resolveDir: reactProjectWith(t, Object.fromEntries(files)) } as const
   return (await build({ stdin, bundle: true, write: false, jsx: 'automatic' })).outputFiles[0]?.text ?? ''
 }
 
@@ -40,7 +45,7 @@ test('the recipes stay correct', async (t) => {
   const parts = ["subscribe('user:17'", "subscribe('job:42'", 'showMetrics'].map((text) => `{${recipe(text)}}`)
   const files: Record<string, string> = {
     '/carillon.js': readText('dist/client/carillon.js'),
-    '/hooks.js': await bundleHooks(exampleProject(t)),
+    '/hooks.js': await bundleHooks(t),
     '/': `<output></output><progress max="100" value="0"></progress><pre></pre><main></main>
       <script type="module">
         import { connect } from '/carillon.js'
@@ -96,14 +101,26 @@ test('the recipes stay correct', async (t) => {
 
   const showsDatabase = async (page: Page): Promise<void> => {
     await shows(page, 'output', database.titles.join(', '))
-    await shows(page, 'main li', database.titles.join())
+    await shows(page, 'main ul li', database.titles.join())
     await page.waitForSelector(`progress[value="${database.percent}"]`)
   }
   const showsAll = async (page: Page): Promise<void> => {
     await showsDatabase(page)
     await shows(page, 'pre', `metric:orders ${database.percent}`)
-    await shows(page, 'main p', `${database.percent}`)
+    await shows(page, 'main data', `${database.percent}`)
     await page.waitForSelector('pre[style="opacity: 1;"]')
+  }
+  const waves: string[] = []
+  const wave = async (page: Page): Promise<void> => {
+    await page.click('main button')
+    waves.push('Hello!')
+    await shows(page, 'main ol li', `${waves}`)
+    await shows(page, 'main h2', 'Online: ann')
+    // These nodes check no tokens, so the position has no sender, and counts as another user's.
+    await until('the cursor is shown', async () => {
+      for (const x of [50, 60]) await page.mouse.move(x, 200)
+      return await page.locator('mark').count().then(Boolean)
+    })
   }
   const invalidates = async (): Promise<void> => {
     await until('the cache is live', server.isLive)
@@ -123,6 +140,7 @@ test('the recipes stay correct', async (t) => {
   await t.test('after a closed tab', async () => {
     work('first', 10)
     await showsAll(page)
+    await wave(page)
     await say(chat, 'hello')
     await shows(chat, 'li', `${said}`)
     await Promise.all([page.close(), chat.close()])
@@ -142,6 +160,7 @@ test('the recipes stay correct', async (t) => {
       work(`without ${node.name}`, 30 + i)
       await say(chat, `without ${node.name}`)
       await showsAll(page)
+      await wave(page)
       await shows(chat, 'li', `${said}`)
       await invalidates()
       node.start()
@@ -151,7 +170,7 @@ test('the recipes stay correct', async (t) => {
 
   await t.test('while all nodes are down', async (t) => {
     await bus.publish('metric:old', { value: 1 })
-    await shows(page, 'main p', `1,${database.percent}`)
+    await shows(page, 'main data', `${database.percent},1`)
     server.cache.set('product:5', 'old')
     await cluster.stop()
     await page.waitForSelector('pre[style="opacity: 0.4;"]')
@@ -162,9 +181,12 @@ test('the recipes stay correct', async (t) => {
     await bus.close()
     await until('the backend has logged its three publishes', () => failedPublishes === 3)
     await say(chat, 'never sent')
+    await shows(page, 'main [role=status]', 'Reconnecting…')
+    await page.click('main button')
     await context.clock.fastForward(31_000)
     await page.waitForSelector('progress[value="100"]')
     await chat.waitForSelector('li:text("Delivery not confirmed: never sent")')
+    await shows(page, 'main button', 'Not confirmed. Try again')
     const late = await open('/')
     await t.resolves(showsDatabase(late), 'a tab that opens now shows the data of the API')
     await late.close()
@@ -176,12 +198,15 @@ test('the recipes stay correct', async (t) => {
     await cluster.joined()
     bus = connect({ servers: cluster.urls })
     await shows(page, 'pre', '')
-    await shows(page, 'main p', '')
+    await shows(page, 'main data', '')
     await chat.waitForSelector('li:text("Some messages are missing here.")')
     await until('the API has failed', () => database.failures >= 2)
     database.isDown = false
     run(recipe("publish('metric:orders'").replace('120', '100'))
     await showsAll(page)
+    await shows(page, 'main em', 'Some messages are missing.')
+    await shows(page, 'main [role]', '')
+    await wave(page)
     await say(chat, 'back again')
     await shows(chat, 'li:last-child', 'guest: back again')
     await shows(chat, '#members', 'guest')

@@ -13,12 +13,13 @@ import { until } from '../../support/until.js'
 import { launch, openPage } from '../browser/view.js'
 import { Site } from '../tryton/site.js'
 import { blockWith } from './markdown.js'
-import { projectWith } from './project.js'
+import { projectWith, reactProjectWith } from './project.js'
 
 // The recipes for tokens and React as one application: Express, Vite, and three nodes behind one nginx with HTTP/1.1.
 
 const secret = 'a secret that is long enough to sign tokens\n'
 const recipe = (text: string): string => blockWith('docs/guides/recipes.md', text)
+const reactGuide = (text: string): string => blockWith('docs/guides/react.md', text)
 const channels = 50
 
 /** Of ten requests for a token, one gets an error and one gets no response. */
@@ -42,7 +43,9 @@ const main = `
   import { bus } from './bus.js'
   import { Notifications } from './hook.tsx'
   import { Online } from './online.tsx'
-  createRoot(document.body.appendChild(document.createElement('div'))).render(<StrictMode><Notifications userId="ann" /><Online room="all" userId="ann" /></StrictMode>)
+  import { Realtime } from './realtime.tsx'
+  const page = <Realtime user="ann"><Notifications userId="ann" /><Online room="all" /></Realtime>
+  createRoot(document.body.appendChild(document.createElement('div'))).render(<StrictMode>{page}</StrictMode>)
 
   const seen = Array.from({ length: ${channels} }, () => [])
   const results = []
@@ -53,15 +56,16 @@ const main = `
   window.publish = (n) => bus.publish('from' + location.hash, { n }).then(() => results.push(n), (error) => results.push(String(error)))`
 
 const startApplication = async (t: Test): Promise<{ readonly url: string; readonly cluster: TestProcesses }> => {
-  const folder = projectWith(t, {
+  const folder = reactProjectWith(t, {
     'jwt-secret': secret,
     'backend.js': backend,
     'tokens.js': recipe('express.Router')
       .replace('600', '3')
       .replace("'news'] }", "'room:*', 'presence:all'], publish: ['from#*', 'presence:all'] }"),
     'bus.js': recipe("['/push']").replace(', token }', ', token, transport: location.hash.slice(1) }'),
-    'hook.tsx': blockWith('docs/integrations/frameworks.md', 'useLiveData'),
-    'online.tsx': blockWith('docs/integrations/frameworks.md', 'useRoom'),
+    'realtime.tsx': reactGuide('<CarillonProvider').replace('user={user}', '$& transport={location.hash.slice(1)}'),
+    'hook.tsx': reactGuide('useLiveData'),
+    'online.tsx': reactGuide('function Online'),
     'main.jsx': main,
     'index.html': '<!doctype html><body><script type="module" src="./main.jsx"></script>',
   })
@@ -152,7 +156,7 @@ test('pages with 50 subscriptions and tokens of 3 s get every message once, whil
     )
     t.strictSame(await page.evaluate('results'), all, 'all its publishes have succeeded')
     t.strictSame(await page.locator('li').allTextContents(), ['once'], 'the hook survives StrictMode')
-    t.equal(await page.textContent('p'), '1 online: ann', 'all pages are one member')
+    t.strictSame(await page.locator('p').allTextContents(), ['1 online: ann'], 'all pages are one member')
     t.match(await page.evaluate('[...transports].join()'), new RegExp(`^${transport}(,poll)?$`))
     const stored: number[] = []
     for await (const { message } of bus.subscribe(`from#${transport}`, { from: 'earliest' }))

@@ -9,13 +9,14 @@ import { compare } from '../../support/compare.js'
 import { startNode } from '../../support/test-nodes.js'
 import { waitLimitMs } from '../../support/until.js'
 import { blockWith, codeBlocks, documents, read, root } from './markdown.js'
-import { exampleProject, projectWith } from './project.js'
+import { exampleProject, projectWith, reactProjectWith } from './project.js'
 
 const connecting = "import { connect } from 'carillon/client'\n"
 
 /** A part of a program gets the lines that its document has shown before. */
 const completed = (code: string): string => {
-  if (/^ *import |import\(/m.test(code)) return code.replace(/'http\S*carillon\.js'/, "'carillon/client'")
+  const resolvable = code.replace(/'http\S*carillon\.js'/, "'carillon/client'").replace('./realtime', '$&.js')
+  if (/^ *import |import\(/m.test(code)) return resolvable
   return `${connecting}${code.includes('connect(') ? '' : 'const bus = connect({ servers: [] })\n'}${code}`
 }
 
@@ -39,6 +40,8 @@ const snippets = documents
       const script = language === 'html' ? /<script type="module">(.*?)<\/script>/s.exec(code)?.[1] : code
       // The declarations of Next.js do not compile under these settings. soak/packaging/next.test.ts runs that snippet.
       if (code.includes("from 'next'")) return []
+      // This declaration would apply to all other snippets, so it has a test of its own.
+      if (code.includes('interface Register')) return []
       const isScript = ['js', 'ts', 'tsx', 'html'].includes(language) && script !== undefined
       return isScript
         ? [
@@ -103,11 +106,52 @@ test('the application of the tutorial compiles', (t) => {
   t.end()
 })
 
+const hookTypeErrors = `
+import { useBus, useLiveData, useSubscription, useThrottledPublish } from 'carillon/react'
+const x: number | undefined = useSubscription('cursors:1').messages[0]?.message.x
+useSubscription(['chat:1', 'user:1'], (event) => event.channel === 'chat:1' && event.message.text)
+useSubscription(x ? 'chat:1' : null).messages[0]?.message.text
+useSubscription({ channels: 'chat:1', patterns: ['user:4*'] }, (event) => event.channel === 'user:4' && event.message.notification)
+// @ts-expect-error
+useSubscription('cursor:1')
+// @ts-expect-error
+useSubscription('chat:1').messages[0]?.message.x
+// @ts-expect-error
+useSubscription({ patterns: 'metric:*' }).messages[0]?.message.text
+// @ts-expect-error
+useSubscription('chat:1', (event) => event.message.text)
+// @ts-expect-error
+useSubscription('chat:1', () => {}, { limit: 1 })
+// @ts-expect-error
+useLiveData('users:1', '/api')
+// @ts-expect-error
+useThrottledPublish('cursors:1')({ x: 1 })
+// @ts-expect-error
+useBus().publish('chat:1', { text: 1 })
+`
+
+test("the React guide's declaration of channels types its components, and refuses wrong names and messages", (t) => {
+  const blocks = codeBlocks(read('docs/guides/react.md')).filter(({ code }) => !code.includes('useRefresh'))
+  const compilerOptions = { strict: true, noEmit: true, skipLibCheck: true, module: 'preserve', jsx: 'react-jsx' }
+  const cwd = reactProjectWith(t, {
+    ...Object.fromEntries(blocks.map(({ line, code }) => [`line-${line}.tsx`, code])),
+    'errors.ts': hookTypeErrors,
+    'tsconfig.json': JSON.stringify({ compilerOptions: { ...compilerOptions, target: 'es2022', types: [] } }),
+  })
+  for (const folder of [root, cwd]) {
+    const tsc = join(folder, 'node_modules/typescript/bin/tsc')
+    const { status, stdout } = spawnSync(process.execPath, [tsc], { cwd, encoding: 'utf8' })
+    t.strictSame({ status, stdout }, { status: 0, stdout: '' }, tsc)
+  }
+  t.end()
+})
+
 test('every snippet compiles under strict, and code with type errors does not', (t) => {
   const files = { ...Object.fromEntries(snippets), 'type-errors.ts': typeErrors, 'session.d.ts': session }
-  const folder = projectWith(t, {
+  const folder = reactProjectWith(t, {
     ...files,
     ...chatModules,
+    'realtime.tsx': blockWith('docs/guides/serverless.md', '<CarillonProvider'),
     'bus.ts': blockWith('docs/guides/recipes.md', "['/push']"),
   })
   const settings = {

@@ -1,5 +1,5 @@
 import { execFileSync, spawnSync } from 'node:child_process'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { dirname, join } from 'node:path'
 import { buildSync } from 'esbuild'
@@ -110,6 +110,16 @@ export const node: Promise<Node> = createNode({ listen: '127.0.0.1:0' }), bus: C
 export const wrong = createNode({ listen: 1 })
 `
 
+const withHooks = `
+import { Client } from 'carillon-client'
+import { CarillonProvider, useBus } from 'carillon-client/react'
+import { createElement } from 'react'
+// @ts-expect-error The types of react-dom are not installed.
+import { renderToString } from 'react-dom/server'
+const Child = () => String(useBus() instanceof Client)
+console.log(renderToString(createElement(CarillonProvider, { servers: ['/push'], user: 'ann' }, createElement(Child))))
+`
+
 test('the package, as it would be published', async (t) => {
   const { checkout, tarball, files, unpackedBytes } = pack(t)
 
@@ -170,6 +180,18 @@ test('the package, as it would be published', async (t) => {
     t.equal(name, 'carillon-client')
     t.equal(dependencies, undefined)
     t.match(spawnSync('npm', ['pack', '--silent'], { cwd, encoding: 'utf8' }).stdout, /^carillon-client-\d\S+\.tgz$/m)
+
+    const app = emptyFolder(t)
+    cpSync(cwd, join(app, 'node_modules/carillon-client'), { recursive: true })
+    mkdirSync(join(app, 'node_modules/@types'))
+    for (const each of ['react', 'react-dom', '@types/react'])
+      symlinkSync(join(checkout, 'node_modules', each), join(app, 'node_modules', each))
+    writeFileSync(join(app, 'main.mts'), withHooks)
+    const tsc = createRequire(import.meta.url).resolve('typescript/bin/tsc')
+    const runInApp = (...args: string[]) => spawnSync(process.execPath, args, { cwd: app, encoding: 'utf8' })
+    t.equal(runInApp(tsc, '--strict', '--target', 'es2022', '--module', 'nodenext', 'main.mts').stdout, '')
+    t.equal(runInApp('main.mjs').stdout, 'true\n', 'its hooks use its own client')
+    t.match(readFileSync(join(cwd, 'react.js'), 'utf8'), /^"use client"/)
     t.end()
   })
 

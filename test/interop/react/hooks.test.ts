@@ -149,26 +149,41 @@ for (const version of [18, 19] as const) {
     t.strictSame(tab.errors, [])
   })
 
-  test('a session ends if the token route refuses, redirects to a login page, or serves another user', async (t) => {
-    const { backend, openTab } = await withOneNode(t, bundles)
+  test('a user is signed out if the token route refuses, redirects to a login page, or serves another user', async (t) => {
+    const { bus, backend, openTab } = await withOneNode(t, bundles)
+    const tab = await openTab('ann')
+    await tab.shows({ isLoading: false })
+    const posts: string[] = []
+    const reports: string[] = []
     for (const [signedOut, nextUser] of [['status'], ['redirect'], ['status', 'bo']] as const) {
       backend.signedOut = signedOut
-      const tab = await openTab('ann')
-      await tab.shows({ isLoading: false, inbox: 'empty for ann' })
       await tab.setSession(nextUser)
-      await tab.shows({ status: 'closed', members: [], errors: ['closed', 'closed', 'closed'] })
-      await tab.show({ board: 'b2' })
-      await tab.shows({ board: 'b2', isLoading: false, errors: ['closed', 'closed', 'closed'] })
-      t.strictSame([tab.errors, await tab.reports()], [[], ['ann is signed out']])
-
-      await tab.show({ user: null })
-      await tab.setSession(undefined)
-      await tab.shows({ status: 'closed' })
-      t.strictSame(await tab.reports(), ['ann is signed out'], 'a visitor is not signed out')
-      await tab.setSession('bo')
-      await tab.show({ user: 'bo' })
-      await tab.shows({ status: 'connected', inbox: 'empty for bo', errors: noErrors })
+      await tab.shows({ status: 'waiting' })
+      await bus.publish('posts:b1', { text: signedOut })
+      posts.push(signedOut)
+      reports.push('ann is signed out')
+      await tab.setSession('ann')
+      await tab.page.evaluate('bus.checkConnection()')
+      await tab.shows({ status: 'connected', posts, errors: noErrors })
     }
+    await tab.page.evaluate('move({ x: 1 })')
+    await tab.shows({ cursors: ['ann 1'] })
+
+    await tab.show({ user: null })
+    await tab.setSession(undefined)
+    await tab.shows({ user: null, status: 'waiting' })
+    t.strictSame([tab.errors, await tab.reports()], [[], reports], 'a visitor is never signed out')
+  })
+
+  test('if the application closes the client, the hooks say so', async (t) => {
+    const { openTab } = await withOneNode(t, bundles)
+    const tab = await openTab('ann')
+    await tab.shows({ isLoading: false, inbox: 'empty for ann' })
+    await tab.page.evaluate('bus.close()')
+    await tab.shows({ status: 'closed', members: [], errors: ['closed', 'closed', 'closed'] })
+    await tab.show({ board: 'b2' })
+    await tab.shows({ board: 'b2', isLoading: false, errors: ['closed', 'closed', 'closed'] })
+    t.strictSame(tab.errors, [])
   })
 
   test('a missing permission and a ban are shown, and a failed load is repeated', async (t) => {

@@ -20,7 +20,7 @@ export type Version = keyof typeof modules
 
 /** What app.jsx records of one rendering. */
 export interface Shown {
-  readonly user: string | undefined
+  readonly user: string | null
   readonly board: string | null
   readonly status: string
   readonly isLoading: boolean

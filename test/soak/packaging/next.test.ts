@@ -23,7 +23,7 @@ const page = `
   import { Notifications } from './notifications.js'
   export default () => <><h1>Inbox</h1><Notifications userId="ann" /></>`
 
-const layout = 'export default ({ children }) => <html lang="en"><body>{children}</body></html>'
+const withoutTypes = (code: string): string => transformSync(code, { loader: 'tsx', jsx: 'preserve' }).code
 
 /** Stands for the application's login. A request is from Ann, unless its header `x-user` says otherwise. */
 const session = `
@@ -69,10 +69,10 @@ const createProject = (t: Test, port: number): string => {
     'jsconfig.json': '{"compilerOptions":{"paths":{"@/*":["./*"]}}}',
     'session.js': session,
     'server.js': recipe('getRequestHandler').replace('3000', `${port}`),
-    'app/layout.js': layout,
+    'app/layout.js': withoutTypes(guide('function Layout')),
     'app/page.js': page,
-    'app/bus.js': guide('export const bus'),
-    'app/notifications.js': transformSync(recipe('useLiveData'), { loader: 'tsx', jsx: 'preserve' }).code,
+    'app/realtime.js': withoutTypes(guide('<CarillonProvider')),
+    'app/notifications.js': withoutTypes(blockWith('docs/guides/react.md', 'useLiveData')),
     'app/api/notify/route.js': guide('bus.publish'),
     'app/api/token/route.js': guide('signToken'),
     'app/node/route.js': nodeRoute,
@@ -101,7 +101,7 @@ test('the recipe for Next.js builds, and its page gets messages', async (t) => {
     const server = spawn(process.execPath, start, { cwd, env, stdio: ['ignore', 'ignore', 'inherit'] })
     t.teardown(() => server.kill('SIGKILL'))
     await until('the server', async () => (await fetch(url).catch(() => undefined))?.ok === true)
-    t.match(await (await fetch(url)).text(), 'Inbox', `${bundler}: the page is prerendered`)
+    t.match(await (await fetch(url)).text(), 'Inbox', `${bundler}: the page is rendered on the server`)
     const view = await View.open(browser, 'about:blank')
     const titles = ['earlier']
     await view.page.route('**/api/notifications', (route) => route.fulfill({ json: titles }))
@@ -122,7 +122,7 @@ test('the recipe for Next.js builds, and its page gets messages', async (t) => {
       [200, 200],
       `${bundler}: a route runs a node`,
     )
-    await view.page.setExtraHTTPHeaders({ 'x-user': 'nobody' })
+    await view.page.route('**/api/token', (route) => route.continue({ headers: { 'x-user': 'nobody' } }))
     await view.page.goto(url, { waitUntil: 'commit' })
     await t.resolves(view.page.waitForURL('**/login'), `${bundler}: a user without a token is sent to the login page`)
     view.close()
