@@ -11,6 +11,7 @@ import type { LocalCluster } from '../node/local-cluster.js'
 import { readText } from '../runtime/text-file.js'
 import { addNodeFlags, configOption, createCommand, localServers, numberFrom } from './flags.js'
 import { fetchView, host, type Layout, placementsFor, plansFor, runNodes } from './local-nodes.js'
+import { majorityOf } from './status.js'
 import { ignoreClosedOutput, print, say } from './terminal.js'
 
 interface ClusterFlags extends Layout {
@@ -155,8 +156,11 @@ const useKey = async ({ apiKey = '', apiKeyFile = '' }: Partial<Options>): Promi
 const cluster = async (flags: ClusterFlags): Promise<void> => {
   ignoreClosedOutput()
   const given = givenOptions(flags, process.env)
+  // Like a production cluster, three or more nodes have a quorum. On JetStream, the majority is that of NATS.
+  const hasQuorum = flags.nodes >= 3 && !given.jetstream
   const shared = withKey({
     logLevel: 'warn',
+    ...(hasQuorum && { quorum: majorityOf(flags.nodes) }),
     ...Object.fromEntries(Object.entries(given).filter(([name]) => !clusterOptions.includes(name as OptionName))),
     corsOrigin: [...new Set([...localPages, ...(given.corsOrigin ?? [])])],
   })
@@ -208,7 +212,7 @@ export const command = (): Command =>
   addNodeFlags(
     createCommand('cluster', ['carillon cluster', 'carillon cluster --nodes 5 --port 8400 --peer-port 8500'])
       .description('Run a local cluster for development. Crashed nodes are restarted. Ctrl-C stops all nodes.')
-      .option('--nodes <number>', 'number of nodes', numberFrom(1, 15, true), 3)
+      .option('--nodes <number>', 'number of nodes; from 3, --quorum defaults to their majority', numberFrom(1, 15, true), 3)
       .option('--port <number>', 'client port of the first node; 0 picks free ports', parsePort, 7400)
       .option('--peer-port <number>', 'peer port of the first node; 0 picks free ports', parsePort, 7500)
       .addOption(configOption),

@@ -2,6 +2,7 @@
 // them for production. It also generates the tables of docs/reference/configuration.md, so that the documentation
 // always matches the code. Secrets are never printed.
 import { statSync } from 'node:fs'
+import { isIP } from 'node:net'
 import { Argument, type Command } from 'commander'
 import { limitsVariable } from '../config/limits.js'
 import {
@@ -29,6 +30,7 @@ import { readTextSync } from '../runtime/text-file.js'
 import { certificateEnds, certificateWarnings } from '../runtime/tls.js'
 import { addNodeFlags, choosePlaceholder, configOption, createCommand, shownValue } from './flags.js'
 import { asFailure } from './start.js'
+import { majorityOf } from './status.js'
 import { CommandError, print, say } from './terminal.js'
 
 const formatLine = (name: OptionName, value: unknown): string => `${kebab(name)} = ${JSON.stringify(value)}`
@@ -139,6 +141,29 @@ const secretFiles = [
 const readableByOthers = 0o004
 const isReadableByAll = (file: string): boolean => file !== '' && (statSync(file).mode & readableByOthers) !== 0
 
+/**
+ * True if `--join` shows that the cluster has only two nodes, which cannot have a quorum and still survive a failure.
+ * A host name alone does not show that, because it can stand for any number of nodes.
+ */
+const joinsOnePeer = ({ join, advertise, peerListen }: Options): boolean => {
+  const others = join.filter((address) => address !== advertise && address !== peerListen)
+  const listsItself = others.length < join.length
+  const isIpAddress = isIP(parseAddress(others[0] ?? '')?.host ?? '') !== 0
+  return others.length === 1 && (listsItself || isIpAddress)
+}
+
+/** Yields a problem if a member of a cluster has no quorum, or one that is not a majority of the nodes in `--join`. */
+function* findQuorumProblems(options: Options): Generator<string> {
+  const { jetstream, join, observe, quorum } = options
+  const isClusterMember = jetstream === '' && observe.length === 0 && join.length > 0
+  if (!isClusterMember || joinsOnePeer(options)) return
+
+  const nodes = Math.max(3, new Set(join).size)
+  if (quorum >= majorityOf(nodes)) return
+  const problem = quorum === 1 ? 'the cluster has no quorum' : 'the quorum is not a majority'
+  yield `${problem}, so a network partition can lose messages silently: set --quorum ${majorityOf(nodes)} for ${nodes} nodes`
+}
+
 /** Checks the options for production use, and yields one text per problem, each with its remedy. */
 function* findProblems(options: Options): Generator<string> {
   const { auth, listen, peerListen, adminListen, tlsCert, jetstream, join, observe, jwksUrl, jwtKeyFile } = options
@@ -150,7 +175,8 @@ function* findProblems(options: Options): Generator<string> {
     yield 'peer traffic is not encrypted: set --tls-cert, --tls-key and --peer-ca, or use a private network'
 
   if (jetstream === '' && join.length + observe.length === 0)
-    yield 'a single node loses its messages when it stops: run at least two nodes, and list their peer addresses in --join'
+    yield 'a single node loses its messages when it stops: run three nodes, and list their peer addresses in --join'
+  yield* findQuorumProblems(options)
   if (jetstream === '' && observe.length === 0 && options.stateFile === '')
     yield 'bans, revocations and last values are lost when all nodes stop: set --state-file'
   if (jetstream !== '' && options.jetstreamReplicas < 3)

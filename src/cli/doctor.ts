@@ -11,7 +11,7 @@ import { examineTryton, NoAnswerError } from '../protocols/tryton/index.js'
 import { type DoctorFinding, failure, ok, warning } from '../shared/diagnosis.js'
 import { askCluster, awaitOutcome, tokenOfUser } from './client.js'
 import { createClientCommand, localServers, parseServers, type ServerFlags } from './flags.js'
-import { clockLines, countMembers, hintAtLostQuorum, majorityLines } from './status.js'
+import { clockLines, countMembers, hintAtLostQuorum, majorityLines, majorityOf } from './status.js'
 import { CommandError, print } from './terminal.js'
 
 /** A node's response to `/cluster`. Clients without the admin permission get only a few of these fields. */
@@ -192,6 +192,19 @@ const checkQuorum = (reports: readonly DoctorReport[]): readonly DoctorFinding[]
     ]
   if (ready && active < known) return [failure(`Only ${active} of ${known} nodes are serving.`)]
   return quorum > 1 && active === quorum ? [warning(`With ${active} nodes, one failure loses the quorum.`)] : []
+}
+
+/**
+ * Warns if a cluster of three or more runs without `--quorum`. Two nodes cannot have one and still survive a failure,
+ * and on JetStream the majority is that of NATS.
+ */
+const checkQuorumIsSet = (report: DoctorReport): readonly DoctorFinding[] => {
+  const { observer, log, quorum } = report
+  const { known } = countMembers(report)
+  const isMeshMember = !observer && log?.kind !== 'jetstream'
+  if (!isMeshMember || quorum !== 1 || known < 3) return []
+  const risk = `The cluster has ${known} nodes but no quorum, so a network partition can lose messages silently.`
+  return [warning(`${risk} Set --quorum ${majorityOf(known)} on every node.`)]
 }
 
 /** Checks the links between nodes, as reported by the responding node. */
@@ -409,6 +422,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     ...checkQuorum(reports),
     ...checkNodes(reports, answers),
     ...reports.flatMap(checkLinks),
+    ...reports.flatMap(checkQuorumIsSet),
     ...reports.flatMap(majorityLines).map(warning),
     ...reports.flatMap(checkFailover),
     ...reports.flatMap(checkQuotas),

@@ -101,6 +101,8 @@ export const clockLines = ({ name, clock_ahead_seconds: ahead }: NodeStatus): re
   return [`The clock of ${name} is ${Math.abs(ahead)} s ${direction}. Sync it with NTP.`]
 }
 
+export const majorityOf = (nodes: number): number => Math.floor(nodes / 2) + 1
+
 /** Warns if the cluster has grown so much that `--quorum` is no longer a majority. */
 export const majorityLines = ({ quorum = 1, view: { members } }: NodeStatus): readonly string[] =>
   quorum > 1 && 2 * quorum <= members.length

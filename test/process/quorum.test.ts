@@ -21,9 +21,16 @@ test('a node with too few members says so, also through its workers, and serves 
   t.match(await publish(), { status: 200 })
 })
 
-test('a trial cluster starts with a majority', async (t) => {
-  const { cli } = await TestCluster.start(t, 3, undefined, ['--quorum', '2'])
-  t.ok(await cli.shows(/ready: node-1, node-2, node-3/))
+test('a trial cluster of three or more has a quorum, unless the user sets another', async (t) => {
+  for (const [size, flags, quorum] of [
+    [3, [], 2],
+    [3, ['--quorum', '1'], 1],
+    [2, [], 1],
+  ] as const)
+    await t.test(`${size} nodes ${flags.join(' ')}`, async (t) => {
+      const { urls } = await TestCluster.start(t, size, undefined, flags)
+      t.match(JSON.parse((await ask(urls[0] ?? '', 'GET', '/cluster')).text), { quorum, ready: true })
+    })
 })
 
 test('a subscriber that has had no message gets a gap after a restart of its only node, through a worker', async (t) => {

@@ -3,6 +3,7 @@ import type { AddressInfo } from 'node:net'
 import { type Test, test } from 'tap'
 import { type DoctorReport, examineCluster } from '../../../src/cli/doctor.js'
 import type { DoctorFinding } from '../../../src/shared/diagnosis.js'
+import { missing } from '../../../src/shared/missing.js'
 import { secret as jwtSecret, mint } from '../../support/auth-server.js'
 import { Authority } from '../../support/certificates.js'
 import { run } from '../../support/cli.js'
@@ -76,6 +77,22 @@ test('the doctor says in plain words what is wrong with a cluster', async (t) =>
   t.match(found, /^warning: The URL of f was not checked/m)
   t.match(found, /secrets.*replace/)
   for (const text of ['e is down', 'b before is down']) t.notMatch(found, text)
+})
+
+test('the doctor warns once if three nodes have no quorum', async (t) => {
+  for (const [count, quorum, expected] of [
+    [3, 1, 1],
+    [3, 2, 0],
+    [2, 1, 0],
+  ] as const) {
+    const [first] = await startNodes(t, count, { quorum })
+    const { address, url } = first ?? missing()
+    const observer = await startNode(t, { secret, observe: [address] })
+    const found = textOf(await examineCluster({ server: [url, observer.url], tenant: 'main', timeout: 30 }))
+    const warnings = found.match(/^warning: The cluster has 3 nodes but no quorum.* --quorum 2 on every node\.$/gm)
+    t.equal(warnings?.length ?? 0, expected, `${count} nodes, quorum ${quorum}`, { found })
+    t.equal(found.match(/no quorum/g)?.length ?? 0, expected)
+  }
 })
 
 test('a node that is cut off is not called the only one', async (t) => {
