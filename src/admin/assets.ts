@@ -140,12 +140,12 @@ const demoLink = '<a href="./example">Live demo</a>'
 /** The status page for a port that does not serve the example page. */
 export const barePage = once(() => createDocument('page', 'Carillon', read('page/page.html').replace(demoLink, '')))
 
-const exampleFor = (body?: string): Asset => createDocument('example', 'Carillon: live chat', body)
+const exampleFor = (body?: string): Asset => createDocument('example', 'Carillon: live demo', body)
 
 /** The example page: a chat between two users who are connected to different nodes, with source code to copy. */
 export const example = once(exampleFor)
 
-/** The example page of `carillon cluster`, which also has buttons that stop nodes. */
+/** The example page of `carillon cluster`, which also has a streamed response, and buttons that stop nodes. */
 export const trialExample = once(() => exampleFor(read('page/example.html').replace('<main>', '<main class="trial">')))
 
 /** The response headers for the client library's script. They allow web pages of any origin to load the script. */

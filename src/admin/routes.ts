@@ -54,10 +54,10 @@ export class Admin {
    */
   isChecked = false
   /**
-   * Stops the node with this name, for the buttons of the example page. Set only in the local trial cluster that
-   * `carillon cluster` runs.
+   * Passes a request of the example page to `carillon cluster`, which has started this node. Set only in such a local
+   * trial cluster.
    */
-  stopNode: ((name: string) => void) | undefined
+  askTrial: ((request: TrialRequest) => void) | undefined
   readonly metrics: Metrics
   readonly directory: Directory
   readonly #askNodes: Ask<null, object | null> | undefined
@@ -88,7 +88,8 @@ export class Admin {
     return [
       ...this.#routes(home, (request) => this.#isAdminByClientPort(request), knowsReason),
       route('/example', (request) => this.#example(request)),
-      route('/example/stop', (request) => this.#stop(request), ['POST']),
+      route('/example/stop', (request) => this.#askTrial(request, 'stop', 'node'), ['POST']),
+      route('/example/respond', (request) => this.#askTrial(request, 'respond', 'id'), ['POST']),
     ]
   }
 
@@ -270,32 +271,39 @@ export class Admin {
   }
 
   /**
-   * Serves the example chat page. Its buttons for stopping nodes are included only if this client is allowed to stop
-   * nodes (see `#stop`).
+   * Serves the example chat page. Its streamed response and its buttons for stopping nodes are included only if this
+   * client may use them (see `#askTrial`).
    */
   #example(request: HttpRequest): PageView {
     if (!servesDemo(this.context))
       throw new NodeError('not_found', 'a node with authentication serves the demo only with --example')
-    const mayStopNodes = this.stopNode && isLocal(request)
-    const asset = mayStopNodes ? trialExample() : example()
+    const mayAskTrial = this.askTrial && isLocal(request)
+    const asset = mayAskTrial ? trialExample() : example()
     return asset.answer(request.headers)
   }
 
   /**
-   * Stops a node of the local trial cluster (`carillon cluster`). The request must come from one of this node's own
-   * pages, opened on this machine. Other sites cannot forge the Host and Origin headers that prove this.
+   * Asks the local trial cluster (`carillon cluster`) to stop a node, or to stream a response. The query's `parameter`
+   * says which one. The request must come from one of this node's own pages, opened on this machine. Other sites cannot
+   * forge the Host and Origin headers that prove this.
    */
-  #stop(request: HttpRequest): PageView {
+  #askTrial(request: HttpRequest, action: TrialRequest['action'], parameter: string): PageView {
     const { headers, query } = request
-    if (!this.stopNode)
+    if (!this.askTrial)
       throw new NodeError('not_found', 'this route exists only in a trial cluster that `carillon cluster` runs')
     const isOwnPage =
       this.context.allowedHosts.isSafe(headers.host) && isSameOrigin(headers.origin ?? '', headers, false)
     if (!isLocal(request) || !isOwnPage)
       throw new NodeError('forbidden', 'only a page of this node, opened on the machine itself, may do this')
-    this.stopNode(new URLSearchParams(query).get('node') ?? '')
+    this.askTrial({ action, name: new URLSearchParams(query).get(parameter) ?? '' })
     return asJson({})
   }
+}
+
+/** What the example page asks of a trial cluster. `name` is the node to stop, or the id of the response to stream. */
+export interface TrialRequest {
+  readonly action: 'stop' | 'respond'
+  readonly name: string
 }
 
 const servesDemo = ({ authenticator, options }: Admin['context']): boolean => !authenticator || options.example

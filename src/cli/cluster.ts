@@ -5,10 +5,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Command } from 'commander'
+import type { TrialRequest } from '../admin/routes.js'
 import { type OptionName, type Options, optionNames, specOf } from '../config/options.js'
 import { clusterOptions, givenOptions, kebab, toVariableName } from '../config/sources.js'
 import type { LocalCluster } from '../node/local-cluster.js'
 import { readText } from '../runtime/text-file.js'
+import { DemoBackend } from './demo-backend.js'
 import { addNodeFlags, configOption, createCommand, localServers, numberFrom } from './flags.js'
 import { fetchView, host, type Layout, placementsFor, plansFor, runNodes } from './local-nodes.js'
 import { majorityOf } from './status.js'
@@ -23,11 +25,6 @@ interface ClusterFlags extends Layout {
 const localPages = ['http://localhost:*', `http://${host}:*`, 'http://[::1]:*']
 
 const checkMs = 250
-/**
- * How long a node that was stopped from the example page stays down, so that the user can watch the other nodes
- * continue.
- */
-const stoppedMs = 8000
 
 /**
  * The command to show in hints. Under npm, `carillon` may not be in the user's PATH. `--no-install` keeps npx from
@@ -105,20 +102,6 @@ const watchViews = async (urls: readonly string[], hint: string, signal: AbortSi
   }
 }
 
-interface StopRequest {
-  readonly stop?: unknown
-}
-
-/** Stops a node temporarily, at the request of a user of the example page. */
-const stopForExample = async ({ members }: LocalCluster, { stop: name }: StopRequest): Promise<void> => {
-  const node = members.find((each) => each.name === name)
-  if (!node) return
-  say(`carillon: ${name} was stopped from the demo page; restarting it in ${stoppedMs / 1000} s`)
-  await node.kill()
-  await sleep(stoppedMs, undefined, { ref: false })
-  await node.start()
-}
-
 /** Resolves with the exit status when a signal arrives. A second signal kills the nodes immediately. */
 const askedToEnd = (nodes: LocalCluster): Promise<number> =>
   new Promise((resolve) => {
@@ -185,12 +168,10 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
   const joinCommand = prepareJoining({ ...joinerOptions, stateFile: '' }, `node-${placements.length + 1}`)
   await useKey(shared)
 
-  // Start the nodes with `--trial`, which adds buttons for stopping nodes to their example page.
+  // Start the nodes with `--trial`, which lets their example page stop nodes and request responses.
   const trialPlans = plans.map((plan) => ({ ...plan, args: [...plan.args, '--trial'] }))
-  const { cluster: nodes, failed } = runNodes(
-    trialPlans,
-    (message) => void stopForExample(nodes, message as StopRequest),
-  )
+  const { cluster: nodes, failed } = runNodes(trialPlans, (request) => demo.take(request as TrialRequest))
+  const demo: DemoBackend = new DemoBackend(nodes)
   const ended = askedToEnd(nodes)
   for (const { name, url } of plans) await print(`${name}  ${url}`)
 
@@ -202,6 +183,7 @@ const cluster = async (flags: ClusterFlags): Promise<void> => {
     process.exitCode = exitCode
   } finally {
     watching.abort()
+    await demo.close()
     await nodes.stop()
   }
 }
@@ -212,7 +194,12 @@ export const command = (): Command =>
   addNodeFlags(
     createCommand('cluster', ['carillon cluster', 'carillon cluster --nodes 5 --port 8400 --peer-port 8500'])
       .description('Run a local cluster for development. Crashed nodes are restarted. Ctrl-C stops all nodes.')
-      .option('--nodes <number>', 'number of nodes; from 3, --quorum defaults to their majority', numberFrom(1, 15, true), 3)
+      .option(
+        '--nodes <number>',
+        'number of nodes; from 3, --quorum defaults to their majority',
+        numberFrom(1, 15, true),
+        3,
+      )
       .option('--port <number>', 'client port of the first node; 0 picks free ports', parsePort, 7400)
       .option('--peer-port <number>', 'peer port of the first node; 0 picks free ports', parsePort, 7500)
       .addOption(configOption),

@@ -143,12 +143,12 @@ export const start = async (flags: StartFlags, startSingleNode: StartFunction = 
   if (typeof runningOrExitCode === 'number') process.exit(runningOrExitCode)
   const { node, workers, started } = runningOrExitCode
 
-  // Forward an HTTP request to stop a node to the parent process, which manages the nodes. Wait briefly first: the node
-  // to be stopped may be this one, and it must still send its HTTP response.
-  const askForStop = (name: string): void => {
-    setTimeout(() => process.send?.({ stop: name }), responseMs)
+  // Forward the example page's requests to the parent process, which manages the nodes. Wait briefly first: the node to
+  // be stopped may be this one, and it must still send its HTTP response.
+  const askParent = (request: object): void => {
+    setTimeout(() => process.send?.(request), responseMs)
   }
-  if (tethered && flags.trial) node.http.admin.stopNode = askForStop
+  if (tethered && flags.trial) node.http.admin.askTrial = askParent
   void Promise.resolve(started).then(() => {
     if (process.connected) process.send?.('up')
   })

@@ -23,7 +23,7 @@ export type CarillonProviderProps = {
 /**
  * Gives the hooks below it one client, and so one connection. It takes the options of `connect` as props. The client
  * connects when a hook first subscribes, which never happens during server rendering, and closes when the provider
- * unmounts. In Next.js, a server component can render the provider if it uses `tokenUrl`.
+ * unmounts.
  */
 export const CarillonProvider = (props: CarillonProviderProps): ReactElement => {
   const { children, user: id, bus, ...rest } = props

@@ -9,6 +9,16 @@ import type { Followed } from './tail.js'
 /** The debounce delay of the table's filter. It is needed because each query is sent to all nodes. */
 const typingMs = 300
 
+/** How many characters at the end of a long name stay visible. Generated names differ there, not at their start. */
+const endLength = 8
+
+/** Draws a name for one line. If the line is too short, the style sheet replaces the name's middle with an ellipsis. */
+const drawName = (name: string): Element => {
+  const characters = [...name]
+  const end = characters.length > 3 * endLength ? characters.splice(-endLength) : []
+  return el('bdi', { class: 'channel' }, el('span', {}, characters.join('')), end.join(''))
+}
+
 /** The status page's table of channels. A click on a name shows the channel's live messages. */
 export class ChannelTable {
   readonly #field = elementById<HTMLInputElement>('filter')
@@ -58,7 +68,8 @@ export class ChannelTable {
   /** Draws the row of one channel. Its name is a button that shows the channel's live messages. */
   #drawRow(row: TopRow): Element {
     const { tenant, name: channel } = row
-    const button = el('button', { type: 'button', title: 'Show live messages' }, el('bdi', {}, visible(channel)))
+    const name = visible(channel)
+    const button = el('button', { type: 'button', title: `Show the live messages of ${name}` }, drawName(name))
     if (tenant !== 'main') button.append(el('span', { class: 'hint' }, ' in ', el('bdi', {}, visible(tenant))))
     button.addEventListener('click', () => this.follow({ tenant, name: channel, isPattern: false }))
     const cells = figuresOf(row).map((text, i) => el('td', { 'data-title': figureTitles[i] }, text))

@@ -1,32 +1,21 @@
 // The script of the example page at `/example`: a chat between Ann and Ben, who use the client library at different
 // nodes. In a trial cluster, buttons stop nodes, and the page shows that no message is lost or duplicated.
+// example-response.ts adds a streamed response.
 import { type Client, connect } from '../../client/browser.js'
 import type { BusEvent, Presence, SubscriptionStatus } from '../../client/public.js'
 import { browserPorts, el, elementById, setMessage, setText, showChildren } from './dom.js'
+import { ResponseDemo } from './example-response.js'
+import { home, isTrial, StopButtons } from './example-trial.js'
 import { describeTally, duration, phases } from './format.js'
 import { createModel, type NodeModel } from './model.js'
 import { Poller, unreachable } from './poller.js'
 import { storedToken } from './token.js'
 
-/** Base URL of the node that served this page. A proxy may add a path. */
-const home = new URL('.', location.href).href.replace(/\/+$/, '')
 const query = new URLSearchParams(location.search)
 const tenant = query.get('tenant') ?? 'main'
 /** The default is a name that an application on the same cluster is unlikely to use. */
 const channel = query.get('channel') ?? 'demo'
 const token = storedToken()
-
-/**
- * Asks the local trial cluster to stop a node. This route exists only under the `carillon cluster` command, and accepts
- * only requests from that cluster's own pages.
- */
-const stopNode = async (name: string): Promise<void> => {
-  const path = `${home}/example/stop?node=${encodeURIComponent(name)}`
-  const response = await fetch(path, { method: 'POST' }).catch(() => undefined)
-  if (!response) throw new Error('The node that served this page is restarting. Try again in a moment.')
-  if (!response.ok) throw new Error((await response.json()).error.message)
-}
-const isTrial = document.querySelector('main.trial') !== null
 
 const linesMax = 200
 
@@ -104,7 +93,7 @@ class Person {
   readonly #name: string
   readonly #client: Client
   readonly #state = el('p', { class: 'hint', role: 'status' }, 'Connecting…')
-  readonly #stop = el('button', { type: 'button', class: 'stop', hidden: '' })
+  readonly #stop = stopButtons.create((problem) => this.#note(problem))
   readonly #messages: HTMLElement
   readonly #company: Company
   #lostAtMs: number | undefined
@@ -127,10 +116,9 @@ class Person {
       text.value = ''
     })
 
-    this.#stop.addEventListener('click', () => void this.#stopNode())
     const avatar = el('span', { class: 'avatar', 'aria-hidden': 'true' }, name.charAt(0))
     const title = el('div', { class: 'grow' }, el('h3', {}, name), this.#state)
-    const head = el('div', { class: 'person-head' }, avatar, title, this.#stop)
+    const head = el('div', { class: 'person-head' }, avatar, title, this.#stop.root)
 
     this.#client = connect({ servers: [server], tenant, ...(token && { token }) })
     this.#company = new Company(this.#client, name)
@@ -185,27 +173,13 @@ class Person {
       setMessage(this.#state, `Connected to ${name}`, 'good')
     else this.#showMove(poller.nameOf(previousServer), name)
     this.#lostAtMs = undefined
-    this.#stop.hidden = !isTrial
-    this.#stop.disabled = false
-    setText(this.#stop, `Stop ${name}`)
+    this.#stop.aimAt(name)
   }
 
   #showMove(from: string, to: string): void {
     const ms = this.#lostAtMs === undefined ? 0 : performance.now() - this.#lostAtMs
     setMessage(this.#state, `Reconnected to ${to}${ms > 0 ? ` in ${duration(ms)}` : ''}`, 'good')
     this.#note(`Switched from ${from} to ${to}`)
-  }
-
-  /** Stops the node to which this person is connected, and shows any error in the chat. */
-  async #stopNode(): Promise<void> {
-    if (this.#server === undefined) return
-    this.#stop.disabled = true
-    try {
-      await stopNode(poller.nameOf(this.#server))
-    } catch (error) {
-      this.#note(error instanceof Error ? error.message : String(error))
-      this.#stop.disabled = false
-    }
   }
 
   #note(text: string): void {
@@ -230,6 +204,7 @@ const slowNodeMs = 15_000
 const writeEveryMs = 500
 
 const people: Person[] = []
+const stopButtons = new StopButtons()
 
 const invite = (name: string, server: string): void => {
   const person = new Person(name, server)
@@ -262,6 +237,7 @@ const addPeople = (): void => {
 
   invite('Ann', home)
   invite('Ben', second?.url ?? home)
+  if (isTrial) new ResponseDemo(second?.url ?? home, poller, stopButtons).resume()
   elementById('apart').hidden = !second
   elementById('together').hidden = Boolean(second)
 }
@@ -271,7 +247,9 @@ const poller: Poller = new Poller(
   home,
   () => {
     addPeople()
-    showChildren(elementById('nodes'), createModel(poller).nodes.map(drawNode))
+    const { nodes } = createModel(poller)
+    showChildren(elementById('nodes'), nodes.map(drawNode))
+    stopButtons.update(nodes)
     if (people.length > 0 || !poller.listening.refused) return
     const advice = 'This cluster needs a token. Enter it on the status page in this tab, then come back.'
     setMessage(elementById('summary'), advice, 'warn')

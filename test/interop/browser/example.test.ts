@@ -2,7 +2,9 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type { Locator } from 'playwright-core'
 import { type Test, test } from 'tap'
+import { demoResponse } from '../../../src/cli/demo-backend.js'
 import { TestCluster } from '../../support/node-processes.js'
+import { until } from '../../support/until.js'
 import { launch, typeUntilShown, View } from './view.js'
 
 /** Serves a page at another port of this machine. */
@@ -50,4 +52,30 @@ test('the example page stops a node, and its chat continues', async (t) => {
   await copy.page.locator('input').press('Enter')
   await person('Ann').locator('li', { hasText: 'from a copy' }).waitFor()
   t.strictSame([...view.errors, ...copy.errors], [])
+})
+
+test("the example page's response survives a reload and a stopped node, and only one node stops at a time", async (t) => {
+  const cluster = await TestCluster.start(t, 3)
+  const [one = ''] = cluster.urls
+  const view = await View.open(await launch(t), `${one}/example`, { viewport: { width: 390, height: 800 } })
+  const { page } = view
+  const assistant = page.getByRole('region', { name: 'Assistant' })
+  // A slow machine could finish a response before the test has acted. The test then asks again.
+  await until('a response has survived both', async () => {
+    await assistant.getByRole('button', { name: 'Ask' }).click()
+    await view.shows('#response', /^Nothing is lost/)
+    await page.reload()
+    await view.shows('#response', /^Nothing is lost/)
+    await page.evaluate("document.querySelector('#assistant .stop:not([hidden])')?.click()")
+    const state = await view.shows('#response-state', /^(Complete|Incomplete)/)
+    t.equal(await page.textContent('#response'), demoResponse)
+    return state.startsWith('Complete, after a reload and a switch of nodes.')
+  })
+  t.match(cluster.cli.stderr, /node-\d was stopped from the demo page/)
+  t.equal(await view.overhang(), 0)
+  t.strictSame([view.errors, await view.flaws()], [[], []])
+
+  await page.getByRole('region', { name: 'Ben', exact: true }).locator('.stop').click()
+  await page.locator('#nodes li', { hasText: /down|suspect/ }).waitFor()
+  t.equal(await page.locator('.stop:enabled').count(), 0)
 })

@@ -59,6 +59,22 @@ test('a channel keeps the focus and its button while the figures change', async 
   t.equal(await page.inputValue('#channel'), 'b')
 })
 
+test('a long name takes one line, on which its end is visible', async (t) => {
+  const { node, view, page } = await open(t)
+  const long = `response:${'user'.repeat(20)}:${crypto.randomUUID()}`
+  for (const channel of ['a', long]) await publish(node, channel, {})
+  await view.shows('#channel-rows th', new RegExp(`^${long}$`))
+  await view.shows('#channel-rows th', /^a$/)
+  for (const width of [1360, 900, 390]) {
+    await page.setViewportSize({ width, height: 800 })
+    const heights = "[...document.querySelectorAll('#channel-rows th')].map((cell) => cell.clientHeight)"
+    const overflow =
+      "[...document.querySelectorAll('#channel-rows th')].map((cell) => cell.scrollWidth - cell.clientWidth)"
+    t.equal(new Set(await page.evaluate<number[]>(heights)).size, 1, `${width} pixels wide`)
+    t.strictSame([await page.evaluate(overflow), await view.overhang()], [[0, 0], 0])
+  }
+})
+
 test('the list of channels is requested less often while responses are slow, but not after a single stall', async (t) => {
   const { node, view, page } = await open(t)
   const requests: Route[] = []

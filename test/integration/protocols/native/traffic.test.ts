@@ -33,9 +33,9 @@ const streamErrors = (kind: 'Event' | 'Frame', type: string, value: unknown): un
 test('every route is described, and nothing else', async (t) => {
   const { router } = (await startNode(t)).http.server.context
   const described = keysAt('paths').flatMap((path) => keysAt('paths', path).map((method) => `${method} ${path}`))
-  // Only trial clusters stop nodes.
+  // Only trial clusters serve the requests of the example page.
   const served = router.routes
-    .filter(({ path }) => path !== '/example/stop')
+    .filter(({ path }) => !path.startsWith('/example/'))
     .flatMap(({ path, methods }) =>
       methods.filter((each) => each !== 'HEAD').map((each) => `${each.toLowerCase()} ${path}`),
     )
