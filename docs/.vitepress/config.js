@@ -1,6 +1,7 @@
 // Builds the documentation site from the Markdown in docs/. The pages are written for GitHub, so everything that the
 // site needs beyond that is done here, and none of it in the pages.
 import { readFileSync } from 'node:fs'
+import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { defineConfig } from 'vitepress'
 import { checkAnchors, copyLinkedFiles, repository, rewriteLinks, sourceUrl } from './links.js'
@@ -37,10 +38,22 @@ const renderCode = ({ renderer: { rules }, utils }) => {
   rules.code_inline = (...args) => inline(...args).replace('<code', '<code v-pre')
 }
 
+/** On GitHub, docs/README.md lists the pages. The site has a sidebar for that, so it shows home.md in its place. */
+const homePage = {
+  name: 'home-page',
+  enforce: 'pre',
+  load: (id) => (resolve(id) === fromHere('../README.md') ? readFileSync(fromHere('home.md'), 'utf8') : undefined),
+}
+
+const bell = 'M8 1a5 5 0 0 0-5 5v4l-1.5 2h13L13 10V6a5 5 0 0 0-5-5zM6 13a2 2 0 0 0 4 0z'
+const logoSvg = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><path fill="#2f6fd6" d="${bell}"/></svg>`
+const logo = `data:image/svg+xml,${encodeURIComponent(logoSvg)}`
+
 export default defineConfig({
   title: 'Carillon',
   description: 'A self-hosted real-time pub/sub server',
   base: `${process.env.SITE_BASE ?? ''}/`,
+  head: [['link', { rel: 'icon', href: logo }]],
   srcExclude: ['examples/**'],
   rewrites: { 'README.md': 'index.md' },
   // The pages name addresses on localhost, where the reader's own servers run.
@@ -52,6 +65,7 @@ export default defineConfig({
     config: (markdown) => markdown.use(renderCode).use(rewriteLinks),
   },
   themeConfig: {
+    logo,
     sidebar,
     nav: sidebar.map(({ text, items }) => ({ text, link: items[0].link })),
     outline: [2, 3],
@@ -62,6 +76,7 @@ export default defineConfig({
     }),
   },
   vite: {
+    plugins: [homePage],
     // The pages are outside this folder, so they would not find its node_modules.
     resolve: { alias: [{ find: /^vue(\/server-renderer)?$/, replacement: `${fromHere('node_modules/vue')}$1` }] },
     // Mermaid is large, but only pages with a diagram load it.

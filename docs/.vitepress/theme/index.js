@@ -3,6 +3,7 @@ import { useData } from 'vitepress'
 import DefaultTheme from 'vitepress/theme'
 import { h, ref, watchPostEffect } from 'vue'
 import './style.css'
+import './home.css'
 
 let diagrams = 0
 

@@ -37,6 +37,13 @@ test('the marker above a code block names an existing test, or says why no test 
   t.end()
 })
 
+test("the site's home page shows only code that the tests of the README and the guides run", (t) => {
+  const tested = documents.flatMap((document) => codeBlocks(read(document)).map(({ code }) => code))
+  const withoutTitles = read('docs/.vitepress/home.md').replace(/^(```\w+) .*/gm, '$1')
+  for (const { code, line } of codeBlocks(withoutTitles)) t.ok(tested.includes(code), `line ${line}`)
+  t.end()
+})
+
 test('no example reloads the web app after a gap, which all users would do together after an outage', (t) => {
   for (const document of documents) t.notMatch(read(document), /'gap'.*\n?.*location\.reload/, document)
   t.end()
