@@ -116,14 +116,17 @@ const bundleExecutable = async () => {
 }
 
 /**
- * Leaves presence and watchers out of the client library. The status page only subscribes, but a bundler cannot tell
- * which methods of a class are unused.
+ * Leaves publishing, presence and watchers out of the client library. The status page only subscribes, but a bundler
+ * cannot tell which methods of a class are unused.
  */
-const withoutPresenceAndWatchers = {
-  name: 'without-presence-and-watchers',
+const onlyForSubscribing = {
+  name: 'only-for-subscribing',
   setup(plugin) {
     plugin.initialOptions.logOverride = { 'import-is-undefined': 'silent' }
     plugin.onLoad({ filter: /src[\\/]client[\\/](presence|occupancy)\.ts$/ }, () => ({ contents: '', loader: 'empty' }))
+    const emptyOutbox = `export class Outbox { isEmpty = true; evaluate() {} cancel() {} }
+      export let PublishCall, checkJson, encodeMessage`
+    plugin.onLoad({ filter: /src[\\/]client[\\/]core[\\/]outbox\.ts$/ }, () => ({ contents: emptyOutbox }))
   },
 }
 
@@ -135,7 +138,7 @@ const bundleForBrowsers = async () => {
   const pageOptions = { ...options, loader: { '.html': 'copy' }, outdir: 'dist/page' }
   const names = ['page.css', 'page.html', 'example.ts', 'example.css', 'example.html', 'report.css']
   await emit({ ...pageOptions, entryPoints: names.map((name) => join(pages, name)) })
-  await emit({ ...pageOptions, entryPoints: [join(pages, 'page.ts')], plugins: [withoutPresenceAndWatchers] })
+  await emit({ ...pageOptions, entryPoints: [join(pages, 'page.ts')], plugins: [onlyForSubscribing] })
 }
 
 const declareTypes = () => {

@@ -110,8 +110,8 @@ test('the doctor sees all nodes through one admin port, with or without a token'
   const key = (name: string): string => `the-key-of-${name}`
   const token = key('admins admin')
   const options = { auth: 'jwt', jwtSecret, apiKey: token, adminListen: `127.0.0.1:${await freePort()}` } as const
-  const [first, second] = await startNodes(t, 2, { ...options, adminListen: '' })
-  const third = await startNode(t, { ...options, name: 'node-3', secret, join: [first?.address ?? ''] })
+  const [first, second] = await startNodes(t, 2, { ...options, quorum: 2, adminListen: '' })
+  const third = await startNode(t, { ...options, quorum: 2, name: 'node-3', secret, join: [first?.address ?? ''] })
   await agreed([first, second, third].filter((node) => node !== undefined))
   const doctor = (env: NodeJS.ProcessEnv) => run(['doctor', '--server', `http://${options.adminListen}`], '', env)
   const anonymous = await doctor({})
