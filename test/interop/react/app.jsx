@@ -13,7 +13,7 @@ import { hydrateRoot } from 'react-dom/client'
 
 /** Every rendering, including those that React discards. */
 const renders = []
-/** The events that the handler has received, each with the board for which that handler was rendered. */
+/** The events that the handler has received, each with the board that the page showed at that time. */
 const handled = []
 /** The calls of `onError` and `onSignedOut`. */
 const reports = []
@@ -37,8 +37,13 @@ function Board({ user, board }) {
   const move = useThrottledPublish(board && `cursors:${board}`)
   const [copied, setCopied] = useState([])
   useSubscription(board && [`posts:${board}`, `user:${user}`], (event) => {
-    handled.push([board, event.channel ?? 'gap'])
+    handled.push([document.querySelector('output').title, event.channel ?? 'gap'])
     if (event.channel === `user:${user}`) setCopied((before) => [...before, textOf(event)])
+    // This message pauses the handler until React has committed another board, and has not yet run its effects.
+    if (event.message?.text !== 'pause') return undefined
+    return new Promise((resolve) => {
+      new MutationObserver(resolve).observe(document.querySelector('output'), { attributes: true })
+    })
   })
 
   const shown = {
@@ -58,7 +63,7 @@ function Board({ user, board }) {
   renders.push(shown)
   useEffect(() => void Object.assign(globalThis, { bus, move, shown }))
   return (
-    <output>
+    <output title={board}>
       {status.type} {board && <Mood update={room.update} />}
     </output>
   )

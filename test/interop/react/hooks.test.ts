@@ -1,5 +1,6 @@
 // The React hooks in Chromium, with React 18 and 19. Every page is rendered on the server, runs in StrictMode, and uses
 // tokens that expire after three seconds.
+import type { Route } from 'playwright-core'
 import tap, { type Test } from 'tap'
 import { connect } from '../../../src/client/index.js'
 import { apiKey, jwtSecret, secrets } from '../../support/kinds-of-nodes.js'
@@ -34,7 +35,7 @@ for (const version of [18, 19] as const) {
 
   test('server rendering connects to nothing, even with a path as the server', (t) => {
     const before = process.getActiveResourcesInfo()
-    t.match(bundles.renderOnServer({ user: 'ann', board: 'b1', servers: ['/push'] }), /<output>idle/)
+    t.match(bundles.renderOnServer({ user: 'ann', board: 'b1', servers: ['/push'] }), /<output title="b1">idle/)
     t.strictSame(process.getActiveResourcesInfo(), before)
     t.end()
   })
@@ -88,6 +89,8 @@ for (const version of [18, 19] as const) {
     await ann.shows({ isLoading: false, members: ['ann fine', 'bo fine'] })
     await bo.page.evaluate('move({ x: 1 })')
     await ann.shows({ cursors: ['bo 1'] })
+    await Promise.all(['pause', 'b1'].map((text) => bus.publish('posts:b1', { text })))
+    await ann.shows({ posts: ['pause', 'b1'] })
     await ann.page.evaluate('renders.length = 0')
 
     let isBusy = true
@@ -106,7 +109,7 @@ for (const version of [18, 19] as const) {
     await bo.shows({ members: ['bo fine'] })
     const renders = await ann.renders()
     const isMixed = ({ board, posts, cursors, members }: (typeof renders)[number]): boolean =>
-      posts.some((text) => text !== board) || (board === 'b2' && /bo/.test(`${cursors} ${members}`))
+      board === 'b2' ? /b1|bo|pause/.test(`${posts} ${cursors} ${members}`) : posts.includes('b2')
     t.strictSame(renders.filter(isMixed), [])
     const handled = await ann.page.evaluate<string[][]>('handled')
     t.notSame(handled, [])
@@ -147,6 +150,20 @@ for (const version of [18, 19] as const) {
     await watcher.shows({ members: ['cy fine'] })
     t.equal(await tab.page.evaluate('bus.status.type'), 'closed', 'unmounting closes the client')
     t.strictSame(tab.errors, [])
+  })
+
+  test("the refusal of the previous user's token request does not sign out the next user", async (t) => {
+    const { openTab } = await withOneNode(t, bundles)
+    const tab = await openTab('ann')
+    await tab.shows({ isLoading: false })
+    const request = await new Promise<Route>((hold) => tab.page.route('**/api/token', hold, { times: 1 }))
+    await tab.show({ isGone: true })
+    await tab.page.waitForSelector('output', { state: 'detached' })
+    await tab.setSession('bo')
+    await request.fulfill({ status: 401 })
+    await tab.show({ user: 'bo', isGone: false })
+    await tab.shows({ user: 'bo', isLoading: false })
+    t.strictSame(await tab.reports(), [])
   })
 
   test('a user is signed out if the token route refuses, redirects to a login page, or serves another user', async (t) => {
