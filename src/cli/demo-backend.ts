@@ -69,7 +69,7 @@ export class DemoBackend {
     const model = new ReadableStream<string>({
       async pull(controller) {
         await sleep(demoLimits.wordMs)
-        controller.enqueue(words.shift())
+        controller.enqueue(words.shift() ?? '')
         if (words.length === 0) controller.close()
       },
     })
