@@ -817,7 +817,7 @@ export const mutants = {
   },
   /** No value ends before the one that it replaces. */
   lastValueInherits: {
-    edits: [['channel.value?.lastValue?.untilMs ?? 0', '0']],
+    edits: [['replaced?.lastValue?.untilMs ?? 0', '0']],
     caughtBy: 'nodeWithoutRule',
   },
   /** A node is not ready before it has restored its file. */
@@ -1477,7 +1477,7 @@ export const mutants = {
   },
   /** A marker lasts for the age of its stream. */
   streamMarkerAge: {
-    edits: [['replacedMs, hiddenMs)', 'replacedMs)']],
+    edits: [['Math.max(untilMs, hiddenMs)', 'untilMs']],
     caughtBy: 'markerFollowsStreamAge',
   },
   /** NATS deletes purged messages only after the deduplication window. */

@@ -18,7 +18,8 @@ import type { ChannelMap } from './channel-map.js'
 import { NameIndex } from './name-index.js'
 import { isJoined, isMarkerName, kindOf, namesIn } from './names.js'
 import type { Marker, Purges } from './purges.js'
-import { longestAgeMs } from './retention.js'
+import { longestAgeMs, type Retention } from './retention.js'
+import { computeBanLifetimeMs } from './revocations.js'
 import { costs, type Usage } from './usage.js'
 
 /**
@@ -149,19 +150,16 @@ export class LastValues {
   mark<Message extends NewMessage>(message: Message, clockMs: number, jetStreamAgeMs: number): Message {
     const { tenant, channel } = message
     if (!this.#isLastValue(tenant, channel)) return message
-    const replacedMs = this.#channels.find(tenant, channel)?.value?.lastValue?.untilMs ?? 0
-    const untilMs = Math.ceil(clockMs) + (this.#channels.rules.of(tenant, channel).lastsMs ?? 0)
+    const replaced = this.#channels.find(tenant, channel)?.value
+    const untilMs = computeExpiryMs(message, clockMs, this.#channels.rules.of(tenant, channel), replaced)
     const hiddenMs = isMarkerName(channel) ? Math.ceil(clockMs + jetStreamAgeMs) : 0
-    return { ...message, lastValue: { untilMs: Math.max(untilMs, replacedMs, hiddenMs) } }
+    return { ...message, lastValue: { untilMs: Math.max(untilMs, hiddenMs) } }
   }
 
   /** Marks a newly accepted record as a last value, and reserves memory for the record until it is committed. */
   accept(entry: Entry, channel: Channel): void {
     const { origin, seq, time, publisher } = entry
-    const untilMs = Math.ceil(time / ticksPerMs) + (channel.retention.lastsMs ?? 0)
-    // The new value must not expire before the value that it replaces, even if this node's retention rule has a shorter
-    // age. Otherwise a node that was disconnected could bring the replaced value back.
-    entry.lastValue = { untilMs: Math.max(untilMs, channel.value?.lastValue?.untilMs ?? 0) }
+    entry.lastValue = { untilMs: computeExpiryMs(entry, time / ticksPerMs, channel.retention, channel.value) }
     const bytes = growthOf(entry, channel)
     this.#reservations.add({ origin, seq, tenant: channel.tenant, publisher, bytes })
     this.#quota.add(channel.tenant, bytes, principalOf(entry))
@@ -285,6 +283,22 @@ export class LastValues {
   *copiesAfter(time: number, origin = '~'): Generator<Entry, undefined> {
     for (const { channel } of this.#copies.from(`${keyOf(time, origin)}\0`)) yield channel.value as Entry
   }
+}
+
+/** Returns when a value expires that is accepted at `clockMs`, and replaces the value `replaced`. */
+const computeExpiryMs = (
+  value: Pick<NewMessage, 'tenant' | 'channel' | 'tail' | 'publisher'>,
+  clockMs: number,
+  { lastsMs = 0 }: Retention,
+  replaced: Entry | undefined,
+): number => {
+  const acceptedMs = Math.ceil(clockMs)
+  const banMs = computeBanLifetimeMs(value)
+  if (banMs !== undefined) return acceptedMs + banMs
+
+  // The new value must not expire before the value that it replaces, even if this node's retention rule has a shorter
+  // age. Otherwise a node that was disconnected could bring the replaced value back.
+  return Math.max(acceptedMs + lastsMs, replaced?.lastValue?.untilMs ?? 0)
 }
 
 /** A copy of a last value. It names the order position of its original, and its `ttlMs` is the time that remains. */

@@ -14,10 +14,17 @@ export const allTenants = '*'
 const yearMs = 365 * 86_400_000
 
 /**
- * Limits for token revocations and bans: how long each kind is retained, and how many a node may hold. The maximum
- * number is given both as an absolute count and per byte of `maxMemory`.
+ * Limits for token revocations and bans.
+ * - `keptMs`: the longest time for which each kind is in effect and retained.
+ * - `endedBanMs`: how long the record of a ban stays after the ban has expired or was lifted.
+ * - `count`, `perByte`: how many a node may hold, as an absolute count and per byte of `maxMemory`.
  */
-export const revocationLimits = { keptMs: { tokens: yearMs, ban: 100 * yearMs }, count: 100_000, perByte: 1 / 16_384 }
+export const revocationLimits = {
+  keptMs: { tokens: yearMs, ban: 100 * yearMs },
+  endedBanMs: yearMs,
+  count: 100_000,
+  perByte: 1 / 16_384,
+}
 
 /**
  * A token revocation or a ban. The two kinds are stored as separate last values, so that revoking tokens at one node
@@ -56,10 +63,12 @@ export const toMessage = ({ kind, tenant, user, atMs, untilMs, caller }: Revocat
   ...(caller && { publisher: caller }),
 })
 
+type StoredMessage = Pick<NewMessage, 'tenant' | 'channel' | 'tail' | 'publisher'>
+
 /** Reads a revocation from its stored message. This is the inverse of `toMessage`. */
-const parse = ({ channel, tail, publisher }: Entry): Revocation => {
+const parse = ({ channel, tail, publisher }: StoredMessage): Revocation => {
   const [kind, tenant = '', user = ''] = channel.split('\0')
-  const [atMs = 0, untilMs = 0] = tail.match(/\d+/g)?.map(Number) ?? []
+  const [atMs = 0, untilMs = 0] = tail.toString().match(/\d+/g)?.map(Number) ?? []
   return {
     kind: kind === 'ban' ? kind : 'tokens',
     tenant,
@@ -70,9 +79,23 @@ const parse = ({ channel, tail, publisher }: Entry): Revocation => {
   }
 }
 
-/** Returns how long the revocation that is stored in this internal channel is retained. */
+/** Returns the longest time for which a revocation in this internal channel is retained. */
 export const keptMsOf = (channel: string): number =>
   channel.startsWith('ban') ? revocationLimits.keptMs.ban : revocationLimits.keptMs.tokens
+
+/**
+ * Returns how long the record of a ban or of its lifting is retained, or undefined for any other message.
+ *
+ * The record holds the user's id, so it must not stay for much longer than the ban. It cannot go immediately either: it
+ * overrides an earlier, longer ban that a stopped node may still have in its state file.
+ */
+export const computeBanLifetimeMs = (message: StoredMessage): number | undefined => {
+  if (message.tenant !== revocationTenant) return undefined
+  const { kind, atMs, untilMs } = parse(message)
+  if (kind !== 'ban') return undefined
+  const durationMs = Math.max(0, untilMs - atMs)
+  return Math.min(durationMs + revocationLimits.endedBanMs, revocationLimits.keptMs.ban)
+}
 
 const full: Refusal = {
   code: 'quota_exceeded',

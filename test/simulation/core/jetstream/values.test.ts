@@ -2,7 +2,7 @@
 
 import { test } from 'tap'
 import { joinNames, patternName, revocationTenant } from '../../../../src/core/channels/names.js'
-import { toMessage } from '../../../../src/core/channels/revocations.js'
+import { revocationLimits, toMessage } from '../../../../src/core/channels/revocations.js'
 import { tenantLimits } from '../../../../src/core/jetstream/jetstream-log.js'
 import { outageMs } from '../../../../src/core/jetstream/reader.js'
 import { saveLimits } from '../../../../src/core/jetstream/values.js'
@@ -268,6 +268,22 @@ test('a saved value is replaced only by a later one', (t) => {
   t.ok(replaces({ ...saved, offset: 6000, storedMs: 0 }, saved))
   t.ok(replaces({ ...saved, offset: 4000, storedMs: 2 * hourMs }, saved), 'after a power failure')
   t.ok(replaces({ ...saved, offset: 4000, stream: makeJetStreamId(3, 0) }, saved))
+  t.end()
+})
+
+test('NATS holds a lifted ban for a year, and a ban for as long as it lasts', (t) => {
+  const { site, send } = begin({ hasUsers: true })
+  const banUntil = (user: string, untilMs: number) =>
+    send(toMessage({ kind: 'ban', tenant: 'main', user, atMs: 1, untilMs }))
+  for (const user of ['eve', 'mallory']) banUntil(user, 9e12)
+  banUntil('eve', 0)
+  site.pass(revocationLimits.endedBanMs - hourMs, 720 * hourMs)
+  site.pass(10_000)
+  t.equal(site.log.saved.length, 2)
+  site.pass(2 * hourMs, hourMs)
+  site.pass(60_000)
+  t.equal(site.log.saved.length, 1)
+  t.strictSame([...site.start('new', { hasUsers: true }).engine.revocations.byUser.keys()], ['mallory'])
   t.end()
 })
 

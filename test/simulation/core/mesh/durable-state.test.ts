@@ -1,6 +1,6 @@
 import { deepStrictEqual, ok } from 'node:assert'
 import { test } from 'tap'
-import { toMessage } from '../../../../src/core/channels/revocations.js'
+import { revocationLimits, toMessage } from '../../../../src/core/channels/revocations.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import { sliceValues } from '../../../../src/core/mesh/durable-state.js'
 import * as scenarios from '../../../scenarios/state-file.js'
@@ -49,6 +49,27 @@ test('a deleted value and a lifted ban do not return, in whichever order the nod
     for (const { name, engine } of cluster.net.nodes)
       t.strictSame([cluster.read(name), engine.revocations.find('eve', () => true, 5, 5)], ['new', undefined], order)
   }
+  t.end()
+})
+
+test('a lift overrides the ban in a stale file for a year, and is then forgotten', (t) => {
+  const cluster = new LastValueCluster('x')
+  cluster.publish('x', toMessage(ban), toMessage({ ...ban, user: 'mallory' }))
+  const stale = fileOf(cluster.node('x'))
+  cluster.publish('x', toMessage({ ...ban, untilMs: 0 }))
+  const current = fileOf(cluster.node('x'))
+  /** Starts one node for each file after this time, and describes what the first node then holds. */
+  const restartAfter = (ms: number, files: readonly Buffer[]): string[] => {
+    for (const node of cluster.net.nodes.splice(0)) cluster.net.kill(node)
+    for (const [i, file] of files.entries()) startFrom(cluster, `${i}`, file, {}, ms)
+    awaitReady(cluster)
+    const held = [...cluster.node('0').engine.revocations.byUser.values()].flat()
+    return held.map(({ user, untilMs }) => `${user} ${untilMs === 0 ? 'lifted' : 'banned'}`).sort()
+  }
+  const { endedBanMs } = revocationLimits
+  t.strictSame(restartAfter(endedBanMs - hourMs, [stale, current]), ['eve lifted', 'mallory banned'])
+  t.strictSame(restartAfter(endedBanMs + hourMs, [current]), ['mallory banned'])
+  t.strictSame(restartAfter(endedBanMs + hourMs, [stale]), ['eve banned', 'mallory banned'], 'it fails closed')
   t.end()
 })
 

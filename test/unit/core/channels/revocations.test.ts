@@ -46,6 +46,27 @@ test('revoked tokens are forgotten after a year, and a ban is not', (t) => {
   t.end()
 })
 
+test("a user's id is forgotten a year after the ban has expired or was lifted", (t) => {
+  const node = new SingleNode()
+  const { endedBanMs, keptMs } = revocationLimits
+  const banUntil = (user: string, untilMs: number) =>
+    node.publish(toMessage({ kind: 'ban', user, tenant: 'main', atMs: node.now.wall, untilMs }))
+  const usersAfter = (ms: number): string[] => {
+    node.ms += ms
+    node.pass(1000)
+    return [...node.engine.revocations.byUser.keys()].sort()
+  }
+  for (const user of ['forever', 'lifted', 'shortened']) banUntil(user, node.now.wall + keptMs.ban)
+  banUntil('lifted', 0)
+  banUntil('shortened', node.now.wall + 2 * endedBanMs)
+
+  t.strictSame(usersAfter(endedBanMs - 60_000), ['forever', 'lifted', 'shortened'])
+  t.strictSame(usersAfter(60_000), ['forever', 'shortened'])
+  t.strictSame(usersAfter(2 * endedBanMs - 60_000), ['forever', 'shortened'])
+  t.strictSame(usersAfter(60_000), ['forever'])
+  t.end()
+})
+
 test('a lift in all tenants readmits the tokens without a time of issue that one tenant has revoked', (t) => {
   const node = new SingleNode()
   const liftIn = (tenant: string): string | undefined => {
