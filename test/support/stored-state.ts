@@ -1,4 +1,4 @@
-// The state of a webhook endpoint that follows docs/guides/webhooks.md.
+// The state of a webhook endpoint that follows docs/guides/online-status.md.
 
 export interface WebhookEvent {
   readonly type: string

@@ -1,4 +1,4 @@
-// Endpoints for the tests of webhooks, which follow docs/guides/webhooks.md.
+// Endpoints for the tests of webhooks, which follow docs/guides/online-status.md.
 import { writeFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
 import { join } from 'node:path'

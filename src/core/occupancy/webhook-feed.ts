@@ -29,7 +29,7 @@ export const webhookLimits = {
   versionLength: 256,
 }
 
-/** An event without its version. docs/guides/webhooks.md describes the types. */
+/** An event without its version. docs/guides/online-status.md describes the types. */
 type Change =
   | { readonly type: 'reset' | 'synced' }
   | { readonly type: 'online' | 'offline'; readonly tenant: string; readonly user: string }

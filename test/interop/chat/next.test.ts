@@ -274,6 +274,32 @@ test('every tab shows what PostgreSQL has', async (t) => {
     await endsWith(t)
   })
 
+  await step('while all nodes are down, a saved chat loads, a question comes back, and clearChat works', async (t) => {
+    const call = await begin(first, 'Before')
+    call.finish(' two')
+    await endsWith(t, 'Before', 'One two')
+    await cluster.stop()
+    await load(second)
+    await endsWith(t, 'Before', 'One two')
+
+    await send(first, 'During')
+    const cleared = fetch(`${app.url}/api/clear`, { method: 'POST', body: 'other' })
+    await until('the question is refused', async () => (await alertsOf(first)).length > 0)
+    await becomes(() => first.inputValue('input'), 'During')
+    t.equal((await cleared).status, 204)
+
+    for (const node of cluster.nodes) node.start()
+    await cluster.joined()
+    const again = await begin(first, 'During')
+    again.finish(' more')
+    await endsWith(t, 'Before', 'One two', 'During', 'One more')
+    await fetch(`${app.url}/api/clear`, { method: 'POST', body: 'support' })
+    await endsWith(t)
+    // The backend has logged the outage, and the next step expects an empty log.
+    await backend.kill()
+    backend = await app.deploy()
+  })
+
   await step("in React's strict mode, nothing is sent twice, and no mount stops an answer", async (t) => {
     for (const page of tabs) await load(page, `${app.url}/strict#support`)
     const callsBefore = model.calls.all.length

@@ -47,7 +47,7 @@ test('the printed node and API key serve the whole application', async (t) => {
     t.strictSame([wait.calls.length, stream.signal.aborted, await read()], [1, true, []])
   })
 
-  await t.test("a ban stops Centrifugo's client", async (t) => {
+  await t.test("Centrifugo's client refetches after an outage, and a ban stops it", async (t) => {
     const [lines, errors]: [unknown[], unknown[]] = [[], []]
     let isBanned = false
     const sign = () => signToken({ sub: '17', subscribe: 'user:17' }, secret)
@@ -64,11 +64,15 @@ test('the printed node and API key serve the whole application', async (t) => {
       console: { log: (first: { text?: string }) => lines.push(first.text ?? first) },
     })
     await until('it has subscribed', () => lines.length > 0)
+    await node.kill()
+    node.start()
+    await until('it has refetched', () => lines.filter((line) => line === 'Refetch your data').length > 1)
     await bus.publish('user:17', { text: 'hello' })
     await until('the message has arrived', () => lines.includes('hello'))
     isBanned = true
     await run(blockWith(guide, 'bus.revoke').replace('42', '17'), { bus })
     await until('it has stopped', () => lines.includes('Stopped:'))
-    t.match(errors[0], { code: 109, message: /the user is banned/ })
+    const refusal = errors.find((error) => Object(error).code === 109)
+    t.match(refusal, { message: /the user is banned/ })
   })
 })

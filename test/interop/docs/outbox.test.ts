@@ -85,6 +85,19 @@ test('a relay without permission exits, and leaves every row pending', async (t)
   t.strictSame(received, [1, 2, 3])
 })
 
+test('while all nodes are down, a relay exits, and leaves every row pending', async (t) => {
+  const impatient = printed('import pg').replace('{ key }', '{ key, timeoutMs: 1000 }')
+  const down = await prepare(t, {}, impatient)
+  await down.node.close()
+  await down.db.query([1, 2, 3].map(insert).join(''))
+  t.match(await down.startRelay().ended, { code: 1, stderr: /UnreachableError/ })
+  const { rows } = await down.db.query('SELECT message FROM outbox WHERE error IS NULL ORDER BY id')
+  t.match(
+    rows,
+    [1, 2, 3].map((order) => ({ message: { order } })),
+  )
+})
+
 for (const [when, retentionSeconds, expected] of [
   ['in time', 300, [1, 2, 3]],
   ['after the keys have expired', 1, [1, 2, 1, 2, 3]],

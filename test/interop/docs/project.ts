@@ -1,5 +1,6 @@
 import { cpSync, mkdirSync, readdirSync, symlinkSync, unlinkSync } from 'node:fs'
 import { join } from 'node:path'
+import { transformSync } from 'esbuild'
 import type { Test } from 'tap'
 import { fromRoot } from '../../support/paths.js'
 import { requireFile } from '../debian.js'
@@ -32,6 +33,10 @@ export const reactProjectWith = (t: Test, files: { readonly [name: string]: stri
   for (const name of ['bin', 'page']) symlinkSync(fromRoot('dist', name), join(dist, name))
   return folder
 }
+
+/** Turns a block of TypeScript into a module for such a project. `@/name` becomes the project's file `name.js`. */
+export const toJavaScript = (code: string): string =>
+  transformSync(code.replace(/'@\/(\w+)'/g, "'./$1.js'"), { loader: 'ts' }).code
 
 const example = fromRoot('docs/examples')
 

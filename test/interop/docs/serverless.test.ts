@@ -1,5 +1,5 @@
-// Runs the code of docs/guides/serverless.md and docs/guides/webhooks.md as it is printed. The routes for tokens and
-// for publishing run in the edge runtime of Next.js.
+// Runs the code of docs/guides/serverless.md and the exact webhook route of docs/guides/online-status.md as they
+// are printed. The routes for tokens and for publishing run in the edge runtime of Next.js.
 import { writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'

@@ -142,6 +142,27 @@ test('the code in the documents runs', async (t) => {
   }
 })
 
+test('no example of a guide hangs while all nodes are down', async (t) => {
+  t.testdir({})
+  installIn(t.testdirName)
+  const isExample = (block: CodeBlock): boolean =>
+    (block.language === 'js' || isPublisher(block)) && (block.notRun ?? block.testedBy) === undefined
+  const check = async (document: string, block: CodeBlock): Promise<void> => {
+    const { code, output } = await run(t, document, block, [nowhere, nowhere, nowhere])
+    const hasReportedOutage = code !== null && /UnreachableError|not confirmed/.test(output)
+    t.ok(code === 0 || hasReportedOutage, `${document}:${block.line}`, { code, output })
+  }
+  // Most of them wait for their timeout of 30 s, so they run together.
+  const guides = documents.filter((path) => /^docs\/(guides|migrating)\//.test(path))
+  await Promise.all(
+    guides.flatMap((document) =>
+      codeBlocks(read(document))
+        .filter(isExample)
+        .map((block) => check(document, block)),
+    ),
+  )
+})
+
 test('the example publishers retry temporary errors with the same key, and stop at permanent ones', async (t) => {
   t.testdir({})
   const publishers = codeBlocks(read(clientGuide)).filter(isPublisher)

@@ -77,6 +77,12 @@ import('carillon/streams').then(({ readStream }) => readStream(bus, 'response:1'
 const session = `declare module '@/session' {
   export function currentUser(): Promise<{ id: string; isEditor: boolean } | undefined>
 }
+declare module '@/email' {
+  export function sendEmail(userId: string, text: string): Promise<void>
+}
+declare module '@/boards' {
+  export function findPermittedBoards(userId: string, requested: string[]): Promise<string[]>
+}
 declare module '@/payments' {
   export function refundOrder(order: string): Promise<string>
 }
@@ -93,6 +99,13 @@ const chatModules = {
     export const load: ChatRouteOptions['load']
     export const save: ChatRouteOptions['save']
     export const respond: ChatRouteOptions['respond']`,
+}
+
+/** The modules that the blocks of other guides import. */
+const guideModules = {
+  'cursor-sender.ts': blockWith('docs/guides/live-cursors.md', 'export function createCursorSender'),
+  'orders.ts': blockWith('docs/guides/testing.md', 'function announceShipment'),
+  'start-node.ts': blockWith('docs/guides/testing.md', 'function startNode'),
 }
 
 tap.before(() => {
@@ -152,6 +165,7 @@ test('every snippet compiles under strict, and code with type errors does not', 
     ...files,
     ...chatModules,
     'realtime.tsx': blockWith('docs/guides/serverless.md', '<CarillonProvider'),
+    ...guideModules,
     'bus.ts': blockWith('docs/guides/recipes.md', "['/push']"),
   })
   const settings = {

@@ -10,12 +10,12 @@ import { Site } from '../tryton/site.js'
 import { blockWith } from './markdown.js'
 import { projectWith } from './project.js'
 
-const printed = (text: string): string => blockWith('docs/guides/webhooks.md', text)
+const printed = (text: string): string => blockWith('docs/guides/online-status.md', text)
 
 /** Serves the route. `config` is the config file of a node that posts to it. */
 export const startWebhookRoute = async (t: Test) => {
   const site = await Site.withPostgres(t)
-  const folder = projectWith(t, { 'route.js': `${blockWith('docs/guides/serverless.md', 'new Webhook')}export { db }` })
+  const folder = projectWith(t, { 'route.js': `${printed('new pg.Pool')}export { db }` })
   execFileSync('bash', ['-ec', printed('openssl')], { cwd: folder })
   const secretFile = join(folder, 'webhook-secret')
   const secret = readFileSync(secretFile, 'utf8').trim()

@@ -27,6 +27,16 @@ const files = [
   'with_fastapi.py',
 ]
 
+const djangoOutage = `import django
+from django.conf import settings
+from django.db import transaction
+from publishing import publish_on_commit
+settings.configure(DATABASES={'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': ':memory:'}})
+django.setup()
+with transaction.atomic():
+    publish_on_commit('user:7', {})
+print('committed')`
+
 test('the code in docs/guides/python.md runs with the installed module', async (t) => {
   for (const name of ['python3-pip', 'python3-setuptools', 'python3-wheel', 'python3-django']) requirePackage(name)
   const { cluster, folder } = await startSite(t)
@@ -109,4 +119,15 @@ test('the code in docs/guides/python.md runs with the installed module', async (
   const django = await python('django_site.py')
   t.equal(django.stdout, '401\nforbidden\nbefore the commit\nafter the commit\n', 'Django')
   t.match(django.stderr, /may be lost/)
+
+  await t.test('while all nodes are down, each program raises, and a Django transaction commits', async (t) => {
+    await cluster.stop()
+    writeFileSync(join(folder, 'django_outage.py'), djangoOutage)
+    const programs = ['publish.py', 'again.py', 'subscribe.py', 'keep_alive.py', 'history.py', 'presence.py']
+    programs.push('occupancy.py', 'signed.py', 'with_asyncio.py', 'write_and_read.py')
+    await Promise.all([
+      ...programs.map((file) => t.rejects(python(file), /UnreachableError/, file)),
+      t.resolveMatch(python('django_outage.py'), { stdout: 'committed', stderr: /may be lost/ }),
+    ])
+  })
 })

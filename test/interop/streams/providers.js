@@ -6,6 +6,7 @@ import { createServer } from 'node:http'
 import { after, test } from 'node:test'
 import { cancelStream, readStream } from 'carillon/streams'
 import { bus } from './bus.js'
+import { bus as down } from './down.js'
 
 const message = { id: 'm', role: 'assistant', content: [], usage: {} }
 
@@ -52,7 +53,7 @@ Object.assign(process.env, {
 after(() => {
   server.close()
   server.closeAllConnections()
-  return bus.close()
+  return Promise.all([bus.close(), down.close()])
 })
 
 const expected = {
@@ -83,4 +84,14 @@ for (const provider of Object.keys(events)) {
       assert.deepEqual([text, outcome], result)
     })
   }
+}
+
+for (const provider of Object.keys(events)) {
+  test(`${provider}: while all nodes are down, the model call is aborted, and the error is logged`, async (t) => {
+    const error = t.mock.method(console, 'error', () => {}).mock
+    // The server never ends this response.
+    ending = 'outage'
+    await import(`./${provider}-outage.js`)
+    assert.equal(error.calls.at(-1).arguments[0].code, 'unreachable')
+  })
 }

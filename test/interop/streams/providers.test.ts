@@ -1,7 +1,7 @@
 import { test } from 'tap'
 import { startNode } from '../../support/test-nodes.js'
 import { waitLimitMs } from '../../support/until.js'
-import { createProject, guide, startScript } from './project.js'
+import { createProject, duringOutage, guide, startScript } from './project.js'
 
 test('the examples for the SDKs of OpenAI and Anthropic never store half an answer as complete', async (t) => {
   const { url } = await startNode(t)
@@ -12,6 +12,7 @@ test('the examples for the SDKs of OpenAI and Anthropic never store half an answ
   for (const [provider, code] of Object.entries(examples)) {
     for (const ending of ['complete', 'early', 'cancelled'])
       files[`${provider}-${ending}.js`] = code.replace(/ann:\d+/, `${provider}:${ending}`)
+    files[`${provider}-outage.js`] = duringOutage(code)
   }
   const script = startScript(t, createProject(t, ['providers.js'], files), 'providers.js')
   const timer = setTimeout(() => void script.kill(), waitLimitMs)

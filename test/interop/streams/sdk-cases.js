@@ -5,9 +5,10 @@ import { toServerSentEventsResponse } from '@tanstack/ai'
 import { readStream } from 'carillon/streams'
 import { createAdapter } from './adapter.js'
 import { bus } from './bus.js'
+import { bus as down } from './down.js'
 import { model, textOf } from './model.js'
 
-after(() => bus.close())
+after(() => Promise.all([bus.close(), down.close()]))
 beforeEach(() => Object.assign(model, { allowed: Number.POSITIVE_INFINITY, isBroken: false }))
 
 test("the guide's writer and reader carry the whole text, or report the model's error", async (t) => {
@@ -60,4 +61,18 @@ test('TanStack AI resumes a run from any offset, and fails if its start is gone'
     ['RUN_ERROR'],
   )
   await assert.rejects(adapterOf('tight:run').snapshot(), /no longer retained/)
+})
+
+test('while all nodes are down, the writer stops the model, and the writer and the readers report errors', async (t) => {
+  const error = t.mock.method(console, 'error', () => {}).mock
+  // The model never ends by itself.
+  Object.assign(model, { endsEarly: false, allowed: 3 })
+  const adapter = createAdapter(down, 'response:ann:run', new Request('http://app/?offset=-1'))
+  const response = toServerSentEventsResponse((async function* () {})(), { durability: { adapter }, debug: false })
+  const [resumed] = await Promise.all([response.text(), import('./write-outage.js'), import('./read-outage.js')])
+  assert.deepEqual(
+    error.calls.map((call) => call.arguments.at(-1).code),
+    ['unreachable', 'unreachable'],
+  )
+  assert.match(resumed, /RUN_ERROR/)
 })

@@ -1,7 +1,9 @@
 import { test } from 'tap'
 import { startNode } from '../../support/test-nodes.js'
 import { waitLimitMs } from '../../support/until.js'
-import { createProject, guide, startScript } from './project.js'
+import { blockWith } from '../docs/markdown.js'
+import { toJavaScript } from '../docs/project.js'
+import { createProject, duringOutage, guide, startScript } from './project.js'
 
 test('the AI SDK and TanStack AI work with the code of the guide', async (t) => {
   const { url } = await startNode(t, { channelRetention: ['tight:*=2'] })
@@ -14,7 +16,9 @@ test('the AI SDK and TanStack AI work with the code of the guide', async (t) => 
       .replace('ann:9', 'ann:timeout')
       .replace('prompt:', 'timeout: 100, prompt:'),
     'read.js': guide('console.log(text)'),
-    'adapter.js': guide('createAdapter'),
+    'write-outage.js': duringOutage(guide('textStream.pipeTo')),
+    'read-outage.js': duringOutage(guide('console.log(text)')),
+    'adapter.js': toJavaScript(blockWith('docs/integrations/tanstack-ai.md', 'createAdapter')),
   })
   const script = startScript(t, folder, 'sdk-cases.js')
   const timer = setTimeout(() => void script.kill(), waitLimitMs)

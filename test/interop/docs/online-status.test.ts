@@ -1,4 +1,4 @@
-// The examples of docs/guides/occupancy.md and of the Python guide, through a crash of the only node.
+// The examples of docs/guides/online-status.md and of the Python guide, through a crash of the only node.
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
@@ -9,15 +9,21 @@ import { suspectFlags } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { backendClaims, clientOf, connectUser, jwtSecret, untilUserIs } from '../../support/occupancy.js'
 import { fromRoot } from '../../support/paths.js'
-import { until } from '../../support/until.js'
+import { until, waitLimitMs } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
 import { blockWith } from './markdown.js'
+import { projectWith, toJavaScript } from './project.js'
 
-const block = (text: string): string => blockWith('docs/guides/occupancy.md', text)
+const block = (text: string): string => blockWith('docs/guides/online-status.md', text)
 
 const files = {
   'carillon.toml': block('track-users'),
-  'recipes.mjs': block('notify') + block('runFeeds'),
+  // A busy machine must not look like an outage. outage.test.ts runs both recipes with their own timeouts.
+  'recipes.js': toJavaScript(block('notify') + block('runFeeds')).replace(
+    /timeoutMs: \w+/g,
+    `timeoutMs: ${waitLimitMs}`,
+  ),
+  'email.js': 'export const emails = []\nexport const sendEmail = (to) => emails.push(to)',
   'bus.py': `import os, carillon
 bus = carillon.Client(os.environ['CARILLON_SERVER'], token=os.environ['CARILLON_TOKEN'])`,
   'blocking.py': blockWith('docs/guides/python.md', 'watch_users'),
@@ -31,21 +37,21 @@ async def main():
 asyncio.run(main())`,
 }
 
-test('the examples of occupancy work, and notice who has left during an outage', async (t) => {
-  const folder = t.testdir(files)
+test('the examples of online status work, and notice who has left during an outage', async (t) => {
+  const folder = projectWith(t, files)
   const flags = ['--auth', 'jwt', '--config', join(folder, 'carillon.toml'), '--presence-timeout', '6']
   // The restarted node reports a gap for an old cursor only after its suspect timeout.
   const cluster = await TestProcesses.launch(1, [...flags, ...suspectFlags], [], { CARILLON_JWT_SECRET: jwtSecret })
   t.teardown(() => cluster.stop())
-  const { notify, runFeeds } = await import(join(folder, 'recipes.mjs'))
+  const { notify, runFeeds } = await import(join(folder, 'recipes.js'))
+  const { emails } = await import(join(folder, 'email.js'))
   const backend = clientOf(t, cluster.urls, backendClaims)
   const quoted: string[] = []
   void runFeeds(backend, (channel: string) => ({ n: quoted.push(channel) }))
   const user = await connectUser(t, cluster.urls, '42')
   await new Promise((resolve) => user.subscribe('feed:eur', resolve))
   await untilUserIs(backend, '43', 'offline')
-  const emails: string[] = []
-  for (const id of ['42', '43']) await notify(backend, id, 'Hello', (to: string) => emails.push(to))
+  for (const id of ['42', '43']) await notify(backend, id, 'Hello')
   t.strictSame(emails, ['43'])
 
   const access = { CARILLON_SERVER: cluster.urls.join(), CARILLON_TOKEN: await signToken(backendClaims, jwtSecret) }
