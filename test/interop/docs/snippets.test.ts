@@ -145,11 +145,10 @@ test('the code in the documents runs', async (t) => {
 test('no example of a guide hangs while all nodes are down', async (t) => {
   t.testdir({})
   installIn(t.testdirName)
-  const isExample = (block: CodeBlock): boolean =>
-    (block.language === 'js' || isPublisher(block)) && (block.notRun ?? block.testedBy) === undefined
+  const isExample = (block: CodeBlock): boolean => block.language === 'js' && !block.notRun && !block.testedBy
   const check = async (document: string, block: CodeBlock): Promise<void> => {
     const { code, output } = await run(t, document, block, [nowhere, nowhere, nowhere])
-    const hasReportedOutage = code !== null && /UnreachableError|not confirmed/.test(output)
+    const hasReportedOutage = code === 1 && output.includes('UnreachableError')
     t.ok(code === 0 || hasReportedOutage, `${document}:${block.line}`, { code, output })
   }
   // Most of them wait for their timeout of 30 s, so they run together.
@@ -188,6 +187,12 @@ test('the example publishers retry temporary errors with the same key, and stop 
       compare(t, elapsedMs, '>=', 1000 * (statuses.length - 1), `${name}: respects Retry-After`)
     }
   }
+
+  const givesUp = async (block: CodeBlock): Promise<void> => {
+    const { code, output } = await run(t, clientGuide, block, [nowhere, nowhere, nowhere])
+    t.ok(code && output.includes('publish not confirmed'), `${block.language}: all nodes are down`, { output })
+  }
+  await Promise.all(publishers.map(givesUp))
 })
 
 test('the configuration for Tryton is valid', async (t) => {
