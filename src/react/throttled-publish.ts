@@ -17,7 +17,8 @@ export interface ThrottledPublishOptions {
 /**
  * Returns a function that publishes to a channel, and may be called for every mouse move or keystroke. The first message
  * is sent immediately. Of those that follow within the interval, only the newest is sent. A message that cannot be sent
- * in time is dropped, and a refusal goes to the provider's `onError`. With null, the function does nothing.
+ * in time is dropped. A refusal goes to the provider's `onError`, and pauses the sending for five seconds. With null,
+ * the function does nothing.
  */
 export const useThrottledPublish = <Name extends ChannelName>(
   channel: Name | null | undefined,
@@ -42,8 +43,13 @@ interface ThrottleOptions {
   readonly report: (error: RefusedError) => void
 }
 
+/** The pause after a refused message. Each one makes the client ask the application's backend for a newer token. */
+export const refusedPauseMs = 5000
+
+const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
+
 /** Has at most one publish in progress, so that old positions do not pile up on a slow link or during an outage. */
-class Throttle {
+export class Throttle {
   #newest: object | undefined
   #isSending = false
   #isStopped = false
@@ -69,9 +75,10 @@ class Throttle {
     while (this.#newest && !this.#isStopped) {
       const message = this.#newest
       this.#newest = undefined
-      const interval = new Promise((resolve) => setTimeout(resolve, this.options.intervalMs))
+      const interval = pause(this.options.intervalMs)
       await this.#send(channel, message)
       await interval
+      if (this.#isRefused) await pause(refusedPauseMs)
     }
     this.#isSending = false
   }
@@ -83,9 +90,9 @@ class Throttle {
       await this.bus.publish(channel, message, { ttlMs, timeoutMs: ttlMs })
       this.#isRefused = false
     } catch (error) {
-      if (!(error instanceof RefusedError) || this.#isRefused) return
-      this.#isRefused = true
-      report(error)
+      const wasRefused = this.#isRefused
+      this.#isRefused = error instanceof RefusedError
+      if (error instanceof RefusedError && !wasRefused) report(error)
     }
   }
 }
