@@ -337,7 +337,8 @@ export class Links {
     const isLinked = !failure || failure.code === closeCodes.doubled
     if (reached && isLinked) return { type: 'found', peer: reached.id, own: reached.address === address }
     if (failure?.code === 'ECONNREFUSED') return { type: 'nobody' }
-    if (!failure || unreported.has(failure.code)) return { type: 'failed' }
+    // A stopping node ends its own attempts.
+    if (!failure || unreported.has(failure.code) || this.#abort.signal.aborted) return { type: 'failed' }
 
     const reason = failure.reason ?? describeCloseCode(failure.code)
     this.#refusals.add(address, reason, failure.code)
@@ -469,7 +470,9 @@ export class RefusalLog {
     // Clear the map when it is full, to bound its memory. Some refusals are then logged more than once per interval.
     if (this.#reported.size >= entriesMax) this.#reported.clear()
     this.#reported.set(key, now)
-    this.report({ event: 'peer_rejected', detail: { address, reason, code } })
+    // Silence is no warning, because each rollout in Kubernetes leaves addresses behind at which nothing responds.
+    const event = isAnswer(code) ? 'peer_rejected' : 'peer_unreachable'
+    this.report({ event, detail: { address, reason, code } })
   }
 }
 

@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import { createServer as createHttp } from 'node:http'
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
+import { setImmediate } from 'node:timers/promises'
 import { pack } from 'msgpackr'
 import { type Test, test } from 'tap'
 import { type WebSocket, WebSocketServer } from 'ws'
@@ -60,9 +61,13 @@ const speaking = (t: Test, speak: (socket: WebSocket) => void): Promise<string> 
   return serve(server)
 }
 
-const codeFor = async (node: TestPeer, address: string): Promise<unknown> => {
+const codeFor = async (
+  node: TestPeer,
+  address: string,
+  event: 'peer_rejected' | 'peer_unreachable',
+): Promise<unknown> => {
   const found = (): unknown =>
-    node.reports('peer_rejected').find(({ detail }) => detail?.['address'] === address)?.detail?.['code']
+    node.reports(event).find(({ detail }) => detail?.['address'] === address)?.detail?.['code']
   node.links.seeds([address])
   await node.until(() => found() !== undefined)
   return found()
@@ -103,9 +108,18 @@ test('dialling a server that is not a peer takes limited time and bytes', async 
   for (const [what, address, code] of cases) {
     current = code
     node.options.preauthMs = code === 'ETIMEDOUT' ? 300 : preauthMs
-    t.equal(await codeFor(node, address), code, what)
+    const isSilent = code === 'ETIMEDOUT' || code === 'ECONNRESET' || code === 1006
+    t.equal(await codeFor(node, address, isSilent ? 'peer_unreachable' : 'peer_rejected'), code, what)
   }
   t.equal(node.eventsOf('linked').length, 0)
+})
+
+test('closing ends an attempt to connect, and logs no warning for it', async (t) => {
+  const node = await startPeer(t, { id: idOf(1) })
+  await new Promise((resolve) => busy(t, resolve).then((address) => node.links.seeds([address])))
+  await node.links.close()
+  await setImmediate()
+  t.strictSame(node.reports('peer_rejected'), [])
 })
 
 test('closing does not wait for an attempt to connect', async (t) => {
