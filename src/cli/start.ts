@@ -8,6 +8,7 @@ import { resolveOptions } from '../config/validate.js'
 import { startNode } from '../node/create-node.js'
 import type { NodeRuntime } from '../node/node.js'
 import { containerLimit } from '../node/process-memory.js'
+import { notifySystemd } from '../node/systemd.js'
 import { startWorker } from '../node/worker.js'
 import type { Workers } from '../node/workers.js'
 import { messageOf } from '../runtime/error-message.js'
@@ -151,6 +152,8 @@ export const start = async (flags: StartFlags, startSingleNode: StartFunction = 
   if (tethered && flags.trial) node.http.admin.askTrial = askParent
   void Promise.resolve(started).then(() => {
     if (process.connected) process.send?.('up')
+    // A worker, or a node of `carillon cluster`, inherits the variables of its parent's unit.
+    else notifySystemd(node, process.env)
   })
 
   const failed = Promise.race([node.failed, ...(workers ? [workers.failed] : [])]).then((why) => {

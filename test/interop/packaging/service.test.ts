@@ -32,7 +32,7 @@ test('the systemd unit runs a valid command with the documented configuration', 
 
 test('the unit reloads by SIGHUP, and allows enough time to drain and enough open files', (t) => {
   t.equal(setting('ExecReload'), 'kill -HUP $MAINPID')
-  t.equal(setting('Type'), 'exec')
+  t.strictSame([setting('Type'), setting('NotifyAccess')], ['notify', 'all'], 'a child of the node reports its start')
   t.equal(setting('Environment'), `NODE_OPTIONS=${heapOption}`)
   t.equal(setting('Restart'), 'on-failure')
   t.equal(setting('RestartForceExitStatus'), 'SIGHUP', 'a reload before Node.js has started')
