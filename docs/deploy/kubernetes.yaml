@@ -36,7 +36,8 @@ metadata:
     app.kubernetes.io/version: "1.0.0-rc.3"
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # unhealthyPodEvictionPolicy must keep its default. A member without a quorum is not ready, but may hold the only
+  # replica of the messages.
   selector:
     matchLabels:
       app.kubernetes.io/name: carillon
@@ -172,6 +173,9 @@ spec:
             - name: POD_NAMESPACE
               valueFrom:
                 fieldRef: { fieldPath: metadata.namespace }
+            - name: POD_HOST
+              valueFrom:
+                fieldRef: { fieldPath: spec.nodeName }
             - name: POD_IP
               valueFrom:
                 fieldRef: { fieldPath: status.podIP }
@@ -193,6 +197,8 @@ spec:
               value: "/etc/carillon/jwt-secret"
             - name: CARILLON_LISTEN
               value: "0.0.0.0:7400"
+            - name: CARILLON_MACHINE
+              value: "$(POD_HOST)"
             - name: CARILLON_NAME
               value: "$(POD_NAME)"
             - name: CARILLON_PEER_CA
@@ -222,7 +228,8 @@ spec:
             httpGet: { path: /livez, port: health }
             failureThreshold: 3
             periodSeconds: 10
-            timeoutSeconds: 5
+            terminationGracePeriodSeconds: 20
+            timeoutSeconds: 40
           readinessProbe:
             httpGet: { path: /readyz, port: health }
             failureThreshold: 2
@@ -230,9 +237,9 @@ spec:
             timeoutSeconds: 3
           startupProbe:
             httpGet: { path: /livez, port: health }
-            failureThreshold: 60
+            failureThreshold: 300
             periodSeconds: 1
-            timeoutSeconds: 1
+            timeoutSeconds: 10
           lifecycle:
             # Gives the Service time to stop routing clients to this pod before the node stops.
             preStop:

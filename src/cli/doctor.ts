@@ -125,9 +125,9 @@ const hintAtOverload = (why: string): string =>
 /** Says that a running node's own URL was not checked. Behind a proxy that is normal, so it is not an error. */
 const describeUnreached = ({ name }: ReportedNode, error: CarillonError): DoctorFinding => {
   const message = error instanceof UnreachableError ? error.reason : error.message
-  const advice = /certificate/i.test(message)
-    ? 'If you use a private CA, set NODE_EXTRA_CA_CERTS to its certificate file.'
-    : 'That is normal behind a proxy. If clients connect directly, check --url.'
+  // For an unknown CA, the message itself says what to do.
+  const remedy = /altnames/.test(message) ? 'add that address to the certificate' : 'check --url'
+  const advice = `That is normal behind a proxy. If clients connect directly, ${remedy}.`
   return warning(`The URL of ${name} was not checked: ${message}. ${advice}`)
 }
 
@@ -205,6 +205,18 @@ const checkQuorumIsSet = (report: DoctorReport): readonly DoctorFinding[] => {
   if (!isMeshMember || quorum !== 1 || known < 3) return []
   const risk = `The cluster has ${known} nodes but no quorum, so a network partition can lose messages silently.`
   return [warning(`${risk} Set --quorum ${majorityOf(known)} on every node.`)]
+}
+
+/** Warns about each host that runs so many members that the others could not serve without it. */
+const checkMachines = (reports: readonly DoctorReport[]): readonly DoctorFinding[] => {
+  const members = reports.filter(({ observer }) => !observer)
+  return members.flatMap(({ machine, quorum = 1, view }) => {
+    const names = members.flatMap((other) => (machine !== undefined && other.machine === machine ? other.name : []))
+    const survivors = view.members.length - names.length
+    if (names.length < 2 || survivors >= quorum) return []
+    const risk = `The host ${machine} runs ${names.toSorted().join(', ')}, so its loss would stop the cluster.`
+    return warning(`${risk} Run each member on a host of its own. In the Helm chart, set oneMemberPerHost.`)
+  })
 }
 
 /** Checks the links between nodes, as reported by the responding node. */
@@ -424,6 +436,7 @@ export const examineCluster = async ({ server, tenant, timeout }: ServerFlags): 
     ...reports.flatMap(checkLinks),
     ...reports.flatMap(checkQuorumIsSet),
     ...reports.flatMap(majorityLines).map(warning),
+    ...checkMachines(reports),
     ...reports.flatMap(checkFailover),
     ...reports.flatMap(checkQuotas),
     ...checkVersions(reports),

@@ -52,6 +52,8 @@ const node = {
     help: 'Number of worker processes that serve clients on the same port. With auto, it is the number of CPU cores minus one. With 0, the main process serves clients.' },
   name: { kind: 'text', default: '', blank: true, max: 128,
     help: 'Node name. It must be unique in the cluster and stable across restarts. Defaults to the peer address.' },
+  machine: { kind: 'text', default: '', blank: true, max: 253,
+    advanced: true, help: 'Name of the host that runs this node. With it, carillon doctor warns if the loss of one host would stop the cluster.' },
   drainTimeout: { kind: 'seconds', default: 10, min: 0, max: 3600,
     advanced: true, help: 'Time limit for a graceful shutdown, during which the node fails /readyz, closes client connections and finishes pending publishes.' },
   logLevel: { kind: 'choice', reload: true, default: 'info', choices: ['debug', 'info', 'warn', 'error', 'silent'],

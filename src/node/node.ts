@@ -61,6 +61,8 @@ export interface NodeStatus extends Status {
    */
   readonly secret_fingerprint?: string
   readonly quorum?: number
+  /** The host that runs this node, if `--machine` names it. */
+  readonly machine?: string
   /** How many users and messages fit into the node. */
   readonly capacity?: Capacity
 }
@@ -244,6 +246,7 @@ export class NodeRuntime implements NodeHandle {
 
     const feeds = this.#bridges.map((bridge) => bridge.status)
     const { secretFingerprint } = this.config
+    const { machine } = this.config.options
     return {
       ...engine,
       counters: { ...engine.counters, ...this.#backend.counters },
@@ -258,6 +261,7 @@ export class NodeRuntime implements NodeHandle {
       },
       ...(lastingSkew && { skew: lastingSkew }),
       quorum: this.config.options.quorum,
+      ...(machine !== '' && { machine }),
       capacity: this.#budget.capacity,
       node_internals: this.http.server.usesInternals,
       ...(warnings.length > 0 && { warnings }),

@@ -21,7 +21,12 @@ commonLabels: {}
 # unless you use JetStream.
 replicaCount: 3
 
+# oneMemberPerHost makes members refuse to share a host, so that the loss of one host cannot stop the cluster. Set it in
+# production. It needs as many hosts as members. Without it, members only prefer different hosts.
+oneMemberPerHost: false
+
 # existingSecret names a Secret with the keys peer-secret, jwt-secret and api-keys. It is mounted at /etc/carillon.
+# `helm test` also needs admin-key: an API key with the settings admin publish=carillon-doctor subscribe=carillon-doctor.
 existingSecret: carillon
 
 tls:
@@ -118,7 +123,8 @@ networkPolicy:
   extraIngress: []
 
 podDisruptionBudget:
-  # enabled lets Kubernetes evict only one member at a time.
+  # enabled lets Kubernetes evict only one member at a time, and none while another one is down. A single member
+  # (replicaCount 1) is evicted, and loses its messages.
   enabled: true
 
 serviceMonitor:
@@ -152,12 +158,16 @@ resources:
 # The timing of the probes, which request /livez and /readyz on the health port.
 startupProbe:
   periodSeconds: 1
-  timeoutSeconds: 1
-  failureThreshold: 60
+  timeoutSeconds: 10
+  failureThreshold: 300
+# A frozen pod is restarted after about two minutes. Do not shorten the timeout: a shortage of CPU slows all pods
+# together, and restarting them would discard the messages. The other members exclude a frozen one within seconds anyway.
 livenessProbe:
   periodSeconds: 10
-  timeoutSeconds: 5
+  timeoutSeconds: 40
   failureThreshold: 3
+  # A frozen node cannot drain, so Kubernetes need not wait for the pod's whole grace period.
+  terminationGracePeriodSeconds: 20
 readinessProbe:
   periodSeconds: 3
   timeoutSeconds: 3

@@ -85,6 +85,13 @@ const cutOff = 'error b is running, but disconnected from the cluster'
 const oneOfTwo = 'error Only 1 of 2 nodes are serving'
 const refusals = [{ address: 'b:7500', reason: 'another secret' }]
 const refused = 'error a cannot connect to the peer at b:7500: another secret'
+const noSpareNode = 'warning With 2 nodes, one failure loses the quorum'
+const sharedHost = 'warning The host x runs a, b, so its loss would stop the cluster'
+/** The nodes a and b share a host. Each letter of `view` is a member. */
+const onOneHost = (view: string, quorum: number): Scenario => {
+  const report = { machine: 'x', quorum, view: { members: [...view] } }
+  return { a: report, b: report }
+}
 const respond = (status: number, body = ''): Scenario => ({
   events: (response) => response.writeHead(status).end(body),
 })
@@ -109,7 +116,13 @@ const cases: Record<string, readonly [Scenario, ...findings: string[]]> = {
     { a: { refusals, ready: false, unready: 'alone', alone: true }, listed: { state: 'down' } },
     refused,
   ],
-  'a quorum without a spare node': [{ a: { quorum: 2 } }, 'warning With 2 nodes, one failure loses the quorum'],
+  'a quorum without a spare node': [{ a: { quorum: 2 } }, noSpareNode],
+  'a host with all members': [onOneHost('ab', 1), sharedHost],
+  'a host with the majority': [onOneHost('abc', 2), noSpareNode, sharedHost],
+  'a host that the other members can do without': [onOneHost('abc', 1)],
+  'a host with the only member': [{ a: { machine: 'x', view: { members: ['a'] } } }],
+  'a host with a member and an observer': [{ a: { machine: 'x' }, b: { machine: 'x', observer: {} } }],
+  'a host for each member': [{ a: { machine: 'x' }, b: { machine: 'y' } }],
   'a single node': [{ a: { alone: true } }, 'warning There is only one node'],
   'a joining node, which is no second cluster': [
     { b: { ready: false, view_ids: ['c'], unready: 'joining' } },

@@ -44,7 +44,11 @@ test('kubernetes.yaml is the chart with its defaults', (t) => {
 # docs/operations/kubernetes.md, set the image below, and run: kubectl apply -f kubernetes.yaml
 `
   const text =
-    head + runHelm(['template', 'carillon', chart]).replace(/^(.*(# Source:|managed-by:|helm\.sh\/chart:).*)?\n/gm, '')
+    head +
+    runHelm(['template', 'carillon', chart, '--skip-tests']).replace(
+      /^(.*(# Source:|managed-by:|helm\.sh\/chart:).*)?\n/gm,
+      '',
+    )
   expectGenerated(t, 'docs/deploy/kubernetes.yaml', text)
   t.end()
 })
@@ -113,7 +117,13 @@ test('the default objects fit together', (t) => {
     { ports: [{ port: 'peer' }], from: [{ podSelector }] },
   ])
   t.has(metadata.labels, podSelector.matchLabels)
-  t.strictSame(objects['PodDisruptionBudget/carillon'].spec.selector, set.spec.selector)
+  t.strictSame(
+    objects['PodDisruptionBudget/carillon'].spec,
+    { maxUnavailable: 1, selector: set.spec.selector },
+    'by default, a member that is not ready is protected, too',
+  )
+  t.notHas(objects['Pod/carillon-test'].metadata.labels, objects['Service/carillon'].spec.selector, 'it is no node')
+  t.equal(readOptions({}).machine, 'host-of-carillon-0')
   const pause = Number(spec.containers[0].lifecycle.preStop.exec.command[1])
   compare(t, spec.terminationGracePeriodSeconds, '>', pause + readOptions({}).drainTimeout)
   t.end()
@@ -155,6 +165,8 @@ test('probes start no process, use the health port, and take their timing from t
     for (const probe of ['startupProbe', 'livenessProbe'])
       t.strictSame(container[probe].httpGet, { path: '/livez', port: 'health' })
   }
+  const { timeoutSeconds, failureThreshold } = renderPods({})[0].containers[0].livenessProbe
+  compare(t, timeoutSeconds * failureThreshold, '>=', 120, 'pods that are only slow are not restarted')
   t.has(readOptions({}), { healthListen: '0.0.0.0:7402', adminListen: '127.0.0.1:7401' })
   t.equal(readOptions({ ipv6: true }, 'fd00::1').healthListen, '[::]:7402')
   t.end()
@@ -179,6 +191,20 @@ test('pods prefer different zones, and different hosts also in a cluster without
   }
   const [{ affinity, topologySpreadConstraints }] = renderPods(own)
   t.strictSame({ affinity, topologySpreadConstraints }, own)
+  t.end()
+})
+
+test('oneMemberPerHost adds to the rules of members, and lets observers share hosts', (t) => {
+  const own = { topologyKey: 'rack' }
+  const podAntiAffinity = { requiredDuringSchedulingIgnoredDuringExecution: [own] }
+  const listRules = (values: object) =>
+    renderPods({ oneMemberPerHost: true, ...values }).map(
+      ({ affinity }) => affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution,
+    )
+  const labelSelector = render()['StatefulSet/carillon'].spec.selector
+  const rule = { topologyKey: 'kubernetes.io/hostname', labelSelector }
+  t.strictSame(listRules({}), [[rule], undefined])
+  t.strictSame(listRules({ affinity: { podAntiAffinity } }), [[own, rule], [own]])
   t.end()
 })
 

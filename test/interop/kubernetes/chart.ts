@@ -18,7 +18,8 @@ export type Manifest = ReturnType<typeof JSON.parse>
 export const guideValues: Manifest = {}
 for (const { language, code } of codeBlocks(read(guide)))
   if (language === 'yaml' && !/className: alb|istio/.test(code))
-    for (const [key, value] of Object.entries<object>(parse(code))) guideValues[key] = { ...guideValues[key], ...value }
+    for (const [key, value] of Object.entries(parse(code)))
+      guideValues[key] = typeof value === 'object' ? { ...guideValues[key], ...value } : value
 
 /** Returns the values of the guide's block that contains this text. */
 export const findValues = (text: string): Manifest => parse(blockWith(guide, text))
@@ -40,7 +41,12 @@ export const render = (values: object = {}, release = 'carillon'): Record<string
 
 /** Returns the variables of a workload's container, expanded in order as by the kubelet. */
 export const expandVariables = (workload: Manifest, name: string, ip: string): Record<string, string> => {
-  const fields: Manifest = { 'metadata.name': name, 'metadata.namespace': 'default', 'status.podIP': ip }
+  const fields: Manifest = {
+    'metadata.name': name,
+    'metadata.namespace': 'default',
+    'spec.nodeName': `host-of-${name}`,
+    'status.podIP': ip,
+  }
   const env: Record<string, string> = {}
   for (const { name, value, valueFrom } of workload.spec.template.spec.containers[0].env)
     env[name] =
@@ -51,10 +57,9 @@ export const expandVariables = (workload: Manifest, name: string, ip: string): R
 
 export const findCommands = (text: string): string => blockWith(guide, text)
 
-/** Runs a shell script in a user's home folder, with Carillon and the Kubernetes tools. Rejects if a command fails. */
+/** Runs a shell script in a user's home folder, with Carillon and Helm. Rejects if a command fails. */
 export const runShell = (home: string, script: string): Promise<{ stdout: string; stderr: string }> => {
   writeFileSync(join(home, 'carillon'), `#!/bin/sh\nexec "${process.execPath}" "${carillon}" "$@"\n`, { mode: 0o755 })
-  const tools = ['interop', 'soak'].map((suite) => fromRoot('test', suite, 'conda/bin'))
-  const env = { HOME: home, PATH: [home, ...tools, process.env['PATH']].join(delimiter) }
+  const env = { HOME: home, PATH: [home, fromRoot('test/interop/conda/bin'), process.env['PATH']].join(delimiter) }
   return promisify(execFile)('bash', ['-euc', script], { cwd: home, env })
 }

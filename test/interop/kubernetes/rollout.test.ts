@@ -1,4 +1,5 @@
-// Runs real nodes from the chart's pod template, and replaces them as a StatefulSet does.
+// Runs real nodes from the chart's pod template, and replaces them as a StatefulSet does. This guards the chart in CI,
+// and with stale DNS. test/platforms/kubernetes.test.ts has the real controller.
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -172,6 +172,18 @@ test('a token that came by HTTPS is not sent to a member without TLS', async (t)
   t.strictSame(member.asked, [])
 })
 
+test("the doctor does not blame the CA for a certificate that lacks a node's address", async (t) => {
+  const authority = new Authority(t.testdir(), 'ca')
+  const { cert: tlsCert, key: tlsKey } = authority.issue('node')
+  const tls = { tlsCert, tlsKey, peerCa: authority.file }
+  const node = await startNode(t, tls)
+  const other = await startNode(t, { ...tls, listen: '127.0.0.2:0', join: [node.address] })
+  await agreed([node, other])
+  const { stdout } = await run(['doctor', '--server', node.url], '', { NODE_EXTRA_CA_CERTS: authority.file })
+  t.match(stdout, /was not checked: .*altnames.*add that address to the certificate\.$/m)
+  t.notMatch(stdout, 'NODE_EXTRA_CA_CERTS')
+})
+
 test('the doctor asks every URL, and reports separate clusters and settings that differ', async (t) => {
   const a = await startNode(t, { name: 'a', secret })
   const b = await startNode(t, { name: 'b', secret, join: [a.address], retentionSeconds: 60 })

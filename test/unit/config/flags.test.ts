@@ -18,6 +18,7 @@ const others = {
   carillon: '--help CARILLON_SERVER CARILLON_TENANT CARILLON_CONFIG CARILLON_TOKEN',
   node: '--jitless --permission --max-old-space-size --max-semi-space-size --incremental-marking-soft-trigger',
   v8: '--heap-growing-percent',
+  'node scripts': '--input-type --eval',
   npm: '--global --ignore-scripts --omit --no-install',
   pip: '--no-build-isolation',
   curl: '--max-time --http2 --fail-with-body',
@@ -29,7 +30,7 @@ const others = {
   uwsgi: '--enable-threads',
   docker: '--interval --start-period --retries --build --build-arg --detach --wait --tag --file',
   kubernetes: '--from-file --previous CARILLON_PORT',
-  helm: '--values',
+  helm: '--values --logs',
   tests: 'CARILLON_COMPARE CARILLON_TEST_LIMITS',
 }
 

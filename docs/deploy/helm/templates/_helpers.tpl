@@ -31,6 +31,10 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end }}
 {{- end }}
 
+{{- define "carillon.image" -}}
+{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
+{{- end }}
+
 {{/* The scheme of the client port, which is also its name in the Service. */}}
 {{- define "carillon.scheme" -}}
 {{ .Values.tls.enabled | ternary "https" "http" }}
@@ -61,6 +65,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- $any := or .Values.ipv6 $isDualStack | ternary "[::]" "0.0.0.0" -}}
 {{- $ip := .Values.ipv6 | ternary "[$(POD_IP)]" "$(POD_IP)" -}}
 name: $(POD_NAME)
+machine: $(POD_HOST)
 listen: "{{ $any }}:7400"
 url: "{{ include "carillon.scheme" . }}://{{ $ip }}:7400"
 admin-listen: 127.0.0.1:7401

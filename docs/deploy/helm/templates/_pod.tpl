@@ -12,8 +12,13 @@
 {{- $_ := set . "labelSelector" (.labelSelector | default $selector) }}
 {{- end }}
 {{- $affinity := $values.affinity | default dict }}
-{{- if not (hasKey $affinity "podAntiAffinity") }}
-{{- $term := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector) }}
+{{- $sameHost := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+{{- if and .Values.oneMemberPerHost (eq .component "member") }}
+{{- $rules := $affinity.podAntiAffinity | default dict }}
+{{- $required := append ($rules.requiredDuringSchedulingIgnoredDuringExecution | default list) $sameHost }}
+{{- $_ := set $affinity "podAntiAffinity" (set $rules "requiredDuringSchedulingIgnoredDuringExecution" $required) }}
+{{- else if not (hasKey $affinity "podAntiAffinity") }}
+{{- $term := dict "weight" 100 "podAffinityTerm" $sameHost }}
 {{- $_ := set $affinity "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
 {{- end -}}
 metadata:
@@ -46,7 +51,7 @@ spec:
   {{- end }}
   containers:
     - name: carillon
-      image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}"
+      image: {{ include "carillon.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
       args: [start]
       env:
@@ -56,6 +61,9 @@ spec:
         - name: POD_NAMESPACE
           valueFrom:
             fieldRef: { fieldPath: metadata.namespace }
+        - name: POD_HOST
+          valueFrom:
+            fieldRef: { fieldPath: spec.nodeName }
         - name: POD_IP
           valueFrom:
             fieldRef: { fieldPath: status.podIP }

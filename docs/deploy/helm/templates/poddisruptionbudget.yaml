@@ -7,7 +7,8 @@ metadata:
     {{- include "carillon.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow
+  # unhealthyPodEvictionPolicy must keep its default. A member without a quorum is not ready, but may hold the only
+  # replica of the messages.
   selector:
     matchLabels:
       {{- include "carillon.memberLabels" . | nindent 6 }}
