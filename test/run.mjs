@@ -44,6 +44,7 @@ const suites = {
   // `.ci/run` gives the simulation only the CPU time that the other suites leave.
   simulation: { files: filesIn('test/simulation'), jobs: 2, minutes: 60 },
   soak: { files: filesIn('test/soak'), jobs: 1, minutes: 20 + 2 * soakMinutes, env: production },
+  platforms: { files: filesIn('test/platforms'), jobs: 2, minutes: 60 },
   measure: { files: filesIn('test/measure'), jobs: 1, minutes: 60, env: production },
   fuzz: {
     files: allFiles.filter((file) => file.endsWith('/fuzz.test.ts')),

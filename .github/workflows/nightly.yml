@@ -1,5 +1,5 @@
-# What is too long or too variable for each change: all random tests with a fresh seed, the coverage, and the soak.
-# A failure prints the command that repeats it with its seed.
+# What is too long or too variable for each change: all random tests with a fresh seed, the coverage, the soak, and the
+# guides on real platforms. A failure prints the command that repeats it with its seed.
 name: Nightly
 
 on:
@@ -24,7 +24,7 @@ jobs:
           - name: coverage
             run: npm ci && test/interop/install.sh && npm run coverage
           - name: soak
-            run: npm ci && test/interop/install.sh soak && CARILLON_TEST_SEED=random npm test -- soak
+            run: npm ci && test/interop/install.sh && CARILLON_TEST_SEED=random npm test -- soak
     container:
       image: node:24-bookworm
       # An init process reaps the nodes that tests kill. The soak creates network namespaces and many connections.
@@ -39,3 +39,29 @@ jobs:
         with:
           init-shell: none
       - run: ${{ matrix.run }}
+
+  # It runs on the machine itself, whose Docker engine it takes over.
+  platforms:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    env:
+      CARILLON_PLATFORMS: /var/tmp/carillon-platforms
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The suite upgrades from an earlier commit.
+          fetch-depth: 0
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 24
+      - uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
+      - uses: helm/kind-action@v1
+        with:
+          install_only: true
+          version: v0.33.0
+          kubectl_version: v1.34.3
+      - run: npm ci
+      - run: test/platforms/kind/start.sh
+      - run: npm test -- platforms

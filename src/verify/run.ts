@@ -39,6 +39,8 @@ export interface VerifyOptions extends Omit<LoadOptions, 'context' | 'random'> {
   readonly history?: string
   /** Interrupts the run. The result then covers only the events before the interruption. */
   readonly signal: AbortSignal
+  /** Ends the load before `durationMs` has passed. Unlike with `signal`, the run is completed and checked in full. */
+  readonly finish?: AbortSignal
   /** Further clients that a test runs against the same nodes, from before the first message until after the last. */
   readonly guests?: { start(context: RunContext): Promise<void>; end(): Promise<void> }
   onProgress?(progress: RunProgress): void
@@ -196,7 +198,7 @@ class Verification {
    * Returns undefined, or a description of what did not finish in time.
    */
   async #runLoad(): Promise<string | undefined> {
-    const { signal, durationMs } = this.options
+    const { signal, durationMs, finish = signal } = this.options
     await this.options.guests?.start(this.#context)
     await this.#load.start(signal, await this.#allowsPatterns())
     this.#room?.start(durationMs)
@@ -205,7 +207,7 @@ class Verification {
     this.#runningSinceMs = performance.now()
     this.#faults = this.#createFaults()
     const injecting = this.#faults?.run()
-    await sleep(durationMs, AbortSignal.any([signal, this.#load.enough]))
+    await sleep(durationMs, AbortSignal.any([signal, finish, this.#load.enough]))
 
     this.#faults?.stop()
     if (signal.aborted) this.#load.halt()
