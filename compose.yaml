@@ -1,17 +1,10 @@
-# Three nodes on one machine. Before the first start:
+# Three nodes on one machine. docs/operations/deployment.md shows how to create the three secret files, and then:
 #
-#   openssl rand -base64 32 > peer-secret     # secret with which the nodes authenticate each other
-#   openssl rand -base64 48 > jwt-secret      # secret that signs tokens
-#   echo "$(openssl rand -hex 16) name=backend publish=* subscribe=* patterns" > api-keys
-#   echo "$(openssl rand -hex 16) name=operator admin subscribe=* patterns" >> api-keys
-#   export CARILLON_TOKEN=$(head -n 1 api-keys | cut -d ' ' -f 1)
-#   chmod 600 *-secret api-keys; sudo chown 1000 *-secret api-keys   # the nodes run as this user
 #   docker compose up --build --detach --wait
 #
-# A backend publishes with the first API key, and signs the tokens of its users with jwt-secret. Prometheus uses the
-# second key. The command line reads its API key from CARILLON_TOKEN:
+# After a change, that command would replace all nodes together, which discards their messages. Replace one at a time:
 #
-#   carillon subscribe hello
+#   for node in a b c; do docker compose up --detach --wait "$node" || break; done
 #
 # CORS allows only web apps on localhost. For your own site, set PAGE_ORIGIN=https://app.example.org before starting.
 #
@@ -20,7 +13,8 @@
 
 x-node: &node
   image: carillon
-  build: .
+  # The image is built here. A public image of that name would be somebody else's.
+  pull_policy: never
   restart: unless-stopped
   # A stop takes up to --drain-timeout (10 s). The last node also waits until a joining node has copied its messages.
   stop_grace_period: 60s
@@ -51,6 +45,10 @@ x-environment: &environment
 services:
   a:
     <<: *node
+    # Only one service builds the image. Several builds of one tag fail with Docker's containerd image store.
+    build:
+      context: .
+      args: [SOURCE_COMMIT]
     command: [start, --name, a, --advertise, "a:7500", --url, "http://127.0.0.1:7400"]
     environment: *environment
     ports: ["127.0.0.1:7400:7400"]

@@ -16,7 +16,8 @@ x-nats: &nats
 
 x-node: &node
   image: carillon
-  build: ../..
+  # The image is built here. A public image of that name would be somebody else's.
+  pull_policy: never
   restart: unless-stopped
   # Longer than --drain-timeout (10 s), so that a stopping node can finish its publishes.
   stop_grace_period: 30s
@@ -60,6 +61,10 @@ services:
     volumes: ["nats-3:/data"]
   a:
     <<: *node
+    # Only one service builds the image. Several builds of one tag fail with Docker's containerd image store.
+    build:
+      context: ../..
+      args: [SOURCE_COMMIT]
     command: [start, --name, a, --url, "http://127.0.0.1:7400"]
     ports: ["127.0.0.1:7400:7400"]
   b:

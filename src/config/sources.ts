@@ -155,7 +155,13 @@ interface Setting {
   readonly source: string
 }
 
-/** Returns the settings of each source, in rising priority: the file, the environment, the flags. */
+/**
+ * The variable by which the Docker image changes the default of `--listen`, because a container's loopback address is
+ * unreachable through a published port. `CARILLON_LISTEN` would not do, because it overrides a config file. Not public.
+ */
+export const imageListenVariable = '_CARILLON_IMAGE_LISTEN'
+
+/** Returns the settings of each source, in rising priority: the image, the file, the environment, the flags. */
 const readLayers = (flags: GivenFlags, environment: Environment): readonly (readonly Setting[])[] => {
   const file = flags.config ?? environment.CARILLON_CONFIG ?? ''
   const config = file === '' ? {} : readConfig(file)
@@ -165,6 +171,7 @@ const readLayers = (flags: GivenFlags, environment: Environment): readonly (read
     return { name, source, value: text === undefined ? undefined : parseValue(name, text, source) }
   }
   return [
+    [{ name: 'listen' as const, source: 'the image', value: environment[imageListenVariable] }],
     optionNames.map((name) => ({ name, source: file, value: config[name] })),
     optionNames.map(readVariable),
     optionNames.map((name) => ({ name, source: `--${kebab(name)}`, value: flags[name] })),

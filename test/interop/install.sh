@@ -2,7 +2,6 @@
 # Installs what the interop, soak and measure suites need: the Debian packages in the file `packages`, the programs
 # in `conda-packages`, NATS, and the npm packages of other people's clients. It needs root if a Debian package is
 # missing, and micromamba if one of those programs is missing. It fails if it can't install one.
-# With the argument `soak`, it also installs the Kubernetes API server.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 exec </dev/null
@@ -52,7 +51,6 @@ install_conda() {
   cp conda-packages conda/installed
 }
 install_conda
-if [ "${1:-}" = soak ]; then (cd ../soak && install_conda); fi
 
 # Debian 12 has NATS 2.9, whose clusters can lose data. This unpacks the server of Debian 13 from the same mirror. It
 # uses package lists of its own, so the system's packages and sources stay as they are.

@@ -1,3 +1,5 @@
+// Runs the steps of the systemd guide without systemd. This guards its commands and its config file in CI, and
+// test/platforms/systemd.test.ts runs them on real machines.
 import { execFileSync, spawnSync } from 'node:child_process'
 import { copyFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -65,8 +67,9 @@ test('the guide for three machines works, up to TLS', (t) => {
   program('carillon', `exec "${node}" /run/carillon/dist/bin/carillon.js "$@"`)
   program('npm', 'echo /run')
   copyFileSync(fromRoot('test/interop/docs/systemctl.sh'), join(folder, 'systemctl'))
-  const blocks = codeBlocks(read('docs/operations/deployment.md')).filter(
-    ({ notRun = '' }) => !notRun.startsWith('installs'),
+  const guide = read('docs/operations/deployment.md')
+  const blocks = codeBlocks(
+    guide.slice(guide.indexOf('### 2. Create the secrets'), guide.indexOf('### Restart one node')),
   )
   writeFileSync(join(folder, 'guide.sh'), machine + blocks.map(commandOf).join(''))
   // Not the variables of the test: they would also load its modules.

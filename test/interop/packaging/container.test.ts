@@ -19,6 +19,7 @@ import { scratchFolder } from '../../support/scratch-folder.js'
 import { startNode } from '../../support/test-nodes.js'
 import { until } from '../../support/until.js'
 import { requirePackage } from '../debian.js'
+import { blockWith } from '../docs/markdown.js'
 import { type Instruction, stagesOf } from './dockerfile.js'
 import { manifest, optionsOf, root, textOf } from './repository.js'
 
@@ -30,6 +31,9 @@ const one = (word: string): readonly string[] => {
   if (!found || more) throw new Error(`${word} must be there once`)
   return found.words
 }
+
+const composeFiles = ['compose.yaml', 'docs/deploy/compose.jetstream.yaml']
+const variables = all(final, 'ENV').flatMap(({ words }) => words)
 
 test('Dockerfile: all copied files exist, and nothing else gets into the build', (t) => {
   const copied = [...build, ...final].filter(({ word, flags }) => word === 'COPY' && flags.length === 0)
@@ -45,6 +49,7 @@ test('Dockerfile: all copied files exist, and nothing else gets into the build',
       .filter(({ flags }) => flags[0] === '--from=build')
       .map(({ words }) => words),
     [
+      ['/usr/bin/tini', '/usr/local/bin/tini'],
       ['/build/node_modules', 'node_modules'],
       ['/build/dist', 'dist'],
     ],
@@ -57,7 +62,7 @@ test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) 
   t.match(manifest.engines.node, />=20/)
   t.strictSame(one('USER'), ['1000:1000'])
   t.strictSame(one('STOPSIGNAL'), ['SIGTERM'])
-  t.strictSame(one('ENV'), ['NODE_ENV=production', `NODE_OPTIONS=${heapOption}`])
+  t.strictSame(variables.slice(0, 2), ['NODE_ENV=production', `NODE_OPTIONS=${heapOption}`])
   t.strictSame(
     one('EXPOSE'),
     [defaults.listen, defaults.peerListen].map((address) => address.split(':')[1]),
@@ -69,8 +74,16 @@ test('Dockerfile: runs without root and stops by SIGTERM, without a shell', (t) 
     'install -d -o 1000 -g 1000 -m 700 /var/lib/carillon',
   ])
   for (const word of ['HEALTHCHECK', 'ENTRYPOINT', 'CMD']) t.ok(all(final, word)[0]?.isExec, `${word} is a list`)
-  t.strictSame(one('ENTRYPOINT'), ['carillon'])
-  t.equal(optionsOf(one('CMD')).listen, defaults.listen)
+  t.strictSame(one('ENTRYPOINT'), ['tini', '-s', '--', 'carillon'])
+  t.end()
+})
+
+test('Dockerfile: the node listens for a published port, but never without authentication unless it is asked to', (t) => {
+  const env = Object.fromEntries(variables.map((variable) => variable.split('=')))
+  t.throws(() => optionsOf(one('CMD'), env), /0\.0\.0\.0:7400 is open to other machines.*--auth jwt/)
+  t.equal(optionsOf(['start', '--insecure'], env).listen, '0.0.0.0:7400')
+  const file = join(t.testdir({ 'own.toml': 'listen = "127.0.0.1:8400"' }), 'own.toml')
+  t.equal(optionsOf(['start', '--config', file], env).listen, '127.0.0.1:8400', 'a config file overrides the image')
   t.end()
 })
 
@@ -97,7 +110,16 @@ test('HEALTHCHECK: 0 while the node is ready; 1 when it is not ready or unreacha
 // test/soak/packaging/probes.test.ts measures what this costs.
 test('HEALTHCHECK: runs once a minute, and Compose adds no check of its own', (t) => {
   t.ok(all(final, 'HEALTHCHECK')[0]?.flags.includes('--interval=60s'))
-  for (const file of ['compose.yaml', 'docs/deploy/compose.jetstream.yaml']) t.notMatch(textOf(file), 'healthcheck')
+  for (const file of composeFiles) t.notMatch(textOf(file), 'healthcheck')
+  t.end()
+})
+
+test('in each Compose file, one service builds the image, and none pulls it', (t) => {
+  for (const file of composeFiles) {
+    const { a, b, c } = parse(textOf(file), { merge: true }).services
+    t.equal([a, b, c].filter(({ build }) => build).length, 1, file)
+    for (const service of [a, b, c]) t.equal(service.pull_policy, 'never', file)
+  }
   t.end()
 })
 
@@ -211,7 +233,7 @@ test('compose.yaml: three nodes with valid options that find each other and need
 
 test('compose.yaml: its nodes as they stand, on loopback, become one cluster that asks for tokens', async (t) => {
   const folder = t.testdir({ 'peer-secret': `${'p'.repeat(44)}\n`, 'jwt-secret': `${'j'.repeat(64)}\n` })
-  const keyLines = textOf('compose.yaml').match(/echo .* api-keys$/gm) ?? []
+  const keyLines = blockWith('docs/operations/deployment.md', 'test -e api-keys').match(/echo .* api-keys$/gm) ?? []
   spawnSync('sh', ['-c', keyLines.join('\n')], { cwd: folder })
   const places = new Map<string, string>()
   for (const [name] of services) places.set(`${name}:7500`, `${host}:${await freePort()}`)
