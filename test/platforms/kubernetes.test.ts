@@ -200,6 +200,17 @@ test('a release by the guide', async (t) => {
     }
   })
 
+  await t.test('a renewed certificate is installed in the same way', async (t) => {
+    const [issue] = /openssl x509 .*/s.exec(guide('mkdir -m 700').replace(/\)\n$/, '')) ?? []
+    await release.run(`cd ~/carillon-secrets\n${issue}`)
+    await release.run(guide('kill -HUP').replace('secret=carillon', 'secret=carillon-tls'))
+    const renewed = await release.run('openssl x509 -noout -serial -in ~/carillon-secrets/carillon-tls/tls.crt')
+    for (const { name, url } of cluster.targets) {
+      const readSerial = `openssl s_client -connect ${new URL(url).host} | openssl x509 -noout -serial`
+      await t.resolves(release.retry(`${readSerial} | grep ${renewed}`), name)
+    }
+  })
+
   await t.test('after a stop of all pods, bans and last values are back, and a subscriber gets a gap', async (t) => {
     await release.run(`carillon revoke eve --ban forever; carillon publish sensor:1 '{"celsius":21}'`)
     const id = await release.run('carillon publish orders {}')

@@ -101,9 +101,10 @@ test('TLS is enabled with a full restart, which keeps the bans', async (t) => {
   t.match(await terminal.run(`carillon revoke --list --server https://${third}:7400`), 'eve')
 })
 
-test('a rolling restart waits for each node, and loses nothing', async (t) => {
+test('an installation over running nodes and a rolling restart lose nothing', async (t) => {
   const before = await readPids()
   await underLoad(t, await readCluster(), async () => {
+    await runEverywhere(guide('npm install --global'))
     await terminal.run(restartAll)
     await waitForAll()
   })
