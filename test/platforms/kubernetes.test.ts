@@ -280,3 +280,14 @@ test('on JetStream, the messages outlive a rollout and a stop of all pods', asyn
     await release.settle()
   })
 })
+
+test('helm test passes for one node without TLS, and says when its key is refused', async (t) => {
+  const release = new Release(checkout)
+  await release.prepare(t)
+  release.save({ replicaCount: 1, tls: { enabled: false } })
+  await release.run(guide('helm install'))
+  t.match(await release.run(guide('helm test')), /has reached carillon-0.*The node is ready/s)
+
+  await release.run(`kubectl patch secret carillon --patch '{"stringData":{"admin-key":"wrong"}}'`)
+  t.match(await release.attempt(guide('helm test')), { code: 1, output: /admin-key must be an API key/ })
+})

@@ -12,7 +12,7 @@ provisioner: kubernetes.io/no-provisioner
 volumeBindingMode: WaitForFirstConsumer
 END
 
-# A volume is used only once, and one run of the suite needs eight.
+# A volume is used only once, and one run of the suite needs nine.
 for n in $(seq 40); do
   mkdir -p "$1/$n/lost+found"
   cat <<END
