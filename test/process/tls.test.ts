@@ -1,5 +1,6 @@
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:https'
+import { createConnection } from 'node:net'
 import { join } from 'node:path'
 import { connect, type TLSSocket } from 'node:tls'
 import { test } from 'tap'
@@ -141,6 +142,16 @@ test('a node with TLS and one without name the remedy and do not serve alone', a
     t.equal(status, 503)
     t.match(text, /--tls-cert/, what)
   }
+})
+
+test('a peer that hangs up during the TLS handshake causes no warning', async (t) => {
+  const node = await startNode(t, { secret, ...optionsOf(new Authority(t.testdir(), 'ca').issue('node')) })
+  const event = await new Promise((resolve) => {
+    node.report = ({ event }) => event.startsWith('peer_') && resolve(event)
+    const socket = createConnection(Number(node.address.split(':')[1]), '127.0.0.1')
+    socket.on('error', () => {}).end()
+  })
+  t.equal(event, 'peer_unreachable')
 })
 
 test('peers rotate their certificates and then their CA, without a view change', async (t) => {

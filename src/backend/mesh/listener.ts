@@ -40,7 +40,7 @@ export interface PeerListenerEvents {
    * too long.
    */
   accepted(peer: UnauthenticatedPeer): (refusal: PeerError) => void
-  refused(from: string, reason: string, code: number): void
+  refused(from: string, reason: string, code: number | string): void
 }
 
 interface Handshaking extends Pick<UnauthenticatedPeer, 'raw' | 'from' | 'sinceMs'> {
@@ -102,9 +102,11 @@ export class PeerListener {
       : createServer(httpOptions, refuse)
 
     if (tls) this.#server.on('connection', (raw) => this.#awaitTls(raw))
-    this.#server.on('tlsClientError', (error: NodeJS.ErrnoException, raw: TLSSocket) =>
-      on.refused(raw.remoteAddress ?? '', tlsFailure(error, raw), closeCodes.wrongSecret),
-    )
+    this.#server.on('tlsClientError', (error: NodeJS.ErrnoException, raw: TLSSocket) => {
+      // A stopping node ends its attempts to connect in the middle of a handshake. That is no sign of wrong credentials.
+      const hasHungUp = error.code === 'ECONNRESET' && !raw.authorizationError
+      on.refused(raw.remoteAddress ?? '', tlsFailure(error, raw), hasHungUp ? 'ECONNRESET' : closeCodes.wrongSecret)
+    })
     this.#server.on(tls ? 'secureConnection' : 'connection', (raw) => this.#accept(raw))
     this.#server.on('upgrade', (request, raw, head) => this.#upgrade(request, raw as Socket, head))
     this.#server.on('clientError', (error: ParseError, raw) => this.#answerError(raw as Socket, error))
