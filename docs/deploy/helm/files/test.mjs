@@ -1,4 +1,6 @@
-// The first half of `helm test`: publishes a message at the first member, and reads it at each of the others.
+// The script of `helm test`: publishes a message at the first member, reads it at each of the others, and then runs
+// `carillon doctor`.
+import { spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import http from 'node:http'
 import https from 'node:https'
@@ -9,7 +11,7 @@ const { REPLICAS, CARILLON_SERVER, CARILLON_TOKEN } = process.env
 const service = new URL(CARILLON_SERVER)
 const channel = 'carillon-doctor'
 
-/** After an installation or a rollout, DNS may lack a pod's new address for some time. */
+/** Checks are repeated until then, because DNS caches lack the pods' addresses after an installation or a rollout. */
 const giveUpMs = Date.now() + 120_000
 
 const fail = (message) => {
@@ -51,17 +53,24 @@ const exchange = async (writer, reader) => {
   console.log(`ok       A message that was published at ${writer} has reached ${reader}.`)
 }
 
-const exchangePatiently = async (writer, reader) => {
+const runDoctor = () => {
+  const { status, stdout, stderr } = spawnSync('carillon', ['doctor', '--timeout', '30'], { encoding: 'utf8' })
+  if (status !== 0) throw new Error(`carillon doctor has found a problem:\n${stdout}${stderr}`)
+  console.log(stdout.trimEnd())
+}
+
+const retry = async (check) => {
   for (;;) {
     try {
-      return await exchange(writer, reader)
+      return await check()
     } catch (error) {
       if (Date.now() > giveUpMs) fail(error.message)
-      await sleep(2000)
+      await sleep(3000)
     }
   }
 }
 
 const [writer, ...others] = Array.from({ length: Number(REPLICAS) }, (_, i) => `${service.hostname}-${i}`)
 const readers = others.length > 0 ? others : [writer]
-for (const reader of readers) await exchangePatiently(writer, reader)
+for (const reader of readers) await retry(() => exchange(writer, reader))
+await retry(runDoctor)

@@ -26,10 +26,8 @@ spec:
     - name: test
       image: {{ include "carillon.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
-      command: [sh, -c, 'node --input-type=module --eval "$SCRIPT" && carillon doctor --timeout 30']
+      command: [node, --input-type=module, --eval, {{ .Files.Get "files/test.mjs" | quote }}]
       env:
-        - name: SCRIPT
-          value: {{ .Files.Get "files/test.mjs" | quote }}
         - name: REPLICAS
           value: {{ .Values.replicaCount | quote }}
         - name: CARILLON_SERVER
