@@ -188,19 +188,22 @@ export class Feed {
   #requestWanted(token: string | undefined): void {
     const wanted = this.#wanted()
     const connection = this.#connection
-    const { reason } = this.tokens
-    const hasTokenFunctionFailed = token === undefined && reason !== ''
-    if (hasTokenFunctionFailed) {
-      for (const entry of wanted) {
-        if (entry.state === 'off' && entry.reason !== reason) entry.wait('', reason, 0)
-      }
-    }
+    const hasTokenFunctionFailed = token === undefined && this.tokens.reason !== ''
+    if (hasTokenFunctionFailed) this.#reportTokenFailure(wanted)
 
     if (connection?.transport === 'ws') connection.updateSocket(wanted, token)
     else if (connection && token !== undefined && connection.isOutdated(wanted, token))
       this.#disconnect(connection.server)
     if (!this.#connection && wanted.size > 0) this.#connect(wanted)
     if (this.isEmpty) this.#disconnect(undefined)
+  }
+
+  /** Tells each disconnected subscription once that it waits for the token function. */
+  #reportTokenFailure(entries: Iterable<FeedEntry>): void {
+    const { reason } = this.tokens
+    for (const entry of entries) {
+      if (entry.state === 'off' && entry.reason !== reason) entry.wait('', reason, 0)
+    }
   }
 
   /**
@@ -466,9 +469,14 @@ export class Feed {
     // Do not tell the subscriptions' `onStatus` callbacks about a refusal while the client is still retrying it at
     // another node or with a newer token.
     const isRefusalRetried = !refusal && failure.isRefusal && failure.isFromNode
-    // An expired token was sent only to learn of a ban. The subscriptions know that they wait for the token function.
+    if (isRefusalRetried) return
+
+    // An expired token was sent only to learn of a ban, so the subscriptions really wait for the token function.
     const awaitsTokenFunction = tokens.reason !== '' && !tokens.isLive(token)
-    if (isRefusalRetried || (awaitsTokenFunction && !refusal)) return
+    if (awaitsTokenFunction && !refusal) {
+      this.#reportTokenFailure(this.#entries.values())
+      return
+    }
 
     if (refusal) failover.retryRefusedToken(refusal, token)
     const ms = Math.max(0, failover.retryMs - network.now.ms)

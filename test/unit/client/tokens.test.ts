@@ -1,7 +1,7 @@
 // When a client calls the token function, and which of its results it uses.
 import { test } from 'tap'
 import type { ConnectOptions } from '../../../src/client/index.js'
-import { a, b, errorFrame, pauseMs, Script } from './script.js'
+import { a, b, errorFrame, notSent, pauseMs, Script } from './script.js'
 import { errorReply } from './world.js'
 
 const lasting = (seconds: number): string => `h.${btoa(JSON.stringify({ iat: 0, exp: seconds }))}.s`
@@ -247,6 +247,26 @@ test('a refused token is sent once more after each failure of the token function
   script.runUntil(() => script.tokenCalls.length > 4)
   script.failToken()
   t.equal(script.calls.length, 4, 'the token of a banned user is not sent again')
+  t.end()
+})
+
+test('a device that is offline with an expired token reports that it waits', (t) => {
+  const { script, news } = subscribe({ transport: 'sse' })
+  script.giveToken(lasting(40))
+  const connection = script.last.accept()
+  script.runUntil(() => script.tokenCalls.length > 1)
+  script.failToken()
+  script.run(11_000)
+  t.match(news.statuses.at(-1), { type: 'connected' })
+
+  connection.fail()
+  const added = script.subscribe('other')
+  for (let attempt = 0; attempt < 3; attempt++) {
+    script.runUntil(() => script.openCalls.length > 0)
+    script.last.fail(notSent)
+  }
+  for (const { statuses } of [news, added])
+    t.match(statuses.at(-1), { type: 'waiting', reason: /the token function failed/ })
   t.end()
 })
 
