@@ -104,9 +104,22 @@ class Account implements Evictable {
     const { oldest } = this.messages
     // Only messages that are charged to a publisher's account can be evicted, and the newest messages are normally not
     // charged yet. Charge them now, because a publisher with many channels may have no older messages.
-    if (!oldest) return this.accounts.chargeOldestRecent() > 0
+    if (!oldest) return this.accounts.chargeOldestRecent() > 0 || this.#evictUnderOtherRule()
     this.accounts.store.evict(oldest, Math.min(bytesMax, this.shares.bytes.amount * runShare))
     return true
+  }
+
+  /**
+   * A message with several channels is charged under the rule with the longest age. So the messages that keep this
+   * account's channels in use can be in the publisher's account under another rule.
+   */
+  #evictUnderOtherRule(): boolean {
+    for (const { retention, publishers } of this.tenant.rules.values()) {
+      const other = publishers.get(this.publisher)
+      const mayHoldThem = other && !other.messages.isEmpty && retention.ageMs >= this.rule.retention.ageMs
+      if (mayHoldThem) return other.evictOldest()
+    }
+    return false
   }
 
   /**

@@ -1,12 +1,13 @@
 // Whose channels and dedup keys count as those of a heavy publisher, and how their memory is reclaimed.
 import { test } from 'tap'
+import { joinNames } from '../../../../src/core/channels/names.js'
 import { costs } from '../../../../src/core/channels/usage.js'
 import type { NewMessage } from '../../../../src/core/log/record.js'
 import { compare } from '../../../support/compare.js'
 import { type MessageFields, message, SingleNode } from '../../../support/single-node.js'
 
-const createNode = (): SingleNode =>
-  new SingleNode({ publisherMemoryMax: 50_000, maxMemory: 2 ** 23, stepWorkMax: 200 })
+const createNode = (channelRetention: readonly string[] = []): SingleNode =>
+  new SingleNode({ publisherMemoryMax: 50_000, maxMemory: 2 ** 23, stepWorkMax: 200, channelRetention })
 
 const measure = (node: SingleNode): number => node.engine.measureMemory().heavyPublisherBytes
 
@@ -50,6 +51,19 @@ test('the heaviest user loses its oldest channels and keys in short steps, and n
   compare(t, node.mostWork, '<', 1500)
   const countOf = (channel: string) => node.poll('earliest', [channel], { limit: 1000 }).texts.length
   t.strictSame(['history0', 'ann:0', 'eve:0'].map(countOf), [200, 1, 0])
+  t.end()
+})
+
+test('channels are also reclaimed if their messages belong to another retention rule', (t) => {
+  const node = createNode(['inbox:*=1000:1h', 'short:*=1000:1m'])
+  fillHistory(node, { publisher: 'api-key' })
+  node.publish(message('short:eve', 1, { publisher: 'eve' }))
+  publish(node, 500, (n) => message(joinNames(['inbox:eve', `eve:${n}`]), 1, { publisher: 'eve' }))
+
+  reclaim(node, measure(node) - 100_000)
+  compare(t, measure(node), '<=', 100_000)
+  const countOf = (channel: string) => node.poll('earliest', [channel], { limit: 1000 }).texts.length
+  t.strictSame(['history0', 'short:eve', 'eve:0', 'eve:499'].map(countOf), [200, 1, 0, 1])
   t.end()
 })
 
