@@ -68,8 +68,16 @@ export function useSubscription(
 
   const identity = JSON.stringify([target, options, hasHandler])
   // biome-ignore lint/correctness/useExhaustiveDependencies: `identity` compares the arguments by value
-  const source = useMemo(() => new SubscriptionSource(bus, target, options, hasHandler), [bus, identity])
+  const source = useMemo(() => new SubscriptionSource(bus, nullIfEmpty(target), options, hasHandler), [bus, identity])
   return useSource(source, { handler, onStatus: options.onStatus })
+}
+
+/** Returns null for a target that has only empty lists, as for a user without rooms. A node would refuse that target. */
+const nullIfEmpty = (target: Target): Target => {
+  if (!target || typeof target !== 'object') return target
+  const lists: unknown[] = Array.isArray(target) ? [target] : Object.values(target)
+  const isEmpty = lists.every((list = []) => Array.isArray(list) && list.length === 0)
+  return isEmpty ? null : target
 }
 
 class SubscriptionSource extends Source<SubscriptionResult, Callbacks> {

@@ -40,6 +40,15 @@ test('a wrong option is named', (t) => {
   t.end()
 })
 
+test('a target without any channel or pattern is no subscription', (t) => {
+  const empty = [[], { channels: [] }, { channels: undefined, patterns: [] }]
+  for (const target of [...empty, ['a'], { channels: [], patterns: 'a*' }]) {
+    const isEmpty = empty.some((each) => each === target)
+    render(() => t.equal(hooks.useSubscription(target).isLoading, !isEmpty, JSON.stringify(target)))
+  }
+  t.end()
+})
+
 test("the provider passes on the application's own client", (t) => {
   const { bus } = openOffline(t)
   render(() => t.equal(hooks.useBus(), bus), { bus })
