@@ -117,6 +117,16 @@ export class DirectoryWatch {
     this.attend(Math.floor(performance.now()))
   }
 
+  /** When the next frame must be sent. */
+  get dueMs(): number {
+    return this.#dueMs
+  }
+
+  /** True if the next frame is due within `leadMs`. It is never early by more than half of the interval. */
+  isDue(nowMs: number, leadMs = 0): boolean {
+    return nowMs + Math.min(leadMs, this.intervalMs / 2) >= this.#dueMs
+  }
+
   /** Returns true if a ping or the list of nodes should be sent now. A changed list is sent ahead of schedule. */
   check(nowMs: number): boolean {
     const listing = this.directory?.at(nowMs)
@@ -125,12 +135,12 @@ export class DirectoryWatch {
       listing.earlyListsLeft--
       this.#dueMs = 0
     }
-    return nowMs >= this.#dueMs
+    return this.isDue(nowMs)
   }
 
   /** If a frame is due, sends the list of nodes if it has changed since it was last sent, and otherwise a ping. */
-  attend(nowMs: number): void {
-    if (nowMs < this.#dueMs) return
+  attend(nowMs: number, leadMs = 0): void {
+    if (!this.isDue(nowMs, leadMs)) return
     const list = this.directory?.at(nowMs).withoutLoads
     if (list && list !== this.#sent) this.send('nodes', list)
     else this.send('ping', '{}')

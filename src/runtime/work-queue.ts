@@ -107,7 +107,7 @@ const ownWeight = 3
  * ahead of the usual time slice, for `sliceMs` or as long as sockets and timers have taken, if that is longer.
  * `sliceMaxMs` ensures that the node still reads from its peers and responds to probes.
  */
-export const overdueLimits = { afterMs: 250, sliceMs: 100, sliceMaxMs: 500 }
+export const overdueLimits = { afterMs: 250, sliceMs: 100, sliceMaxMs: 1500 }
 
 /**
  * The CPU time of throttled clients is multiplied by this factor, so together they get only a fraction of one user's

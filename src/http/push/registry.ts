@@ -42,6 +42,13 @@ const earlyShare = 0.4
  */
 const jitterShare = 0.2
 
+/**
+ * After a late periodic check, pings are sent early, by `factor` times that delay and at most `maxMs`. A client waits
+ * only 3 s for a late ping, and on a node that is short of CPU time one garbage collection takes longer. Each further
+ * check multiplies the lead by `decay`.
+ */
+export const pingLead = { factor: 4, maxMs: 10_000, decay: 0.95 }
+
 export class PushRegistry {
   readonly node: NodeHandle
   readonly options: HttpOptions
@@ -73,6 +80,8 @@ export class PushRegistry {
    * charged for that task. See `#isQueued`.
    */
   readonly #queued = new Map<Checked, string | undefined>()
+  /** How early pings are sent. See `pingLead`. */
+  #leadMs = 0
   #timer: NodeJS.Timeout | undefined
 
   constructor(private readonly context: PortContext) {
@@ -170,6 +179,8 @@ export class PushRegistry {
   /** Schedules the first heartbeat, a random time early, and starts the periodic check unless it is running. */
   #startChecking(checked: Checked): void {
     const { heartbeatIntervalMs, pushCheckMs } = this.options
+    // The time without connections must not count as a delay of the next check.
+    if (!this.#timer) this.nowMs = Math.floor(performance.now())
     checked.writtenMs = this.nowMs - Math.floor(Math.random() * heartbeatIntervalMs * jitterShare)
     this.#timer ??= setInterval(() => this.check(performance.now()), pushCheckMs).unref()
   }
@@ -230,19 +241,25 @@ export class PushRegistry {
   check(ms: number): void {
     const previousMs = this.nowMs
     this.nowMs = Math.floor(ms)
+    this.#updateLead(this.nowMs - previousMs - this.options.pushCheckMs)
 
     const due = new Set<PushConnection>()
+    const dueSoon: PushConnection[] = []
     const isNodeUnready = isUnready(this.node)
     for (const connection of this.#connections) {
       if (this.#isQueued(connection)) continue
       if (this.#isSlow(connection, previousMs)) this.#endSlowSoon(connection)
       else if (this.#needsAttention(connection, isNodeUnready)) due.add(connection)
+      else if (connection.watch?.isDue(this.nowMs, this.#leadMs)) dueSoon.push(connection)
     }
     for (const [subscription, connection] of this.#subscriptions) {
       if (this.#isQueued(subscription)) continue
       if (this.#isSlow(subscription, previousMs)) this.#endSlowSoon(subscription)
       else if (this.#hasExpired(subscription.grant) || this.#isIdle(subscription)) due.add(connection)
     }
+    // Early pings go last, and the most urgent of them first.
+    dueSoon.sort((a, b) => (a.watch?.dueMs ?? 0) - (b.watch?.dueMs ?? 0))
+    for (const connection of dueSoon) due.add(connection)
 
     // Serve a connection together with all of its subscriptions, so that their heartbeats can share one packet.
     const all = [...due].flatMap((connection) => [connection, ...connection.addedSubscriptions])
@@ -252,6 +269,12 @@ export class PushRegistry {
 
     for (const subscription of this.#postponed) this.resumeSoon(subscription)
     this.#postponed.clear()
+  }
+
+  /** Sets how early pings are sent, given how late this periodic check is. */
+  #updateLead(delayMs: number): void {
+    const neededMs = Math.min(pingLead.factor * delayMs, pingLead.maxMs)
+    this.#leadMs = Math.max(pingLead.decay * this.#leadMs, neededMs)
   }
 
   /**
@@ -331,7 +354,7 @@ export class PushRegistry {
 
   /** Sends a ping or the list of nodes if that is due, and checks whether the client may stay connected. */
   #attendConnection(connection: PushConnection): void {
-    connection.watch?.attend(this.nowMs)
+    connection.watch?.attend(this.nowMs, this.#leadMs)
     if (this.#hasExpired(connection.identity)) this.#endExpired(connection)
     else if (this.#isStranded(connection)) connection.end(notReady)
     else if (this.#isStale(connection)) void this.#authenticateAgain(connection)

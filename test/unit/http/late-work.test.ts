@@ -3,6 +3,7 @@
 import { type Test, test } from 'tap'
 import { type AuthRequest, anonymous, type Identity } from '../../../src/http/access/authenticator.js'
 import { httpDefaults } from '../../../src/http/limits.js'
+import { pingLead } from '../../../src/http/push/registry.js'
 import { StepLoop } from '../../../src/node/step-loop.js'
 import { unsubscribeCodes } from '../../../src/protocols/centrifugo/codes.js'
 import type { CentrifugoSocket } from '../../../src/protocols/centrifugo/socket.js'
@@ -94,6 +95,53 @@ test('a late ping or heartbeat is queued once', async (t) => {
   await rest()
   t.equal(countPings(socket), 2)
   t.strictSame(check(pingMs), ['node'], 'the next ping follows')
+})
+
+test('after a late check, pings are sent early, and the most urgent first', async (t) => {
+  const { connect, check, clock } = setUp(t)
+  const pingedUsers: string[] = []
+  const open = async (user: string, intervalMs: number): Promise<void> => {
+    const socket = await connect().send(pinged(user, intervalMs))
+    const write = socket.write.bind(socket)
+    t.capture(socket, 'write', (...args: Parameters<typeof write>) => {
+      if (`${args[0]}`.includes('"type":"ping"')) pingedUsers.push(user)
+      return write(...args)
+    })
+  }
+  const pingedAfter = async (ms: number): Promise<string[]> => {
+    check(ms)
+    await rest()
+    return pingedUsers.splice(0)
+  }
+
+  // The time without connections is no delay.
+  clock.ms += 3_600_000
+  await open('due after 20 s', 21_000)
+  await open('due after 11 s', 12_000)
+  await open('due after 10 s', 11_000)
+  await open('due after 8 s', 9000)
+  for (let second = 1; second <= 6; second++) t.strictSame(await pingedAfter(1000), [])
+  t.strictSame(await pingedAfter(2000), ['due after 8 s', 'due after 10 s', 'due after 11 s'])
+  t.strictSame(await pingedAfter(1000), [])
+})
+
+test('the lead of pings is limited, and runs out', async (t) => {
+  const { connect, check } = setUp(t)
+  const socket = await connect().send(pinged())
+  const countPingsIn = async (seconds: number): Promise<number> => {
+    const before = countPings(socket)
+    for (let second = 0; second < seconds; second++) {
+      socket.emit('data', frame(10, ''))
+      check(1000)
+      await rest()
+    }
+    return countPings(socket) - before
+  }
+  check(10 * pingLead.maxMs)
+  await rest()
+  t.equal(await countPingsIn(10), 2, 'at most twice as many as usual')
+  await countPingsIn(40)
+  t.equal(await countPingsIn(45), 5)
 })
 
 test('a late timeout is queued once, and its client is charged for it', async (t) => {

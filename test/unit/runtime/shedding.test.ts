@@ -123,10 +123,10 @@ test('pings and deliveries get most of the time beside a thousand users, but not
 })
 
 test('overdue pings run ahead of new connections, but leave time for sockets and users in each turn', async (t) => {
-  const { add, drain, queue, work, clock, log } = setUp()
+  const { drain, queue, work, clock, log } = setUp()
   const { afterMs, sliceMs, sliceMaxMs } = overdueLimits
-  for (let i = 0; i < 100; i++) add('new', 'new')
-  for (let i = 0; i < 1000; i++) queue.defer(work('ping', 1))
+  for (let i = 0; i < 100; i++) queue.deferConnection(work('new', 1))
+  for (let i = 0; i < 2 * sliceMaxMs; i++) queue.defer(work('ping', 1))
   const turns = [
     { socketsMs: afterMs, pings: afterMs },
     { socketsMs: 0, pings: sliceMs },
