@@ -147,6 +147,13 @@ const gossipSuspectTimeouts = 3
  */
 const forgetMs = 60_000
 
+/**
+ * A node that is short of CPU time extends its suspect timeout, by `factor` times the delay of its periodic check, and
+ * by at most `timeoutsMax` timeouts. Its own slowness delays each round trip, and all nodes slow down together after a
+ * failover, so they would otherwise exclude each other. This is the local health of Lifeguard (Dadgar et al., 2018).
+ */
+export const slownessLimits = { factor: 10, timeoutsMax: 2 }
+
 /** The table of all known peers, with their liveness and their routes: over a direct link, or through one neighbour. */
 export class FailureDetector {
   readonly #peers = new Map<NodeId, PeerState>()
@@ -165,11 +172,29 @@ export class FailureDetector {
    * is measured.
    */
   readonly #silentSinceMs = new Map<NodeId, number>()
+  /** How much longer this node currently waits for its peers, because it is slow itself. See `slownessLimits`. */
+  extensionMs = 0
+  #checkedMs: number | undefined
 
   constructor(
     readonly self: NodeId,
     readonly options: CoreOptions,
   ) {}
+
+  /** How long a peer may currently take to respond. It exceeds `suspectTimeoutMs` while this node is slow itself. */
+  get suspectMs(): number {
+    return this.options.suspectTimeoutMs + this.extensionMs
+  }
+
+  /** Records a periodic check of this node. The extension of the timeout runs out as time passes. */
+  noteCheck(nowMs: number): void {
+    const { heartbeatMs, suspectTimeoutMs } = this.options
+    const elapsedMs = nowMs - (this.#checkedMs ?? nowMs)
+    this.#checkedMs = nowMs
+    const neededMs = slownessLimits.factor * (elapsedMs - heartbeatMs)
+    const extensionMs = Math.max(0, this.extensionMs - elapsedMs, neededMs)
+    this.extensionMs = Math.min(extensionMs, slownessLimits.timeoutsMax * suspectTimeoutMs)
+  }
 
   /** False if the peer is unknown, has been replaced by a restart, or is no longer running according to `isRunning`. */
   isAlive(peer: PeerState | undefined, nowMs: number): boolean {
@@ -177,8 +202,13 @@ export class FailureDetector {
   }
 
   /** False if the peer has announced that it is stopping, refuses connections, or has been silent for `silenceMs`. */
-  isRunning(peer: PeerState, nowMs: number, silenceMs = this.options.suspectTimeoutMs): boolean {
+  isRunning(peer: PeerState, nowMs: number, silenceMs = this.#suspectMsOf(peer)): boolean {
     return !peer.state.leaving && !peer.refused && nowMs - peer.aliveMs < silenceMs
+  }
+
+  /** A peer that has already failed gets no extension, because it would look alive again. */
+  #suspectMsOf(peer: PeerState): number {
+    return peer.reported === 'alive' ? this.suspectMs : this.options.suspectTimeoutMs
   }
 
   /**
@@ -394,7 +424,7 @@ export class FailureDetector {
   }
 
   #hears(peer: PeerState, nowMs: number): boolean {
-    return peer.linked && nowMs - peer.heardMs < this.options.suspectTimeoutMs
+    return peer.linked && nowMs - peer.heardMs < this.#suspectMsOf(peer)
   }
 
   /**

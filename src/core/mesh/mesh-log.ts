@@ -437,6 +437,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     const { replicator } = replication
 
     // Update what is known about the other nodes.
+    detector.noteCheck(nowMs)
     for (const id of detector.rerouted(viewChange.view.members, nowMs)) replicator.rerouted(id, nowMs)
     detector.noteOtherViews(viewChange.view.members, nowMs)
     this.#checkDepartures(nowMs)
@@ -448,7 +449,7 @@ export class MeshLog extends ClusterLog implements ReplicatedLog, LeaseSource, M
     for (const peer of detector.all()) {
       if (late.includes(peer.id)) peer.lateMs = nowMs
     }
-    viewChange.stalled(replicator.stalled(nowMs, this.options.suspectTimeoutMs))
+    viewChange.stalled(replicator.stalled(nowMs, this.detector.suspectMs))
 
     // Advance catch-up, the view change and readiness.
     this.catchUp.check()

@@ -150,15 +150,15 @@ export class Proposal {
 
   /**
    * Returns the members that have not responded to the proposal in time. A member of the current view that is known to
-   * be alive gets the longer timeout `suspectTimeoutMs` (rule R9).
+   * be alive gets the longer timeout `suspectMs` (rule R9).
    */
-  overdue(nowMs: number, options: CoreOptions, isLivingMember: (id: NodeId) => boolean): NodeId[] {
+  overdue(nowMs: number, options: CoreOptions, suspectMs: number, isLivingMember: (id: NodeId) => boolean): NodeId[] {
     if (nowMs - this.startedMs > proposalLimitMs(options)) return this.silent
-    const { proposeMs, suspectTimeoutMs } = options
+    const { proposeMs } = options
     const waitedMs = nowMs - this.movedMs
     const timeoutMs = this.sync ? 3 * proposeMs : proposeMs
     if (waitedMs <= timeoutMs) return []
-    return this.silent.filter((id) => waitedMs > suspectTimeoutMs || !isLivingMember(id))
+    return this.silent.filter((id) => waitedMs > suspectMs || !isLivingMember(id))
   }
 
   /**

@@ -131,6 +131,11 @@ export class ViewChange {
     return this.mesh.now.ms
   }
 
+  /** How long each older node has to propose a view first. Slow nodes would otherwise keep outbidding each other. */
+  get #turnMs(): number {
+    return rankMs + this.mesh.detector.extensionMs
+  }
+
   /** True while a view change is running or imminent. `tick` must then be called more often. */
   get busy(): boolean {
     return this.frozen || this.#differsSinceMs !== undefined
@@ -243,7 +248,7 @@ export class ViewChange {
     const rank = wasAway && !differs ? 0 : this.#rankAmong(wanted)
     const settleMs = differs ? delayMs : dividedMs + this.#changeMs
     // Each older node gets its turn to propose first, and the turns grow longer with each failed attempt.
-    const timeoutMs = settleMs + rank * rankMs * (1 + this.#attempts)
+    const timeoutMs = settleMs + rank * this.#turnMs * (1 + this.#attempts)
     const mayPropose = this.#nowMs - this.#installedMs >= holdMs && this.#nowMs >= this.#retryMs
     if (mayPropose && this.#nowMs - this.#differsSinceMs >= timeoutMs) this.#propose(wanted)
   }
@@ -274,7 +279,7 @@ export class ViewChange {
     const isOwnProposal = this.promised.proposer === mesh.self
     if (isOwnProposal && this.#nowMs < this.#retryMs) return
     const wanted = this.#wantedMembers
-    const timeoutMs = isOwnProposal ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(wanted) * rankMs
+    const timeoutMs = isOwnProposal ? 0 : 2 * mesh.options.proposeMs + this.#rankAmong(wanted) * this.#turnMs
     if (this.#nowMs - this.#promisedMs < timeoutMs) this.fetched()
     else this.#propose(wanted)
   }
@@ -537,7 +542,7 @@ export class ViewChange {
     // (`guests`). Even if the node that is still copying is an existing member, it is copying records that the joining
     // nodes brought, since the existing members already had nearly the same records.
     const isSlow = serves && guests.length > 0 && proposal.isCopySlow(this.#nowMs, options)
-    const overdue = isSlow ? guests : proposal.overdue(this.#nowMs, options, isLivingMember)
+    const overdue = isSlow ? guests : proposal.overdue(this.#nowMs, options, detector.suspectMs, isLivingMember)
     if (overdue.length > 0) {
       for (const id of overdue) {
         const mostMs = serves && guests.includes(id) ? excludeMostMs : excludeLeastMs

@@ -1,6 +1,6 @@
 // What the failure detector concludes from links and heartbeats. Node 0 is the one that detects.
 import { test } from 'tap'
-import { FailureDetector } from '../../../../src/core/cluster/failure-detector.js'
+import { FailureDetector, slownessLimits } from '../../../../src/core/cluster/failure-detector.js'
 import { type CoreOptions, coreDefaults } from '../../../../src/core/options.js'
 import type { MemberState } from '../../../../src/core/peer-messages.js'
 import { missing } from '../../../../src/shared/missing.js'
@@ -206,3 +206,23 @@ for (const fault of ['exclude', 'rejected'] as const)
     }
     t.end()
   })
+
+test('a node whose own checks are late waits longer for its peers, until it has recovered', (t) => {
+  const { detector, learn, peer } = start([1, 2])
+  learn(1, [0])
+  learn(2, [0])
+  peer(2).reported = 'lost'
+  const check = (nowMs: number): number => {
+    detector.noteCheck(nowMs)
+    return detector.suspectMs - suspectTimeoutMs
+  }
+  t.strictSame([1000, 1100, 1350].map(check), [0, 0, 0])
+  t.strictSame([1700, 1800].map(check), [100 * slownessLimits.factor, 100 * slownessLimits.factor - 100])
+  t.equal(check(5000), slownessLimits.timeoutsMax * suspectTimeoutMs)
+  t.equal(namesOf(detector.living(5000)), '1', 'a peer that has failed does not return')
+  t.strictSame(detector.heard(5000), [nodeId(1)])
+
+  for (let nowMs = 5100; nowMs < 11_000; nowMs += 100) check(nowMs)
+  t.equal(check(11_000), 0)
+  t.end()
+})

@@ -2,7 +2,8 @@ import { test } from 'tap'
 import * as scenarios from '../../../scenarios/membership.js'
 import { playAll } from '../../../scenarios/support/play.js'
 import { read, tipOf } from '../../../scenarios/views.js'
-import { SimulatedNetwork } from '../../../support/simulated-network.js'
+import { SimulatedNetwork, type SimulatedNode } from '../../../support/simulated-network.js'
+import { message } from '../../../support/single-node.js'
 
 playAll(scenarios)
 
@@ -11,5 +12,36 @@ test('a new node without a peer port reports a gap immediately, because no clust
   const cursor = tipOf(net.add('former'))
   net.pass(10_000)
   t.equal(read(net.add('a', { address: '' }), cursor).gap, 'unknown_cursor')
+  t.end()
+})
+
+/** Lets time pass for nodes that are short of CPU time: they run only briefly, and not quite once a second. */
+const starve = (net: SimulatedNetwork, seconds: number): void => {
+  for (let second = 0; second < seconds; second++) {
+    net.ms += 900
+    net.pass(5)
+  }
+}
+
+test('nodes that are all short of CPU time do not exclude each other', (t) => {
+  const net = new SimulatedNetwork()
+  const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
+  starve(net, 1)
+
+  // Each message waits for several turns of both event loops.
+  net.delay = () => 1700
+  const before = a.publish(message('a', 1))
+  starve(net, 10)
+  t.match(a.outcomes.get(before), { ok: true })
+
+  net.kill(c)
+  starve(net, 30)
+  t.strictSame([a.view, b.view], ['ab', 'ab'])
+  const events = [...a.reports, ...b.reports].map(({ event }) => event)
+  t.notMatch(events.join(), /member_stalled|view_abandoned/)
+
+  net.cut(a, b)
+  starve(net, 15)
+  t.equal(a.view, 'a', 'a silent member is still excluded')
   t.end()
 })
