@@ -217,8 +217,11 @@ const packageClient = async () => {
   rmSync('dist/client/types', { recursive: true, force: true })
   const types = join('dist', 'src')
   const paths = ['client', 'react'].flatMap((folder) => filesIn(join(types, folder)))
-  for (const path of paths.filter((each) => each.endsWith('.d.ts')))
-    replace(join('dist/client/types', path.slice(types.length)), readFileSync(path, 'utf8'))
+  for (const path of paths.filter((each) => each.endsWith('.d.ts'))) {
+    // The package `carillon` need not be installed.
+    const text = readFileSync(path, 'utf8').replaceAll("from 'carillon/client'", "from '../client/browser.js'")
+    replace(join('dist/client/types', path.slice(types.length)), text)
+  }
 }
 
 const buildAll = async () => {

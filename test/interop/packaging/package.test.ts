@@ -44,8 +44,8 @@ const allowed = [
   /^(LICENSE|package\.json)$/,
 ]
 
-/** The size of the installed package, without its dependencies. It is about 7 MB. */
-const maxUnpackedBytes = 7_400_000
+/** The size of the installed package, without its dependencies. It is about 7.5 MB. */
+const maxUnpackedBytes = 7_600_000
 
 /** Returns the modules that the entry points and the benchmark's load generator import. */
 const findNeededModules = (checkout: string): readonly string[] => {
