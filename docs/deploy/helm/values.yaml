@@ -41,7 +41,7 @@ config:
   jwt-secret-file: /etc/carillon/jwt-secret
   api-key-file: /etc/carillon/api-keys
   # Messages per second for each user. API keys are exempt.
-  publish-rate: 20
+  publish-rate: 50
   # No proxy is trusted by default. An Ingress or HTTPRoute needs trust-proxy: the networks from which your proxy connects.
 
 # extraEnv adds environment variables, such as options that come from another Secret.
