@@ -105,9 +105,10 @@ const ownWeight = 3
  * The node's own work is overdue once it has waited for `afterMs`. A client reconnects if its ping is 3 s late, and
  * that costs as much as twenty pings, so a node that fell behind would never catch up. Overdue work therefore runs
  * ahead of the usual time slice, for `sliceMs` or as long as sockets and timers have taken, if that is longer.
- * `sliceMaxMs` ensures that the node still reads from its peers and responds to probes.
+ * `sliceMaxMs` ensures that the node still reads from its peers and responds to probes. It is below the engine's
+ * `pauseMs`, so that a slice does not count as a pause of the process.
  */
-export const overdueLimits = { afterMs: 250, sliceMs: 100, sliceMaxMs: 1500 }
+export const overdueLimits = { afterMs: 250, sliceMs: 100, sliceMaxMs: 900 }
 
 /**
  * The CPU time of throttled clients is multiplied by this factor, so together they get only a fraction of one user's

@@ -175,6 +175,8 @@ export class FailureDetector {
   /** How much longer this node currently waits for its peers, because it is slow itself. See `slownessLimits`. */
   extensionMs = 0
   #checkedMs: number | undefined
+  /** The time between the last two periodic checks. */
+  #lastElapsedMs = 0
 
   constructor(
     readonly self: NodeId,
@@ -190,8 +192,12 @@ export class FailureDetector {
   noteCheck(nowMs: number): void {
     const { heartbeatMs, suspectTimeoutMs } = this.options
     const elapsedMs = nowMs - (this.#checkedMs ?? nowMs)
+    // A single delay, such as a garbage collection, does not make a node slow, and must not prolong a failover.
+    const repeatedMs = Math.min(elapsedMs, this.#lastElapsedMs)
     this.#checkedMs = nowMs
-    const neededMs = slownessLimits.factor * (elapsedMs - heartbeatMs)
+    this.#lastElapsedMs = elapsedMs
+
+    const neededMs = slownessLimits.factor * (repeatedMs - heartbeatMs)
     const extensionMs = Math.max(0, this.extensionMs - elapsedMs, neededMs)
     this.extensionMs = Math.min(extensionMs, slownessLimits.timeoutsMax * suspectTimeoutMs)
   }

@@ -409,6 +409,9 @@ export class ViewChange {
       const isLate = member.lateMs > recentMs
       const outranksProposer = (id < from && !isLate) || (isJoining && member.state.ready)
       if (!outranksProposer || !member.mayJoin(this.#nowMs)) return false
+      // This node may be waiting longer for the member, because it is slow itself. The proposer need not do so, too.
+      const isSilent = this.#nowMs - member.heardMs >= this.mesh.options.suspectTimeoutMs
+      if (isSilent) return false
       return isMate(member, this.view, this.mesh.self) && this.mesh.detector.direct(member, this.#nowMs)
     })
   }

@@ -45,9 +45,10 @@ const jitterShare = 0.2
 /**
  * After a late periodic check, pings are sent early, by `factor` times that delay and at most `maxMs`. A client waits
  * only 3 s for a late ping, and on a node that is short of CPU time one garbage collection takes longer. Each further
- * check multiplies the lead by `decay`.
+ * check multiplies the lead by `decay`. One check sends early pings to at most `share` of the connections, because
+ * those that get a ping together are due together from then on.
  */
-export const pingLead = { factor: 4, maxMs: 10_000, decay: 0.95 }
+export const pingLead = { factor: 4, maxMs: 10_000, decay: 0.95, share: 0.15 }
 
 export class PushRegistry {
   readonly node: NodeHandle
@@ -259,7 +260,8 @@ export class PushRegistry {
     }
     // Early pings go last, and the most urgent of them first.
     dueSoon.sort((a, b) => (a.watch?.dueMs ?? 0) - (b.watch?.dueMs ?? 0))
-    for (const connection of dueSoon) due.add(connection)
+    const earlyMax = Math.max(checkedMax, Math.floor(pingLead.share * this.#connections.size))
+    for (const connection of dueSoon.slice(0, earlyMax)) due.add(connection)
 
     // Serve a connection together with all of its subscriptions, so that their heartbeats can share one packet.
     const all = [...due].flatMap((connection) => [connection, ...connection.addedSubscriptions])

@@ -125,6 +125,19 @@ test('after a late check, pings are sent early, and the most urgent first', asyn
   t.strictSame(await pingedAfter(1000), [])
 })
 
+test('early pings are spread over several checks', async (t) => {
+  const { connect, check } = setUp(t)
+  const sockets = await Promise.all(Array.from({ length: 400 }, (_, n) => connect().send(pinged(`user${n}`))))
+  for (const [ms, share] of [
+    [5000, pingLead.share],
+    [1000, 2 * pingLead.share],
+  ] as const) {
+    check(ms)
+    await rest()
+    t.equal(sockets.filter((socket) => countPings(socket) > 1).length, share * sockets.length)
+  }
+})
+
 test('the lead of pings is limited, and runs out', async (t) => {
   const { connect, check } = setUp(t)
   const socket = await connect().send(pinged())

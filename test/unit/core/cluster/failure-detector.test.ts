@@ -216,13 +216,17 @@ test('a node whose own checks are late waits longer for its peers, until it has 
     detector.noteCheck(nowMs)
     return detector.suspectMs - suspectTimeoutMs
   }
-  t.strictSame([1000, 1100, 1350].map(check), [0, 0, 0])
-  t.strictSame([1700, 1800].map(check), [100 * slownessLimits.factor, 100 * slownessLimits.factor - 100])
-  t.equal(check(5000), slownessLimits.timeoutsMax * suspectTimeoutMs)
+  t.strictSame([500, 750, 1000].map(check), [0, 0, 0])
+  t.strictSame([1900, 2000].map(check), [0, 0], 'one delay does not count')
+  const extensionMs = 100 * slownessLimits.factor
+  t.strictSame([2900, 3250, 3350].map(check), [0, extensionMs, extensionMs - 100])
+  check(4000)
+  t.equal(check(5000), 400 * slownessLimits.factor)
   t.equal(namesOf(detector.living(5000)), '1', 'a peer that has failed does not return')
   t.strictSame(detector.heard(5000), [nodeId(1)])
+  t.equal(check(7000), slownessLimits.timeoutsMax * suspectTimeoutMs)
 
-  for (let nowMs = 5100; nowMs < 11_000; nowMs += 100) check(nowMs)
-  t.equal(check(11_000), 0)
+  for (let nowMs = 7100; nowMs < 13_000; nowMs += 100) check(nowMs)
+  t.equal(check(13_000), 0)
   t.end()
 })

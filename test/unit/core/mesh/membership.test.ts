@@ -26,10 +26,10 @@ const starve = (net: SimulatedNetwork, seconds: number): void => {
 test('nodes that are all short of CPU time do not exclude each other', (t) => {
   const net = new SimulatedNetwork()
   const [a, b, c] = net.start(['a', 'b', 'c']) as [SimulatedNode, SimulatedNode, SimulatedNode]
-  starve(net, 1)
+  starve(net, 2)
 
   // Each message waits for several turns of both event loops.
-  net.delay = () => 1700
+  net.delay = (from) => (from === a ? 2000 : 1700)
   const before = a.publish(message('a', 1))
   starve(net, 10)
   t.match(a.outcomes.get(before), { ok: true })
@@ -43,5 +43,22 @@ test('nodes that are all short of CPU time do not exclude each other', (t) => {
   net.cut(a, b)
   starve(net, 15)
   t.equal(a.view, 'a', 'a silent member is still excluded')
+  t.end()
+})
+
+test('a slow member agrees to exclude a silent one as soon as a healthy member proposes that', (t) => {
+  const net = new SimulatedNetwork()
+  const nodes = net.start(['a', 'b', 'c'], { quorum: 2 }).sort((x, y) => (x.id < y.id ? -1 : 1))
+  const [oldest, healthy, slow] = nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
+  net.pass(1500)
+  net.suspend(oldest)
+
+  // The slow member runs its timers only twice a second.
+  const step = net.step.bind(net)
+  net.step = (node, input) => {
+    if (node !== slow || input.type !== 'tick' || net.ms % 500 === 0) step(node, input)
+  }
+  net.until(() => healthy.view !== 'abc' || !healthy.engine.ready)
+  t.equal(healthy.view, [healthy.name, slow.name].sort().join(''))
   t.end()
 })
