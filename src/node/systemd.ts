@@ -1,6 +1,6 @@
 // Tells systemd when a node has started, and that it still runs: the protocol sd_notify(3), for a unit with
 // `Type=notify` and `WatchdogSec`.
-import { spawn } from 'node:child_process'
+import { type ChildProcess, spawn } from 'node:child_process'
 import type { Environment } from '../config/sources.js'
 import type { NodeRuntime } from './node.js'
 
@@ -22,12 +22,16 @@ type WatchedNode = Pick<NodeRuntime, 'ready' | 'status'>
  * Returns a function for each check, which says whether the start is complete. That is so once the node is ready, so
  * that a rolling restart stops the next node only after this one has copied the messages. The first node of a cluster
  * has nothing to copy, and cannot become ready without a quorum, so its start is complete when it finds no ready member.
+ * An observer, or a node on JetStream, does not depend on the start of its equals, and must become ready.
  */
 export const createStartCheck = (node: WatchedNode): (() => boolean) => {
   let checksAlone = 0
   return () => {
     if (node.ready) return true
-    const running = node.status().members.filter(({ state }) => state === 'alive' || state === 'partitioned')
+    const { members, observer, log } = node.status()
+    if (observer || log.kind !== 'mesh') return false
+
+    const running = members.filter(({ state }) => state === 'alive' || state === 'partitioned')
     const seesCluster = running.some(({ ready }) => ready)
     checksAlone = seesCluster ? 0 : checksAlone + 1
     return checksAlone >= checksUntilAlone
@@ -37,14 +41,26 @@ export const createStartCheck = (node: WatchedNode): (() => boolean) => {
 /**
  * Returns a function that sends one message to systemd. Node.js cannot write to a Unix datagram socket, so the program
  * `systemd-notify` does. A small shell starts it, because a node with gigabytes of messages would pause for each fork.
- * The shell ends when this process does.
+ * The shell ends when this process does. If a signal to the whole unit ends it earlier, the next message starts another.
  */
 const openNotifier = (): ((message: string) => void) => {
   const script = 'while read -r message; do systemd-notify "$message"; done'
-  const shell = spawn('/bin/sh', ['-c', script], { stdio: ['pipe', 'ignore', 'inherit'] })
-  // A stop of the unit also ends the shell, while the node is still draining.
-  shell.stdin.on('error', () => {})
-  return (message) => void shell.stdin.write(`${message}\n`)
+  let shell: ChildProcess | undefined
+  const forget = (): void => {
+    shell = undefined
+  }
+  const startShell = (): ChildProcess => {
+    const started = spawn('/bin/sh', ['-c', script], { stdio: ['pipe', 'ignore', 'inherit'] })
+    started.once('exit', forget).once('error', forget)
+    started.stdin?.on('error', () => {})
+    return started
+  }
+
+  shell = startShell()
+  return (message) => {
+    shell ??= startShell()
+    shell.stdin?.write(`${message}\n`)
+  }
 }
 
 /** Reports the node's start to systemd, and then keeps its watchdog from firing. Does nothing outside such a unit. */

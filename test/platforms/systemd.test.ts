@@ -161,9 +161,11 @@ test('a frozen node is restarted, but not one that is only slow', async (t) => {
     await signal(third, 'CONT')
     await sleep(1000)
   }
-  const [, frozenPid, slowPid] = await readPids()
+  const [reloadedPid, frozenPid, slowPid] = await readPids()
 
   await underLoad(t, await readCluster(), async () => {
+    // A reload by signal also reaches the node's child processes, and must not starve its watchdog.
+    await signal(first, 'HUP')
     // The slow node begins, so that its watchdog would fire first.
     await runSlowly()
     await signal(second, 'STOP')
@@ -174,4 +176,5 @@ test('a frozen node is restarted, but not one that is only slow', async (t) => {
     await waitForAll()
   })
   t.equal(await readPid(third), slowPid, 'the slow node still runs')
+  t.equal(await readPid(first), reloadedPid, 'the reloaded node still runs')
 })

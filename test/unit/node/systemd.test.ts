@@ -6,8 +6,9 @@ import { checksUntilAlone, createStartCheck } from '../../../src/node/systemd.js
 const createNode = (...members: object[]) => ({
   ready: false,
   members,
+  role: {},
   status() {
-    return { members: this.members } as unknown as NodeStatus
+    return { members: this.members, log: { kind: 'mesh' }, ...this.role } as unknown as NodeStatus
   },
 })
 
@@ -44,5 +45,11 @@ test('a member that is briefly not ready does not end the wait', (t) => {
   hasStarted()
   member.ready = false
   t.equal(countChecks(hasStarted), checksUntilAlone)
+  t.end()
+})
+
+test('an observer, or a node on JetStream, has started only when it is ready', (t) => {
+  for (const role of [{ observer: {} }, { log: { kind: 'jetstream' } }])
+    t.equal(countChecks(createStartCheck({ ...createNode(), ...{ role } })), undefined)
   t.end()
 })
