@@ -38,6 +38,8 @@ x-environment: &environment
   CARILLON_AUTH: jwt
   CARILLON_JWT_SECRET_FILE: /run/secrets/jwt-secret
   CARILLON_API_KEY_FILE: /run/secrets/api-keys
+  # Messages per second for each user. API keys are exempt.
+  CARILLON_PUBLISH_RATE: '50'
   CARILLON_CORS_ORIGIN: ${PAGE_ORIGIN:-http://localhost:*,http://127.0.0.1:*,http://[::1]:*}
   # A proxy on this machine or in this Compose project connects from one of Docker's networks.
   CARILLON_TRUST_PROXY: 172.16.0.0/12,192.168.0.0/16
