@@ -206,7 +206,7 @@ spec:
             - name: CARILLON_PEER_LISTEN
               value: "0.0.0.0:7500"
             - name: CARILLON_PUBLISH_RATE
-              value: "20"
+              value: "50"
             - name: CARILLON_QUORUM
               value: "2"
             - name: CARILLON_SECRET_FILE
