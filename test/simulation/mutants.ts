@@ -241,7 +241,7 @@ export const mutants = {
   },
   /** R9: a view change waits the whole suspicion time for a silent member. */
   waitForMembers: {
-    edits: [['waitedMs > suspectTimeoutMs || !isLivingMember(id)', 'true']],
+    edits: [['waitedMs > suspectMs || !isLivingMember(id)', 'true']],
     caughtBy: 'outageMeetsViewChange',
   },
   /** R9: messages go through a neighbour before a silent link makes its peer suspect. */
