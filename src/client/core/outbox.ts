@@ -164,6 +164,11 @@ export const outboxLimits = {
    * the time.
    */
   noRetryFactor: 4,
+  /**
+   * A message beyond `batchSize` takes a round trip of its own, while later messages wait. If a node has refused it as
+   * too large, messages of at least its size fail without a request for this many milliseconds.
+   */
+  tooLargeMs: 10_000,
 }
 
 interface PublishResponse {
@@ -226,6 +231,8 @@ export class Outbox {
   #forbiddenMs = Number.POSITIVE_INFINITY
   /** Until this time, a forbidden message fails without a retry. See `outboxLimits.noRetryFactor`. */
   #noRetryUntilMs = 0
+  /** The latest message that a node has refused as too large. See `outboxLimits.tooLargeMs`. */
+  #tooLarge: { readonly bytes: number; readonly refusal: RefusedError; readonly untilMs: number } | undefined
   /** True once the application's `onPublishRetry` has been called for the current outage. */
   #hasReported = false
   /**
@@ -254,7 +261,7 @@ export class Outbox {
     return this.#items.size === 0
   }
 
-  /** Queues a message for publishing, or rejects it if the queue is full. */
+  /** Queues a message for publishing. Rejects it if the queue is full, or if it is known to be too large. */
   add(publish: PublishCall): void {
     const { network } = this
     const { ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = publish.options
@@ -263,6 +270,12 @@ export class Outbox {
       network.notify(() =>
         publish.reject(new CarillonError('queue_full', 'too many messages are waiting to be published')),
       )
+      return
+    }
+
+    const tooLarge = this.#tooLarge
+    if (tooLarge && network.now.ms < tooLarge.untilMs && measureLargeMessage(publish) >= tooLarge.bytes) {
+      network.notify(() => publish.reject(tooLarge.refusal))
       return
     }
 
@@ -618,6 +631,9 @@ export class Outbox {
   /** Rejects a refused message, unless a retry under a new producer id can help. */
   #refuseOne(item: QueuedMessage, refusal: RefusedError): void {
     this.#failover.reset()
+    const bytes = refusal.code === 'too_large' ? measureLargeMessage(item.publish) : 0
+    if (bytes > 0) this.#tooLarge = { bytes, refusal, untilMs: this.network.now.ms + outboxLimits.tooLargeMs }
+
     // Detect a clone of this process, such as one restored from a snapshot. For a message without an idempotency key,
     // the error `key_conflict` means that another process has published a different message with this client's producer
     // id and sequence number.
@@ -732,6 +748,15 @@ const encodeProperties = ({ channel, options, presence }: PublishCall): string =
   const hasOptional = traceparent ?? ttlMs ?? presence
   const optional = hasOptional ? toMembers({ traceparent, ttl: ttlMs && ttlMs / 1000, ...member }) : ''
   return `${target}${optional},"${field}":`
+}
+
+/**
+ * Returns the size in bytes of a message that is too large to share a request. Returns 0 for a smaller message, and for
+ * a presence request, to which another limit applies.
+ */
+const measureLargeMessage = ({ json, presence }: PublishCall): number => {
+  if (presence || json.length <= outboxLimits.batchSize) return 0
+  return new TextEncoder().encode(json).length
 }
 
 const notJson = (what: string): RefusedError =>

@@ -22,6 +22,9 @@ _QUEUED_BYTES = 256 * 1024
 _LINGER_MAX = 60
 # The HTTP statuses with which a node or a proxy may refuse a batch because of one message, without naming it.
 _CAUSED_BY_ONE = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
+# A message beyond `_QUEUED_BYTES` takes a round trip of its own, while later messages wait. If a node has refused it as
+# too large, messages of at least its size fail without a request for this many seconds.
+_TOO_LARGE_SECONDS = 10
 
 Queued = Tuple[Union[str, List[str]], Encoded, Optional[str]]
 
@@ -88,11 +91,35 @@ class Batch:
         return items
 
 
+def _measure_large_message(items: list[BatchItem]) -> int:
+    """Return the size in bytes of a batch's message, if it is too large to share a batch. Otherwise return 0."""
+    message = items[0][1]
+    size = len(message) if isinstance(message, Encoded) else 0
+    return size if size > _QUEUED_BYTES else 0
+
+
 class Refusals:
     """Decides how a queue continues after a refused batch, so that a bad message fails alone."""
 
     def __init__(self) -> None:
         self._first: CarillonError | None = None
+        # The size of the latest message that a node has refused as too large, its error, and until when that holds.
+        self._too_large: tuple[int, CarillonError, float] | None = None
+
+    def refuse_known(self, items: list[BatchItem]) -> bool:
+        """Refuse a batch without a request if its message is known to be too large. Returns whether it was refused."""
+        if self._too_large is None:
+            return False
+        size, error, until = self._too_large
+        if time.monotonic() >= until or _measure_large_message(items) < size:
+            return False
+        self._record(items[0], str(error), error)
+        return True
+
+    def _record(self, item: BatchItem, reason: str, error: CarillonError) -> None:
+        """Log the refusal of a message, and keep its error for the next flush()."""
+        self._first = self._first or error
+        logger.warning('a queued message for %.200r was refused: %s', item[0], reason)
 
     def sort_out(self, items: list[BatchItem], error: CarillonError) -> list[list[BatchItem]]:
         """Return the batches to send in place of the refused `items`. Raises `error` if no message has caused it."""
@@ -112,9 +139,11 @@ class Refusals:
                 return [items[:middle], items[middle:]]
             reasons = {0: str(error)}
 
-        self._first = self._first or error
+        size = _measure_large_message(items)
+        if size and error.code == 'too_large':
+            self._too_large = size, error, time.monotonic() + _TOO_LARGE_SECONDS
         for index, reason in reasons.items():
-            logger.warning('a queued message for %.200r was refused: %s', items[index][0], reason)
+            self._record(items[index], reason, error)
         if isinstance(error, PartialBatchError):
             return []  # The other messages are stored.
         rest = [item for index, item in enumerate(items) if index not in reasons]
@@ -200,6 +229,8 @@ class PublishQueue:
         batches = [items]
         while batches:
             batch = batches.pop(0)
+            if self._refusals.refuse_known(batch):
+                continue
             try:
                 self._publish_batch(batch)
             except (RefusedError, PartialBatchError) as error:

@@ -339,6 +339,8 @@ class AsyncPublishQueue:
         batches = [items]
         while batches:
             batch = batches.pop(0)
+            if self._refusals.refuse_known(batch):
+                continue
             try:
                 await self._publish_batch(batch)
             except (RefusedError, PartialBatchError) as error:

@@ -514,6 +514,19 @@ class Queues(unittest.TestCase):
         sent = [''.join(message['channel'] for message in each['messages']) for each in server.requests]
         self.assertEqual(sent, ['a', 'bcd', 'b', 'cd'])
 
+    def test_after_a_message_was_too_large_no_larger_one_is_sent_for_a_while(self):
+        server = Server(error(413, 'too_large'), STORED, STORED)
+        queue = connect(server, attempt_timeout=60).publish_queue()
+        for channel, size in ('a', 300_000), ('b', 300_000), ('c', 299_999):
+            queue.publish(channel, {'text': 'x' * size})
+        self.assertRaises(carillon.RefusedError, queue.flush)
+        queue.publish('d', {'text': 'x' * 300_001})
+        self.assertRaises(carillon.RefusedError, queue.flush)
+        with mock.patch('time.monotonic', return_value=time.monotonic() + 10):
+            queue.publish('e', {'text': 'x' * 300_000})
+            queue.flush()
+        self.assertEqual([each['messages'][0]['channel'] for each in server.requests], ['a', 'c', 'e'])
+
     def test_a_lingering_batch_leaves_at_the_next_multiple_on_the_wall_clock(self):
         batch = carillon._queue.Batch(20)
         with mock.patch('time.time', return_value=105.0), mock.patch('time.monotonic', return_value=7.0):

@@ -435,3 +435,34 @@ test('a message that times out before it has a connection is never sent, and the
   t.not(script.last.server, a)
   t.end()
 })
+
+test('after a node has refused a large message for its size, no larger one is sent for a while', (t) => {
+  setLimits(t, { batchSize: 100 })
+  const isSent = (script: Script, text: string): boolean => {
+    const result = script.publish('a', {}, { json: JSON.stringify({ text }) })
+    const [call] = script.openCalls
+    if (call) call.confirm()
+    else t.equal(result.error?.code, 'too_large')
+    return call !== undefined
+  }
+  const refuse = (text: string, code = 'too_large', more = {}): Script => {
+    const script = new Script()
+    script.publish('a', {}, { json: JSON.stringify({ text }), ...more })
+    script.last.reply(errorReply(413, code))
+    return script
+  }
+
+  const script = refuse('é'.repeat(200))
+  t.notOk(isSent(script, 'x'.repeat(400)))
+  t.notOk(isSent(script, 'é'.repeat(200)))
+  t.ok(isSent(script, 'x'.repeat(399)), 'the limit counts bytes')
+  script.run(outboxLimits.tooLargeMs)
+  t.ok(isSent(script, 'x'.repeat(400)), 'the limit may have been raised')
+
+  const large = 'x'.repeat(200)
+  const presence = { field: 'state', member: 'ann', presence_session: 's' }
+  t.ok(isSent(refuse('x'), large), 'a small message may have exceeded another limit')
+  t.ok(isSent(refuse(large, 'bad_channel'), large))
+  t.ok(isSent(refuse(large, 'too_large', { presence }), large))
+  t.end()
+})
