@@ -19,7 +19,7 @@ export const serverlessGuide = (text: string): string => blockWith('docs/guides/
 
 const printedFiles = {
   'db.ts': guide('function loadChat'),
-  'tools.ts': guide('needsApproval'),
+  'tools.ts': guide('user-approval'),
   'clear.ts': guide('function clearChat'),
   'app/chat.tsx': guide('useCarillonChat({'),
   'app/api/chat/route.ts': guide('waitUntil: after'),
@@ -55,7 +55,7 @@ const ownFiles = {
   'app/api/clear/route.js': `
     import { connect } from 'carillon/client'
     import { clearChat } from '@/clear'
-    const bus = connect({ servers: [process.env.NEXT_PUBLIC_CARILLON_SERVER], token: process.env.CARILLON_API_KEY, discover: false })
+    const bus = connect({ servers: [process.env.NEXT_PUBLIC_CARILLON_SERVERS], token: process.env.CARILLON_API_KEY, discover: false })
     export async function POST(request) {
       await clearChat(bus, 'ann', await request.text())
       return new Response(null, { status: 204 })
@@ -100,7 +100,7 @@ const bundleStrictMode = async (resolveDir: string, env: NodeJS.ProcessEnv): Pro
     createRoot(document.querySelector('main')).render(<StrictMode>{chat}</StrictMode>)`
   const define = {
     'process.env.NODE_ENV': '"development"',
-    'process.env.NEXT_PUBLIC_CARILLON_SERVER': JSON.stringify(env['NEXT_PUBLIC_CARILLON_SERVER']),
+    'process.env.NEXT_PUBLIC_CARILLON_SERVERS': JSON.stringify(env['NEXT_PUBLIC_CARILLON_SERVERS']),
   }
   const stdin = { contents, loader: 'tsx', resolveDir } as const
   const options = { stdin, define, bundle: true, write: false, jsx: 'automatic', tsconfigRaw: {} } as const

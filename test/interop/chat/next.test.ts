@@ -63,7 +63,7 @@ test('every tab shows what PostgreSQL has', async (t) => {
   const cluster = await startCluster(t, site)
   const model = await startModel(t)
   const app = await buildApp(t, {
-    NEXT_PUBLIC_CARILLON_SERVER: await startProxy(site, 'haproxy', cluster.urls),
+    NEXT_PUBLIC_CARILLON_SERVERS: await startProxy(site, 'haproxy', cluster.urls),
     CARILLON_JWT_SECRET: jwtSecret,
     CARILLON_API_KEY: apiKey,
     DATABASE_URL: databaseUrl,

@@ -61,7 +61,7 @@ test('the route handlers work beside a node with workers', async (t) => {
   const flags = ['--auth', 'jwt', '--config', route.config, '--workers', '1']
   const node = await startProcess(t, [...flags, '--presence-timeout', '6', '--presence-grace', '0.5'], secrets)
   await node.answers('/readyz', 200)
-  const env = { NEXT_PUBLIC_CARILLON_SERVER: node.url, CARILLON_JWT_SECRET: jwtSecret, CARILLON_API_KEY: apiKey }
+  const env = { NEXT_PUBLIC_CARILLON_SERVERS: node.url, CARILLON_JWT_SECRET: jwtSecret, CARILLON_API_KEY: apiKey }
   const issue = await loadAtEdge(route.folder, 'signToken', env)
   const notify = await loadAtEdge(route.folder, 'bus.publish', env)
   t.equal((await issue(undefined)).status, 401)

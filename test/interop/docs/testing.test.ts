@@ -50,7 +50,7 @@ test('the tests for Vitest pass, and find bugs', async (t) => {
   }
 
   const { code, stdout, stderr } = await vitest()
-  t.match({ code, stdout, stderr }, { code: 0, stdout: /Tests {2}6 passed \(6\)/, stderr: /^$/ })
+  t.match({ code, stdout, stderr }, { code: 0, stdout: /Tests {2}7 passed \(7\)/, stderr: /^$/ })
 
   const faulty = application.replace(/subscribe: \[.*?\]/, "subscribe: ['user:*']").replace('return false', 'throw 0')
   writeFileSync(join(folder, 'orders.ts'), faulty)

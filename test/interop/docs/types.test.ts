@@ -93,7 +93,7 @@ declare module 'next/server' {
 /** The modules that the chat guide's blocks import. */
 const chatModules = {
   'db.ts': blockWith(chatGuide, 'function loadChat'),
-  'tools.ts': blockWith(chatGuide, 'needsApproval'),
+  'tools.ts': blockWith(chatGuide, 'user-approval'),
   'chat.d.ts': `import type { ChatRouteOptions } from 'carillon/ai-sdk'
     export const user: ChatRouteOptions['user']
     export const load: ChatRouteOptions['load']
@@ -121,12 +121,12 @@ test('the application of the tutorial compiles', (t) => {
 
 const hookTypeErrors = `
 import { useBus, useLiveData, useSubscription, useThrottledPublish } from 'carillon/react'
-const x: number | undefined = useSubscription('cursors:1').messages[0]?.message.x
+const x: number | undefined = useSubscription('board:1:cursors').messages[0]?.message.x
 useSubscription(['chat:1', 'user:1'], (event) => event.channel === 'chat:1' && event.message.text)
 useSubscription(x ? 'chat:1' : null).messages[0]?.message.text
 useSubscription({ channels: 'chat:1', patterns: ['user:4*'] }, (event) => event.channel === 'user:4' && event.message.notification)
 // @ts-expect-error
-useSubscription('cursor:1')
+useSubscription('board:1:cursor')
 // @ts-expect-error
 useSubscription('chat:1').messages[0]?.message.x
 // @ts-expect-error
@@ -138,7 +138,7 @@ useSubscription('chat:1', () => {}, { limit: 1 })
 // @ts-expect-error
 useLiveData('users:1', '/api')
 // @ts-expect-error
-useThrottledPublish('cursors:1')({ x: 1 })
+useThrottledPublish('board:1:cursors')({ x: 1 })
 // @ts-expect-error
 useBus().publish('chat:1', { text: 1 })
 `

@@ -95,7 +95,7 @@ test('the recipe for Next.js builds, and its page gets messages', async (t) => {
     ['--webpack', `${url}/push`, ['server.js']],
   ] as const
   for (const [bundler, nodeUrl, start] of variants) {
-    const settings = { NODE_ENV: 'production', NEXT_TELEMETRY_DISABLED: '1', NEXT_PUBLIC_CARILLON_SERVER: nodeUrl }
+    const settings = { NODE_ENV: 'production', NEXT_TELEMETRY_DISABLED: '1', NEXT_PUBLIC_CARILLON_SERVERS: nodeUrl }
     const env = { PATH: process.env['PATH'], ...secrets, ...settings }
     await promisify(execFile)(process.execPath, [next, 'build', bundler], { cwd, env })
     const server = spawn(process.execPath, start, { cwd, env, stdio: ['ignore', 'ignore', 'inherit'] })
