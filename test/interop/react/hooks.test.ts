@@ -186,8 +186,11 @@ for (const version of [18, 19] as const) {
     await tab.page.evaluate('move({ x: 1 })')
     await tab.shows({ cursors: ['ann 1'] })
 
-    await tab.show({ user: null })
+    // No client may run while the cookie and the page disagree. The visitor's would get a token of Ann.
+    await tab.show({ isGone: true })
+    await tab.page.waitForSelector('output', { state: 'detached' })
     await tab.setSession(undefined)
+    await tab.show({ user: null, isGone: false })
     await tab.shows({ user: null, status: 'waiting' })
     t.strictSame([tab.errors, await tab.reports()], [[], reports], 'a visitor is never signed out')
   })
