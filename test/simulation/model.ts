@@ -194,12 +194,15 @@ export class Truth {
 
   /**
    * True if one of the records that no answer and no frame has named may be a message. A node can evict such a message
-   * in the step that accepts it.
+   * in the step that accepts it. A retry is a message only if no other try with its key has a place in a log.
    */
   mayHide(origin: NodeId): boolean {
-    const isFirst = (attempt: Attempt): boolean => (attempt.payload.key?.attempts[0] ?? attempt) === attempt
+    const mayBeMessage = (attempt: Attempt): boolean => {
+      const tries = attempt.payload.key?.attempts ?? [attempt]
+      return tries[0] === attempt || tries.every((other) => other.origin === undefined)
+    }
     return this.payloads.some(({ attempts }) =>
-      attempts.some((each) => each.by === origin && each.origin === undefined && !each.refused && isFirst(each)),
+      attempts.some((each) => each.by === origin && each.origin === undefined && !each.refused && mayBeMessage(each)),
     )
   }
 

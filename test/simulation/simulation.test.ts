@@ -61,6 +61,8 @@ test('no seed violates a guarantee', async (t) => {
   tasks.push(...tasksFor('lives', 9_600_004, 1))
   // A joining node gives up on a view change that a weak member has delayed.
   tasks.push(...tasksFor('weakmajority', 9_700_008, 1))
+  // A node evicts a retry in the step that accepts it. The first try went to a paused node.
+  tasks.push(...tasksFor('weakswarm', 920_004, 1))
   let runs = 0
   const on = ({ verdict, unsteady }: Done): undefined => {
     runs++
