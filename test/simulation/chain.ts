@@ -37,6 +37,8 @@ export interface RunFacts {
   readonly mustRepeat: (one: Attempt, other: Attempt) => boolean
   /** When the last of all members died. */
   readonly amnesiaMs: () => number
+  /** See `Views.hasSurvivorOutside`. */
+  readonly isUnknownToSurvivor: (attempt: Attempt) => boolean
   /** See `Views.lossTime`. */
   readonly lossTime: () => number
   /** The members that had died by then. */
@@ -399,7 +401,7 @@ export class Chain {
         this.#fail('forgotten', `was never given ${attempt}, nor told of a gap`)
       if (this.#facts.quorum > 1 && Number.isFinite(attempt.acknowledgedMs))
         this.#fail('majority', `was never given ${attempt}, which was acknowledged, nor told of a gap`)
-      if (attempt.acknowledgedMs <= this.#facts.amnesiaMs())
+      if (attempt.acknowledgedMs <= this.#facts.amnesiaMs() && !this.#facts.isUnknownToSurvivor(attempt))
         this.#fail('restart', `was never given ${attempt}, which died with all members, nor told of a gap`)
     }
   }

@@ -104,6 +104,8 @@ export class Run {
         return followed !== undefined && node !== undefined && !this.views.of(node).members.includes(followed)
       },
       amnesiaMs: () => this.views.amnesiaMs,
+      isUnknownToSurvivor: ({ origin, states }) =>
+        origin !== undefined && this.views.hasSurvivorOutside(origin, states),
       lossTime: () => this.views.lossTime,
       former: this.views.former,
       isShared: scenario.load.hasFeatures === true || scenario.load.hasLastValues === true,

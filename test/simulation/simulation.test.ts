@@ -63,6 +63,8 @@ test('no seed violates a guarantee', async (t) => {
   tasks.push(...tasksFor('weakmajority', 9_700_008, 1))
   // A node evicts a retry in the step that accepts it. The first try went to a paused node.
   tasks.push(...tasksFor('weakswarm', 920_004, 1))
+  // All ready nodes die, but a member that was paused before it became ready lives on.
+  tasks.push(...tasksFor('producers', 930_006, 1))
   let runs = 0
   const on = ({ verdict, unsteady }: Done): undefined => {
     runs++

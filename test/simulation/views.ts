@@ -30,6 +30,8 @@ export class Views {
   /** The members that had died by then. */
   readonly former = new Set<NodeId>()
   readonly #dead: NodeId[] = []
+  /** For each of the former members, the nodes that had shared a view with it, were not ready yet, and lived on. */
+  readonly #survivors = new Map<NodeId, Set<NodeId>>()
   installs = 0
   /** The Lamport time before which every cursor gets a gap, because a majority or the whole cluster has died. */
   lossTime = 0
@@ -86,11 +88,33 @@ export class Views {
     if (!wasHolder || this.#holders.size > 0) return
     this.amnesiaMs = this.#world.nowMs
     for (const id of this.#dead) this.former.add(id)
+    this.#recordSurvivors()
     const { skewMs, faults, observers } = this.#world.scenario
     const isKnown = this.#world.members.some((other) => other !== incarnation)
     const clocksDiffer = skewMs > 0 || faults.some(({ kind }) => kind === 'jump' || kind === 'ntp')
     if (!this.#isApart && (isKnown || observers > 0 || clocksDiffer))
       this.#splits(`with ${incarnation.host.name} the last ready node dies`)
+  }
+
+  #recordSurvivors(): void {
+    for (const { incarnation, members } of this.#history) {
+      if (!this.#views.has(incarnation)) continue
+      for (const id of members) {
+        if (!this.former.has(id)) continue
+        const survivors = this.#survivors.get(id) ?? new Set()
+        survivors.add(incarnation.id)
+        this.#survivors.set(id, survivors)
+      }
+    }
+  }
+
+  /**
+   * True if a member that knew `origin` has outlived all ready nodes, and was in none of these views. To that member,
+   * `origin` crashed on the other side of a partition. Without a quorum, the contract promises no gap for that.
+   */
+  hasSurvivorOutside(origin: NodeId, views: readonly (readonly NodeId[])[]): boolean {
+    const survivors = [...(this.#survivors.get(origin) ?? [])]
+    return survivors.some((id) => views.every((members) => !members.includes(id)))
   }
 
   /** A node votes from its first view with other nodes on, which may come before it is ready. */
