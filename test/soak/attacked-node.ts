@@ -137,6 +137,7 @@ export const attackNode = async (t: Test, plan: Plan): Promise<Outcome> => {
   // Node and attackers are children of this process, so they inherit its cores.
   if (cores) moveTo(cores.others)
   const node = await startAttackedNode(t, shortLimits)
+  await node.inspector.decodeSourceMaps()
   // New threads inherit the core of their parent, so the main thread is pinned last.
   if (cores) moveMainThread(cores.node, node.process.pid)
   const attackers = startAttackers(t, plan.isAlone ? ['yield'] : [])

@@ -1,8 +1,10 @@
 // Reads the memory of a node process through its inspector, so the node needs no code for that.
 import { once } from 'node:events'
+import { readdirSync } from 'node:fs'
 import { WebSocket } from 'ws'
 import { host } from './free-port.js'
 import type { TestProcess } from './node-processes.js'
+import { fromRoot } from './paths.js'
 import type { Teardown } from './test-nodes.js'
 
 export interface Memory {
@@ -35,6 +37,18 @@ export class Inspector {
     t.teardown(() => socket.terminate())
     await once(socket, 'open')
     return new Inspector(socket)
+  }
+
+  /**
+   * Makes the node decode the source maps of the code that it has loaded. Node.js otherwise does that for the first
+   * stack trace, and keeps about 9 MiB from then on, which looks like a leak if it happens between two readings.
+   */
+  async decodeSourceMaps(): Promise<void> {
+    for (const name of readdirSync(fromRoot('dist/bin/parts'))) {
+      const path = JSON.stringify(fromRoot('dist/bin/parts', name))
+      const expression = `void process.getBuiltinModule('node:module').findSourceMap(${path})`
+      await this.#call('Runtime.evaluate', { expression })
+    }
   }
 
   /** The memory after a full garbage collection. */
