@@ -194,7 +194,8 @@ export class Truth {
 
   /**
    * True if one of the records that no answer and no frame has named may be a message. A node can evict such a message
-   * in the step that accepts it. A retry is a message only if no other try with its key has a place in a log.
+   * in the step that accepts it. That also holds for a retry, unless some try with the same key is known to have been
+   * stored, which makes the retry a duplicate.
    */
   mayHide(origin: NodeId): boolean {
     const mayBeMessage = (attempt: Attempt): boolean => {

@@ -231,7 +231,10 @@ export class Outbox {
   #forbiddenMs = Number.POSITIVE_INFINITY
   /** Until this time, a forbidden message fails without a retry. See `outboxLimits.noRetryFactor`. */
   #noRetryUntilMs = 0
-  /** The latest message that a node has refused as too large. See `outboxLimits.tooLargeMs`. */
+  /**
+   * The size of the latest large message that a node has refused with `too_large`, and the node's error. Until
+   * `untilMs`, a message of at least that size fails with the same error, and is not sent.
+   */
   #tooLarge: { readonly bytes: number; readonly refusal: RefusedError; readonly untilMs: number } | undefined
   /** True once the application's `onPublishRetry` has been called for the current outage. */
   #hasReported = false
@@ -261,7 +264,10 @@ export class Outbox {
     return this.#items.size === 0
   }
 
-  /** Queues a message for publishing. Rejects it if the queue is full, or if it is known to be too large. */
+  /**
+   * Queues a message for publishing. Rejects it without a request if the queue is full, or if a node has just refused a
+   * message of the same or a smaller size as too large.
+   */
   add(publish: PublishCall): void {
     const { network } = this
     const { ack, minReplicas, timeoutMs = network.options.publishTimeoutMs } = publish.options
