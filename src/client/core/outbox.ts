@@ -756,12 +756,9 @@ const encodeProperties = ({ channel, options, presence }: PublishCall): string =
   return `${target}${optional},"${field}":`
 }
 
-/**
- * Returns the size in bytes of a message that is too large to share a request. Returns 0 for a smaller message, and for
- * a presence request, to which another limit applies.
- */
-const measureLargeMessage = ({ json, presence }: PublishCall): number => {
-  if (presence || json.length <= outboxLimits.batchSize) return 0
+/** Returns the size in bytes of a message that is too large to share a request, and 0 for a smaller message. */
+const measureLargeMessage = ({ json }: PublishCall): number => {
+  if (json.length <= outboxLimits.batchSize) return 0
   return new TextEncoder().encode(json).length
 }
 
