@@ -165,8 +165,8 @@ export const outboxLimits = {
    */
   noRetryFactor: 4,
   /**
-   * A message beyond `batchSize` takes a round trip of its own, while later messages wait. If a node has refused it as
-   * too large, messages of at least its size fail without a request for this many milliseconds.
+   * A message beyond `batchSize` takes a round trip of its own, while later messages wait. If a node has refused it for
+   * a limit in bytes, such messages beyond that limit fail without a request for this many milliseconds.
    */
   tooLargeMs: 10_000,
 }
@@ -232,10 +232,10 @@ export class Outbox {
   /** Until this time, a forbidden message fails without a retry. See `outboxLimits.noRetryFactor`. */
   #noRetryUntilMs = 0
   /**
-   * The size of the latest large message that a node has refused with `too_large`, and the node's error. Until
-   * `untilMs`, a message of at least that size fails with the same error, and is not sent.
+   * The limit in bytes for which a node has last refused a large message, and the node's error. Until `untilMs`, a large
+   * message beyond that limit fails with the same error, and is not sent.
    */
-  #tooLarge: { readonly bytes: number; readonly refusal: RefusedError; readonly untilMs: number } | undefined
+  #tooLarge: { readonly bytesMax: number; readonly refusal: RefusedError; readonly untilMs: number } | undefined
   /** True once the application's `onPublishRetry` has been called for the current outage. */
   #hasReported = false
   /**
@@ -265,8 +265,8 @@ export class Outbox {
   }
 
   /**
-   * Queues a message for publishing. Rejects it without a request if the queue is full, or if a node has just refused a
-   * message of the same or a smaller size as too large.
+   * Queues a message for publishing. Rejects it without a request if the queue is full, or if it exceeds a limit in
+   * bytes that a node has just reported.
    */
   add(publish: PublishCall): void {
     const { network } = this
@@ -280,7 +280,7 @@ export class Outbox {
     }
 
     const tooLarge = this.#tooLarge
-    if (tooLarge && network.now.ms < tooLarge.untilMs && measureLargeMessage(publish) >= tooLarge.bytes) {
+    if (tooLarge && network.now.ms < tooLarge.untilMs && measureLargeMessage(publish) > tooLarge.bytesMax) {
       network.notify(() => publish.reject(tooLarge.refusal))
       return
     }
@@ -637,8 +637,10 @@ export class Outbox {
   /** Rejects a refused message, unless a retry under a new producer id can help. */
   #refuseOne(item: QueuedMessage, refusal: RefusedError): void {
     this.#failover.reset()
-    const bytes = refusal.code === 'too_large' ? measureLargeMessage(item.publish) : 0
-    if (bytes > 0) this.#tooLarge = { bytes, refusal, untilMs: this.network.now.ms + outboxLimits.tooLargeMs }
+    const bytesMax = readByteLimit(refusal)
+    if (measureLargeMessage(item.publish) > bytesMax) {
+      this.#tooLarge = { bytesMax, refusal, untilMs: this.network.now.ms + outboxLimits.tooLargeMs }
+    }
 
     // Detect a clone of this process, such as one restored from a snapshot. For a message without an idempotency key,
     // the error `key_conflict` means that another process has published a different message with this client's producer
@@ -760,6 +762,15 @@ const encodeProperties = ({ channel, options, presence }: PublishCall): string =
 const measureLargeMessage = ({ json }: PublishCall): number => {
   if (json.length <= outboxLimits.batchSize) return 0
   return new TextEncoder().encode(json).length
+}
+
+/**
+ * Returns the limit in bytes that a refusal states, or Infinity. `too_large` can also mean too many JSON values, which
+ * says nothing about other messages of the same size.
+ */
+const readByteLimit = ({ code, message }: RefusedError): number => {
+  const stated = code === 'too_large' ? /(\d+) bytes/.exec(message) : null
+  return stated ? Number(stated[1]) : Number.POSITIVE_INFINITY
 }
 
 const notJson = (what: string): RefusedError =>

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextvars
 import logging
+import math
+import re
 import threading
 import time
 from http import HTTPStatus
@@ -22,8 +24,8 @@ _QUEUED_BYTES = 256 * 1024
 _LINGER_MAX = 60
 # The HTTP statuses with which a node or a proxy may refuse a batch because of one message, without naming it.
 _CAUSED_BY_ONE = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
-# A message beyond `_QUEUED_BYTES` takes a round trip of its own, while later messages wait. If a node has refused it as
-# too large, messages of at least its size fail without a request for this many seconds.
+# A message beyond `_QUEUED_BYTES` takes a round trip of its own, while later messages wait. If a node has refused it
+# for a limit in bytes, such messages beyond that limit fail without a request for this many seconds.
 _TOO_LARGE_SECONDS = 10
 
 Queued = Tuple[Union[str, List[str]], Encoded, Optional[str]]
@@ -98,20 +100,29 @@ def _measure_large_message(items: list[BatchItem]) -> int:
     return size if size > _QUEUED_BYTES else 0
 
 
+def _read_byte_limit(error: CarillonError) -> float:
+    """Return the limit in bytes that a refusal states, or infinity.
+
+    `too_large` can also mean too many JSON values, which says nothing about other messages of the same size.
+    """
+    stated = re.search(r'(\d+) bytes', str(error)) if error.code == 'too_large' else None
+    return int(stated[1]) if stated else math.inf
+
+
 class Refusals:
     """Decides how a queue continues after a refused batch, so that a bad message fails alone."""
 
     def __init__(self) -> None:
         self._first: CarillonError | None = None
-        # The size of the latest message that a node has refused as too large, its error, and until when that holds.
-        self._too_large: tuple[int, CarillonError, float] | None = None
+        # The limit in bytes for which a node has last refused a large message, its error, and until when that holds.
+        self._too_large: tuple[float, CarillonError, float] | None = None
 
     def refuse_known(self, items: list[BatchItem]) -> bool:
         """Refuse a batch without a request if its message is known to be too large. Returns whether it was refused."""
         if self._too_large is None:
             return False
-        size, error, until = self._too_large
-        if time.monotonic() >= until or _measure_large_message(items) < size:
+        size_max, error, until = self._too_large
+        if time.monotonic() >= until or _measure_large_message(items) <= size_max:
             return False
         self._record(items[0], str(error), error)
         return True
@@ -139,9 +150,9 @@ class Refusals:
                 return [items[:middle], items[middle:]]
             reasons = {0: str(error)}
 
-        size = _measure_large_message(items)
-        if size and error.code == 'too_large':
-            self._too_large = size, error, time.monotonic() + _TOO_LARGE_SECONDS
+        size_max = _read_byte_limit(error)
+        if _measure_large_message(items) > size_max:
+            self._too_large = size_max, error, time.monotonic() + _TOO_LARGE_SECONDS
         for index, reason in reasons.items():
             self._record(items[index], reason, error)
         if isinstance(error, PartialBatchError):

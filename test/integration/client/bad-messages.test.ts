@@ -91,3 +91,19 @@ test('the client does not send a message that a node would refuse for its depth'
   await t.rejects(bus.publish('a', JSON.parse(tooDeep)), { code: 'bad_json', status: 0 })
   t.strictSame(await post(url, batch(lists(61))), ['0 bad_json'])
 })
+
+test('the client learns a limit in bytes from a refusal, and no other limit', async (t) => {
+  const mib = 2 ** 20
+  const { url } = await startNode(t, { maxMessageBytes: 2 * mib, limits: { http: { jsonValues: 1000 } } })
+  const bus = connect({ ...unhurried, servers: [url] })
+  t.teardown(() => bus.close())
+  const text = (bytes: number): string => 'x'.repeat(bytes)
+
+  await t.rejects(bus.publishText('a', `{"text":"${text(mib)}","v":${numbers(2000)}}`), /values and escapes/)
+  await t.resolves(bus.publish('a', { text: text(1.5 * mib) }))
+
+  await t.rejects(bus.publish('a', { text: text(3 * mib) }), { code: 'too_large' })
+  await t.rejects(bus.publish('a', { text: text(2 * mib) }), { code: 'too_large' })
+  await t.resolves(bus.publish('a', { text: text(1.5 * mib) }))
+  t.match((await ask(url, 'GET', '/metrics')).text, /refused_total\{code="too_large"\} 2\n/)
+})

@@ -514,18 +514,37 @@ class Queues(unittest.TestCase):
         sent = [''.join(message['channel'] for message in each['messages']) for each in server.requests]
         self.assertEqual(sent, ['a', 'bcd', 'b', 'cd'])
 
-    def test_after_a_message_was_too_large_no_larger_one_is_sent_for_a_while(self):
-        server = Server(error(413, 'too_large'), STORED, STORED)
+    def test_after_a_message_had_too_many_bytes_the_queue_applies_that_limit_for_a_while(self):
+        def sized(size):
+            return {'a': 'x' * (size - len('{"a":""}'))}
+
+        def refusal(text, code='too_large'):
+            return 413, json.dumps({'error': {'code': code, 'message': text}})
+
+        limit = 'a message is at most 300000 bytes'
+        server = Server(refusal(limit), STORED, STORED)
         queue = connect(server, attempt_timeout=60).publish_queue()
-        for channel, size in ('a', 300_000), ('b', 300_000), ('c', 299_999):
-            queue.publish(channel, {'text': 'x' * size})
+        for channel, size in ('a', 400_000), ('b', 300_001), ('c', 300_000):
+            queue.publish(channel, sized(size))
         self.assertRaises(carillon.RefusedError, queue.flush)
-        queue.publish('d', {'text': 'x' * 300_001})
+        queue.publish('d', sized(300_001))
         self.assertRaises(carillon.RefusedError, queue.flush)
         with mock.patch('time.monotonic', return_value=time.monotonic() + 10):
-            queue.publish('e', {'text': 'x' * 300_000})
+            queue.publish('e', sized(400_000))
             queue.flush()
         self.assertEqual([each['messages'][0]['channel'] for each in server.requests], ['a', 'c', 'e'])
+
+        for size, other in (
+            (400_000, refusal('the body has more than 9 values and escapes')),
+            (400_000, refusal(limit, 'bad_key')),
+            (300_000, refusal(limit)),
+        ):
+            server = Server(other, STORED)
+            queue = connect(server, attempt_timeout=60).publish_queue()
+            queue.publish('a', sized(size))
+            queue.publish('b', sized(400_000))
+            self.assertRaises(carillon.RefusedError, queue.flush)
+            self.assertEqual(len(server.requests), 2)
 
     def test_a_lingering_batch_leaves_at_the_next_multiple_on_the_wall_clock(self):
         batch = carillon._queue.Batch(20)

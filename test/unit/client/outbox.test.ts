@@ -1,6 +1,6 @@
 // The requests in which a client publishes: their content, their size, their overlap, and the fate of each message.
 import { type Test, test } from 'tap'
-import { encodeMessage, outboxLimits } from '../../../src/client/core/outbox.js'
+import { encodeMessage, outboxLimits, type PublishCall } from '../../../src/client/core/outbox.js'
 import { a, type Call, notSent, pauseMs, Script } from './script.js'
 import { errorReply } from './world.js'
 
@@ -436,33 +436,38 @@ test('a message that times out before it has a connection is never sent, and the
   t.end()
 })
 
-test('after a node has refused a large message for its size, no larger one is sent for a while', (t) => {
+test('after a node has refused a large message for its bytes, the client applies that limit for a while', (t) => {
   setLimits(t, { batchSize: 100 })
-  const isSent = (script: Script, text: string): boolean => {
-    const result = script.publish('a', {}, { json: JSON.stringify({ text }) })
+  /** Returns a message of this many bytes. */
+  const sized = (bytes: number, letter = 'x'): string =>
+    `{"a":"${letter.repeat((bytes - 8) / Buffer.byteLength(letter))}"}`
+  const isSent = (script: Script, json: string): boolean => {
+    const result = script.publish('a', {}, { json })
     const [call] = script.openCalls
     if (call) call.confirm()
     else t.equal(result.error?.code, 'too_large')
     return call !== undefined
   }
-  const refuse = (text: string, code = 'too_large', more = {}): Script => {
+  const refuse = (call: Partial<PublishCall>, message: string, code = 'too_large'): Script => {
     const script = new Script()
-    script.publish('a', {}, { json: JSON.stringify({ text }), ...more })
-    script.last.reply(errorReply(413, code))
+    script.publish('a', {}, call)
+    script.last.reply(errorReply(413, code, { error: { code, message } }))
     return script
   }
 
-  const script = refuse('é'.repeat(200))
-  t.notOk(isSent(script, 'x'.repeat(400)))
-  t.notOk(isSent(script, 'é'.repeat(200)))
-  t.ok(isSent(script, 'x'.repeat(399)), 'the limit counts bytes')
+  const json = sized(400)
+  const limit = 'a message is at most 300 bytes'
+  const script = refuse({ json }, limit)
+  t.notOk(isSent(script, sized(301)))
+  t.notOk(isSent(script, sized(302, 'é')), 'the limit counts bytes')
+  t.ok(isSent(script, sized(300)))
   script.run(outboxLimits.tooLargeMs)
-  t.ok(isSent(script, 'x'.repeat(400)), 'the limit may have been raised')
+  t.ok(isSent(script, json), 'the limit may have been raised')
 
-  const large = 'x'.repeat(200)
-  const presence = { field: 'state', member: 'ann', presence_session: 's' }
-  t.ok(isSent(refuse('x'), large), 'a small message may have exceeded another limit')
-  t.ok(isSent(refuse(large, 'bad_channel'), large))
-  t.ok(isSent(refuse(large, 'too_large', { presence }), large))
+  const presence = { field: 'state', member: 'ann', presence_session: 's' } as const
+  t.ok(isSent(refuse({ json }, 'the body has more than 9 values and escapes'), json))
+  t.ok(isSent(refuse({ json: sized(300) }, limit), json), 'the message has not caused the refusal')
+  t.ok(isSent(refuse({ json }, limit, 'bad_key'), json))
+  t.ok(isSent(refuse({ json, presence }, limit), json))
   t.end()
 })
