@@ -42,9 +42,10 @@ http:
     # Makes an overloaded node respond with 429 instead of 503, so that Traefik does not retry at the other nodes.
     shed:
       headers: { customRequestHeaders: { X-Carillon-Shed-Status: "429" } }
-    # Retries a request only if no node has received it.
+    # Retries a request only if no node has received it. A stopped node is the least busy one, so Traefik keeps picking
+    # it until the next health check. The attempts must last longer than that.
     connect:
-      retry: { attempts: 10 }
+      retry: { attempts: 20, initialInterval: 100ms }
     repeat:
       retry: &repeat
         attempts: 10

@@ -40,14 +40,15 @@ export class FakeServer {
     })
   }
 
-  static async listen(script: Script): Promise<FakeServer> {
+  static async listen(script: Script, host = '127.0.0.1'): Promise<FakeServer> {
     const fake = new FakeServer(script)
-    await new Promise<void>((resolve) => fake.#server.listen(0, '127.0.0.1', resolve))
+    await new Promise<void>((resolve) => fake.#server.listen(0, host, resolve))
     return fake
   }
 
   get url(): string {
-    return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
+    const { address, port } = this.#server.address() as AddressInfo
+    return `http://${address}:${port}`
   }
 
   async close(): Promise<void> {

@@ -1,7 +1,7 @@
 import { chmodSync } from 'node:fs'
 import { EventSource } from 'eventsource'
 import tap, { test } from 'tap'
-import { type Answered, type Asked, FakeServer } from '../../support/fake-server.js'
+import { type Answered, type Asked, FakeServer, type Script } from '../../support/fake-server.js'
 import { suspectFlags } from '../../support/limits.js'
 import { TestProcesses } from '../../support/node-processes.js'
 import { expectStatus, hangUp } from '../../support/request.js'
@@ -80,19 +80,32 @@ for (const proxy of proxies) {
     }
   })
 
-  test(`${proxy}: a publish without a key goes to the next node if one refuses the connection`, async (t) => {
-    const listen = (): Promise<FakeServer> => FakeServer.listen(() => ({ headers: { Connection: 'close' } }))
-    const nodes = await Promise.all([listen(), listen(), listen()])
+  test(`${proxy}: a publish without a key goes to a busy node if the others refuse the connection`, async (t) => {
+    const isPoll = ({ path }: Asked): boolean => path.endsWith('/poll')
+    const script: Script = (asked) => (isPoll(asked) ? 'hang' : { headers: { Connection: 'close' } })
+    const survivor = await FakeServer.listen(script)
+    // These have their own address, so that no other test gets their ports once they have stopped.
+    const stopped = [await FakeServer.listen(script, '127.0.0.2'), await FakeServer.listen(script, '127.0.0.2')]
+    const nodes = [...stopped, survivor]
     t.teardown(() => Promise.all(nodes.map((node) => node.close())))
-    const url = await startProxy(
-      Site.bare(t),
-      proxy,
-      nodes.map(({ url }) => url),
-    )
-    await nodes[0].close()
+    const urls = nodes.map(({ url }) => url)
+    const url = await startProxy(Site.bare(t), proxy, urls)
+
+    // A proxy prefers the node with the fewest open requests, and a stopped node has none.
+    const polls = new AbortController()
+    t.teardown(() => polls.abort())
+    await until('the survivor holds a poll', () => {
+      fetch(`${url}/main/bus/poll`, { method: 'POST', body: '{}', signal: polls.signal }).catch(() => undefined)
+      return survivor.asked.some(isPoll)
+    })
+    await Promise.all(stopped.map((node) => node.close()))
+
     const bodies = ['1', '2', '3', '4', '5', '6']
-    for (const body of bodies) t.equal((await fetch(`${url}/main/bus/publish`, { method: 'POST', body })).status, 200)
-    const received = nodes.flatMap(({ asked }) => asked).filter(({ method }) => method === 'POST')
+    for (const body of bodies) {
+      const response = await fetch(`${url}/main/bus/publish`, { method: 'POST', body })
+      t.equal(response.status, 200, `publish ${body}: ${response.status} ${await response.text()}`)
+    }
+    const received = survivor.asked.filter(({ path }) => path.endsWith('/publish'))
     t.strictSame(received.map(({ body }) => body).sort(), bodies, 'each arrives once')
   })
 
