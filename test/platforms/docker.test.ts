@@ -150,12 +150,35 @@ test('three nodes with Compose', async (t) => {
   })
 })
 
+/** After a refused placement, this many failed checks, one each second, show that NATS will not recover by itself. */
+const refusalsMax = 30
+
+/**
+ * Waits until the first node is ready. Some new clusters of NATS 2.10.27, which the lab has, can never place a stream
+ * with three replicas. Those are restarted, as docs/integrations/jetstream.md advises.
+ */
+const waitForPlacement = async (t: Test, compose: string): Promise<void> => {
+  let refusals = 0
+  await poll('NATS places a replicated stream', async () => {
+    const readiness = await terminal.attempt(`curl --silent --fail ${urls[0]}/readyz`)
+    if (readiness.code === 0) return true
+
+    const log = await terminal.attempt(`${compose} logs a`)
+    const isStuck = log.output.includes('no suitable peers') && ++refusals % refusalsMax === 0
+    if (isStuck) {
+      t.comment('restarting NATS, which finds no suitable peers')
+      await terminal.run(`${compose} restart nats-1 nats-2 nats-3`)
+    }
+    return false
+  })
+}
+
 test('three nodes on JetStream with Compose', async (t) => {
   const compose = `docker compose --file ${jetStreamFile}`
   t.teardown(() => terminal.run(`${compose} down --volumes`))
   await adaptCompose(jetStreamFile, { 'jetstream-retention-seconds': 3600 })
   const opening = readFileSync(join(terminal.folder, jetStreamFile), 'utf8').match(/(?<=^# {3}).*/gm) ?? []
-  await terminal.run(`cd docs/deploy\n${opening.join('\n')}`)
+  await Promise.all([terminal.run(`cd docs/deploy\n${opening.join('\n')}`), waitForPlacement(t, compose)])
 
   const token = await readBackendKey('docs/deploy')
   await terminal.retry(`CARILLON_TOKEN=${token} carillon publish orders {}`)
