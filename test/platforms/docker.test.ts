@@ -151,21 +151,22 @@ test('three nodes with Compose', async (t) => {
 })
 
 /** After a refused placement, this many failed checks, one each second, show that NATS will not recover by itself. */
-const refusalsMax = 30
+const failedChecksMax = 30
 
 /**
  * Waits until the first node is ready. Some new clusters of NATS 2.10.27, which the lab has, can never place a stream
  * with three replicas. Those are restarted, as docs/integrations/jetstream.md advises.
  */
 const waitForPlacement = async (t: Test, compose: string): Promise<void> => {
-  let refusals = 0
+  let failedChecks = 0
   await poll('NATS places a replicated stream', async () => {
     const readiness = await terminal.attempt(`curl --silent --fail ${urls[0]}/readyz`)
     if (readiness.code === 0) return true
 
     const log = await terminal.attempt(`${compose} logs a`)
-    const isStuck = log.output.includes('no suitable peers') && ++refusals % refusalsMax === 0
-    if (isStuck) {
+    if (log.output.includes('no suitable peers')) failedChecks++
+    if (failedChecks === failedChecksMax) {
+      failedChecks = 0
       t.comment('restarting NATS, which finds no suitable peers')
       await terminal.run(`${compose} restart nats-1 nats-2 nats-3`)
     }

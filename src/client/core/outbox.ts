@@ -165,8 +165,8 @@ export const outboxLimits = {
    */
   noRetryFactor: 4,
   /**
-   * A message beyond `batchSize` takes a round trip of its own, while later messages wait. If a node has refused it for
-   * a limit in bytes, such messages beyond that limit fail without a request for this many milliseconds.
+   * How long the client remembers a node's size limit after a `too_large`, in milliseconds. Meanwhile, it rejects a
+   * message that exceeds both that limit and `batchSize` itself. Sending it would delay later messages by a round trip.
    */
   tooLargeMs: 10_000,
 }
@@ -758,7 +758,10 @@ const encodeProperties = ({ channel, options, presence }: PublishCall): string =
   return `${target}${optional},"${field}":`
 }
 
-/** Returns the size in bytes of a message that is too large to share a request, and 0 for a smaller message. */
+/**
+ * Returns a message's size in UTF-8 bytes if it exceeds `outboxLimits.batchSize`, and so needs a request of its own.
+ * Returns 0 for any other message: those are always sent, so encoding them here would only cost time.
+ */
 const measureLargeMessage = ({ json }: PublishCall): number => {
   if (json.length <= outboxLimits.batchSize) return 0
   return new TextEncoder().encode(json).length

@@ -24,8 +24,8 @@ _QUEUED_BYTES = 256 * 1024
 _LINGER_MAX = 60
 # The HTTP statuses with which a node or a proxy may refuse a batch because of one message, without naming it.
 _CAUSED_BY_ONE = (HTTPStatus.BAD_REQUEST, HTTPStatus.CONFLICT, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
-# A message beyond `_QUEUED_BYTES` takes a round trip of its own, while later messages wait. If a node has refused it
-# for a limit in bytes, such messages beyond that limit fail without a request for this many seconds.
+# How long a queue remembers a node's size limit after a `too_large`. Meanwhile, it refuses a message that exceeds both
+# that limit and `_QUEUED_BYTES` itself. Sending it would delay later messages by a round trip.
 _TOO_LARGE_SECONDS = 10
 
 Queued = Tuple[Union[str, List[str]], Encoded, Optional[str]]

@@ -538,6 +538,7 @@ class Queues(unittest.TestCase):
             (400_000, refusal('the body has more than 9 values and escapes')),
             (400_000, refusal(limit, 'bad_key')),
             (300_000, refusal(limit)),
+            (100, refusal('a message is at most 50 bytes')),
         ):
             server = Server(other, STORED)
             queue = connect(server, attempt_timeout=60).publish_queue()

@@ -468,6 +468,7 @@ test('after a node has refused a large message for its bytes, the client applies
   t.ok(isSent(refuse({ json }, 'the body has more than 9 values and escapes'), json))
   t.ok(isSent(refuse({ json: sized(300) }, limit), json), 'the message has not caused the refusal')
   t.ok(isSent(refuse({ json }, limit, 'bad_key'), json))
+  t.ok(isSent(refuse({ json }, 'a message is at most 50 bytes'), sized(100)), 'a small message is always sent')
   t.ok(isSent(refuse({ json, presence }, limit), json))
   t.end()
 })
